@@ -185,7 +185,8 @@ impl Node {
         if let Some(cluster) = self.cluster.as_ref().filter(|it| 0 < it.standby().status().delayed) {
             cluster.standby().stay_for_adoption();
         }
-        let sessions = self.broker.shutdown(clock::now());
+        let mut sessions = self.broker.shutdown(clock::now());
+        sessions.extend(self.broker.workers().stop().await);
         if let Some(cluster) = &self.cluster {
             self.see_off(cluster, sessions).await;
             info!("stopping: links");

@@ -8,10 +8,12 @@ use flockmq_mqtt::codec::PublishProperties;
 use flockmq_mqtt::message::{MessageId, Publication, Step, Tag};
 use flockmq_runtime::metrics::Traced;
 use flockmq_runtime::metrics::{DropReason, Metrics};
+use flockmq_runtime::workers::{Event, EventKind};
 use flockmq_storage::{self as storage, Store, Ticket, Turn};
 
 use crate::backup_watch::BackupWatch;
 use crate::counters::BrokerMetrics;
+use crate::events::{content_of, is_of_worker};
 
 /// The node's metrics, cluster and store. Each feature has a clone.
 #[derive(Clone)]
@@ -92,6 +94,9 @@ impl Context {
         step: Step,
         publication: &Publication<'a>,
     ) -> Publication<'a> {
+        if step.is_drop() {
+            self.emit_dropped(now, step, publication);
+        }
         if !self.metrics.black_box.is_on() {
             return Publication { tag: Tag::NONE, ..*publication };
         }
@@ -101,6 +106,20 @@ impl Context {
             self.report_trace_context(now, tag, step, publication);
         }
         Publication { tag, ..*publication }
+    }
+
+    /// Raises the event of a message that is not published.
+    #[cold]
+    fn emit_dropped(&self, now: Instant, step: Step, publication: &Publication<'_>) {
+        if publication.publisher.is_some_and(is_of_worker) {
+            return;
+        }
+        self.metrics.events.emit(EventKind::MessageDropped, Some(publication.topic.as_str()), || Event {
+            client_id: publication.publisher.map(str::to_owned),
+            message: Some(content_of(now, publication)),
+            reason: Some(step.name().to_owned()),
+            ..Event::default()
+        });
     }
 
     /// Reports a message with the User Property `traceparent` to the exporter of spans.

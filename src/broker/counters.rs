@@ -2,6 +2,9 @@
 
 use flockmq_runtime::metrics::{Counter, Family, FromLabel, Gauge, ReasonLabel};
 
+/// A gauge with the label `bridge`.
+type BridgeGauge = Family<[(&'static str, String); 1], Gauge>;
+
 flockmq_runtime::metrics! {
     /// The metrics of sessions, subscriptions and retained messages.
     pub struct BrokerMetrics {
@@ -21,5 +24,11 @@ flockmq_runtime::metrics! {
             "Retained messages and deletions that a peer brought because they were missing";
         takeovers: Family<FromLabel, Counter> = "takeovers",
             "Sessions that a client continued on a new connection";
+        bridge_connected: BridgeGauge = "bridge_connected", "Workers of a bridge that run on this node and are connected";
+        bridge_queued_messages: BridgeGauge = "bridge_queued_messages",
+            "Messages and events on this node that the target of a bridge has not acknowledged";
+        bridge_queued_bytes: BridgeGauge = "bridge_queued_bytes", "Bytes in the queues of a bridge on this node";
+        bridge_oldest_seconds: BridgeGauge = "bridge_oldest_seconds",
+            "Age of the oldest message or event in the queues of a bridge on this node";
     }
 }

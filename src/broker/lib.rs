@@ -11,6 +11,7 @@ mod admin;
 pub mod backup;
 mod backup_watch;
 mod bans;
+mod capture;
 mod clients;
 mod clock_jump;
 #[doc(hidden)]
@@ -18,6 +19,7 @@ pub mod compat;
 mod connect;
 mod context;
 mod counters;
+mod events;
 mod grants;
 mod inbound;
 mod persistence;
@@ -37,6 +39,7 @@ mod tests;
 mod topics;
 mod wills;
 mod wiring;
+mod workers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -55,6 +58,7 @@ pub use admin::{
 pub use admin::{AffectedSubscription, AffectedSubscriptions, RuleEffect};
 use backup::Backups;
 pub use bans::{BanListing, Banned, BannedError, Bans, TooManyBans};
+pub use capture::WorkerAddress;
 pub use clients::{
     Arrival, Attached, Burst, Client, Clients, Duty, Generation, Gone, LastPackets, Newcomers, Wire,
 };
@@ -67,6 +71,7 @@ pub use flockmq_cluster::{Claimant, Claimed, LAST_PACKETS_WAIT_MAX};
 use flockmq_mqtt::codec::{Packet, ReasonCode};
 use flockmq_mqtt::session::{ClientId, Request};
 use flockmq_runtime::error;
+use flockmq_runtime::tasks::Tasks;
 pub use grants::Grants;
 use persistence::{DiskSpool, WallClock};
 pub use persistence::{PublishDurability, Safety};
@@ -86,6 +91,8 @@ pub use takeover::{Claim, Claims, Takeover};
 use takeover::{DedupWindow, LateMessages};
 use topics::TopicRules;
 use wills::Wills;
+use workers::WorkerHost;
+pub use workers::{BridgeReport, WorkerReport, WorkerState, Workers};
 
 /// One node's broker.
 pub struct Broker {
@@ -121,6 +128,7 @@ pub struct Broker {
     backups: Backups,
     admin: Admin,
     sys: SysTopics,
+    workers: Arc<Workers>,
     /// The ledger imbalance at the last check, in copies.
     ledger_told: AtomicI64,
 }
@@ -167,6 +175,7 @@ impl Broker {
                 Ok(())
             }
             Ok(Request::Subscribe { packet_id, mut filters }) => {
+                self.subscribe.report_request(client, &filters);
                 self.topics.rewrite_filters(client, &mut filters, |subscription| &mut subscription.filter);
                 self.access.authorize_filters(client, rights.as_deref(), &mut filters);
                 self.subscribe.on_subscribe(now, client, generation, packet_id, filters, &asked);
@@ -295,7 +304,8 @@ impl Broker {
     pub fn shutdown(&self, now: Instant) -> Vec<ClientId> {
         let _transaction = self.context.transaction();
         self.clients.start_stopping();
-        let clients = self.clients.all();
+        // Workers go on until `Workers::stop`, to pass on the last events.
+        let clients = self.clients.select(|_, client| !client.is_worker());
         let is_coming = |client: &&Arc<Client>| {
             client.with_state(|state| state.is_connected() && state.session.is_persistent())
         };
@@ -416,5 +426,40 @@ impl Broker {
     #[must_use]
     pub fn admin(&self) -> &Admin {
         &self.admin
+    }
+
+    /// The workers of bridges.
+    #[must_use]
+    pub fn workers(&self) -> &Workers {
+        &self.workers
+    }
+
+    /// Starts the tasks that place and run workers. Call after recovery. `node` is the name that events carry.
+    pub fn start_workers(self: &Arc<Self>, node: &str, tasks: &Tasks) {
+        self.workers.start(Arc::clone(self) as Arc<dyn WorkerHost>, node, tasks);
+    }
+}
+
+impl WorkerHost for Broker {
+    fn claims(&self) -> &Claims {
+        &self.claims
+    }
+
+    fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
+    fn backpressure(&self) -> &Backpressure {
+        &self.backpressure
+    }
+
+    fn take_packet(
+        &self,
+        now: Instant,
+        from: &Attached,
+        packet: Packet<'_>,
+        burst: &mut Burst,
+    ) -> Result<(), Gone> {
+        self.on_packet(now, &from.client, from.generation, packet, burst)
     }
 }

@@ -18,6 +18,7 @@ use super::admin::{
 };
 use super::backup::{Backups, Parts};
 use super::bans::Bans;
+use super::capture::Capture;
 use super::clients::Clients;
 use super::connect::{Connector, Gatekeeper};
 use super::context::Context;
@@ -36,6 +37,7 @@ use super::subscriptions::Subscriptions;
 use super::takeover::{Claims, DedupWindow, LateMessages, Takeover};
 use super::topics::TopicRules;
 use super::wills::Wills;
+use super::workers::Workers;
 
 impl Broker {
     /// Without a `cluster` the node is on its own.
@@ -70,6 +72,14 @@ impl Broker {
         let grants = Arc::new(Grants::new(clients, topics, access, subscribe, auto_subscriber));
         Self {
             standby: Standby::new(context, clients, delayed, &sessions.takeover),
+            workers: Arc::new(Workers::new(
+                context,
+                clients,
+                retained,
+                topics,
+                &fan_out.capture,
+                &sessions.lifecycle,
+            )),
             claims: Claims::new(context, clients, access),
             gatekeeper: Gatekeeper::new(context, clients, bans, topics, access, &sessions.wills),
             connector: connector(&tables, &delivery, &sessions),
@@ -209,7 +219,8 @@ impl Delivery {
         let automatic = settings.auto_subscribe.subscriptions.clone();
         let auto_subscriber =
             Arc::new(AutoSubscriber::new(context, &dispatcher, &replayer, &subscribe, automatic));
-        let fan_out = Arc::new(FanOut::new(context, clients, retained, subscriptions, &dispatcher));
+        let capture = Arc::new(Capture::new(context, clients, subscriptions, &dispatcher, &subscribe));
+        let fan_out = Arc::new(FanOut::new(context, clients, retained, subscriptions, &dispatcher, capture));
         let delayed =
             Arc::new(DelayedMessages::new(context, wall_clock, access, &fan_out, settings.delayed.clone()));
         let publish = Arc::new(PublishHandler::new(

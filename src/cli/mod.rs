@@ -7,6 +7,7 @@ mod auth;
 mod backup;
 mod bans;
 mod bench;
+mod bridges;
 mod broker_address;
 mod cert;
 mod check_config;
@@ -120,6 +121,8 @@ enum Command {
     Auth(auth::Arguments),
     /// List, add or lift bans
     Bans(bans::Arguments),
+    /// Show the bridges and web-hooks of all nodes, or pause, resume, purge or move one
+    Bridges(bridges::Arguments),
     /// Show which clients would receive a message on a topic, and why the others would not
     Explain(explain::Arguments),
     /// Show for each subscriber whether a past message was delivered, waits or was dropped, and why
@@ -181,6 +184,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Keys(arguments) => access::keys::run(&arguments),
         Command::Auth(arguments) => auth::run(&arguments),
         Command::Bans(arguments) => bans::run(&arguments),
+        Command::Bridges(arguments) => bridges::run(&arguments),
         Command::Explain(arguments) => explain::run(&arguments),
         Command::Why(arguments) => why::run(&arguments),
         Command::Trace(arguments) => trace::run(&arguments),

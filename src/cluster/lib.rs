@@ -81,6 +81,7 @@ pub use self::inbound::{Inbound, InboundBurst, Members, Presence, RaftHost, Take
 pub use self::keyring::Keyring;
 use self::link::Link;
 use self::membership::driver::MembershipDriver;
+pub use self::membership::driver::PeerStanding;
 pub use self::membership::driver::lifecycle::{ForgetError, JoinError, NodeName};
 use self::membership::driver::twins::TwinWatch;
 use self::membership::gossip::Membership;
@@ -94,6 +95,7 @@ pub use self::raft::driver::{
     Lease, RaftClaim, RaftDirectory, RaftDisk, RaftDriver, RaftError, RaftFile, RaftNode, RaftOperator,
     RaftStatus, Spread, Unavailable, VoteHandover,
 };
+pub use self::rendezvous::first_nodes;
 use self::retained::driver::RetainedDriver;
 pub use self::retained::{Arrival, RetainedStore};
 use self::routing::driver::RoutingDriver;

@@ -7,11 +7,7 @@ use super::hash::{FNV_OFFSET, fnv, mix};
 use super::node_id::NodeId;
 
 /// The `count` nodes that come first for this client, best first; fewer when there are fewer.
-pub(super) fn first_nodes(
-    count: usize,
-    client: &ClientId,
-    nodes: impl IntoIterator<Item = NodeId>,
-) -> Vec<NodeId> {
+pub fn first_nodes(count: usize, client: &ClientId, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
     let mut first: Vec<(u64, NodeId)> = Vec::with_capacity(count + 1);
     for node in nodes {
         let scored = (score(client, node), node);

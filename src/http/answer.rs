@@ -1,7 +1,5 @@
 //! The HTTP router, and the handlers for health, metrics and cluster status.
 
-use std::sync::Arc;
-
 use axum::Json;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
@@ -9,7 +7,6 @@ use axum::extract::State as Shared;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use flockmq_cluster::{Concern, CopiesStatus, NodeStatus, Status};
-use flockmq_runtime::metrics::Metrics;
 use serde::Serialize;
 use serde_json::json;
 use utoipa::ToSchema;
@@ -35,6 +32,7 @@ fn register(routes: &mut Routes) {
     super::access::register(routes);
     super::backups::register(routes);
     super::bans::register(routes);
+    super::bridges::register(routes);
     super::changes::register(routes);
     super::client_history::register(routes);
     super::clients::register(routes);
@@ -125,7 +123,9 @@ async fn ready(Shared(state): Shared<State>) -> Response {
 /// The format is OpenMetrics, unless `Accept` prefers `text/plain`.
 #[utoipa::path(get, path = "/metrics", responses((status = 200, description = "The metrics.",
     content((String = "application/openmetrics-text"), (String = "text/plain")))))]
-async fn metrics(Shared(metrics): Shared<Arc<Metrics>>, headers: HeaderMap) -> Response {
+async fn metrics(Shared(state): Shared<State>, headers: HeaderMap) -> Response {
+    let State { broker, metrics, .. } = state;
+    broker.workers().update_gauges();
     let (encoded, kind) = match wants_plain_metrics(&headers) {
         true => (metrics.encode_plain(), PLAIN_METRICS_TYPE),
         false => (metrics.encode(), METRICS_TYPE),

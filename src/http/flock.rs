@@ -270,7 +270,7 @@ impl Unreachable {
 }
 
 /// Whether `text` is the node's id, short id or name.
-fn names(text: &str, id: NodeId, name: &str) -> bool {
+pub(super) fn names(text: &str, id: NodeId, name: &str) -> bool {
     text == name || text == id.to_string() || text == id.short()
 }
 

@@ -6,6 +6,7 @@ mod answer;
 mod audit;
 mod backups;
 mod bans;
+mod bridges;
 mod changes;
 mod client_history;
 mod clients;

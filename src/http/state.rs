@@ -103,7 +103,8 @@ fn obstacles(broker: &Broker, cluster: Option<&Cluster>) -> Vec<String> {
     if broker.clients().is_stopping() {
         return vec!["this node is stopping".to_owned()];
     }
-    broker.storage_obstacle().into_iter().chain(cluster.and_then(Cluster::obstacle)).collect()
+    let of_flock = cluster.and_then(Cluster::obstacle).or_else(|| broker.workers().obstacle());
+    broker.storage_obstacle().into_iter().chain(of_flock).collect()
 }
 
 /// Lets a handler take only the metrics.

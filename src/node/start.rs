@@ -77,6 +77,7 @@ impl Node {
         access.start(&broker, &accounts, tasks).await;
         broker.recovery().settle_ownership(&mut recovered).await;
         broker.recovery().recover(clock::now(), recovered);
+        broker.start_workers(&identity.name, tasks);
         if let Some(exporter) = exporter {
             exporter.start((identity.id.as_u128(), &identity.name), metrics, tasks);
         }

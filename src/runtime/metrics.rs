@@ -36,6 +36,7 @@ pub use tls::{CertificateLabels, ServerLabel, TlsMetrics};
 
 use crate::black_box::BlackBox;
 use crate::incidents::Incidents;
+use crate::workers::EventQueue;
 
 /// `{reason="…"}`.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -83,6 +84,8 @@ pub struct Metrics {
     pub black_box: BlackBox,
     /// The messages that get OpenTelemetry spans.
     pub spans: Spans,
+    /// The events that bridges want.
+    pub events: EventQueue,
     /// The state of the certificates.
     pub tls: TlsMetrics,
     /// Slow subscribers.
@@ -166,6 +169,7 @@ impl Metrics {
             ledger: Ledger::new(&mut catalog.registry),
             spans: Spans::new(&mut catalog.registry),
             tls: TlsMetrics::new(&mut catalog.registry),
+            events: EventQueue::default(),
             backlogs: BacklogMetrics::new(&mut catalog.registry),
             connections: catalog.register("connections", "Connected MQTT clients"),
             connects: catalog.register("connects", "CONNECTs that were accepted"),

@@ -642,6 +642,8 @@ impl Conversation {
             entrance.packet_size_max = connect.properties.packet_size_max.map_or(u32::MAX, |size| size.get());
             let user =
                 connect.user_name.filter(|name| !name.is_empty()).map(without_token).map(str::to_owned);
+            let gatekeeper = self.shared.broker.gatekeeper();
+            gatekeeper.report_connect(connect, &self.settings, user.as_deref(), entrance.address);
             entrance.names = Some(Box::new((connect.client_id.to_owned(), user)));
         }
         if let Some(away) = self.busy() {

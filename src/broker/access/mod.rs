@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 
 use super::clients::{Client, Clients};
 use super::context::Context;
+use super::events::is_of_worker;
 use super::topics::{Destination, TopicRules};
 
 /// The reason code for an action on which a source has failed to decide.
@@ -66,6 +67,9 @@ impl Access {
 
     /// Returns the rights of a connecting client; `None` means unrestricted.
     pub(super) fn rights(&self, negotiated: &Negotiated) -> Option<Arc<Rights>> {
+        if is_of_worker(negotiated.client_id.as_str()) {
+            return None;
+        }
         self.authorizer.load().rights_of(subject_of(negotiated, grant_of(negotiated).as_ref())).map(Arc::new)
     }
 
@@ -140,7 +144,7 @@ impl Access {
     /// Whether the current rules, which may have changed, still allow a client's Will or delayed message.
     /// `author` is the User Name, empty for an anonymous client; `None` skips the check.
     pub(super) fn may_still_publish(&self, author: Option<&Arc<str>>, publication: &Publication<'_>) -> bool {
-        let is_on = self.authorizer.load().is_on();
+        let is_on = self.authorizer.load().is_on() && !publication.publisher.is_some_and(is_of_worker);
         let (Some(author), Some(client), true) = (author, publication.publisher, is_on) else {
             return true;
         };

@@ -8,6 +8,7 @@ use flockmq_mqtt::message::{DurabilityWait, Publication, Tag};
 use flockmq_mqtt::topic::{NameError, TopicName, TopicRef};
 use flockmq_runtime::metrics::DropReason;
 
+use crate::capture::Publisher;
 use crate::clients::Burst;
 use crate::context::Context;
 use crate::persistence::PublishDurability;
@@ -70,8 +71,8 @@ pub enum Refused {
     /// Nobody may publish to the topic.
     #[error("{0}")]
     Topic(String),
-    /// A limit of `[retained]` or `[delayed]` is reached.
-    #[error("there is no room for it: see the limits under [retained] and [delayed]")]
+    /// A limit of `[retained]`, `[delayed]` or a bridge is reached.
+    #[error("there is no room for it: see the limits under [retained] and [delayed], and `flockmq bridges`")]
     Full,
     /// The message must be persisted, but the store cannot accept it.
     #[error("the data directory cannot be written: {0}")]
@@ -185,6 +186,9 @@ impl AdminPublisher {
         let topic = rewritten.as_ref().unwrap_or(topic).as_ref();
         if let (Some(cluster), false) = (&self.context.cluster, topic.is_reserved()) {
             cluster.forwarding().decongested(topic, *qos, *retain).await;
+            for worker in self.fan_out.capture.candidates(topic, None) {
+                cluster.forwarding().decongested(worker.topic(), Qos::AtLeastOnce, false).await;
+            }
         }
     }
 
@@ -218,6 +222,9 @@ impl AdminPublisher {
         };
         let is_delayed = matches!(destination, Destination::Later(_));
         self.check_disk(&publication, is_delayed)?;
+        if self.fan_out.capture.refuses(now, &destination, &publication, Publisher::Absent(None)) {
+            return Err(Refused::Full);
+        }
         match destination {
             Destination::Now => self.publish_now(now, &publication),
             Destination::Later(delay) => {
@@ -241,7 +248,8 @@ impl AdminPublisher {
         self.context.count_received(1, publication.payload.len() as u64);
         let mut burst = Burst::default();
         burst.links().promise_room(); // See `AdminPublisher::room_for`.
-        let Reached { here, peers } = self.fan_out.publish_now(now, publication, &mut burst);
+        let Reached { here, peers } =
+            self.fan_out.publish_now(now, publication, Publisher::Absent(None), &mut burst);
         let durability = self.durability(burst.links().take_durability_wait());
         burst.flush(&self.context);
         let topic = publication.topic.as_str().to_owned();

@@ -13,6 +13,7 @@ use flockmq_runtime::metrics::Metrics;
 use parking_lot::Mutex;
 
 use super::load::Load;
+use crate::capture::Publisher;
 use crate::clients::Burst;
 use crate::context::Context;
 use crate::publish::{DelayedMessages, FanOut};
@@ -134,6 +135,9 @@ impl SysTopics {
         self.retained.retain(now, &publication);
         self.fan_out.tap.on_published(now, &publication);
         self.fan_out.publish_here(now, &publication, burst);
+        if self.fan_out.capture.is_on() {
+            self.fan_out.capture.on_published(now, &publication, Publisher::Absent(None), burst);
+        }
     }
 
     /// Returns the number of queued, retained and delayed messages, and their bytes as counted by the limits.

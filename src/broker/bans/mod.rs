@@ -254,7 +254,7 @@ impl Bans {
             Banned::User(_) | Banned::Address(_) => self.clients.all(),
         };
         let is_meant = |client: &&Arc<Client>| {
-            let survey = client.survey().filter(|survey| survey.is_connected);
+            let survey = client.survey().filter(|survey| survey.is_connected && !client.is_worker());
             survey.is_some_and(|survey| match who {
                 Banned::Client(_) => true,
                 Banned::User(name) | Banned::ClientOf { user: name, .. } => {

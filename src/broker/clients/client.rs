@@ -18,9 +18,11 @@ use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::metrics::{Arrival as Came, DropReason};
 use parking_lot::{Mutex, MutexGuard};
 
+use super::client_events;
 use super::member_load::{LoadCell, MemberLoad};
 use super::persistence::Kept;
 use super::state::{ClientState, Output, is_withheld};
+use crate::events::is_of_worker;
 
 /// Pending output that triggers a write before the burst ends. A larger write is hardly cheaper, and its
 /// bytes would have left the CPU cache.
@@ -193,7 +195,8 @@ pub struct Attached {
 
 impl Client {
     pub(crate) fn new(session: Session, kept: Option<Kept>, metrics: &Arc<Metrics>) -> Self {
-        let state = ClientState::new(session, kept, metrics);
+        let mut state = ClientState::new(session, kept, metrics);
+        client_events::align_observation(&mut state);
         let id = state.session.client_id().clone();
         Self {
             id,
@@ -211,6 +214,11 @@ impl Client {
     #[must_use]
     pub fn id(&self) -> &ClientId {
         &self.id
+    }
+
+    /// Whether this is the worker of a bridge.
+    pub(crate) fn is_worker(&self) -> bool {
+        is_of_worker(self.id.as_str())
     }
 
     /// Runs `act` on the session if `generation` is still its connection; appended bytes wait for a flush.

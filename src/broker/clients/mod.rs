@@ -2,6 +2,7 @@
 
 mod burst;
 mod client;
+pub(super) mod client_events;
 mod closing;
 mod holds;
 mod last_publishes;
@@ -14,6 +15,7 @@ mod roster;
 mod state;
 mod timers;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,6 +44,7 @@ pub(super) use timers::Due;
 use timers::Timers;
 
 use super::context::Context;
+use super::events::is_of_worker;
 use super::settings::SessionsSettings;
 
 /// The table of this node's clients, connected or away, with their timers.
@@ -51,6 +54,10 @@ pub struct Clients {
     settings: ArcSwap<SessionsSettings>,
     /// The limits for sessions whose clients have never connected to this node.
     away_limits: ArcSwap<session::Settings>,
+    /// The limits of the configured workers.
+    worker_limits: ArcSwap<BTreeMap<ClientId, Arc<session::Settings>>>,
+    /// The workers in `by_id`. Changed under the lock of their entries there.
+    workers: Mutex<BTreeMap<ClientId, Arc<Client>>>,
     timers: Mutex<Timers>,
     holds: Holds,
     is_stopping: AtomicBool,
@@ -71,6 +78,8 @@ impl Clients {
             by_id: DashMap::default(),
             settings: ArcSwap::from_pointee(settings),
             away_limits: ArcSwap::from_pointee(away_limits),
+            worker_limits: ArcSwap::default(),
+            workers: Mutex::default(),
             timers: Mutex::default(),
             holds: Holds::default(),
             is_stopping: AtomicBool::new(false),
@@ -115,6 +124,9 @@ impl Clients {
         match self.by_id.entry(client.id().clone()) {
             Entry::Occupied(_) => false,
             Entry::Vacant(place) => {
+                if client.is_worker() {
+                    self.workers.lock().insert(client.id().clone(), Arc::clone(client));
+                }
                 place.insert(Arc::clone(client));
                 true
             }
@@ -123,7 +135,13 @@ impl Clients {
 
     /// Removes this client, but not a successor with the same identifier.
     pub(super) fn remove(&self, client: &Arc<Client>) {
-        self.by_id.remove_if(client.id(), |_, found| Arc::ptr_eq(found, client));
+        self.by_id.remove_if(client.id(), |id, found| {
+            let is_it = Arc::ptr_eq(found, client);
+            if is_it && client.is_worker() {
+                self.workers.lock().remove(id);
+            }
+            is_it
+        });
     }
 
     /// Sets a timer, which the next connection of the client cancels.
@@ -168,6 +186,36 @@ impl Clients {
         self.away_limits.store(Arc::new(limits));
     }
 
+    /// The limits of a session without a connection. A worker whose bridge this node lacks may fill the node's totals
+    /// once more, so that it loses nothing until a node with the bridge fetches it.
+    pub(super) fn limits_of(&self, id: &ClientId) -> Arc<session::Settings> {
+        if !is_of_worker(id.as_str()) {
+            return self.away_limits();
+        }
+        self.worker_limits.load().get(id).cloned().unwrap_or_else(|| {
+            let SessionsSettings { queued_max: queue_len_max, queued_bytes_max: queue_bytes_max, .. } =
+                *self.settings();
+            Arc::new(session::Settings { queue_len_max, queue_bytes_max, ..session::Settings::default() })
+        })
+    }
+
+    /// Replaces the limits of workers. Messages beyond a lowered limit stay.
+    pub(super) fn set_worker_limits(&self, limits: BTreeMap<ClientId, Arc<session::Settings>>) {
+        self.worker_limits.store(Arc::new(limits));
+        for worker in self.workers() {
+            worker.with_state(|state| {
+                if state.is_at_rest() {
+                    state.session.set_limits(&self.limits_of(worker.id()));
+                }
+            });
+        }
+    }
+
+    /// The workers that have their sessions here, whether or not their bridges are configured.
+    pub(super) fn workers(&self) -> Vec<Arc<Client>> {
+        self.workers.lock().values().cloned().collect()
+    }
+
     #[cfg(test)]
     pub(super) fn timer_count(&self) -> usize {
         self.timers.lock().len()
@@ -179,10 +227,10 @@ impl Clients {
             .is_some_and(|client| client.with_state(|state| state.is_here() && state.is_at_rest()))
     }
 
-    /// All clients that are connected.
+    /// All clients that are connected, without the workers of bridges.
     #[must_use]
     pub fn connected(&self) -> Vec<Arc<Client>> {
-        let clients = self.all();
+        let clients = self.select(|_, client| !client.is_worker());
         clients.into_iter().filter(|client| client.with_state(|state| state.is_connected())).collect()
     }
 

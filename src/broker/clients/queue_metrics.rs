@@ -5,6 +5,7 @@ use std::sync::Arc;
 use flockmq_mqtt::session::{ClientId, QueueRoom, Session, Tally, Traffic};
 use flockmq_runtime::black_box::BlackBox;
 use flockmq_runtime::metrics::{Account, Arrival, Departure, DropReason, Fullness, Metrics, Place};
+use flockmq_runtime::workers::EventQueue;
 
 /// One client's share of the gauges, subtracted on drop.
 pub(crate) struct QueueMetrics {
@@ -25,6 +26,8 @@ struct Told {
     longest: usize,
     has_emptied: bool,
     news: News,
+    /// Whether the queue has only limits of its own, and is no part of the node's totals.
+    is_apart: bool,
 }
 
 /// The progress of a change of the backlog towards the sweep for slow subscribers.
@@ -37,8 +40,14 @@ enum News {
 }
 
 impl QueueMetrics {
-    pub(crate) fn new(metrics: &Arc<Metrics>) -> Self {
-        Self { account: Account::new(metrics, Place::Sessions), told: None }
+    /// A worker's queue `is_apart`, so that the backlog of a dead target takes no room from clients.
+    pub(crate) fn new(metrics: &Arc<Metrics>, is_apart: bool) -> Self {
+        let told = is_apart.then(|| Box::new(Told { is_apart, ..Told::default() }));
+        Self { account: Account::new(metrics, Place::Sessions), told }
+    }
+
+    pub(super) fn events(&self) -> &EventQueue {
+        &self.account.metrics().events
     }
 
     /// Returns the ledger account, for copies that the broker adds or removes outside the session.
@@ -66,8 +75,10 @@ impl QueueMetrics {
             Told { longest, has_emptied, news: old.news.max(News::Changed), ..new };
         let more = |new: usize, old: usize| new as i64 - old as i64;
         let metrics = self.account.metrics();
-        metrics.queued.add(more(new.messages, old.messages));
-        metrics.queued_bytes.add(more(new.bytes, old.bytes));
+        if !old.is_apart {
+            metrics.queued.add(more(new.messages, old.messages));
+            metrics.queued_bytes.add(more(new.bytes, old.bytes));
+        }
         metrics.queued_memory_bytes.inc_by(more(new.bytes_here, old.bytes_here));
     }
 
@@ -110,6 +121,7 @@ impl QueueMetrics {
         let metrics = self.account.metrics();
         match metrics.queued.fullness().max(metrics.queued_bytes.fullness()) {
             Fullness::Low => QueueRoom::Plenty,
+            _ if self.told.as_ref().is_some_and(|told| told.is_apart) => QueueRoom::Plenty,
             Fullness::High => QueueRoom::Little,
             Fullness::Full => QueueRoom::Nothing,
         }

@@ -12,14 +12,17 @@ use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{Closing, Farewell, Outbox, Room, Session, Snapshot, Will};
 use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
 use flockmq_runtime::metrics::{Departure, Metrics};
+use flockmq_runtime::workers::EventKind;
 
 use super::client::{Generation, WRITE_BYTES, Wire, write_all};
+use super::client_events;
 use super::closing::Ending;
 use super::member_load::MemberLoad;
 use super::moving::{EXPECTED_MAX, Expected, Moving};
 use super::persistence::Kept;
 use super::queue_metrics::QueueMetrics;
 use super::replays::{Replays, WHOLE};
+use crate::events::is_of_worker;
 
 /// The state behind a client's lock. Rarely used fields are boxed, since there may be a million clients.
 pub(crate) struct ClientState {
@@ -117,7 +120,7 @@ pub(super) enum Output {
 impl ClientState {
     pub(super) fn new(session: Session, kept: Option<Kept>, metrics: &Arc<Metrics>) -> Self {
         Self {
-            queue_metrics: QueueMetrics::new(metrics),
+            queue_metrics: QueueMetrics::new(metrics, is_of_worker(session.client_id().as_str())),
             kept: kept.map(Box::new),
             generation: Generation::FIRST,
             rights: None,
@@ -176,13 +179,16 @@ impl ClientState {
         closing: Closing,
         reason: Option<ReasonCode>,
     ) -> Option<Farewell> {
-        let wire = self.wire.take()?;
+        self.wire.as_ref()?;
         drop(self.take_notice());
         let cause = match self.goodbye.take().or(reason) {
             None => "connection_lost",
             Some(ReasonCode::Success) => "disconnect",
             Some(code) => code.name(),
         };
+        self.report_observed();
+        client_events::on_ended(self, EventKind::ClientDisconnected, cause);
+        let wire = self.wire.take()?;
         let journal = &self.queue_metrics.account().metrics().incidents.journal;
         journal.on_disconnected(now, self.session.client_id().as_str(), cause);
         let is_kept = seeded_bugs::has(Bug::ConnectionKept) && reason == Some(ReasonCode::SessionTakenOver);
@@ -253,8 +259,16 @@ impl ClientState {
         WRITE_BYTES <= self.outbox.len() && self.output == Output::Idle && !self.outbox.is_held()
     }
 
+    #[inline]
+    pub(crate) fn report_observed(&mut self) {
+        if self.session.observations().is_some() {
+            client_events::on_observed(self);
+        }
+    }
+
     /// Counts the copies delivered and dropped since the last call.
     pub(crate) fn count(&mut self) {
+        self.report_observed();
         let steps = self.session.take_steps();
         self.queue_metrics.black_box().record_for_client(self.session.client_id().as_str(), &steps);
         let (tally, traffic) = (self.outbox.take_tally(), self.outbox.take_traffic());
@@ -290,7 +304,9 @@ impl ClientState {
     pub(crate) fn look_at_backlog(&mut self) -> BacklogLook {
         let (queued, longest, has_emptied) = self.queue_metrics.take_queue();
         let is_blocked = self.output == Output::Blocked;
-        let is_behind = self.is_staying() && (0 < queued || is_blocked);
+        // The backlog of a worker has alarms of its own.
+        let is_client = !is_of_worker(self.session.client_id().as_str());
+        let is_behind = is_client && self.is_staying() && (0 < queued || is_blocked);
         BacklogLook { queued, longest, is_behind, has_caught_up: has_emptied && !is_blocked }
     }
 

@@ -1,18 +1,21 @@
 //! Admission of a CONNECT: authenticates the client and negotiates the connection's parameters.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use flockmq_auth::external::{ClientGrant, Grant, Login};
 use flockmq_auth::{Denied, Exchange, PasswordCheck, Presented, Proof, Step, UserName};
-use flockmq_mqtt::codec::{Auth, Connect, ReasonCode, UserProperties};
+use flockmq_mqtt::codec::{Auth, Connect, ProtocolVersion, ReasonCode, UserProperties};
 use flockmq_mqtt::session::{Negotiated, Settings};
+use flockmq_runtime::incidents::Who;
+use flockmq_runtime::workers::{Event, EventKind};
 
 use crate::access::Access;
 use crate::bans::Bans;
 use crate::clients::{Client, Clients, Generation, Gone};
 use crate::context::Context;
+use crate::events::is_of_worker;
 use crate::settings::SessionsSettings;
 use crate::topics::TopicRules;
 use crate::wills::Wills;
@@ -199,6 +202,10 @@ impl Gatekeeper {
     /// Runs the checks that follow authentication: bans and session ownership, then rewriting and
     /// authorization of the Will.
     fn settle_will(&self, negotiated: Negotiated) -> Result<Negotiated, ReasonCode> {
+        // The identifier is final only now, since the proven user may replace it.
+        if is_of_worker(negotiated.client_id.as_str()) {
+            return Err(ReasonCode::ClientIdentifierNotValid);
+        }
         self.bans.check(negotiated.client_id.as_str(), negotiated.user.as_deref(), negotiated.address)?;
         self.bans.check_within_tenant(&negotiated)?;
         self.access.check_owner(&negotiated)?;
@@ -327,6 +334,42 @@ impl Gatekeeper {
         // Spread refused clients over the peers.
         let turn = self.context.metrics.connections.get().unsigned_abs() as usize;
         references.get(turn % references.len().max(1)).cloned()
+    }
+
+    /// Raises the event of a CONNECT that has arrived. `user` is its User Name as logs may show it.
+    pub fn report_connect(
+        &self,
+        connect: &Connect<'_>,
+        settings: &Settings,
+        user: Option<&str>,
+        address: SocketAddr,
+    ) {
+        self.context.metrics.events.emit(EventKind::ClientConnect, None, || Event {
+            client_id: Some(
+                settings
+                    .replaced_client_id(&Connect { user_name: user, ..connect.clone() })
+                    .map_or_else(|| connect.client_id.to_owned(), |id| id.to_string()),
+            ),
+            user: user.map(str::to_owned),
+            address: Some(address),
+            protocol_level: Some(connect.version.level()),
+            keep_alive: Some(connect.keep_alive),
+            clean_start: Some(connect.clean_start),
+            ..Event::default()
+        });
+    }
+
+    /// Raises the event of a CONNECT that is refused.
+    pub fn report_refusal(&self, who: Who<'_>, version: ProtocolVersion, reason: ReasonCode) {
+        self.context.metrics.events.emit(EventKind::ClientConnack, None, || Event {
+            client_id: Some(who.client.to_owned()),
+            user: who.user.map(str::to_owned),
+            address: who.address,
+            protocol_level: Some(version.level()),
+            session_present: Some(false),
+            reason: Some(reason.name().to_owned()),
+            ..Event::default()
+        });
     }
 }
 

@@ -16,7 +16,7 @@ use leased::LeasedWire;
 
 use super::access::{Access, lacks_answers};
 use super::bans::Bans;
-use super::clients::{Attached, Burst, Client, ClientState, Clients, LastPackets, Wire};
+use super::clients::{Attached, Burst, Client, Clients, LastPackets, Wire, client_events};
 use super::context::Context;
 use super::sessions::Lifecycle;
 use super::shared::Dispatcher;
@@ -207,7 +207,10 @@ impl Connector {
             if let Some(attached) = attached {
                 burst.touch(&attached.client);
                 self.dispatcher.on_member_back(now, &attached.client, burst);
-                self.auto_subscriber.subscribe(now, &attached, burst);
+                let is_client = !attached.client.is_worker();
+                if is_client {
+                    self.auto_subscriber.subscribe(now, &attached, burst);
+                }
                 // After the automatic subscriptions, which may start or restart replays.
                 self.replayer.advance(now, &attached.client, attached.generation);
                 self.context.metrics.connections.inc();
@@ -229,7 +232,7 @@ impl Connector {
                     self.wills.replicate(now, &negotiated.client_id);
                 }
                 self.clients.hold_answer(&attached.client, attached.generation);
-                if !negotiated.is_assigned() {
+                if is_client && !negotiated.is_assigned() {
                     self.bans.count_connect(now, negotiated);
                 }
                 // A shutdown that has begun meanwhile may have missed this connection.
@@ -274,7 +277,10 @@ impl Connector {
         if let (Some(cluster), Some(epoch)) = (&self.context.cluster, epoch) {
             cluster.session_registry().note_session(client.id(), epoch);
         }
-        client.with_state(ClientState::on_listed);
+        client.with_state(|state| {
+            state.on_listed();
+            client_events::on_connected(state, false);
+        });
         self.context.metrics.sessions.inc();
         Some(Attached { client, generation })
     }
@@ -343,6 +349,7 @@ impl Connector {
             state.withhold(rights);
             let (session, out) = state.session_and_outbox();
             session.on_connected(now, negotiated, true, out);
+            client_events::on_connected(state, true);
             state.replays.iter_mut().for_each(|replays| replays.on_connected());
             Ok((Ok(generation), was_connected.then_some(from), farewell))
         });

@@ -180,7 +180,8 @@ impl Backpressure {
         let topic = rewritten.as_ref().map_or(topic.as_ref(), TopicName::as_ref);
         let is_delayed = matches!(self.topics.look_up_destination(topic).ok()?, Destination::Later(_));
         let (qos, retain) = (publish.qos, publish.retain);
-        let may_be_kept = qos != Qos::AtMostOnce || retain || is_delayed;
+        let workers = self.publish.fan_out.capture.candidates(topic, Some(client.id().as_str()));
+        let may_be_kept = qos != Qos::AtMostOnce || retain || is_delayed || !workers.is_empty();
         if is_store_behind && may_be_kept {
             let publication = Publication {
                 topic,
@@ -196,7 +197,10 @@ impl Backpressure {
                 return Some(Bottleneck::Store);
             }
         }
-        cluster.filter(|_| !is_delayed)?.forwarding().congested(topic, qos, retain).map(Bottleneck::Peer)
+        let forwarding = cluster.filter(|_| !is_delayed)?.forwarding();
+        let of_workers =
+            || workers.iter().find_map(|it| forwarding.congested(it.topic(), Qos::AtLeastOnce, false));
+        forwarding.congested(topic, qos, retain).or_else(of_workers).map(Bottleneck::Peer)
     }
 
     pub(crate) fn is_bottleneck(&self, bottleneck: Bottleneck) -> bool {

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use super::fan_out::FanOut;
 use crate::access::Access;
+use crate::capture::Publisher;
 use crate::clients::Burst;
 use crate::clock_jump::Jump;
 use crate::context::Context;
@@ -294,7 +295,12 @@ impl DelayedMessages {
                 self.forget_delayed(place);
                 continue;
             }
-            self.fan_out.publish_now(now, &later.message.publication(), burst);
+            self.fan_out.publish_now(
+                now,
+                &later.message.publication(),
+                Publisher::Absent(later.author.as_ref()),
+                burst,
+            );
             if let Some(store) = &self.context.store {
                 forget_when_kept(Arc::clone(store), burst.links().take_durability_wait(), place);
             }

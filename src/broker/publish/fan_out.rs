@@ -8,8 +8,10 @@ use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::message::{MessageId, Publication, Step};
 use flockmq_mqtt::session::Copies;
 use flockmq_mqtt::topic::SubscriptionFilter;
+use flockmq_runtime::workers::EventKind;
 
 use super::tap::Tap;
+use crate::capture::{Capture, Publisher};
 use crate::clients::{Burst, Clients};
 use crate::context::Context;
 use crate::retained::Retained;
@@ -24,6 +26,7 @@ pub(crate) struct FanOut {
     subscriptions: Arc<Subscriptions>,
     dispatcher: Arc<Dispatcher>,
     pub(crate) tap: Arc<Tap>,
+    pub(crate) capture: Arc<Capture>,
 }
 
 /// The number of copies made of a message.
@@ -51,6 +54,7 @@ impl FanOut {
         retained: &Arc<Retained>,
         subscriptions: &Arc<Subscriptions>,
         dispatcher: &Arc<Dispatcher>,
+        capture: Arc<Capture>,
     ) -> Self {
         Self {
             context: context.clone(),
@@ -59,6 +63,7 @@ impl FanOut {
             subscriptions: Arc::clone(subscriptions),
             dispatcher: Arc::clone(dispatcher),
             tap: Arc::default(),
+            capture,
         }
     }
 
@@ -68,11 +73,15 @@ impl FanOut {
         &self,
         now: Instant,
         publication: &Publication<'_>,
+        publisher: Publisher<'_>,
         burst: &mut Burst,
     ) -> Reached {
         let (id, publication) = &self.accept(now, publication);
         // Retain before delivering: a replay must not send an older message after this one.
         let stamp = if publication.retain { self.retained.retain(now, publication) } else { None };
+        if self.context.metrics.events.wants(EventKind::MessagePublish) {
+            return self.capture_and_send(now, *id, publication, publisher, stamp, burst);
+        }
         self.send(now, *id, publication, stamp, burst)
     }
 
@@ -81,11 +90,29 @@ impl FanOut {
         &self,
         now: Instant,
         publication: &Publication<'_>,
+        publisher: Publisher<'_>,
         stamp: Option<Stamp>,
         burst: &mut Burst,
     ) -> Reached {
         let (id, publication) = self.accept(now, publication);
-        self.send(now, id, &publication, stamp, burst)
+        self.capture_and_send(now, id, &publication, publisher, stamp, burst)
+    }
+
+    /// Makes the copies for bridges first, so that the message's event precedes those of its deliveries.
+    #[inline(never)]
+    fn capture_and_send(
+        &self,
+        now: Instant,
+        id: Option<MessageId>,
+        publication: &Publication<'_>,
+        publisher: Publisher<'_>,
+        stamp: Option<Stamp>,
+        burst: &mut Burst,
+    ) -> Reached {
+        let captured = self.capture.on_published(now, publication, publisher, burst);
+        let Reached { here, peers } = self.send(now, id, publication, stamp, burst);
+        burst.links().durability_wait().extend(&captured.durability_wait);
+        Reached { here: here + captured.here, peers: peers + captured.peers }
     }
 
     /// Gives a message its id in the cluster, if there is one, and its tag.

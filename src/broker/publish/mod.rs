@@ -21,6 +21,7 @@ use flockmq_runtime::metrics::DropReason;
 pub use tap::{Tap, TapQuery, Tapped, TooManyWatches};
 
 use super::access::{Access, UNANSWERED};
+use super::capture::Publisher;
 use super::clients::{Burst, Client, Clients, Generation};
 use super::context::Context;
 use super::retained::Retained;
@@ -107,15 +108,21 @@ impl PublishHandler {
         }
         let reason = match destination {
             Ok(_) if lacks_disk => ReasonCode::QuotaExceeded,
+            Ok(it) if self.fan_out.capture.refuses(now, &it, &publication, Publisher::Connected(client)) => {
+                let detail = "a bridge has no room, and this version of MQTT has no reason code for that";
+                if close_unacknowledged(client, generation, incoming, ReasonCode::QuotaExceeded, detail) {
+                    return;
+                }
+                ReasonCode::QuotaExceeded
+            }
             Ok(Destination::Now) if self.refuses_to_retain(now, client, generation, &publication) => {
                 self.context.record(now, None, Step::RetainedFull, &publication);
                 ReasonCode::QuotaExceeded
             }
             Ok(destination) => {
                 burst.links().promise_room(); // See `Backpressure::must_wait`.
-                let author =
-                    || Some(client.with_state(|state| state.session.user().cloned()).unwrap_or_default());
-                let reason = self.publish(now, &destination, &publication, author, burst);
+                let reason =
+                    self.publish(now, &destination, &publication, Publisher::Connected(client), burst);
                 self.clients.note_publish(client, burst);
                 reason
             }
@@ -184,22 +191,22 @@ impl PublishHandler {
         }
     }
 
-    /// Publishes a message of one of this node's clients, or keeps it for later with its `author`. Returns the code to
+    /// Publishes a message of one of this node's clients, or keeps it for later with its user. Returns the code to
     /// acknowledge it with.
     pub(super) fn publish(
         &self,
         now: Instant,
         destination: &Destination<'_>,
         publication: &Publication<'_>,
-        author: impl FnOnce() -> Option<Arc<str>>,
+        publisher: Publisher<'_>,
         burst: &mut Burst,
     ) -> ReasonCode {
         match destination {
-            Destination::Now => match self.fan_out.publish_now(now, publication, burst) {
+            Destination::Now => match self.fan_out.publish_now(now, publication, publisher, burst) {
                 Reached { here: 0, peers: 0 } => ReasonCode::NoMatchingSubscribers,
                 Reached { .. } => ReasonCode::Success,
             },
-            Destination::Later(delay) => self.delayed.delay(now, delay, publication, author()),
+            Destination::Later(delay) => self.delayed.delay(now, delay, publication, publisher.author()),
         }
     }
 
@@ -242,7 +249,7 @@ impl PublishHandler {
     fn needs_disk(&self, client: Option<&Client>, publication: &Publication<'_>, is_delayed: bool) -> bool {
         let is_noted =
             publication.qos == Qos::ExactlyOnce && client.is_some_and(|client| self.clients.is_kept(client));
-        if publication.retain || is_delayed || is_noted {
+        if publication.retain || is_delayed || is_noted || self.fan_out.capture.needs_disk(publication) {
             return true;
         }
         if self

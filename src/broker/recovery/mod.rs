@@ -141,7 +141,7 @@ impl Recovery {
         }
         let subscriptions = snapshot.subscriptions.clone();
         let outstanding = std::mem::take(&mut snapshot.outstanding);
-        let session = Session::from_snapshot(id.clone(), snapshot, &self.clients.away_limits());
+        let session = Session::from_snapshot(id.clone(), snapshot, &self.clients.limits_of(&id));
         let kept = Kept::new(store, Some(number), self.clients.settings().queue_memory_max);
         let client = Arc::new(Client::new(session, Some(kept), &self.context.metrics));
         if !self.clients.insert(&client) {

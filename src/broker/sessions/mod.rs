@@ -10,10 +10,11 @@ use expired::{ExpiredSession, ExpiredSessions};
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::session::{ClientId, Closing, Farewell};
 use flockmq_runtime::metrics::{Departure, DropReason};
+use flockmq_runtime::workers::EventKind;
 pub use kick::{Kick, Kicked};
 use parking_lot::Mutex;
 
-use super::clients::{Burst, Client, ClientState, Clients, Due, Generation};
+use super::clients::{Burst, Client, ClientState, Clients, Due, Generation, client_events};
 use super::context::Context;
 use super::shared::Dispatcher;
 use super::subscribe::SubscribeHandler;
@@ -93,6 +94,7 @@ impl Lifecycle {
             if let Some(at) = will_at {
                 self.clients.schedule(at, client, generation, Due::Will);
             }
+            self.wills.publish_events(now, client.id(), &mut burst);
             self.on_farewell(now, client, generation, farewell, &mut burst);
             self.wills.replicate(now, client.id());
             drop(client.with_state(ClientState::end_will));
@@ -179,6 +181,29 @@ impl Lifecycle {
         generation: Generation,
         burst: &mut Burst,
     ) {
+        self.end(now, client, generation, true, burst);
+        self.wills.publish_events(now, client.id(), burst);
+    }
+
+    /// Ends a duplicate of a session. No event is raised, since the client's session is another one.
+    pub(super) fn end_duplicate(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        burst: &mut Burst,
+    ) {
+        self.end(now, client, generation, false, burst);
+    }
+
+    fn end(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        is_reported: bool,
+        burst: &mut Burst,
+    ) {
         let (is_gone, left) = client.with_state(|state| {
             if !state.is_here() || state.generation != generation {
                 // The session has already ended or moved away, or another connection has resumed it.
@@ -188,6 +213,11 @@ impl Lifecycle {
             let shared = state.session.take_shared();
             let pending = state.session.pending();
             let redispatch = state.session.keep_shared_spilled();
+            if is_reported {
+                report_end(now, state);
+            } else {
+                state.session.set_observed(false);
+            }
             if 0 < redispatch {
                 // If the node stops before these are redispatched, the session ends again after the restart.
                 (state.is_redispatching, state.ends_at) = (true, Some(now));
@@ -238,11 +268,15 @@ impl Lifecycle {
             client.with_state(|state| {
                 state.ends_at = farewell.ends_at;
                 state.on_other_head();
+                if !state.session.is_persistent() {
+                    report_end(now, state);
+                }
             });
         }
         if !is_kept {
             self.wills.publish_pending(now, client, client.generation(), burst);
         }
+        self.wills.publish_events(now, client.id(), burst);
         self.wills.replicate(now, client.id());
     }
 
@@ -261,4 +295,15 @@ impl Lifecycle {
     pub(super) fn find_expired(&self, client: &ClientId) -> Option<ExpiredSession> {
         self.expired.lock().find(client).cloned()
     }
+}
+
+/// Raises the events of a session's end: the drops of its messages, and then the end itself.
+fn report_end(now: Instant, state: &mut ClientState) {
+    let reason = match state.ends_at {
+        _ if !state.session.is_persistent() => "disconnected",
+        Some(at) if at <= now => "expired",
+        _ => "discarded",
+    };
+    state.report_observed();
+    client_events::on_ended(state, EventKind::SessionTerminated, reason);
 }

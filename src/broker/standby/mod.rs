@@ -103,7 +103,7 @@ impl StandbyHost for Standby {
             let original = cluster.context().recover_stamp(cluster_stamp(epoch));
             let epoch = adopted_epoch(original, owner, adoption.through, cluster.identity().id);
             let (user, subscriptions) = (snapshot.user.clone(), snapshot.subscriptions.clone());
-            let room = self.clients.away_limits().queue_len_max;
+            let room = self.clients.limits_of(&id).queue_len_max;
             adoption.subscribers.note(&id, (epoch, user), subscriptions, BTreeSet::from([owner]), room);
             self.takeover.inheritance().note(owner, &id, epoch, snapshot.message_ids().collect());
             let client = self.takeover.adopt(now, &id, epoch, clean_since.map(cluster_stamp), snapshot);

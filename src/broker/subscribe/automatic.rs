@@ -83,6 +83,9 @@ impl AutoSubscriber {
                         &"the client has too many subscriptions, or another client holds this one",
                     ));
                 }
+                Err(ReasonCode::NotAuthorized) => {
+                    refused = Some(self.refuse_automatic(&"the filter is reserved for bridges"))
+                }
                 Err(_) => return, // The connection is gone already.
             }
         }

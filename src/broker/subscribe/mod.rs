@@ -11,18 +11,20 @@ pub(super) use automatic::AutoSubscriber;
 pub(super) use fetches::Fetcher;
 use flockmq_auth::Rights;
 use flockmq_cluster::{Reach, RouteKey, Spread};
-use flockmq_mqtt::codec::{PacketId, ProtocolVersion, Qos, ReasonCode, RetainHandling};
+use flockmq_mqtt::codec::{PacketId, ProtocolVersion, Qos, ReasonCode, RetainHandling, SubscribeOptions};
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::session::Subscription;
 use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::incidents::Kind;
 use flockmq_runtime::metrics::ReasonLabel;
+use flockmq_runtime::workers::EventKind;
 use parking_lot::Mutex;
 pub(super) use replay::Replayer;
 
 use super::access::to_keep;
-use super::clients::{Burst, Client, Clients, Generation};
+use super::clients::{Burst, Client, ClientState, Clients, Generation, client_events};
 use super::context::Context;
+use super::events::is_of_worker;
 use super::shared::Dispatcher;
 use super::subscriptions::{Held, Subscriptions};
 
@@ -150,8 +152,7 @@ impl SubscribeHandler {
                 *code = ReasonCode::ImplementationSpecificError;
                 client.tell(Kind::SubscriptionRefused, code.name(), &filter);
             }
-            let remove =
-                || client.with_connection(generation, |session, _| session.on_removed(&filter)).flatten();
+            let remove = || client.with_connected(generation, |state| unsubscribe(state, &filter)).flatten();
             if spread == Spread::Failed && is_new && remove().is_some() {
                 self.remove_subscription(client, &filter);
                 if filter.share().is_some() {
@@ -195,6 +196,9 @@ impl SubscribeHandler {
         generation: Generation,
         subscription: &Subscription,
     ) -> Result<Option<LogPosition>, ReasonCode> {
+        if is_foreign(client, subscription) {
+            return Err(ReasonCode::NotAuthorized);
+        }
         let durable = client.with_connection(generation, |session, _| {
             session.may_subscribe(&subscription.filter).then(|| session.is_persistent())
         });
@@ -214,6 +218,12 @@ impl SubscribeHandler {
             }
             state.replays.iter_mut().for_each(|replays| replays.revise(subscription));
             let is_new = state.session.on_granted(subscription);
+            client_events::on_subscription(
+                state,
+                EventKind::SessionSubscribed,
+                filter,
+                subscription.options.qos,
+            );
             if let Some(replay) = replay.filter(|_| is_new || retain_handling == RetainHandling::SendAlways) {
                 state.replays.get_or_insert_default().put(replay);
             }
@@ -242,7 +252,12 @@ impl SubscribeHandler {
         let mut codes = Vec::with_capacity(filters.len());
         for filter in filters {
             let removed = filter.map(|filter| {
-                let had = client.with_connection(generation, |session, _| session.on_removed(&filter));
+                let had = client.with_connected(generation, |state| {
+                    let qos =
+                        state.session.subscription(&filter).map_or(Qos::AtMostOnce, |it| it.options.qos);
+                    client_events::on_subscription(state, EventKind::ClientUnsubscribe, &filter, qos);
+                    unsubscribe(state, &filter)
+                });
                 had.flatten().map(|_| {
                     self.remove_subscription(client, &filter);
                     if filter.share().is_some() {
@@ -321,7 +336,7 @@ impl SubscribeHandler {
             }
             let refused = state.session.subscriptions().filter(|it| !to_keep(rights, it).is_allowed);
             let refused: Vec<SubscriptionFilter> = refused.map(|it| it.filter).collect();
-            refused.iter().for_each(|filter| _ = state.session.on_removed(filter));
+            refused.iter().for_each(|filter| _ = unsubscribe(state, filter));
             refused
         });
         for filter in &revoked {
@@ -348,7 +363,8 @@ impl SubscribeHandler {
         let durable = client.with_state(|state| state.session.is_persistent());
         let mut position = None;
         for subscription in subscriptions {
-            let is_made = self.subscriptions.add(client, subscription, durable).is_ok();
+            let is_made = !is_foreign(client, subscription)
+                && self.subscriptions.add(client, subscription, durable).is_ok();
             let is_kept = client.with_state(|state| {
                 if is_made && !state.ended {
                     state.session.on_granted(subscription);
@@ -368,6 +384,29 @@ impl SubscribeHandler {
         }
         position
     }
+
+    /// Raises the events of a SUBSCRIBE, before its filters are judged.
+    pub(super) fn report_request(&self, client: &Client, filters: &[Result<Subscription, ReasonCode>]) {
+        let kind = EventKind::ClientSubscribe;
+        if !self.context.metrics.events.wants(kind) {
+            return;
+        }
+        for Subscription { filter, options, .. } in filters.iter().flatten() {
+            client.with_state(|state| client_events::on_subscription(state, kind, filter, options.qos));
+        }
+    }
+}
+
+/// Whether a client would get the events of a worker.
+fn is_foreign(client: &Client, subscription: &Subscription) -> bool {
+    is_of_worker(subscription.filter.filter.as_str()) && !client.is_worker()
+}
+
+/// Removes a subscription from the session, and returns its options if there was one.
+fn unsubscribe(state: &mut ClientState, filter: &SubscriptionFilter) -> Option<SubscribeOptions> {
+    let options = state.session.on_removed(filter)?;
+    client_events::on_subscription(state, EventKind::SessionUnsubscribed, filter, options.qos);
+    Some(options)
 }
 
 fn granted_code(qos: Qos) -> ReasonCode {

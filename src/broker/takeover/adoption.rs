@@ -149,7 +149,7 @@ impl Takeover {
             })
         })?;
         let mut burst = Burst::default();
-        self.lifecycle.end_session(now, client, generation, &mut burst);
+        self.lifecycle.end_duplicate(now, client, generation, &mut burst);
         burst.flush(&self.context);
         Some((epoch, snapshot))
     }
@@ -162,7 +162,7 @@ impl Takeover {
             |state: &ClientState| state.epoch == epoch && state.is_at_rest() && !state.is_connected();
         if let Some(generation) = client.with_state(|state| may_end(state).then_some(state.generation)) {
             let mut burst = Burst::default();
-            self.lifecycle.end_session(now, &client, generation, &mut burst);
+            self.lifecycle.end_duplicate(now, &client, generation, &mut burst);
             burst.flush(&self.context);
         }
     }

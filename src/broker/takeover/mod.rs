@@ -131,6 +131,7 @@ impl Sessions for Takeover {
         if let Some((will, _)) = farewell.and_then(|farewell| farewell.will) {
             self.wills.publish(now, client.id(), &will, &mut burst);
         }
+        self.wills.publish_events(now, client.id(), &mut burst);
         if matches!(reply, TakeoverReply::Nothing) {
             self.lifecycle.end_session(now, &client, generation, &mut burst);
         }
@@ -314,7 +315,7 @@ impl Sessions for Takeover {
                 if matches!(state.moving.as_deref(), Some(Moving::Arriving { .. })) {
                     state.moving = None;
                     if !state.has_been_connected() {
-                        state.session.set_limits(&self.clients.away_limits());
+                        state.session.set_limits(&self.clients.limits_of(client.id()));
                     }
                 }
                 if !is_whole {

@@ -10,6 +10,7 @@ use flockmq_runtime::metrics::DROP_REASONS;
 use proptest::prelude::*;
 
 use super::*;
+use crate::capture::Publisher;
 use crate::{Outcome, Question};
 
 const NAMES: [&str; 4] = ["fin", "gus", "hal", "ida"];
@@ -160,7 +161,12 @@ impl World {
     fn publish(&self, topic: &str, publisher: Option<&str>, qos: Qos, payload: &[u8]) {
         let publication = publication(topic, publisher, qos, payload);
         let mut burst = Burst::default();
-        self.node.broker.fan_out.publish_now(self.node.clock.now(), &publication, &mut burst);
+        self.node.broker.fan_out.publish_now(
+            self.node.clock.now(),
+            &publication,
+            Publisher::Absent(None),
+            &mut burst,
+        );
         self.node.broker.flush(&mut burst);
     }
 

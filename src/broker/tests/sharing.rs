@@ -4,6 +4,7 @@ use flockmq_mqtt::codec::{Publish, Qos, RetainHandling, SubscribeOptions};
 use flockmq_mqtt::session::Room;
 
 use super::*;
+use crate::capture::Publisher;
 
 /// Members `0..count` of `$share/g/+`, with sessions that are kept and a Receive Maximum of `window`.
 fn members(node: &Node, count: usize, window: u16) -> Vec<Peer> {
@@ -350,7 +351,7 @@ fn member_load_matches_the_client_state_after_each_step() {
             publisher: None,
             tag: flockmq_mqtt::message::Tag::NONE,
         };
-        node.broker.fan_out.publish_now(node.clock.now(), &publication, burst);
+        node.broker.fan_out.publish_now(node.clock.now(), &publication, Publisher::Absent(None), burst);
     };
     publish(&mut burst, &[b'x'; 70]);
     check(&peer, "outbox full before the flush", [Room::Full, Room::Queue]);

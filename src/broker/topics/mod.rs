@@ -30,6 +30,8 @@ pub(super) struct TopicRules {
     delay_limits: ArcSwap<DelayedSettings>,
     /// The value of `sys.client_topics`.
     has_client_topics: bool,
+    /// The first levels with `$` that clients may use because a bridge names them.
+    opened_levels: ArcSwap<Vec<String>>,
 }
 
 /// The destination of a client's message. A value proves that clients may publish to the topic.
@@ -56,6 +58,7 @@ impl TopicRules {
             rewrites: ArcSwap::from_pointee(rewrites),
             delay_limits: ArcSwap::from_pointee(delay_limits),
             has_client_topics,
+            opened_levels: ArcSwap::default(),
         }
     }
 
@@ -87,7 +90,17 @@ impl TopicRules {
 
     /// Whether no client's message is published at this topic.
     pub(super) fn is_closed(&self, topic: TopicRef<'_>) -> bool {
-        topic.is_dollar() && (!self.has_client_topics || topic.is_reserved())
+        topic.is_dollar() && (topic.is_reserved() || !self.is_opened(topic))
+    }
+
+    #[cold]
+    fn is_opened(&self, topic: TopicRef<'_>) -> bool {
+        let first = topic.as_str().split('/').next();
+        self.has_client_topics || self.opened_levels.load().iter().any(|level| Some(level.as_str()) == first)
+    }
+
+    pub(super) fn open_levels(&self, levels: Vec<String>) {
+        self.opened_levels.store(Arc::new(levels));
     }
 
     /// Resolves a Topic Name without counting a refusal.

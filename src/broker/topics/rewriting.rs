@@ -25,7 +25,7 @@ impl TopicRules {
         client: &Client,
         topic: TopicRef<'_>,
     ) -> Result<Option<TopicName>, ReasonCode> {
-        let Some(rewrites) = self.rewrites() else { return Ok(None) };
+        let Some(rewrites) = self.rewrites().filter(|_| !client.is_worker()) else { return Ok(None) };
         let Some((delay, rule)) = rule_for(&rewrites, topic) else { return Ok(None) };
         let (user, settings) =
             client.with_state(|state| (state.session.user().cloned(), Arc::clone(state.session.settings())));

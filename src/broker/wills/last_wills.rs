@@ -16,6 +16,7 @@ use flockmq_storage::{LastWill, Store, WillWrite, Write};
 use parking_lot::Mutex;
 
 use super::Wills;
+use crate::capture::Publisher;
 use crate::clients::{Burst, Client};
 use crate::context::cluster_stamp;
 use crate::retained::LateWill;
@@ -213,6 +214,6 @@ impl Wills {
             }
         };
         self.retained.update_gauges();
-        self.fan_out.spread(now, &publication, stamp, burst);
+        self.fan_out.spread(now, &publication, Publisher::Absent(will.author()), stamp, burst);
     }
 }

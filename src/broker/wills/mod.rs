@@ -16,6 +16,7 @@ use last_wills::LastWills;
 use parking_lot::Mutex;
 
 use super::access::Access;
+use super::capture::Publisher;
 use super::clients::{Burst, Client, ClientState, Clients, Generation, PendingWill};
 use super::context::Context;
 use super::publish::{FanOut, PublishHandler};
@@ -76,16 +77,29 @@ impl Wills {
         }
         burst.links().promise_room(); // No publisher can be paused, and the Will is already in memory.
         let outcome = self.topics.destination(publication.topic).map(|destination| {
-            self.publish.publish(now, &destination, &publication, || will.author().cloned(), burst)
+            self.publish.publish(now, &destination, &publication, Publisher::Absent(will.author()), burst)
         });
+        self.note_publish(client);
+        // There is no client to report the error to.
+        if let Err(reason) | Ok(reason @ ReasonCode::QuotaExceeded) = outcome {
+            debug!(%client, ?reason, "a Will is not published");
+        }
+    }
+
+    /// Queues the last events of a connection or session for the bridges. Like a Will, they then precede everything
+    /// that the client does on another node.
+    pub(super) fn publish_events(&self, now: Instant, client: &ClientId, burst: &mut Burst) {
+        if self.context.metrics.events.wants_any() {
+            self.fan_out.capture.queue_events(now, burst);
+            self.note_publish(client);
+        }
+    }
+
+    fn note_publish(&self, client: &ClientId) {
         if let Some(cluster) =
             self.context.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions())
         {
             cluster.publish_order().note_publish(client);
-        }
-        // There is no client to report the error to.
-        if let Err(reason) | Ok(reason @ ReasonCode::QuotaExceeded) = outcome {
-            debug!(%client, ?reason, "a Will is not published");
         }
     }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use flockmq_broker::{BridgeReport, WorkerState};
 use flockmq_cluster::{NodeId, NodeStatus, SeedStatus, Status};
 use flockmq_runtime::incidents::remedy;
 use flockmq_runtime::metrics::{Fullness, ReasonLabel};
@@ -138,6 +139,7 @@ impl Conditions {
             self.of_peers(now, status, peers, &mut found);
             of_node(state, status, own, &mut found);
             found.extend(state.cluster.iter().flat_map(|it| it.seeds()).filter_map(|it| of_seed(own, it)));
+            state.broker.workers().report().iter().for_each(|bridge| of_bridge(bridge, own, &mut found));
             self.of_limits(now, state, own, &mut found);
             found.extend(losses.iter().filter_map(|(reason, count)| of_loss(own, reason, *count)));
         }
@@ -337,6 +339,42 @@ fn of_seed(own: &NodeStatus, SeedStatus { seed, error, .. }: SeedStatus) -> Opti
     Some(Condition::warning("seed_source_down", own, text, remedy).about(&seed).after(SETTLING))
 }
 
+fn of_bridge(
+    BridgeReport { name, workers, differs, .. }: &BridgeReport,
+    own: &NodeStatus,
+    found: &mut Vec<Condition>,
+) {
+    let lead = format!("{}: the bridge {name}", own.name);
+    if let Some(worker) = workers.iter().find(|it| it.state == WorkerState::Retrying) {
+        let text = format!(
+            "{lead} is down: {}.",
+            worker.last_error.as_deref().unwrap_or("it has not connected yet")
+        );
+        let remedy = format!(
+            "Messages wait in its queue. `flockmq bridges test {name} --config FILE` names the cause."
+        );
+        found.push(
+            Condition::warning("bridge_down", own, text, remedy).about(name).critical().after(SETTLING),
+        );
+    }
+    if let Some(worker) = workers.iter().filter(|it| 50 <= it.fill_percent).max_by_key(|it| it.fill_percent) {
+        let text = format!(
+            "{lead} has a queue with {}, {} % of its limit.",
+            several(worker.queued, "message"),
+            worker.fill_percent
+        );
+        let remedy =
+            "Bring its target back, resume the bridge, or raise its `max_queue` and `max_queue_bytes`.";
+        found.push(Condition::warning("bridge_backlog", own, text, remedy).about(name));
+    }
+    if !differs.is_empty() {
+        let text = format!("{lead} is missing or configured otherwise at {}.", differs.join(", "));
+        let remedy =
+            "A node bridges its clients' messages by its own configuration. Give all the same, and reload.";
+        found.push(Condition::warning("bridge_differs", own, text, remedy).about(name).after(SETTLING));
+    }
+}
+
 /// The alarm for a drop reason; `None` where a publisher, a subscriber or a rule has asked for the drop.
 fn of_loss(own: &NodeStatus, reason: &str, count: u32) -> Option<Condition> {
     let (is_broken, advice) = match reason {
@@ -344,6 +382,7 @@ fn of_loss(own: &NodeStatus, reason: &str, count: u32) -> Option<Condition> {
         "retained_full" => (false, "raise the limits in [retained], or remove retained messages"),
         "delayed_full" => (false, "raise the limits in [delayed]"),
         "rewrite_refused" => (false, "correct the [[rewrite]] rule that makes an invalid topic"),
+        "bridge_rejected" => (false, "see the last error in `flockmq bridges`, or set `dead_letter`"),
         "unreadable" => (true, remedy(reason)),
         "storage_failing" => (true, "free space on the disk, or repair it"),
         "link_full" => (true, "a peer takes messages too slowly: check its load and the network"),

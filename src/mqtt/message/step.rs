@@ -75,6 +75,7 @@ impl Step {
     }
 
     /// Whether the step ends a copy without delivering it.
+    #[inline]
     #[must_use]
     pub fn is_drop(self) -> bool {
         Self::QueueFull <= self

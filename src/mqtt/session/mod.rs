@@ -40,7 +40,7 @@ pub use history::History;
 pub use inbound::Incoming;
 use inbound::{Arrival, Inbound};
 pub use mountpoint::{Mountpoint, MountpointError};
-pub use outbound::{Delivery, queued_bytes};
+pub use outbound::{Delivery, Observation, queued_bytes};
 use outbound::{LazyOutbound, Window, release};
 pub use outbox::{Contents, Outbox, Packets, QueueRoom, Slices, Tally, Traffic};
 pub use outlook::{Ahead, Backlog, Outlook, Wait};

@@ -3,6 +3,7 @@
 mod joining;
 mod lazy;
 mod moving;
+mod observing;
 mod pending;
 mod prospects;
 mod spilled;
@@ -15,6 +16,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub(super) use lazy::LazyOutbound;
+use observing::Extras;
+pub use observing::Observation;
 use pending::Pending;
 use spilled::Rest;
 pub(super) use spilled::Spilled;
@@ -87,8 +90,7 @@ pub(super) struct Outbound {
     /// The in-memory front of the queue.
     queue: VecDeque<Pending>,
     queue_bytes: usize,
-    /// The last time that the full queue was scanned for expired messages.
-    cleared_at: Option<Box<Instant>>,
+    pub(super) extras: Extras,
     /// The rest of the queue, which is only on disk.
     spilled: Rest,
     /// Whether newly queued messages also stay in memory, to follow the session to another node.
@@ -200,11 +202,12 @@ impl Outbound {
         if let Some(dropped) = dropped {
             self.queue_bytes -= dropped.bytes();
             self.journal.note(|| dropped.gone());
-            self.steps.note(dropped.tag(&self.history), Step::QueueFull);
+            self.note(&dropped, Step::QueueFull);
         } else {
             let dropped = if is_oldest { self.spilled.pop_front() } else { self.spilled.pop_back() };
             let Some(Spilled { place, name, .. }) = dropped else { return false };
             self.steps.note(self.history.tag(name), Step::QueueFull);
+            self.extras.observe(Step::QueueFull, None);
             self.journal.note(|| Change::Forgotten { place });
         }
         out.tally.queue_full += 1;
@@ -234,7 +237,7 @@ impl Outbound {
         };
         if is_expired(copies.publication(), now) {
             out.tally.expired += 1;
-            return self.steps.note(copies.publication().tag, Step::Expired);
+            return self.note_new(copies, qos, Step::Expired);
         }
         let id = self.next_id();
         if !self.send_copy(copies, qos, delivery, Some(id), window, out) {
@@ -278,15 +281,15 @@ impl Outbound {
     ) {
         let Some(window) = window else {
             out.tally.offline += 1;
-            return self.steps.note(copies.publication().tag, Step::Offline);
+            return self.note_new(copies, Qos::AtMostOnce, Step::Offline);
         };
         if !out.has_room(settings.outbox_bytes_max) {
             out.tally.outbox_full += 1;
-            return self.steps.note(copies.publication().tag, Step::OutboxFull);
+            return self.note_new(copies, Qos::AtMostOnce, Step::OutboxFull);
         }
         if is_expired(copies.publication(), now) {
             out.tally.expired += 1;
-            return self.steps.note(copies.publication().tag, Step::Expired);
+            return self.note_new(copies, Qos::AtMostOnce, Step::Expired);
         }
         let is_sent = self.send_copy(copies, Qos::AtMostOnce, delivery, None, window, out);
         out.traffic.done += u32::from(is_sent);
@@ -302,10 +305,10 @@ impl Outbound {
         window: &Window,
         out: &mut Outbox,
     ) -> bool {
-        let (topic, tag) = (copies.publication().topic, copies.publication().tag);
+        let topic = copies.publication().topic;
         let Some(hidden_len) = window.hidden_len(topic.as_str()) else {
             out.tally.withheld += 1;
-            self.steps.note(tag, Step::NotAuthorized);
+            self.note_new(copies, qos, Step::NotAuthorized);
             return false;
         };
         let mut address = Address {
@@ -319,14 +322,14 @@ impl Outbound {
         };
         if !window.takes(&mut address, |address| copies.encoded_len(address)) {
             out.tally.too_large += 1;
-            self.steps.note(tag, Step::PacketTooLarge);
+            self.note_new(copies, qos, Step::PacketTooLarge);
             return false;
         }
         copies.encode(&address, out);
         out.on_publish(qos, copies.publication().payload.len());
         self.aliases.on_sent(topic.as_str(), address.alias);
         out.tally.delivered += 1;
-        self.steps.note(tag, if packet_id.is_some() { Step::Sent } else { Step::SentAtMostOnce });
+        self.note_new(copies, qos, if packet_id.is_some() { Step::Sent } else { Step::SentAtMostOnce });
         true
     }
 
@@ -349,6 +352,7 @@ impl Outbound {
         if qos == Qos::AtMostOnce {
             let step = pending.send(now, window, None, false, &mut self.aliases, out);
             self.steps.note(message.tag(), step);
+            self.extras.observe(step, Some(&pending));
             let is_sent = u32::from(!step.is_drop());
             out.tally.delivered += is_sent;
             out.traffic.done += is_sent;
@@ -403,7 +407,7 @@ impl Outbound {
     fn start(&mut self, now: Instant, window: &Window, mut pending: Pending, out: &mut Outbox) {
         let id = self.next_id();
         let step = pending.send(now, window, Some(id), false, &mut self.aliases, out);
-        self.steps.note(pending.tag(&self.history), step);
+        self.note(&pending, step);
         if step.is_drop() {
             self.forget(&pending);
             return;
@@ -474,6 +478,7 @@ impl Outbound {
                     }
                     let step = pending.send(now, window, Some(entry.id), true, &mut self.aliases, out);
                     self.steps.note(pending.tag(&self.history), step);
+                    self.extras.observe(step, Some(pending));
                     !step.is_drop()
                 }
                 Stage::Released => {
@@ -520,6 +525,7 @@ impl Outbound {
             Stage::Published(pending) if pending.qos == Qos::ExactlyOnce => {
                 self.history.note(pending.name);
                 self.steps.note(pending.tag(&self.history), Step::Acknowledged);
+                self.extras.observe(Step::Acknowledged, Some(pending));
                 self.weight = self.weight.saturating_sub(entry.weight());
                 let (place, message) = (entry.place, &pending.message);
                 self.journal.note(|| Change::Released { place, id, message: Some(Arc::clone(message)) });
@@ -553,6 +559,7 @@ impl Outbound {
                 Stage::Published(pending) => {
                     self.history.note(pending.name);
                     self.steps.note(pending.tag(&self.history), step);
+                    self.extras.observe(step, Some(pending));
                 }
                 Stage::Released => self.released -= 1,
             }
@@ -578,14 +585,27 @@ impl Outbound {
         while may_make_room && !self.queue_takes(bytes, &max) && self.drop_one(true, out) {}
         if !self.queue_takes(bytes, &max) {
             out.tally.queue_full += 1;
-            return self.steps.note(copies.publication().tag, Step::QueueFull);
+            return self.note_new(copies, qos, Step::QueueFull);
         }
         self.enqueued += 1;
-        self.steps.note(copies.publication().tag, Step::Queued);
+        self.note_new(copies, qos, Step::Queued);
         let name = self.name(copies.id());
         let mut pending = Pending::new(message, qos, delivery, name);
         self.keep(&mut pending, None);
         self.push_back(pending);
+    }
+
+    /// Notes a step of a copy that is being made.
+    #[inline]
+    fn note_new(&mut self, copies: &mut Copies<'_>, qos: Qos, step: Step) {
+        self.steps.note(copies.publication().tag, step);
+        self.extras.observe_new(step, copies, qos);
+    }
+
+    #[inline]
+    fn note(&mut self, pending: &Pending, step: Step) {
+        self.steps.note(pending.tag(&self.history), step);
+        self.extras.observe(step, Some(pending));
     }
 
     /// Notes a step for all in-flight messages, and for the oldest `queued` messages of the queue.

@@ -45,7 +45,7 @@ impl Settings {
             return broken(ReasonCode::NotAuthorized, "user_name_missing");
         }
         let name = connect.user_name.filter(|_| self.user_name_is_client_id).unwrap_or(id);
-        if unmounted_id(name) != name {
+        if unmounted_id(name) != name || name.starts_with("$bridge/") {
             return broken(ReasonCode::ClientIdentifierNotValid, "reserved_client_id");
         }
         Ok(())

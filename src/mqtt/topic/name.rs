@@ -71,7 +71,8 @@ impl<'a> TopicRef<'a> {
     #[must_use]
     #[inline]
     pub fn is_reserved(self) -> bool {
-        const PREFIXES: [&str; 6] = ["$SYS", "$share", "$CONTROL/", "$queue/", "$exclusive/", "$delayed/"];
+        const PREFIXES: [&str; 7] =
+            ["$SYS", "$bridge/", "$share", "$CONTROL/", "$queue/", "$exclusive/", "$delayed/"];
         let is_bridge_state = || {
             let rest = self.0.strip_prefix("$SYS/broker/connection/");
             matches!(rest.and_then(|rest| rest.split_once('/')), Some((_, "state")))

@@ -52,7 +52,7 @@ pub fn remedy(reason: &str) -> &'static str {
             "another user, or a client of another mountpoint, has this identifier: give the client its own, or see auth.bind_sessions and mqtt.mount_client_ids"
         }
         "reserved_client_id" => {
-            "identifiers of the form tenant:MOUNTPOINT+NAME are the node's own: give the client another"
+            "identifiers of the form tenant:MOUNTPOINT+NAME or $bridge/NAME are the node's own: give the client another"
         }
         "version_not_allowed" => {
             "set the client to a version of MQTT that is in mqtt.versions, or add its version there"

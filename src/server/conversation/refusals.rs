@@ -197,6 +197,11 @@ impl Conversation {
             (because, ..) => because,
         };
         self.tell_refused(because, detail);
+        if let Some((client, user)) = names {
+            let who =
+                Who { client, user: user.as_deref(), address: self.entrance.as_ref().map(|it| it.address) };
+            self.shared.broker.gatekeeper().report_refusal(who, self.version, reason);
+        }
         if self.version < ProtocolVersion::V5 && !reason.has_return_code() {
             return End::Ours;
         }

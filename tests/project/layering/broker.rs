@@ -6,12 +6,14 @@ use super::folders::{Folders, folder};
 pub(crate) const BROKER: Folders = Folders {
     module: "broker",
     rows: &[
+        folder("workers", &["connect", "takeover", "sessions", "publish", "capture", "topics", "retained"]),
         folder(
             "admin",
             &[
                 "grants",
                 "sessions",
                 "publish",
+                "capture",
                 "subscribe",
                 "shared",
                 "subscriptions",
@@ -30,8 +32,12 @@ pub(crate) const BROKER: Folders = Folders {
         ),
         folder("takeover", &["sessions", "wills", "subscribe", "subscriptions", "access"]),
         folder("sessions", &["wills", "subscribe", "shared"]),
-        folder("wills", &["publish", "access", "topics", "retained"]),
-        folder("publish", &["shared", "subscriptions", "access", "topics", "persistence", "retained"]),
+        folder("wills", &["publish", "capture", "access", "topics", "retained"]),
+        folder(
+            "publish",
+            &["capture", "shared", "subscriptions", "access", "topics", "persistence", "retained"],
+        ),
+        folder("capture", &["subscribe", "shared", "subscriptions", "topics"]),
         folder("grants", &["subscribe", "access", "topics"]),
         folder("subscribe", &["shared", "subscriptions", "access", "retained"]),
         folder("shared", &["subscriptions", "strategy"]),
@@ -47,7 +53,8 @@ pub(crate) const BROKER: Folders = Folders {
         folder("context", &["backup_watch"]),
         folder("backup_watch", &[]),
         folder("counters", &[]),
+        folder("events", &[]),
         folder("settings", &[]),
     ],
-    open: &["clients", "clock_jump", "context", "counters", "settings"],
+    open: &["clients", "clock_jump", "context", "counters", "events", "settings"],
 };

@@ -208,6 +208,7 @@ pub(crate) const TABLE: &[Row] = &[
         "broker",
         &[
             all("workers"),
+            only("net", &["clock"]),
             all("cluster"),
             all("storage"),
             all("auth"),
@@ -226,7 +227,6 @@ pub(crate) const TABLE: &[Row] = &[
         &[all("workers"), all("topic"), all("codec"), all("tls"), all("net"), all("seeded_bugs")],
         true,
     ),
-    row("workers", &[all("codec")], false),
     row("discovery", &[all("tls"), all("net")], true),
     row("redis_store", &[all("storage"), all("tls"), all("net")], true),
     row(
@@ -271,7 +271,8 @@ pub(crate) const TABLE: &[Row] = &[
     ),
     row("session", &[all("message"), all("topic"), all("codec"), all("seeded_bugs")], false),
     row("tls", &[all("net")], true),
-    row("metrics", &[all("black_box"), all("incidents"), all("logs")], false),
+    row("metrics", &[all("workers"), all("black_box"), all("incidents"), all("logs")], false),
+    row("workers", &[all("codec"), only("net", &["clock"])], false),
     row("black_box", &[all("sorting"), only("net", &["clock"]), only("message", RECORDED)], false),
     row("message", &[all("topic"), all("codec")], false),
     row("log_position", &[], false),

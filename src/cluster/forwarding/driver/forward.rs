@@ -100,7 +100,7 @@ impl Touched {
     }
 
     /// The durability wait that must complete before the last forwarded message is acknowledged.
-    pub(crate) fn durability_wait(&mut self) -> &mut DurabilityWait {
+    pub fn durability_wait(&mut self) -> &mut DurabilityWait {
         &mut self.durability_wait
     }
 
@@ -260,6 +260,27 @@ impl ForwardingDriver {
             }
         }
         (copies, wanted)
+    }
+
+    /// The peers, live or not, that have a route for exactly this topic. A peer whose sessions were adopted has none.
+    #[must_use]
+    pub fn holders(&self, topic: TopicRef<'_>) -> Vec<NodeId> {
+        let offline = self.routing.offline_interest();
+        let has_it = |peer: &NodeId| {
+            offline.filters(*peer, topic).iter().any(|it| it.filter.as_str() == topic.as_str())
+        };
+        let mut holders: Vec<NodeId> = offline.ids().filter(has_it).collect();
+        {
+            let table = self.routing.table();
+            table.for_each_match(topic, |filter, node, route| {
+                let is_exact = route.share.is_none() && filter.as_str() == topic.as_str();
+                holders.extend(table.node(node).filter(|_| is_exact));
+            });
+        }
+        let is_adopted =
+            |link: Arc<Link>| link.queue.is_adopted.load(Ordering::Acquire) || self.has_adopted_routes(&link);
+        holders.retain(|peer| !self.context.links.get(*peer).is_some_and(is_adopted));
+        holders
     }
 
     /// Whether the peer's routes are still those of an incarnation whose sessions are at an adopter.

@@ -36,6 +36,19 @@ pub(crate) trait PeerObserver: Send + Sync {
     fn on_peer(&self, event: PeerEvent);
 }
 
+/// A peer and its state, as this node sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerStanding {
+    /// The peer's Node Id.
+    pub id: NodeId,
+    /// Its latest known incarnation.
+    pub incarnation: u64,
+    /// Its `node.name`.
+    pub name: String,
+    /// Its state.
+    pub state: PeerState,
+}
+
 /// The states of all peers and of this node itself, and the barriers that wait for the peers' acknowledgements.
 pub struct MembershipDriver {
     context: Arc<Context>,
@@ -217,6 +230,18 @@ impl MembershipDriver {
     pub(crate) fn refuses(&self, node: NodeId, incarnation: u64) -> bool {
         let is_over = self.with_peers(|peers| peers.forgotten().refuses(node, incarnation));
         is_over && !seeded_bugs::has(Bug::FloorIgnored)
+    }
+
+    /// Lists all known peers.
+    #[must_use]
+    pub fn standings(&self) -> Vec<PeerStanding> {
+        let standing = |(id, peer): (NodeId, &Peer)| PeerStanding {
+            id,
+            incarnation: peer.incarnation,
+            name: peer.name.clone(),
+            state: peer.state(),
+        };
+        self.with_peers(|peers| peers.iter().map(standing).collect())
     }
 
     /// Live peers that take clients.

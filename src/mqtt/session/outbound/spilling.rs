@@ -121,6 +121,7 @@ impl Outbound {
             let Ok(copy) = copy else {
                 self.journal.note(|| Change::Forgotten { place });
                 self.steps.note(self.history.tag(spilled.name), Step::Unreadable);
+                self.extras.observe(Step::Unreadable, None);
                 out.tally.unreadable += 1;
                 continue;
             };
@@ -131,7 +132,7 @@ impl Outbound {
                 self.queue.push_back(pending);
             } else {
                 self.journal.note(|| pending.gone());
-                self.steps.note(pending.tag(&self.history), Step::NotAuthorized);
+                self.note(&pending, Step::NotAuthorized);
                 out.tally.withheld += 1;
             }
         }
@@ -163,14 +164,28 @@ impl Outbound {
     /// Clears an ended session except for its spilled shared subscription messages, and returns their number.
     pub(in crate::session) fn keep_shared_spilled(&mut self) -> usize {
         self.note_all(self.queue.len(), Step::SessionEnded);
+        let here = self.inflight.iter().filter_map(|entry| entry.pending()).chain(&self.queue);
+        here.for_each(|pending| self.extras.observe(Step::SessionEnded, Some(pending)));
         for spilled in self.spilled.iter().filter(|spilled| spilled.share().is_none()) {
             self.steps.note(self.history.tag(spilled.name), Step::SessionEnded);
+            self.extras.observe(Step::SessionEnded, None);
         }
         self.inflight.clear();
         self.queue.clear();
         self.recount();
         (self.released, self.queue_bytes) = (0, 0);
         self.spilled.keep_shared()
+    }
+
+    pub(in crate::session) fn unacknowledged_bytes(&self) -> usize {
+        self.inflight.iter().filter_map(|entry| entry.pending()).map(Pending::bytes).sum()
+    }
+
+    /// Returns the oldest message, or its position if it is only on the disk.
+    pub(in crate::session) fn oldest(&self) -> Option<Result<Arc<Message>, u64>> {
+        let here = self.inflight.iter().find_map(|entry| entry.pending()).or(self.queue.front());
+        here.map(|it| Ok(Arc::clone(&it.message)))
+            .or_else(|| self.spilled.iter().next().map(|it| Err(it.place)))
     }
 }
 

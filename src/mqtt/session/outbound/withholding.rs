@@ -1,9 +1,11 @@
-//! Removal of pending messages that have expired or are no longer authorized.
+//! Removal of pending messages that have expired, are no longer authorized, or are given up.
 
 use std::time::Instant;
 
 use super::{CLEAR_PAUSE, Outbound, Stage};
+use crate::codec::{PacketId, Qos};
 use crate::message::{Message, Step};
+use crate::session::changes::Change;
 use crate::topic::TopicRef;
 
 impl Outbound {
@@ -17,10 +19,10 @@ impl Outbound {
     /// are skipped, since their expiry is only on disk. Runs at most once a second, since the queue may be
     /// long.
     pub(super) fn drop_expired(&mut self, now: Instant) -> usize {
-        if self.cleared_at.as_ref().is_some_and(|at| now < **at + CLEAR_PAUSE) {
+        if self.extras.cleared_at().is_some_and(|at| now < at + CLEAR_PAUSE) {
             return 0;
         }
-        self.cleared_at = Some(Box::new(now));
+        *self.extras.cleared_at() = Some(now);
         self.retain_queue(Step::Expired, |message| !matches!(message.remaining_expiry(now), Some(Err(_))))
     }
 
@@ -28,7 +30,7 @@ impl Outbound {
     pub(in crate::session) fn withhold(&mut self, is_allowed: impl Fn(&Message) -> bool) -> usize {
         let before = self.load();
         self.retain_queue(Step::NotAuthorized, &is_allowed);
-        let Self { journal, history, steps, .. } = self;
+        let Self { journal, history, steps, extras, .. } = self;
         self.inflight.retain(|entry| {
             let is_kept = match &entry.stage {
                 Stage::Published(pending) => is_allowed(&pending.message),
@@ -37,6 +39,7 @@ impl Outbound {
             if !is_kept {
                 journal.note(|| entry.gone());
                 entry.pending().inspect(|pending| steps.note(pending.tag(history), Step::NotAuthorized));
+                extras.observe(Step::NotAuthorized, entry.pending());
             }
             is_kept
         });
@@ -44,14 +47,41 @@ impl Outbound {
         before - self.load()
     }
 
+    /// Drops an unacknowledged message. Returns false if there is none with this identifier.
+    pub(in crate::session) fn drop_sent(&mut self, id: PacketId, reason: Step) -> bool {
+        self.finish(id, reason, |stage| matches!(stage, Stage::Published(_)))
+    }
+
+    /// Drops up to `max` of the oldest messages and returns their number.
+    pub(in crate::session) fn purge(&mut self, max: usize, reason: Step) -> usize {
+        let before = self.pending();
+        let sent =
+            self.inflight.iter().filter(|entry| entry.pending().is_some_and(|it| it.qos == Qos::AtLeastOnce));
+        let sent: Vec<PacketId> = sent.map(|entry| entry.id).take(max).collect();
+        sent.iter().for_each(|id| _ = self.drop_sent(*id, reason));
+        for _ in sent.len()..max {
+            if let Some(pending) = self.queue.pop_front() {
+                self.queue_bytes -= pending.bytes();
+                self.journal.note(|| pending.gone());
+                self.note(&pending, reason);
+            } else {
+                let Some(spilled) = self.spilled.pop_front() else { break };
+                self.journal.note(|| Change::Forgotten { place: spilled.place });
+                self.steps.note(self.history.tag(spilled.name), reason);
+            }
+        }
+        before - self.pending()
+    }
+
     fn retain_queue(&mut self, reason: Step, is_kept: impl Fn(&Message) -> bool) -> usize {
         let before = self.queue.len();
-        let Self { journal, queue_bytes, history, steps, .. } = self;
+        let Self { journal, queue_bytes, history, steps, extras, .. } = self;
         self.queue.retain(|pending| {
             let is_kept = is_kept(&pending.message);
             if !is_kept {
                 journal.note(|| pending.gone());
                 steps.note(pending.tag(history), reason);
+                extras.observe(reason, Some(pending));
                 *queue_bytes -= pending.bytes();
             }
             is_kept

@@ -1,0 +1,335 @@
+//! Copies messages and events into the queues of the bridges that select them, on the node where they happen.
+//!
+//! A copy is an ordinary message for the persistent session of a worker, with the event as its payload. The folder
+//! `workers` runs those sessions.
+
+mod address;
+mod configured;
+pub(super) mod envelope;
+mod queues;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+pub use address::WorkerAddress;
+pub(super) use address::{ExactTopic, bridge_of};
+use arc_swap::ArcSwap;
+use configured::OVERHEAD_BYTES_MAX;
+pub(super) use configured::{ConfiguredBridge, ConfiguredWorker};
+use flockmq_mqtt::codec::{Qos, REMAINING_LENGTH_MAX};
+use flockmq_mqtt::message::{Publication, Step, Summary, Tag};
+use flockmq_mqtt::topic::TopicRef;
+use flockmq_runtime::metrics::DropReason;
+use flockmq_runtime::net::clock;
+use flockmq_runtime::workers::{Event, EventKind, Selection};
+use queues::{Captured, WorkerQueues};
+
+use super::clients::{Burst, Client, Clients};
+use super::context::Context;
+use super::events::content_of;
+use super::shared::Dispatcher;
+use super::subscribe::SubscribeHandler;
+use super::subscriptions::Subscriptions;
+use super::topics::Destination;
+
+/// The largest payload and properties whose copy is certain to fit an MQTT packet.
+const MESSAGE_BYTES_MAX: usize = REMAINING_LENGTH_MAX as usize - OVERHEAD_BYTES_MAX;
+/// The largest envelope that fits an MQTT packet with any topic.
+const ENVELOPE_BYTES_MAX: usize = REMAINING_LENGTH_MAX as usize - (128 << 10);
+
+/// The source of the facts that a message does not carry.
+#[derive(Clone, Copy)]
+pub(crate) enum Publisher<'a> {
+    /// A client that is sending the message.
+    Connected(&'a Client),
+    /// The user of a Will or a delayed message, which is empty for an anonymous one. The node's own messages have none.
+    Absent(Option<&'a Arc<str>>),
+}
+
+impl Publisher<'_> {
+    /// The user, in the form of [`Publisher::Absent`].
+    pub(crate) fn author(self) -> Option<Arc<str>> {
+        match self {
+            Self::Connected(client) => {
+                Some(client.with_state(|state| state.session.user().cloned()).unwrap_or_default())
+            }
+            Self::Absent(author) => author.cloned(),
+        }
+    }
+}
+
+/// The configured bridges, and the way into their queues.
+pub(crate) struct Capture {
+    context: Context,
+    pub(crate) queues: WorkerQueues,
+    bridges: ArcSwap<Vec<Arc<ConfiguredBridge>>>,
+    /// This node's name.
+    node: OnceLock<String>,
+    /// The bits of the next id for an event that has no tag from a message.
+    next_id: AtomicU64,
+}
+
+/// An event on its way into the queues of one or more bridges.
+struct Offer<'a> {
+    event: Event,
+    /// The message of `message_publish`.
+    original: Option<&'a Publication<'a>>,
+    tag: Tag,
+    /// Made for the first bridge that selects the event.
+    envelope: Option<Vec<u8>>,
+    captured: Captured,
+}
+
+impl Capture {
+    pub(super) fn new(
+        context: &Context,
+        clients: &Arc<Clients>,
+        subscriptions: &Arc<Subscriptions>,
+        dispatcher: &Arc<Dispatcher>,
+        subscribe: &Arc<SubscribeHandler>,
+    ) -> Self {
+        let node =
+            context.cluster.as_ref().map_or_else(rand::random, |cluster| cluster.identity().id.as_u128());
+        Self {
+            context: context.clone(),
+            queues: WorkerQueues::new(context, clients, subscriptions, dispatcher, subscribe),
+            bridges: ArcSwap::default(),
+            node: OnceLock::new(),
+            next_id: AtomicU64::new(Tag::of(node, clock::unix_us(), 0).bits()),
+        }
+    }
+
+    pub(crate) fn set_node(&self, name: &str) {
+        self.node.get_or_init(|| name.to_owned());
+    }
+
+    pub(crate) fn node(&self) -> &str {
+        self.node.get().map_or("", String::as_str)
+    }
+
+    pub(crate) fn bridges(&self) -> Arc<Vec<Arc<ConfiguredBridge>>> {
+        self.bridges.load_full()
+    }
+
+    pub(crate) fn set_bridges(&self, bridges: Vec<Arc<ConfiguredBridge>>) {
+        let listeners = bridges.iter().map(|it| Arc::clone(&it.bridge)).collect();
+        self.bridges.store(Arc::new(bridges));
+        self.context.metrics.events.set_bridges(listeners);
+    }
+
+    /// Whether any bridge takes published messages.
+    #[inline]
+    pub(crate) fn is_on(&self) -> bool {
+        self.context.metrics.events.wants(EventKind::MessagePublish)
+    }
+
+    /// Copies an accepted message for the bridges that select it, in the caller's transaction.
+    pub(crate) fn on_published(
+        &self,
+        now: Instant,
+        publication: &Publication<'_>,
+        publisher: Publisher<'_>,
+        burst: &mut Burst,
+    ) -> Captured {
+        // The publisher's earlier events go first.
+        self.queue_events(now, burst);
+        self.copy_message(now, &self.bridges.load(), publication, publisher, burst)
+    }
+
+    /// Copies a message for those of these bridges that select it.
+    pub(crate) fn copy_message(
+        &self,
+        now: Instant,
+        bridges: &[Arc<ConfiguredBridge>],
+        publication: &Publication<'_>,
+        publisher: Publisher<'_>,
+        burst: &mut Burst,
+    ) -> Captured {
+        let mut offer = None;
+        for bridge in interested(bridges, publication.topic, publication.publisher) {
+            let offer = offer.get_or_insert_with(|| self.offer_of(now, publication, publisher));
+            self.queue(now, bridge, offer, burst);
+        }
+        offer.map(|offer| offer.captured).unwrap_or_default()
+    }
+
+    /// Moves the emitted events into the queues of the bridges. No client may be locked.
+    pub(crate) fn queue_events(&self, now: Instant, burst: &mut Burst) {
+        let _transaction = self.context.transaction();
+        let dropped = self
+            .context
+            .metrics
+            .events
+            .drain(|event| self.copy_event(now, &self.bridges.load(), event, burst));
+        if 0 < dropped {
+            self.context.metrics.dropped(DropReason::QueueFull).inc_by(dropped);
+        }
+    }
+
+    /// Copies an event for those of these bridges that select it.
+    pub(crate) fn copy_event(
+        &self,
+        now: Instant,
+        bridges: &[Arc<ConfiguredBridge>],
+        event: Event,
+        burst: &mut Burst,
+    ) {
+        burst.links().promise_room(); // No publisher can be paused, and the event is already in memory.
+        let mut offer = self.offer(event, None);
+        for bridge in bridges {
+            let Event { kind, message, publisher, .. } = &offer.event;
+            if bridge.may_select(*kind, message.as_ref().map(|it| it.topic.as_str()), publisher.as_deref()) {
+                self.queue(now, bridge, &mut offer, burst);
+            }
+        }
+    }
+
+    fn offer_of<'a>(
+        &self,
+        now: Instant,
+        publication: &'a Publication<'a>,
+        publisher: Publisher<'_>,
+    ) -> Offer<'a> {
+        let (user, address) = match publisher {
+            Publisher::Connected(client) => {
+                let state = client.state.lock();
+                (state.session.user().cloned(), state.address())
+            }
+            Publisher::Absent(author) => (author.filter(|it| !it.is_empty()).cloned(), None),
+        };
+        let event = Event {
+            kind: EventKind::MessagePublish,
+            unix_ns: self.context.metrics.events.next_ns(),
+            client_id: publication.publisher.map(str::to_owned),
+            user: user.map(|user| user.to_string()),
+            address,
+            message: Some(content_of(now, publication)),
+            ..Event::default()
+        };
+        self.offer(event, Some(publication))
+    }
+
+    /// Gives an event its node, and an id that `flockmq why` knows.
+    fn offer<'a>(&self, mut event: Event, original: Option<&'a Publication<'a>>) -> Offer<'a> {
+        let known = original.map(|it| it.tag).filter(|tag| !tag.is_none());
+        let tag = known.unwrap_or_else(|| Tag::from_bits(self.next_id.fetch_add(1, Ordering::Relaxed)));
+        event.id = tag.to_string();
+        if event.node.is_empty() {
+            self.node().clone_into(&mut event.node);
+        }
+        Offer { event, original, tag, envelope: None, captured: Captured::default() }
+    }
+
+    fn queue(&self, now: Instant, bridge: &ConfiguredBridge, offer: &mut Offer<'_>, burst: &mut Burst) {
+        let selection = bridge.bridge.selects(&offer.event);
+        if selection == Selection::Skip {
+            return;
+        }
+        let worker = bridge.worker_for(offer.event.client_id.as_deref());
+        let is_first = offer.envelope.is_none();
+        let envelope = offer.envelope.get_or_insert_with(|| envelope::encode(&offer.event));
+        let mut copy = worker.address.copy(envelope, selection == Selection::ExactlyOnce);
+        if is_first && offer.original.is_none_or(|it| it.tag.is_none()) {
+            let summary = Summary { payload: offer.event.kind.name().as_bytes(), ..copy.summary() };
+            offer.tag = self.context.metrics.black_box.record(now, offer.tag, Step::Accepted, &summary);
+        }
+        let qos = offer.original.map_or(Qos::AtMostOnce, |it| it.qos);
+        // At QoS 2, a copy for a peer is stored together with the publisher's Packet Identifier. The worker's
+        // subscription lowers the QoS again.
+        copy.qos = copy.qos.max(qos);
+        (copy.tag, copy.expires_at) = (offer.tag, offer.original.and_then(|it| it.expires_at));
+        // Messages of a higher QoS are refused in these two cases, before they are accepted.
+        let is_unpromised = qos == Qos::AtMostOnce;
+        let reason = match selection {
+            Selection::Loop => DropReason::BridgeLoop,
+            _ if ENVELOPE_BYTES_MAX < copy.payload.len() => DropReason::PacketTooLarge,
+            _ if copy.expires_at.is_some_and(|at| at <= now) => DropReason::Expired,
+            _ if is_unpromised && self.is_refusing(bridge, worker) => DropReason::QueueFull,
+            _ if is_unpromised && self.lacks_disk(&worker.address) => DropReason::StorageFailing,
+            _ => return self.queues.send(now, &worker.address, copy, &mut offer.captured, burst),
+        };
+        self.context.drop_copies(worker.address.client_id().as_str(), [copy.tag], reason);
+    }
+
+    /// Whether a message must be refused because a bridge could not keep it. Counts the refusal.
+    #[inline]
+    pub(crate) fn refuses(
+        &self,
+        now: Instant,
+        destination: &Destination<'_>,
+        publication: &Publication<'_>,
+        publisher: Publisher<'_>,
+    ) -> bool {
+        publication.qos != Qos::AtMostOnce
+            && self.is_on()
+            && self.lacks_room(now, destination, publication, publisher)
+    }
+
+    #[inline(never)]
+    fn lacks_room(
+        &self,
+        now: Instant,
+        destination: &Destination<'_>,
+        publication: &Publication<'_>,
+        publisher: Publisher<'_>,
+    ) -> bool {
+        let topic = if let Destination::Later(delay) = destination { delay.topic } else { publication.topic };
+        let due = Publication { topic, ..*publication };
+        let is_too_large = MESSAGE_BYTES_MAX < due.payload.len() + due.properties.len();
+        let is_refused = interested(&self.bridges.load(), topic, due.publisher)
+            .filter(|bridge| is_too_large || self.is_refusing(bridge, bridge.worker_for(due.publisher)))
+            .map(|bridge| bridge.bridge.selects(&self.offer_of(now, &due, publisher).event))
+            .any(|selection| matches!(selection, Selection::AtLeastOnce | Selection::ExactlyOnce));
+        if is_refused {
+            let reason = if is_too_large { DropReason::PacketTooLarge } else { DropReason::QueueFull };
+            self.context.metrics.dropped(reason).inc();
+            self.context.record(now, None, reason.step(), publication);
+        }
+        is_refused
+    }
+
+    fn is_refusing(&self, bridge: &ConfiguredBridge, worker: &ConfiguredWorker) -> bool {
+        bridge.never_drops()
+            && match self.queues.find(&worker.address) {
+                Some(client) => bridge.is_refusing(&client.state.lock().session),
+                None => worker.is_full.load(Ordering::Relaxed),
+            }
+    }
+
+    /// The workers that may get a copy of such a message.
+    pub(crate) fn candidates(&self, topic: TopicRef<'_>, publisher: Option<&str>) -> Vec<WorkerAddress> {
+        if !self.is_on() {
+            return Vec::new();
+        }
+        interested(&self.bridges.load(), topic, publisher)
+            .map(|it| it.worker_for(publisher).address.clone())
+            .collect()
+    }
+
+    /// Whether this node may have to store a copy of the message for a bridge.
+    pub(crate) fn needs_disk(&self, publication: &Publication<'_>) -> bool {
+        let workers = self.candidates(publication.topic, publication.publisher);
+        workers.iter().any(|worker| self.is_stored_here(worker, publication.qos))
+    }
+
+    fn lacks_disk(&self, worker: &WorkerAddress) -> bool {
+        self.context.store.as_ref().is_some_and(|store| !store.takes_messages())
+            && self.is_stored_here(worker, Qos::AtLeastOnce)
+    }
+
+    fn is_stored_here(&self, worker: &WorkerAddress, qos: Qos) -> bool {
+        self.queues.is_subscribed(&worker.queue)
+            || self.queues.holders(&worker.queue).is_empty()
+            || self.context.cluster.as_ref().is_some_and(|it| it.forwarding().needs_disk(worker.topic(), qos))
+    }
+}
+
+/// The bridges that may select such a message.
+fn interested<'a>(
+    bridges: &'a [Arc<ConfiguredBridge>],
+    topic: TopicRef<'a>,
+    publisher: Option<&'a str>,
+) -> impl Iterator<Item = &'a Arc<ConfiguredBridge>> {
+    bridges.iter().filter(move |it| it.may_select(EventKind::MessagePublish, Some(topic.as_str()), publisher))
+}

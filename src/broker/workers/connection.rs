@@ -1,0 +1,292 @@
+//! A worker's connection to its session: MQTT packets on the broker's side, and steps on the bridge's.
+
+use std::io;
+use std::iter::Peekable;
+use std::sync::Arc;
+use std::time::Instant;
+use std::vec::IntoIter;
+
+use async_trait::async_trait;
+use bytes::{Bytes, BytesMut};
+use flockmq_mqtt::codec::{
+    self, Packet, PacketId, ProtocolVersion, PubAck, PubComp, PubRec, PubRel, Publish, Qos, ReasonCode,
+    UserProperties,
+};
+use flockmq_mqtt::hashing::HashMap;
+use flockmq_mqtt::topic::TopicRef;
+use flockmq_runtime::metrics::DropReason;
+use flockmq_runtime::net::clock;
+use flockmq_runtime::workers::{Content, FromBroker, SessionClosed, Settlement, ToBroker, WorkerSession};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::retained_replay;
+use super::runner::Runner;
+use crate::capture::envelope;
+use crate::clients::{Attached, Burst, Duty, Gone, Wire};
+use crate::context::Context;
+use crate::events::properties_of;
+
+/// The stand-in for a socket. It is never full, because the two in-flight windows bound its contents.
+#[derive(Default)]
+pub(super) struct WorkerWire {
+    written: Mutex<BytesMut>,
+    /// Wakes all tasks of the connection.
+    changed: Notify,
+}
+
+impl Wire for WorkerWire {
+    fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+        self.written.lock().extend_from_slice(bytes);
+        self.wake();
+        Ok(bytes.len())
+    }
+
+    fn wake(&self) {
+        self.changed.notify_waiters();
+    }
+}
+
+impl WorkerWire {
+    fn next_packet(&self) -> Option<Bytes> {
+        let mut written = self.written.lock();
+        let len = codec::peek(&written, u32::MAX).ok()??.total_len;
+        if len == written.len() {
+            // An idle worker keeps no buffer.
+            return Some(std::mem::take(&mut *written).freeze());
+        }
+        (len < written.len()).then(|| written.split_to(len).freeze())
+    }
+}
+
+/// One connection of a worker.
+pub(super) struct WorkerConnection {
+    runner: Runner,
+    attached: Attached,
+    wire: Arc<WorkerWire>,
+    /// The QoS of each unacknowledged event, which decides between PUBACK and PUBREC.
+    unacknowledged: Mutex<HashMap<PacketId, Qos>>,
+    /// The answers to messages that the session was not given, because it would have closed the connection.
+    refusals: Mutex<Vec<FromBroker>>,
+}
+
+#[async_trait]
+impl WorkerSession for WorkerConnection {
+    async fn receive(&self, steps: &mut Vec<FromBroker>) -> Result<(), SessionClosed> {
+        let before = steps.len();
+        tokio::task::coop::consume_budget().await;
+        loop {
+            let changed = self.wire.changed.notified();
+            self.duty()?;
+            steps.extend(std::iter::from_fn(|| self.wire.next_packet()).filter_map(|it| self.step_of(&it)));
+            steps.append(&mut self.refusals.lock());
+            if before < steps.len() {
+                return Ok(());
+            }
+            changed.await;
+        }
+    }
+
+    async fn send(&self, steps: Vec<ToBroker>) -> Result<(), SessionClosed> {
+        let mut steps = steps.into_iter().peekable();
+        loop {
+            self.duty()?;
+            let mut burst = Burst::default();
+            let taken = self.take_burst(&mut steps, &mut burst);
+            burst.touch(&self.attached.client);
+            burst.flush(self.context());
+            taken.map_err(|Gone| SessionClosed)?;
+            match steps.peek() {
+                None => return Ok(()),
+                Some(ToBroker::Publish(..)) => self.resumed().await?,
+                Some(_) => {}
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    async fn queue_retained(&self) -> Result<(), SessionClosed> {
+        retained_replay::run(&self.runner, || self.duty().map(drop)).await
+    }
+
+    fn may_have_twin(&self) -> bool {
+        self.context().cluster.is_some() && self.context().strict().is_none()
+    }
+}
+
+impl WorkerConnection {
+    pub(super) fn new(runner: Runner, attached: Attached, wire: Arc<WorkerWire>) -> Self {
+        Self { runner, attached, wire, unacknowledged: Mutex::default(), refusals: Mutex::default() }
+    }
+
+    fn context(&self) -> &Context {
+        &self.runner.workers.context
+    }
+
+    /// Does the work of a connection's task until the connection is to end.
+    pub(super) async fn serve(&self) {
+        let Attached { client, generation } = &self.attached;
+        loop {
+            let changed = self.wire.changed.notified();
+            client.settle(*generation);
+            self.runner.workers.clients.send_read(clock::now(), client, *generation);
+            match self.duty() {
+                Err(SessionClosed) => return,
+                Ok(Duty::AwaitRoom | Duty::AwaitRoomOnly) => {
+                    let _transaction = self.context().transaction();
+                    client.on_writable(*generation, clock::now());
+                }
+                Ok(_) => changed.await,
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
+    fn duty(&self) -> Result<Duty, SessionClosed> {
+        match self.attached.client.duty(self.attached.generation) {
+            Duty::Close | Duty::Part { .. } | Duty::TakeLastPackets => Err(SessionClosed),
+            _ if self.context().lacks_lease() => Err(SessionClosed),
+            duty => Ok(duty),
+        }
+    }
+
+    /// Waits while the worker is paused as a publisher.
+    async fn resumed(&self) -> Result<(), SessionClosed> {
+        loop {
+            let changed = self.wire.changed.notified();
+            self.duty()?;
+            if !self.attached.client.state.lock().is_waiting {
+                return Ok(());
+            }
+            changed.await;
+        }
+    }
+
+    fn step_of(&self, packet: &Bytes) -> Option<FromBroker> {
+        let publish = match codec::decode(ProtocolVersion::V5, packet).ok()? {
+            Packet::Publish(publish) => publish,
+            Packet::PubAck(PubAck { packet_id, reason, .. })
+            | Packet::PubRec(PubRec { packet_id, reason, .. }) => {
+                return Some(FromBroker::Published(packet_id, reason));
+            }
+            Packet::PubRel(it) => return Some(FromBroker::Release(it.packet_id)),
+            Packet::PubComp(it) => return Some(FromBroker::Completed(it.packet_id)),
+            _ => return None,
+        };
+        let id = publish.packet_id?;
+        let Some(mut event) = envelope::decode(&packet.slice_ref(publish.payload)) else {
+            _ = self.give_up(clock::now(), id, DropReason::Unreadable);
+            self.attached.client.flush();
+            return None;
+        };
+        if let Some(message) = &mut event.message {
+            message.properties.expiry_s = publish.properties.message_expiry.or(message.properties.expiry_s);
+        }
+        self.unacknowledged.lock().insert(id, publish.qos);
+        let is_exactly_once = publish.qos == Qos::ExactlyOnce;
+        Some(FromBroker::Deliver { id, is_exactly_once, is_repeat: publish.dup, event: Box::new(event) })
+    }
+
+    /// Takes steps until the burst is spent, or a message must wait.
+    fn take_burst(&self, steps: &mut Peekable<IntoIter<ToBroker>>, burst: &mut Burst) -> Result<(), Gone> {
+        let now = clock::now();
+        while !burst.is_spent()
+            && let Some(step) = steps.peek()
+        {
+            let (reason, reason_string, user) = (ReasonCode::Success, None, UserProperties::default());
+            let mut take = |packet| self.runner.host.take_packet(now, &self.attached, packet, burst);
+            match *step {
+                ToBroker::Acknowledge(packet_id, settlement) => {
+                    let qos = self.unacknowledged.lock().remove(&packet_id);
+                    match (drop_reason(settlement), qos) {
+                        (Some(reason), _) => self.give_up(now, packet_id, reason)?,
+                        (None, Some(Qos::AtLeastOnce)) => {
+                            take(Packet::PubAck(PubAck { packet_id, reason, reason_string, user }))?
+                        }
+                        (None, _) => take(Packet::PubRec(PubRec { packet_id, reason, reason_string, user }))?,
+                    }
+                }
+                ToBroker::Complete(packet_id) => {
+                    take(Packet::PubComp(PubComp { packet_id, reason, reason_string, user }))?
+                }
+                ToBroker::Release(packet_id) => {
+                    take(Packet::PubRel(PubRel { packet_id, reason, reason_string, user }))?
+                }
+                ToBroker::Publish(id, ref content) => {
+                    if !self.publish(now, id, content, burst)? {
+                        break;
+                    }
+                }
+            }
+            steps.next();
+        }
+        Ok(())
+    }
+
+    /// Publishes or refuses a message. Returns false if it must wait.
+    fn publish(
+        &self,
+        now: Instant,
+        packet_id: Option<PacketId>,
+        content: &Content,
+        burst: &mut Burst,
+    ) -> Result<bool, Gone> {
+        let user: Vec<(&str, &str)> =
+            content.properties.user.iter().map(|(name, value)| (&**name, &**value)).collect();
+        let publish = Publish {
+            qos: packet_id.map_or(Qos::AtMostOnce, |_| content.qos.max(Qos::AtLeastOnce)),
+            retain: content.retain,
+            packet_id,
+            properties: properties_of(&content.properties, &user),
+            ..Publish::new(&content.topic, &content.payload)
+        };
+        if let Some((code, reason)) = self.fault_of(&publish) {
+            self.context().metrics.dropped(reason).inc();
+            self.refusals.lock().extend(packet_id.map(|id| FromBroker::Published(id, code)));
+            self.wire.wake();
+            return Ok(true);
+        }
+        let (host, Attached { client, generation }) = (&self.runner.host, &self.attached);
+        if host.backpressure().must_wait(now, client, *generation, &publish) {
+            return Ok(false);
+        }
+        burst.on_taken(content.payload.len());
+        host.take_packet(now, &self.attached, Packet::Publish(publish), burst).map(|()| true)
+    }
+
+    /// Makes the checks for which a client would lose its connection.
+    fn fault_of(&self, publish: &Publish<'_>) -> Option<(ReasonCode, DropReason)> {
+        let limits = &self.runner.bridge.limits;
+        let is_topic =
+            |text| TopicRef::parse(text).is_ok_and(|topic| limits.takes_topic(text, topic.levels()));
+        if !is_topic(publish.topic) || !publish.properties.response_topic.is_none_or(is_topic) {
+            return Some((ReasonCode::TopicNameInvalid, DropReason::TopicRefused));
+        }
+        match publish.encoded_len(ProtocolVersion::V5) {
+            Ok(len) if len <= limits.packet_size_max as usize => None,
+            Ok(_) => Some((ReasonCode::PacketTooLarge, DropReason::PacketTooLarge)),
+            Err(_) => Some((ReasonCode::MalformedPacket, DropReason::BridgeRejected)),
+        }
+    }
+
+    /// Drops an unacknowledged event, and sends the next.
+    fn give_up(&self, now: Instant, id: PacketId, reason: DropReason) -> Result<(), Gone> {
+        let _transaction = self.context().transaction();
+        let given_up = self.attached.client.with_connected(self.attached.generation, |state| {
+            let (session, out) = state.session_and_outbox();
+            let was_there = session.give_up(id, reason.step());
+            session.on_drained(now, out);
+            state.queue_metrics.on_dropped(reason, usize::from(was_there));
+        });
+        given_up.ok_or(Gone)
+    }
+}
+
+fn drop_reason(settlement: Settlement) -> Option<DropReason> {
+    match settlement {
+        Settlement::Delivered => None,
+        Settlement::Rejected => Some(DropReason::BridgeRejected),
+        Settlement::Offline => Some(DropReason::Offline),
+        Settlement::Expired => Some(DropReason::Expired),
+    }
+}

@@ -1,0 +1,78 @@
+//! The other nodes, as far as workers concern them. All of it is read from the membership and the route table.
+
+use flockmq_cluster::{Cluster, NodeId, PeerStanding, PeerState, RouteKey, first_nodes};
+
+use super::placement::Whereabouts;
+use crate::capture::{Capture, ConfiguredBridge, ExactTopic, WorkerAddress};
+use crate::context::Context;
+
+/// One look at the flock. A standalone node sees no peers.
+pub(super) struct FlockView<'a> {
+    cluster: Option<&'a Cluster>,
+    capture: &'a Capture,
+    pub(super) peers: Vec<PeerStanding>,
+}
+
+impl<'a> FlockView<'a> {
+    pub(super) fn new(context: &'a Context, capture: &'a Capture) -> Self {
+        let cluster = context.cluster.as_deref();
+        Self { cluster, capture, peers: cluster.map_or_else(Vec::new, |it| it.membership().standings()) }
+    }
+
+    /// The peers that have a route for this topic, and are neither down nor have left.
+    pub(super) fn present_holders(&self, topic: &ExactTopic) -> Vec<NodeId> {
+        let holders = self.capture.queues.holders(topic);
+        let present = self.peers.iter().filter(|it| !matches!(it.state, PeerState::Down | PeerState::Left));
+        present.map(|it| it.id).filter(|id| holders.contains(id)).collect()
+    }
+
+    pub(super) fn whereabouts(&self, bridge: &ConfiguredBridge, worker: &WorkerAddress) -> Whereabouts {
+        let (queues, present) = (&self.capture.queues, self.present_holders(&worker.queue));
+        let is_at_rest =
+            queues.find(worker).map(|it| it.with_state(|state| state.is_here() && state.is_at_rest()));
+        match is_at_rest {
+            Some(true) if present.is_empty() => Whereabouts::Here,
+            Some(true) => Whereabouts::Doubled,
+            Some(false) => Whereabouts::Moving,
+            None if queues.is_subscribed(&worker.queue) => Whereabouts::Moving,
+            None if queues.holders(&bridge.presence).iter().any(|id| present.contains(id)) => {
+                Whereabouts::Elsewhere
+            }
+            None if !present.is_empty() => Whereabouts::Stranded,
+            None if queues.holders(&worker.queue).is_empty() => Whereabouts::Missing,
+            None => Whereabouts::Away,
+        }
+    }
+
+    /// The live peers that have the bridge and take sessions.
+    pub(super) fn candidates(&self, bridge: &ConfiguredBridge) -> Vec<NodeId> {
+        let mut peers = self.cluster.map_or_else(Vec::new, |it| it.membership().heirs());
+        let holders = self.capture.queues.holders(&bridge.presence);
+        peers.retain(|peer| holders.contains(peer));
+        peers
+    }
+
+    /// Whether this node comes before all these peers for the worker.
+    pub(super) fn is_first(&self, worker: &WorkerAddress, peers: &[NodeId]) -> bool {
+        let me = self.cluster.map(|cluster| cluster.identity().id);
+        first_nodes(1, worker.client_id(), peers.iter().copied().chain(me)).pop() == me
+    }
+
+    /// The names of the live peers that lack the bridge or have another configuration of it.
+    pub(super) fn differing(&self, bridge: &ConfiguredBridge) -> Vec<String> {
+        let alike = self.capture.queues.holders(&bridge.version);
+        let others = self.peers.iter().filter(|it| it.state == PeerState::Live && !alike.contains(&it.id));
+        others.map(|it| it.name.clone()).collect()
+    }
+}
+
+/// Advertises or withdraws a route that tells the peers a fact. No message is ever sent to it.
+pub(super) fn signal(context: &Context, topic: &ExactTopic, is_on: bool) {
+    let Some(cluster) = &context.cluster else { return };
+    let key = RouteKey { filter: topic.filter.filter.clone(), share: None, durable: false };
+    if is_on {
+        cluster.routing().advertise(&key);
+    } else {
+        cluster.routing().withdraw(&key);
+    }
+}

@@ -1,0 +1,128 @@
+//! An operator's orders for the workers of a bridge. Each node carries them out on the sessions that it has.
+
+use std::sync::Arc;
+
+use flockmq_cluster::{NodeId, first_nodes};
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_runtime::metrics::DropReason;
+use flockmq_runtime::net::clock;
+use tokio::sync::oneshot;
+
+use super::flock::FlockView;
+use super::{PROGRESS_PAUSE, Workers};
+use crate::capture::{ConfiguredBridge, WorkerAddress, bridge_of};
+use crate::clients::Client;
+use crate::sessions::Kick;
+
+/// The messages that one transaction of a purge drops.
+const PURGE_SLICE: usize = 16_384;
+
+impl Workers {
+    /// The sessions of a bridge's workers on this node, without those that are on the move.
+    fn sessions_of(&self, bridge: &str) -> Vec<(WorkerAddress, Arc<Client>)> {
+        let mut sessions = self.clients.workers();
+        sessions
+            .retain(|it| bridge_of(it.id().as_str()) == Some(bridge) && self.clients.has_session(it.id()));
+        sessions.into_iter().filter_map(|it| Some((WorkerAddress::parse(it.id().as_str())?, it))).collect()
+    }
+
+    /// Pauses or resumes a bridge's workers, and waits until that is stored. Returns their numbers.
+    pub async fn set_paused(&self, bridge: &str, is_paused: bool) -> Vec<u16> {
+        let sessions = self.sessions_of(bridge);
+        for (address, client) in &sessions {
+            let _transaction = self.context.transaction();
+            self.capture.queues.set_paused(address, client, is_paused);
+            if is_paused {
+                disconnect(client);
+            }
+        }
+        self.changed.notify_one();
+        self.stored(sessions).await
+    }
+
+    /// Drops the messages that a bridge's workers have now, and ends the sessions that no configured worker uses.
+    /// Returns the numbers of the workers, and the count of messages.
+    pub async fn purge(&self, bridge: &str) -> (Vec<u16>, usize) {
+        let (sessions, mut purged) = (self.sessions_of(bridge), 0);
+        let configured =
+            self.capture.bridges().iter().find(|it| it.name() == bridge).map_or(0, |it| it.workers.len());
+        for (address, client) in &sessions {
+            let mut left = client.with_state(|state| state.session.pending());
+            if configured <= usize::from(address.number) {
+                self.lifecycle.kick(clock::now(), client.id().as_str(), Kick::Session);
+                purged += left;
+                continue;
+            }
+            while let dropped @ 1.. = self.purge_slice(client, left.min(PURGE_SLICE)) {
+                (left, purged) = (left - dropped, purged + dropped);
+                tokio::time::sleep(PROGRESS_PAUSE).await;
+            }
+        }
+        (self.stored(sessions).await, purged)
+    }
+
+    fn purge_slice(&self, client: &Client, max: usize) -> usize {
+        if max == 0 {
+            return 0;
+        }
+        let (_transaction, reason) = (self.context.transaction(), DropReason::SessionEnded);
+        // The bridge must forget the messages that it is trying to send.
+        disconnect(client);
+        client.with_state(|state| {
+            let dropped = if state.is_at_rest() { state.session.purge(max, reason.step()) } else { 0 };
+            state.queue_metrics.on_dropped(reason, dropped);
+            dropped
+        })
+    }
+
+    /// Waits until the changes of these sessions are stored, unless the store fails. Returns the workers' numbers.
+    async fn stored(&self, sessions: Vec<(WorkerAddress, Arc<Client>)>) -> Vec<u16> {
+        let mut numbers = Vec::new();
+        for (address, client) in sessions {
+            if !self.clients.is_frozen(&client) {
+                let (tell, told) = oneshot::channel::<()>();
+                self.clients.call_when_kept(&client, Box::new(move || drop(tell)));
+                _ = told.await; // The sender is dropped, never used.
+            }
+            numbers.push(address.number);
+        }
+        numbers
+    }
+
+    /// Asks a node to fetch a bridge's workers, which run here until it does. Returns their numbers.
+    #[must_use]
+    pub fn move_to(&self, bridge: &str, to: NodeId) -> Vec<u16> {
+        let sessions = self.sessions_of(bridge);
+        sessions.iter().for_each(|(_, client)| self.offer(client, to));
+        sessions.iter().map(|(address, _)| address.number).collect()
+    }
+
+    /// Offers a worker's session to the first peer that has the bridge. Returns false if either is missing.
+    pub(super) fn hand_over(
+        &self,
+        flock: &FlockView<'_>,
+        bridge: &ConfiguredBridge,
+        worker: &WorkerAddress,
+    ) -> bool {
+        let successor = first_nodes(1, worker.client_id(), flock.candidates(bridge)).pop();
+        self.capture
+            .queues
+            .find(worker)
+            .zip(successor)
+            .inspect(|(client, to)| self.offer(client, *to))
+            .is_some()
+    }
+
+    fn offer(&self, client: &Client, to: NodeId) {
+        if let Some(cluster) = self.context.cluster.as_ref().filter(|it| it.identity().id != to) {
+            let epoch = client.with_state(|state| state.epoch);
+            cluster.takeover().offer_sessions(to, vec![(client.id().clone(), epoch)]);
+        }
+    }
+}
+
+fn disconnect(worker: &Client) {
+    if worker.with_state(|state| state.is_connected()) {
+        worker.give_notice(ReasonCode::AdministrativeAction, None);
+    }
+}

@@ -1,0 +1,180 @@
+//! `flockmq bridges`: the state of the flock's bridges and web-hooks, and the orders for their workers.
+
+use clap::Subcommand;
+use flockmq_runtime::net::ask::encode_segment;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::api::{Target, Unreachable, get, parse, post};
+use super::console::{Failure, say, say_json, say_list, visible};
+use super::listing::span;
+use super::serve::runtime;
+
+const PATH: &str = "/api/v1/bridges";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  flockmq bridges                       the workers of all bridges and web-hooks
+  flockmq bridges cloud --json
+  flockmq bridges pause cloud")]
+pub(super) struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// Show only this bridge or web-hook
+    name: Option<String>,
+    /// Print JSON instead of a table
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Stop a bridge's workers until it is resumed; their queues go on filling
+    #[command(after_help = "Examples:\n  flockmq bridges pause cloud")]
+    Pause(Named),
+    /// Start the workers of a paused bridge
+    #[command(after_help = "Examples:\n  flockmq bridges resume cloud")]
+    Resume(Named),
+    /// Drop the messages that wait for a bridge, also for one that has been removed
+    #[command(after_help = "Examples:\n  flockmq bridges purge cloud")]
+    Purge(Named),
+    /// Move a bridge's workers and their queues to another node
+    #[command(after_help = "Examples:\n  flockmq bridges move cloud node2")]
+    Move {
+        #[command(flatten)]
+        bridge: Named,
+        /// The name or id of the node that is to run the workers
+        #[arg(value_name = "NODE")]
+        to: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct Named {
+    /// The name of the bridge or web-hook
+    name: String,
+}
+
+/// The displayed fields of GET /api/v1/bridges.
+#[derive(Deserialize)]
+struct Listing {
+    bridges: Vec<Bridge>,
+    unreachable: Vec<Unreachable>,
+}
+
+#[derive(Deserialize)]
+struct Bridge {
+    name: String,
+    r#type: String,
+    configured_workers: u16,
+    differs: Vec<String>,
+    workers: Vec<Worker>,
+}
+
+#[derive(Deserialize)]
+struct Worker {
+    number: u16,
+    node: String,
+    state: String,
+    queued: u64,
+    oldest_seconds: u64,
+    last_error: Option<String>,
+}
+
+/// The answer to an order.
+#[derive(Deserialize)]
+struct Outcome {
+    done: bool,
+    purged: u64,
+    unreachable: Vec<Unreachable>,
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    match &arguments.command {
+        None => list(arguments),
+        Some(Command::Pause(bridge)) => order(arguments, bridge, "pause", None, |_| "is paused".to_owned()),
+        Some(Command::Resume(bridge)) => {
+            order(arguments, bridge, "resume", None, |_| "is resumed".to_owned())
+        }
+        Some(Command::Purge(bridge)) => {
+            order(arguments, bridge, "purge", None, |count| format!("is purged: {count} dropped"))
+        }
+        Some(Command::Move { bridge, to }) => {
+            order(arguments, bridge, "move", Some(to), |_| format!("is at {to}"))
+        }
+    }
+}
+
+fn list(arguments: &Arguments) -> Result<(), Failure> {
+    let address = arguments.target.address()?;
+    let path = arguments
+        .name
+        .as_ref()
+        .map_or_else(|| PATH.to_owned(), |it| format!("{PATH}/{}", encode_segment(it)));
+    let value = runtime()?.block_on(get(&address, &path))?;
+    if arguments.json {
+        return say_json(&value);
+    }
+    let Listing { bridges, unreachable } = parse(&address, value)?;
+    let header = ["bridge", "type", "worker", "node", "state", "queued", "oldest", "last error"];
+    say_list(&header, bridges.iter().flat_map(rows).collect(), "there are no bridges")?;
+    for Bridge { name, differs, .. } in bridges.iter().filter(|it| !it.differs.is_empty()) {
+        say(visible(&format!("{name} is missing or configured otherwise at {}", differs.join(", "))))?;
+    }
+    unreachable.iter().try_for_each(|it| say(no_answer(it)))
+}
+
+/// Makes one row for each worker, also for those that no node has reported.
+fn rows(bridge: &Bridge) -> Vec<Vec<String>> {
+    let row = |number: u16, rest: [String; 5]| -> Vec<String> {
+        [bridge.name.clone(), bridge.r#type.clone(), number.to_string()].into_iter().chain(rest).collect()
+    };
+    let known = bridge.workers.iter().map(|it| {
+        let oldest = if it.queued == 0 { String::new() } else { span(it.oldest_seconds) };
+        row(
+            it.number,
+            [
+                it.node.clone(),
+                it.state.clone(),
+                it.queued.to_string(),
+                oldest,
+                it.last_error.clone().unwrap_or_default(),
+            ],
+        )
+    });
+    let missing =
+        (0..bridge.configured_workers).filter(|number| bridge.workers.iter().all(|it| it.number != *number));
+    known.chain(missing.map(|number| row(number, ["", "unknown", "", "", ""].map(str::to_owned)))).collect()
+}
+
+/// Gives an order. `result` words its success from the number of purged messages.
+fn order(
+    arguments: &Arguments,
+    Named { name }: &Named,
+    action: &str,
+    node: Option<&str>,
+    result: impl FnOnce(u64) -> String,
+) -> Result<(), Failure> {
+    let (address, path) = (arguments.target.address()?, format!("{PATH}/{}/{action}", encode_segment(name)));
+    let value = runtime()?.block_on(post(&address, &path, &json!({ "node": node })))?;
+    if arguments.json {
+        say_json(&value)?;
+    }
+    let Outcome { done, purged, unreachable } = parse(&address, value)?;
+    if !done {
+        let causes: Vec<String> = unreachable.iter().map(no_answer).collect();
+        let cause = if causes.is_empty() {
+            "a queue is still between two nodes".to_owned()
+        } else {
+            causes.join("; ")
+        };
+        return Err(Failure::new(format!("the order is not complete: {cause}; see flockmq bridges")));
+    }
+    if arguments.json { Ok(()) } else { say(visible(&format!("{name} {}", result(purged)))) }
+}
+
+fn no_answer(node: &Unreachable) -> String {
+    visible(&format!("no answer from {} ({})", node.name, node.reason))
+}

@@ -1,1 +1,34 @@
 //! Bridges and web-hooks: the clients of other systems. This crate knows nothing of the broker or the cluster.
+//!
+//! The [`rules`] select events and turn them into [`record`]s by [`template`]s. Each type of bridge is a folder and one
+//! arm of `bridge::driver`. Most types implement [`connector::Connector`], and leave batches, retries and dead letters
+//! to the [`pump`]s. A type with a loop of its own implements [`connector::Driver`].
+
+mod bridge;
+pub mod connector;
+pub mod context;
+mod counters;
+mod formats;
+pub mod health;
+mod http;
+mod influxdb;
+pub mod marks;
+pub mod pacer;
+#[cfg(feature = "postgres")]
+mod postgres;
+pub mod probe;
+pub mod pump;
+pub mod record;
+pub mod rules;
+pub mod server;
+pub mod settings;
+pub mod template;
+mod webhook;
+pub mod worker;
+
+pub use bridge::{Bridges, OpenedBridge};
+pub use counters::{BridgeCounters, BridgeMetrics};
+pub use flockmq_mqtt::codec::{ProtocolVersion, Qos};
+pub use formats::Format;
+pub use influxdb::check_write_url;
+pub use webhook::{check_header_name, signing_key};

@@ -1,0 +1,138 @@
+//! A bridge's settings with the contents of the files that they name.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use flockmq_runtime::files::read_at_most;
+use flockmq_runtime::net::{TcpStream, names};
+use flockmq_runtime::secret::Secret;
+use flockmq_runtime::tls;
+use rustls::ClientConfig;
+use tokio::io::AsyncReadExt as _;
+
+use crate::marks;
+use crate::server::Server;
+use crate::settings::{BridgeSettings, TypeSettings};
+
+const TOKEN_BYTES_MAX: u64 = 64 << 10;
+const TLS_FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// The values that all workers of a bridge share.
+#[derive(Debug)]
+pub struct BridgeContext {
+    /// The settings.
+    pub settings: BridgeSettings,
+    /// The authorities, the certificate and the protocols of `alpn`; `None` if no server has TLS.
+    pub tls: Option<Arc<ClientConfig>>,
+    /// The bridge's hash in `flockmq-via`.
+    pub(crate) via: String,
+    /// A hash of the TLS files, by which a reload notices new certificates.
+    pub(crate) tls_digest: u64,
+}
+
+/// The reason for which a bridge cannot start.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{problem}")]
+pub struct BridgeError {
+    /// The key of the bridge's section that is at fault.
+    pub key: &'static str,
+    /// A sentence without secrets.
+    pub problem: String,
+}
+
+impl BridgeError {
+    /// Blames a key.
+    pub fn new(key: &'static str, problem: impl ToString) -> Self {
+        Self { key, problem: problem.to_string() }
+    }
+}
+
+impl BridgeContext {
+    /// Reads the TLS files, so it blocks.
+    ///
+    /// # Errors
+    /// The first file that cannot be used.
+    pub fn open(settings: BridgeSettings) -> Result<Self, BridgeError> {
+        let (cafile, key_pair) = (settings.tls.cafile.as_deref(), settings.tls.key_pair.as_ref());
+        let files = cafile.into_iter().chain(key_pair.map(|pair| pair.cert.as_path()));
+        let contents: Vec<u8> = files.filter_map(|it| read_at_most(it, TLS_FILE_BYTES_MAX).ok()?).flatten().collect();
+        let tls_digest = marks::digest([&*String::from_utf8_lossy(&contents)]);
+        let mut tls = None;
+        if settings.servers.iter().any(|server| server.is_tls) {
+            let mut config = tls::client_config(cafile, key_pair).map_err(|error| {
+                let names_key = key_pair.is_some_and(|it| error.to_string().contains(&*it.key.to_string_lossy()));
+                let of_pair = if names_key { "key" } else { "cert" };
+                BridgeError::new(if tls::client_config(cafile, None).is_err() { "cafile" } else { of_pair }, error)
+            })?;
+            Arc::make_mut(&mut config).alpn_protocols = settings.tls.alpn.iter().map(|it| it.clone().into()).collect();
+            tls = Some(config);
+        }
+        let remote_name = match &settings.own {
+            TypeSettings::Mqtt(own) => own.client_id.as_str(),
+            TypeSettings::Kafka(own) | TypeSettings::Pulsar(own) => own.group.as_deref().unwrap_or_default(),
+            TypeSettings::Postgres | TypeSettings::InfluxDb | TypeSettings::Webhook(_) => "",
+        };
+        let servers: std::collections::BTreeSet<String> = settings.servers.iter().map(Server::to_string).collect();
+        let via = marks::digest([&settings.name, remote_name].into_iter().chain(servers.iter().map(String::as_str)));
+        Ok(Self { settings, tls, via: format!("{via:016x}"), tls_digest })
+    }
+
+    /// Reads `token_file` anew, because tokens expire.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub async fn token(&self) -> Result<Option<Secret>, String> {
+        let Some(path) = &self.settings.token_file else { return Ok(None) };
+        let mut text = String::new();
+        let read = async { tokio::fs::File::open(path).await?.take(TOKEN_BYTES_MAX).read_to_string(&mut text).await };
+        read.await.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        Ok(Some(Secret::new(text.trim_start_matches('\u{feff}').trim())))
+    }
+
+    /// The password, or the token for a system that takes one in its place.
+    ///
+    /// # Errors
+    /// As for [`BridgeContext::token`].
+    pub async fn password(&self) -> Result<Option<Secret>, String> {
+        Ok(self.token().await?.or_else(|| self.settings.login.password.clone()))
+    }
+
+    /// Tries the servers in their order, each for `timeout`.
+    ///
+    /// # Errors
+    /// The failure of each server, behind its address.
+    pub async fn first_server<'a, T, F>(&'a self, connect: impl Fn(&'a Server) -> F) -> Result<T, String>
+    where
+        F: Future<Output = Result<T, String>>,
+    {
+        let mut failures = Vec::new();
+        for server in &self.settings.servers {
+            match within(self.settings.timeout, connect(server)).await.flatten() {
+                Ok(connection) => return Ok(connection),
+                Err(failure) => failures.push(format!("{server}: {failure}")),
+            }
+        }
+        Err(failures.join("; "))
+    }
+
+    /// The time limit for making a client. It lets the client try all servers, and report its own failure first.
+    pub(crate) fn connect_timeout(&self) -> Duration {
+        self.settings.timeout.saturating_mul(u32::try_from(self.settings.servers.len() + 1).unwrap_or(u32::MAX))
+    }
+}
+
+/// Opens a TCP connection.
+///
+/// # Errors
+/// The name has no address, or none answers.
+pub async fn dial(server: &Server) -> Result<TcpStream, String> {
+    names::connect(&server.to_string(), TcpStream::connect).await.map_err(|error| format!("cannot connect: {error}"))
+}
+
+/// Puts a time limit on a call to another system.
+///
+/// # Errors
+/// The time has passed.
+pub async fn within<T>(limit: Duration, call: impl Future<Output = T>) -> Result<T, String> {
+    tokio::time::timeout(limit, call).await.map_err(|_| format!("no answer within {}", humantime::format_duration(limit)))
+}

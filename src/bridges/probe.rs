@@ -1,0 +1,178 @@
+//! `flockmq bridges test`: tries the way to a bridge's target step by step, and sends no message.
+
+use bytes::Bytes;
+use flockmq_mqtt::codec::Qos;
+use flockmq_runtime::net::{clock, dial_tls, names};
+use flockmq_runtime::workers::{Content, ContentProperties, Event, EventKind};
+use serde::Serialize;
+
+use crate::OpenedBridge;
+use crate::connector::printable;
+use crate::context::{BridgeContext, dial, within};
+use crate::record::Record;
+use crate::rules::{OutRule, Target, has_message, parse_topic};
+use crate::server::Server;
+use crate::settings::BridgeKind;
+use crate::template::Scope;
+
+const HIDDEN: &str = "(not shown)";
+/// The client, the user, the node and the id of the sample.
+const SAMPLE_NAME: &str = "test";
+
+/// A step on the way to a target, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProbeStep {
+    /// The server's name has an address.
+    Dns,
+    /// The port accepts a connection.
+    Tcp,
+    /// Both sides accept the handshake.
+    Tls,
+    /// The server accepts the account.
+    Login,
+    /// The topic, URL, table or database can be used.
+    Target,
+}
+
+impl ProbeStep {
+    /// The failure of this step, with a sentence that has no secrets.
+    pub fn failure(self, cause: impl ToString) -> ProbeFailure {
+        ProbeFailure { step: self, cause: cause.to_string() }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Dns => "DNS",
+            Self::Tcp => "TCP",
+            Self::Tls => "TLS",
+            Self::Login => "login",
+            Self::Target => "target",
+        }
+    }
+}
+
+/// The first step that has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProbeFailure {
+    /// The step.
+    pub step: ProbeStep,
+    /// A sentence without secrets.
+    pub cause: String,
+}
+
+/// The outcome of a test.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct ProbeReport {
+    /// The steps of each server up to its first failure, and the step `record` if there was a sample.
+    pub steps: Vec<StepOutcome>,
+    /// The parts of the sample's record with their names, without secrets.
+    pub record: Vec<(String, String)>,
+}
+
+/// One step of a test.
+#[derive(Clone, Debug, Serialize)]
+pub struct StepOutcome {
+    /// The server's address.
+    pub server: Option<String>,
+    /// The step's name.
+    pub step: &'static str,
+    /// The cause of its failure.
+    pub error: Option<String>,
+}
+
+/// Tests every server of a bridge, and renders a sample of a topic and a payload.
+pub async fn run(bridge: &OpenedBridge, sample: Option<(String, Bytes)>) -> ProbeReport {
+    let (context, mut report) = (&bridge.context, ProbeReport::default());
+    let rendered = sample.map(|(topic, payload)| render(context, &topic, payload));
+    let record = rendered.as_ref().and_then(|it| it.as_ref().ok());
+    let servers = &context.settings.servers;
+    for server in servers.iter().map(Some).chain(servers.is_empty().then_some(None)) {
+        let failure = try_server(bridge, server, record.map(|(_, record)| record)).await.err();
+        let is_remote = server.is_some_and(|server| !server.is_socket());
+        for (step, applies) in [
+            (ProbeStep::Dns, is_remote),
+            (ProbeStep::Tcp, is_remote),
+            (ProbeStep::Tls, server.is_some_and(|server| server.is_tls)),
+            (ProbeStep::Login, server.is_some()),
+            (ProbeStep::Target, true),
+        ] {
+            let error = failure.as_ref().filter(|it| it.step == step).map(|it| printable(&it.cause));
+            let has_failed = error.is_some();
+            if applies || has_failed {
+                report.steps.push(StepOutcome { server: server.map(Server::to_string), step: step.name(), error });
+            }
+            if has_failed {
+                break;
+            }
+        }
+    }
+    report.record = record.map(|(rule, record)| describe(rule, record)).unwrap_or_default();
+    report.steps.extend(rendered.map(|it| StepOutcome { server: None, step: "record", error: it.err() }));
+    report
+}
+
+async fn try_server(bridge: &OpenedBridge, server: Option<&Server>, sample: Option<&Record>) -> Result<(), ProbeFailure> {
+    let BridgeContext { settings, tls, .. } = &*bridge.context;
+    if let Some(server) = server.filter(|server| !server.is_socket()) {
+        let address = server.to_string();
+        step(ProbeStep::Dns, within(settings.timeout, names::look_up(&address)).await)?;
+        let stream = step(ProbeStep::Tcp, within(settings.timeout, dial(server)).await)?;
+        // PostgreSQL negotiates TLS in its own protocol.
+        if let Some(tls) = tls.clone().filter(|_| server.is_tls && settings.own.kind() != BridgeKind::Postgres) {
+            step(ProbeStep::Tls, within(settings.timeout, dial_tls(tls, &address, stream)).await)?;
+        }
+    }
+    let probed = within(settings.timeout * 2, bridge.driver.probe(server, sample)).await;
+    probed.map_err(|silence| ProbeStep::Login.failure(silence))?
+}
+
+fn step<T>(step: ProbeStep, outcome: Result<Result<T, impl ToString>, String>) -> Result<T, ProbeFailure> {
+    outcome.map_err(|silence| step.failure(silence))?.map_err(|error| step.failure(error))
+}
+
+fn render<'a>(context: &'a BridgeContext, topic: &str, payload: Bytes) -> Result<(&'a OutRule, Record), String> {
+    let (rules, properties) = (&context.settings.outgoing, ContentProperties::default());
+    let message = Content { topic: parse_topic(topic)?, payload, qos: Qos::AtLeastOnce, retain: false, properties };
+    let is_wanted = |kind: &&EventKind| has_message(**kind) && rules.iter().any(|it| it.covers(**kind, Some(topic)));
+    let event = Event {
+        kind: *EventKind::ALL.iter().find(is_wanted).ok_or("the topic matches no source of a rule for messages")?,
+        id: SAMPLE_NAME.to_owned(),
+        unix_ns: clock::unix_us().saturating_mul(1_000),
+        node: SAMPLE_NAME.to_owned(),
+        client_id: Some(SAMPLE_NAME.to_owned()),
+        user: Some(SAMPLE_NAME.to_owned()),
+        address: Some(([127, 0, 0, 1], 0).into()),
+        message: Some(message),
+        ..Event::default()
+    };
+    let (mut scope, mut problem) = (Scope::new(&event), "`when` is false for this message".to_owned());
+    for rule in rules.iter().filter(|rule| rule.covers(event.kind, Some(topic))) {
+        if rule.mapping.accepts(&mut scope) {
+            return Ok((rule, Record::render(context, &event).map_err(|rejection| rejection.to_string())?));
+        }
+        if let Some(Err(rejection)) = rule.mapping.when.as_ref().map(|when| when.value(&scope)) {
+            problem = format!("`when` is false for this message, because {rejection}");
+        }
+    }
+    Err(problem)
+}
+
+/// Hides the configured text of headers and of the query, where tokens stand.
+fn describe(rule: &OutRule, record: &Record) -> Vec<(String, String)> {
+    let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).trim_end_matches('\n').to_owned();
+    let mut parts = match (&rule.target, record.target.split_once('?')) {
+        (Target::Url(_), Some((path, _))) => vec![("target".to_owned(), format!("{path}?{HIDDEN}"))],
+        _ => vec![("target".to_owned(), record.target.clone())],
+    };
+    parts.extend(record.key.iter().map(|key| ("key".to_owned(), text(key))));
+    for (name, value) in &record.headers {
+        let has_literal = rule.headers.iter().any(|(own, it)| own == name && !it.outline(|_| "").is_empty());
+        parts.push((format!("header {name}"), if has_literal { HIDDEN } else { value }.to_owned()));
+    }
+    parts.push(("body".to_owned(), text(&record.body)));
+    parts.retain(|(_, value)| !value.is_empty());
+    for (index, value) in record.parameters.iter().enumerate() {
+        parts.push((format!("${}", index + 1), value.as_deref().unwrap_or("NULL").to_owned()));
+    }
+    parts
+}

@@ -1,0 +1,71 @@
+//! The loops that move messages between a worker's session and a [`Connector`].
+
+mod incoming;
+mod outgoing;
+mod publisher;
+mod window;
+
+use std::convert::Infallible;
+
+use async_trait::async_trait;
+use flockmq_runtime::workers::{FromBroker, SessionClosed, ToBroker, WorkerSession};
+use outgoing::{Deliveries, Outgoing};
+use publisher::Publisher;
+use tokio::sync::mpsc;
+
+use crate::connector::{Connector, Driver};
+use crate::probe::ProbeFailure;
+use crate::record::Record;
+use crate::server::Server;
+use crate::worker::Worker;
+
+/// The outcome of a loop that runs as long as the session.
+type Ended = Result<Infallible, SessionClosed>;
+
+/// The driver of a connector.
+pub struct Pumps<C>(pub C);
+
+#[async_trait]
+impl<C: Connector> Driver for Pumps<C> {
+    async fn run(&self, worker: &Worker, session: &dyn WorkerSession) {
+        run(&self.0, worker, session).await;
+    }
+
+    async fn probe(&self, server: Option<&Server>, sample: Option<&Record>) -> Result<(), ProbeFailure> {
+        self.0.probe(server, sample).await
+    }
+}
+
+async fn run(connector: &dyn Connector, worker: &Worker, session: &dyn WorkerSession) {
+    let publisher = Publisher::new(worker, session);
+    let outgoing = Outgoing::new(connector, worker, session, &publisher);
+    // There is room for every Packet Identifier, so the answers to the publisher never wait behind events.
+    let (sender, deliveries) = mpsc::channel(u16::MAX.into());
+    let has_incoming = !worker.context.settings.incoming.is_empty();
+    tokio::select! {
+        _ = dispatch(session, &publisher, sender) => {}
+        _ = outgoing.run(deliveries) => {}
+        _ = incoming::run(connector, worker, &publisher), if has_incoming => {}
+    }
+}
+
+/// Hands each step of the broker to the loop that waits for it.
+async fn dispatch(session: &dyn WorkerSession, publisher: &Publisher<'_>, outgoing: mpsc::Sender<Deliveries>) -> Ended {
+    let mut steps = Vec::new();
+    loop {
+        session.receive(&mut steps).await?;
+        let mut deliveries = Vec::new();
+        for step in steps.drain(..) {
+            match step {
+                FromBroker::Deliver { id, event, .. } => deliveries.push((id, event)),
+                FromBroker::Published(id, code) => publisher.on_answer(id, code),
+                // An MQTT bridge of the same name may have left events of QoS 2.
+                FromBroker::Release(id) => session.send(vec![ToBroker::Complete(id)]).await?,
+                FromBroker::Completed(_) => {}
+            }
+        }
+        if !deliveries.is_empty() {
+            outgoing.send(deliveries).await.map_err(|_| SessionClosed)?;
+        }
+    }
+}

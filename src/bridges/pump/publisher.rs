@@ -1,0 +1,109 @@
+//! Publishes a worker's messages, and waits until the broker has stored them.
+
+use std::collections::BTreeMap;
+
+use flockmq_mqtt::codec::{PacketId, Qos, ReasonCode};
+use flockmq_runtime::workers::{Content, SessionClosed, ToBroker, WorkerSession};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::connector::Rejection;
+use crate::health::Direction;
+use crate::worker::Worker;
+
+/// Most messages that one caller hands over at once.
+const CHUNK_MAX: usize = 2_048;
+const CALLERS_MAX: usize = 16;
+const _: () = assert!(CHUNK_MAX * CALLERS_MAX < u16::MAX as usize, "a Packet Identifier is always free");
+
+pub(super) struct Publisher<'a> {
+    worker: &'a Worker,
+    session: &'a dyn WorkerSession,
+    callers: Semaphore,
+    unanswered: Mutex<Unanswered>,
+}
+
+struct Unanswered {
+    last_id: PacketId,
+    waiters: BTreeMap<PacketId, oneshot::Sender<ReasonCode>>,
+}
+
+impl<'a> Publisher<'a> {
+    pub(super) fn new(worker: &'a Worker, session: &'a dyn WorkerSession) -> Self {
+        let unanswered = Mutex::new(Unanswered { last_id: PacketId::MAX, waiters: BTreeMap::new() });
+        Self { worker, session, callers: Semaphore::new(CALLERS_MAX), unanswered }
+    }
+
+    pub(super) fn on_answer(&self, id: PacketId, code: ReasonCode) {
+        if let Some(waiter) = self.unanswered.lock().waiters.remove(&id) {
+            _ = waiter.send(code);
+        }
+    }
+
+    /// Publishes until each message is stored or rejected. Returns the indexes of the rejected ones.
+    pub(super) async fn store(&self, direction: Direction, messages: &[Content]) -> Result<Vec<(usize, Rejection)>, SessionClosed> {
+        let (mut open, mut rejected): (Vec<usize>, _) = ((0..messages.len()).collect(), Vec::new());
+        let (mut backoff, mut count) = (self.worker.backoff(), CHUNK_MAX);
+        while !open.is_empty() {
+            let chunk: Vec<usize> = open.drain(..count.min(open.len())).collect();
+            let (mut refused, mut refusal) = (Vec::new(), None);
+            for (index, code) in self.publish(messages, &chunk).await? {
+                if matches!(code, ReasonCode::QuotaExceeded | ReasonCode::ServerBusy | ReasonCode::UnspecifiedError) {
+                    refused.push(index);
+                    refusal = Some(code);
+                } else if code.is_error() {
+                    rejected.push((index, Rejection::new(format!("this broker has refused it: {}", code.name()))));
+                }
+            }
+            open.splice(..0, refused);
+            // While the broker is full, one message asks for all, so that no later one overtakes it.
+            count = if refusal.is_some() { 1 } else { CHUNK_MAX.min(count * 2) };
+            match refusal {
+                Some(code) => {
+                    self.worker.on_failure(direction, &format!("this broker cannot store a message: {}", code.name()));
+                    tokio::time::sleep(backoff.next_pause()).await;
+                }
+                None => backoff.reset(),
+            }
+        }
+        Ok(rejected)
+    }
+
+    /// Like [`Publisher::store`]. A dead letter that is rejected itself has nowhere to go, and is logged.
+    pub(super) async fn store_dead_letters(&self, direction: Direction, letters: &[Content]) -> Result<(), SessionClosed> {
+        for (_, rejection) in self.store(direction, letters).await? {
+            self.worker.health.on_rejection(&Rejection::new(format!("its dead letter is lost, because {rejection}")));
+        }
+        Ok(())
+    }
+
+    /// Publishes the messages with these indexes once. Returns the answers, which those of QoS 0 do not get.
+    async fn publish(&self, messages: &[Content], indexes: &[usize]) -> Result<Vec<(usize, ReasonCode)>, SessionClosed> {
+        let _turn = self.callers.acquire().await.map_err(|_| SessionClosed)?;
+        let (mut steps, mut answers) = (Vec::new(), Vec::new());
+        for &index in indexes {
+            let message = Content { qos: messages[index].qos.min(Qos::AtLeastOnce), ..messages[index].clone() };
+            let (id, answer) = (message.qos == Qos::AtLeastOnce).then(|| self.unanswered.lock().add()).unzip();
+            answers.extend(answer.map(|answer| (index, answer)));
+            steps.push(ToBroker::Publish(id, Box::new(message)));
+        }
+        self.session.send(steps).await?;
+        let mut codes = Vec::with_capacity(answers.len());
+        for (index, answer) in answers {
+            codes.push((index, answer.await.map_err(|_| SessionClosed)?));
+        }
+        Ok(codes)
+    }
+}
+
+impl Unanswered {
+    fn add(&mut self) -> (PacketId, oneshot::Receiver<ReasonCode>) {
+        self.last_id = self.last_id.next();
+        while self.waiters.contains_key(&self.last_id) {
+            self.last_id = self.last_id.next();
+        }
+        let (waiter, answer) = oneshot::channel();
+        self.waiters.insert(self.last_id, waiter);
+        (self.last_id, answer)
+    }
+}

@@ -1,0 +1,101 @@
+//! The address of another system. Sans-io.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use flockmq_runtime::secret::Secret;
+use percent_encoding::percent_decode_str;
+use url::{Position, Url};
+
+use crate::settings::{BridgeKind, Login};
+
+/// One entry of `servers`. It is displayed as `host:port`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Server {
+    /// A name or an IP address without brackets, or the directory of PostgreSQL's Unix socket.
+    pub host: String,
+    /// The TCP port.
+    pub port: u16,
+    /// Whether the connection has TLS.
+    pub is_tls: bool,
+    /// The path and query of an HTTP URL, which may hold a password, or the name of PostgreSQL's database.
+    pub resource: Secret,
+}
+
+/// The URLs of a type. The first scheme of each list is the usual one.
+struct Schemes {
+    plain: (&'static [&'static str], u16),
+    tls: (&'static [&'static str], u16),
+}
+
+impl Server {
+    /// Reads a URL and the account in it. A bare `host:port` of a broker has TLS if `has_tls_keys`. PostgreSQL's URLs
+    /// are read by the parser of the identity sources instead.
+    ///
+    /// # Errors
+    /// A sentence that quotes nothing of the URL, because any part of a mistyped one may be the password.
+    pub fn parse(kind: BridgeKind, text: &str, has_tls_keys: bool) -> Result<(Self, Login), String> {
+        let Schemes { plain, tls } = match kind {
+            BridgeKind::Mqtt => Schemes { plain: (&["mqtt", "tcp"], 1883), tls: (&["mqtts", "ssl", "tls"], 8883) },
+            BridgeKind::Kafka => Schemes { plain: (&["kafka"], 9092), tls: (&["kafka+ssl", "ssl", "tls"], 9093) },
+            BridgeKind::Pulsar => Schemes { plain: (&["pulsar"], 6650), tls: (&["pulsar+ssl"], 6651) },
+            _ => Schemes { plain: (&["http"], 80), tls: (&["https"], 443) },
+        };
+        let is_http = plain.0[0] == "http";
+        let expected = || {
+            format!(
+                "expected a URL with {}:// or {}:// and one host; in a password, write / ? # as %2F %3F %23",
+                plain.0[0], tls.0[0]
+            )
+        };
+        let url = match text.trim() {
+            text if is_http || text.contains("://") => Url::parse(text),
+            text => Url::parse(&format!("{}://{text}", if has_tls_keys { tls.0[0] } else { plain.0[0] })),
+        };
+        let url = url.map_err(|_| expected())?;
+        let (host, resource) = (url.host_str().unwrap_or_default(), &url[Position::BeforePath..]);
+        let is_tls = tls.0.contains(&url.scheme());
+        let is_valid = (is_tls || plain.0.contains(&url.scheme()))
+            && !(host.is_empty() || host.contains(',') || url.port() == Some(0))
+            && url.fragment().is_none()
+            && (is_http || matches!(resource, "" | "/"));
+        if !is_valid {
+            return Err(expected());
+        }
+        let decode = |text: &str| (!text.is_empty()).then(|| percent_decode_str(text).decode_utf8_lossy().into_owned());
+        let server = Self {
+            host: host.trim_matches(['[', ']']).to_owned(),
+            port: url.port().unwrap_or(if is_tls { tls.1 } else { plain.1 }),
+            is_tls,
+            resource: Secret::new(resource),
+        };
+        Ok((server, Login { user: decode(url.username()), password: url.password().and_then(decode).map(Secret::new) }))
+    }
+
+    /// Whether the host is the directory of a Unix socket.
+    #[must_use]
+    pub fn is_socket(&self) -> bool {
+        self.host.starts_with('/')
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.host.contains(':') {
+            true => write!(f, "[{}]:{}", self.host, self.port),
+            false => write!(f, "{}:{}", self.host, self.port),
+        }
+    }
+}
+
+/// Reads the part of a URL behind `file:`. A path without a leading slash is relative to the working directory.
+///
+/// # Errors
+/// The URL names a host, a variable or no file.
+pub fn file_path(text: &str) -> Result<PathBuf, String> {
+    let path = text.strip_prefix("//").map_or(Some(text), |path| path.starts_with('/').then_some(path));
+    match path.filter(|path| !path.is_empty() && !path.ends_with('/') && !path.contains("${")) {
+        Some(path) => Ok(percent_decode_str(path).decode_utf8_lossy().into_owned().into()),
+        None => Err("expected one fixed file, such as \"file:///var/log/flockmq/events.jsonl\"".to_owned()),
+    }
+}

@@ -1,0 +1,138 @@
+//! One expression of minijinja: a `when`, or the inside of a `${…}`.
+
+use std::fmt;
+use std::sync::{Arc, LazyLock};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior, Value};
+
+use super::variables::{Scope, VARIABLES, Variable};
+use crate::connector::Rejection;
+
+/// Most instructions of one evaluation.
+const FUEL: u64 = 50_000;
+const SOURCE_BYTES_MAX: usize = 4_096;
+
+static ENGINE: LazyLock<Environment<'static>> = LazyLock::new(|| {
+    let mut engine = Environment::new();
+    engine.set_undefined_behavior(UndefinedBehavior::Strict);
+    engine.set_fuel(Some(FUEL));
+    engine.add_filter("base64", |value: Value| {
+        let encoded = value.as_bytes().map(|bytes| STANDARD.encode(bytes));
+        encoded.ok_or_else(|| Error::new(ErrorKind::InvalidOperation, "base64 takes text or bytes"))
+    });
+    engine
+});
+
+/// An expression whose variables, filters and tests exist.
+#[derive(Clone)]
+pub struct Expression {
+    source: String,
+    variables: Vec<Variable>,
+    /// `None` for a bare variable, which needs no engine.
+    compiled: Option<Arc<minijinja::Expression<'static, 'static>>>,
+}
+
+impl Expression {
+    /// Compiles an expression.
+    ///
+    /// # Errors
+    /// A sentence about its syntax, or about a name that does not exist.
+    pub fn parse(source: &str) -> Result<Self, String> {
+        let source = source.trim().to_owned();
+        if SOURCE_BYTES_MAX < source.len() {
+            return Err(format!("an expression has at most {SOURCE_BYTES_MAX} bytes"));
+        }
+        let code: String = outside_strings(&source).map(|(_, c)| c).collect();
+        if code.contains("${") {
+            return Err("an expression names its variables without ${ }, as in json.temp > 30".to_owned());
+        }
+        let compiled = ENGINE.compile_expression_owned(source.clone());
+        let compiled = compiled.map_err(|error| format!("syntax error: {}", error.detail().unwrap_or_default()))?;
+        let mut names = compiled.undeclared_variables(false);
+        let variables: Vec<Variable> = VARIABLES.iter().filter(|(name, _)| names.remove(*name)).copied().collect();
+        if let Some(unknown) = names.iter().min() {
+            let known: Vec<&str> = VARIABLES.iter().map(|(name, _)| *name).collect();
+            return Err(format!("unknown variable {unknown}: there are {}", known.join(", ")));
+        }
+        if code.contains("payload.") && !code.contains(".payload.") {
+            return Err("payload is text: the fields of a JSON payload are json.NAME".to_owned());
+        }
+        check_names(&code, "|", "filter")?;
+        check_names(&code.replace(" is not ", " is "), " is ", "test")?;
+        let is_bare = matches!(variables[..], [(name, _)] if name == source);
+        Ok(Self { source, variables, compiled: (!is_bare).then(|| Arc::new(compiled)) })
+    }
+
+    pub(crate) fn source(&self) -> &str {
+        &self.source
+    }
+
+    /// Whether the expression is true. One that fails is not.
+    pub(crate) fn holds(&self, scope: &Scope<'_>) -> bool {
+        self.evaluate(scope).is_ok_and(|value| value.is_true())
+    }
+
+    /// The value, which is never undefined.
+    pub(crate) fn value(&self, scope: &Scope<'_>) -> Result<Value, Rejection> {
+        match self.evaluate(scope) {
+            Ok(value) if !value.is_undefined() => Ok(value),
+            Err(error) if error.kind() != ErrorKind::UndefinedError => {
+                Err(self.rejection(&format!("has failed: {}", error.kind())).with_detail(error.detail().unwrap_or_default()))
+            }
+            _ => Err(self.rejection("has no value")),
+        }
+    }
+
+    pub(crate) fn rejection(&self, problem: &str) -> Rejection {
+        Rejection::new(format!("${{{}}} {problem}", self.source))
+    }
+
+    fn evaluate(&self, scope: &Scope<'_>) -> Result<Value, Error> {
+        let mut values = self.variables.iter().filter_map(|(name, compute)| Some((*name, compute(scope)?)));
+        match &self.compiled {
+            Some(compiled) => compiled.eval(Value::from_pairs(values)),
+            None => Ok(values.next().map_or(Value::UNDEFINED, |(_, value)| value)),
+        }
+    }
+}
+
+impl PartialEq for Expression {
+    fn eq(&self, other: &Self) -> bool {
+        self.source == other.source
+    }
+}
+
+impl fmt::Debug for Expression {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.source)
+    }
+}
+
+/// Checks the name behind each `operator`. The engine itself would notice an unknown one only at the first message.
+fn check_names(code: &str, operator: &str, kind: &str) -> Result<(), String> {
+    for rest in code.split(operator).skip(1) {
+        let name: String = rest.trim_start().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
+        let question = ENGINE.compile_expression_owned(format!("'{name}' is {kind}"));
+        if !question.and_then(|it| it.eval(())).is_ok_and(|answer| answer.is_true()) {
+            return Err(format!("unknown {kind} {name}"));
+        }
+    }
+    Ok(())
+}
+
+/// The characters of an expression that are not part of a string literal, with their offsets.
+pub(super) fn outside_strings(source: &str) -> impl Iterator<Item = (usize, char)> {
+    let (mut quote, mut is_escaped) = (None, false);
+    source.char_indices().filter(move |&(_, c)| {
+        match quote {
+            None if matches!(c, '"' | '\'') => quote = Some(c),
+            None => return true,
+            Some(_) if is_escaped => is_escaped = false,
+            Some(open) if c == open => quote = None,
+            Some(_) => is_escaped = c == '\\',
+        }
+        false
+    })
+}

@@ -1,0 +1,190 @@
+//! Posts events to an HTTP service.
+
+mod file;
+mod signature;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use aws_lc_rs::hmac::Key;
+use bytes::Bytes;
+use flockmq_runtime::net::{clock, dial_tls};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, TRANSFER_ENCODING};
+use hyper::{HeaderMap, Method, StatusCode};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use serde::de::IgnoredAny;
+pub use signature::signing_key;
+
+use crate::connector::{Batching, Connector, Driver, Rejection, SendError, Sink};
+use crate::context::{BridgeContext, BridgeError, dial};
+use crate::http::{HttpTarget, is_rejection, status_line};
+use crate::marks;
+use crate::probe::{ProbeFailure, ProbeStep};
+use crate::pump::Pumps;
+use crate::record::Record;
+use crate::rules::Target;
+use crate::server::Server;
+use crate::settings::WebhookSettings;
+
+/// Most bytes of a batch, which is a little less than nginx takes by default.
+const BATCH_BYTES_MAX: usize = 1_000_000;
+/// The ASCII characters that are percent-encoded in `flockmq-topic`.
+const ENCODED_IN_TOPIC: &AsciiSet = &CONTROLS.add(b'%');
+
+/// Checks the name of a configured header.
+///
+/// # Errors
+/// HTTP does not allow the name, or the header follows from the body.
+pub fn check_header_name(name: &str) -> Result<(), String> {
+    match name.parse::<HeaderName>() {
+        Ok(name) if name == CONTENT_LENGTH || name == TRANSFER_ENCODING => Err(format!("{name} follows from the body, and cannot be set")),
+        Ok(_) => Ok(()),
+        Err(_) => Err("a header's name is invalid".to_owned()),
+    }
+}
+
+pub(crate) fn open(context: Arc<BridgeContext>, own: &WebhookSettings) -> Result<Box<dyn Driver>, BridgeError> {
+    if let Some(path) = &own.file {
+        return Ok(Box::new(Pumps(file::LineFile::new(path.clone()))));
+    }
+    let server = context.settings.servers.first().cloned().ok_or_else(|| BridgeError::new("url", "has to be set"))?;
+    let key = own.secret.as_ref().map(signing_key).transpose().map_err(|it| BridgeError::new("secret_file", it))?;
+    Ok(Box::new(Pumps(Webhook { context, server, key, batch: own.batch.into() })))
+}
+
+#[derive(Clone)]
+struct Webhook {
+    context: Arc<BridgeContext>,
+    server: Server,
+    key: Option<Key>,
+    batch: usize,
+}
+
+impl Webhook {
+    async fn target(&self) -> Result<HttpTarget, ProbeFailure> {
+        HttpTarget::new(&self.context, &self.server, "Bearer").await
+    }
+
+    /// Joins records into one with a JSON array. Its id follows from theirs.
+    fn join(&self, batch: &[&Record]) -> Record {
+        let bodies: Vec<&[u8]> = batch.iter().map(|record| &record.body[..]).collect();
+        let ids = || batch.iter().filter_map(|record| record.header(marks::ID));
+        let id = format!("{}+{:016x}", ids().next().unwrap_or_default(), marks::digest(ids()));
+        let own = [(marks::ID.to_owned(), id), (marks::VIA.to_owned(), self.context.via.clone())];
+        Record {
+            body: [b"[", &bodies.join(&b',')[..], b"]"].concat().into(),
+            headers: configured_headers(batch[0]).cloned().chain(own).collect(),
+            ..batch[0].clone()
+        }
+    }
+
+    fn headers(&self, record: &Record) -> Result<HeaderMap, hyper::http::Error> {
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_TYPE, content_type(record));
+        headers.insert(CONTENT_LENGTH, record.body.len().into());
+        for (name, value) in &record.headers {
+            let value = match name.as_str() {
+                marks::TOPIC => utf8_percent_encode(value, ENCODED_IN_TOPIC).to_string().try_into()?,
+                _ => value.try_into()?,
+            };
+            headers.insert(HeaderName::try_from(name)?, value);
+        }
+        if let Some(key) = &self.key {
+            let id = record.header(marks::ID).unwrap_or("test");
+            for (name, value) in signature::headers(key, id, clock::unix_ms() / 1_000, &record.body) {
+                headers.insert(name, value.try_into()?);
+            }
+        }
+        Ok(headers)
+    }
+
+    /// A record with those parts of the URL and of the headers that no message changes.
+    fn fixed_parts(&self) -> Record {
+        let mut record = Record::default();
+        for rule in &self.context.settings.outgoing {
+            if let Target::Url(url) = &rule.target {
+                record.target = url.outline(|_| "test");
+                record.is_target_templated = url.as_fixed().is_none() && !url.prefix().contains('?');
+            }
+            record.headers.extend(rule.headers.iter().map(|(name, value)| (name.clone(), value.outline(|_| "test"))));
+        }
+        record
+    }
+}
+
+#[async_trait]
+impl Connector for Webhook {
+    fn batching(&self) -> Batching {
+        Batching { records_max: self.batch, bytes_max: BATCH_BYTES_MAX, open_max: self.context.settings.inflight_max.into() }
+    }
+
+    fn can_batch(&self, first: &Record, next: &Record) -> bool {
+        first.target == next.target && configured_headers(first).eq(configured_headers(next))
+    }
+
+    async fn sink(&self, _: u16) -> Result<Box<dyn Sink>, String> {
+        Ok(Box::new(Poster { hook: self.clone(), target: self.target().await.map_err(|failure| failure.cause)? }))
+    }
+
+    /// Asks with methods that change nothing. Some frameworks know a route for POST only when asked with OPTIONS, and
+    /// only that answer has a body that explains a status 400.
+    async fn probe(&self, _: Option<&Server>, sample: Option<&Record>) -> Result<(), ProbeFailure> {
+        let record = Record { body: Bytes::new(), ..sample.cloned().unwrap_or_else(|| self.fixed_parts()) };
+        let headers = self.headers(&record).map_err(|error| ProbeStep::Target.failure(error))?;
+        let target = self.target().await?;
+        let mut response = target.send(Method::HEAD, &record.target, headers.clone(), Bytes::new()).await?;
+        if matches!(response.status(), StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST) {
+            response = target.send(Method::OPTIONS, &record.target, headers, Bytes::new()).await?;
+        }
+        match response.status().as_u16() {
+            404 | 410 if sample.is_none() && record.is_target_templated => Ok(()),
+            404 | 410 | 500 | 502.. => Err(ProbeStep::Target.failure(status_line(&response))),
+            _ => Ok(()),
+        }
+    }
+}
+
+struct Poster {
+    hook: Webhook,
+    target: HttpTarget,
+}
+
+#[async_trait]
+impl Sink for Poster {
+    async fn send(&self, batch: &[&Record]) -> Result<Vec<(usize, Rejection)>, SendError> {
+        let joined = (1 < self.hook.batch).then(|| self.hook.join(batch));
+        let record = joined.as_ref().unwrap_or(batch[0]);
+        let headers = self.hook.headers(record).map_err(|error| SendError::Rejected(Rejection::new(error.to_string())))?;
+        let response = self.target.send(Method::POST, &record.target, headers, record.body.clone()).await;
+        let response = response.map_err(|failure| SendError::Failed(failure.cause))?;
+        let is_missing = matches!(response.status(), StatusCode::NOT_FOUND | StatusCode::GONE);
+        // The body of the answer is not quoted, because it may repeat the URL or the headers.
+        if response.status().is_success() {
+            Ok(Vec::new())
+        } else if is_rejection(&response) || (is_missing && record.is_target_templated) {
+            Err(SendError::Rejected(Rejection::new(status_line(&response))))
+        } else {
+            Err(SendError::Failed(status_line(&response)))
+        }
+    }
+
+    async fn check(&self) -> Result<(), String> {
+        let stream = dial(&self.hook.server).await?;
+        let Some(tls) = self.hook.context.tls.clone() else { return Ok(()) };
+        let handshake = dial_tls(tls, &self.hook.server.to_string(), stream).await;
+        handshake.map(drop).map_err(|error| format!("cannot connect: {error}"))
+    }
+}
+
+fn configured_headers(record: &Record) -> impl Iterator<Item = &(String, String)> {
+    record.headers.iter().filter(|(name, _)| ![marks::ID, marks::VIA, marks::TOPIC].contains(&name.as_str()))
+}
+
+/// Follows from the body alone. A client's Content Type could draw a status 415, which is retried for ever.
+fn content_type(record: &Record) -> HeaderValue {
+    HeaderValue::from_static(match str::from_utf8(&record.body) {
+        Ok(text) if record.is_json || serde_json::from_str::<IgnoredAny>(text).is_ok() => "application/json",
+        Ok(_) => "text/plain; charset=utf-8",
+        Err(_) => "application/octet-stream",
+    })
+}

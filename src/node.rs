@@ -1,5 +1,6 @@
 //! The composition root: makes one node out of its parts, and takes it down in reverse order.
 
+mod bridges;
 mod check;
 mod cluster_credentials;
 mod http_files;
@@ -16,6 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use bridges::probe_bridge;
 pub use check::check;
 use flockmq_auth::Authenticator;
 use flockmq_broker::{Broker, DrainOrder, DrainReport, LAST_PACKETS_WAIT_MAX, Remains};
@@ -330,6 +332,7 @@ pub fn all_metrics() -> Metrics {
     flockmq_broker::BrokerMetrics::new(&metrics);
     flockmq_server::ServerMetrics::new(&metrics);
     flockmq_http::HttpMetrics::new(&metrics);
+    flockmq_bridges::BridgeMetrics::new(&metrics);
     flockmq_identity::IdentityMetrics::new(&metrics);
     metrics
 }

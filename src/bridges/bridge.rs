@@ -6,7 +6,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use flockmq_mqtt::codec::Qos;
 use flockmq_runtime::net::clock;
-use flockmq_runtime::workers::{Bridge, Event, EventKind, Selection, WorkerSession, WorkerSettings, WorkerStatus};
+use flockmq_runtime::workers::{
+    Bridge, Event, EventKind, Selection, WorkerSession, WorkerSettings, WorkerStatus,
+};
 use parking_lot::Mutex;
 
 use crate::connector::Driver;
@@ -26,7 +28,12 @@ fn driver(context: &Arc<BridgeContext>) -> Result<Box<dyn Driver>, BridgeError> 
         #[cfg(feature = "postgres")]
         TypeSettings::Postgres => Box::new(Pumps(crate::postgres::Postgres(shared))),
         #[allow(unreachable_patterns, reason = "a build may have every type")]
-        other => return Err(BridgeError::new("type", format!("this program has no client for {}", other.kind().name()))),
+        other => {
+            return Err(BridgeError::new(
+                "type",
+                format!("this program has no client for {}", other.kind().name()),
+            ));
+        }
     })
 }
 
@@ -58,7 +65,11 @@ impl Bridges {
     /// Begins without bridges.
     #[must_use]
     pub fn new(node_name: String, metrics: BridgeMetrics) -> Self {
-        Self { host: Arc::new(Host { name: node_name, ..Host::default() }), metrics, active: Mutex::default() }
+        Self {
+            host: Arc::new(Host { name: node_name, ..Host::default() }),
+            metrics,
+            active: Mutex::default(),
+        }
     }
 
     /// Notes that clients can connect from now on, which starts `start_delay`.
@@ -71,7 +82,9 @@ impl Bridges {
         let mut active = self.active.lock();
         let before = std::mem::take(&mut *active);
         for new in opened {
-            let is_same = |old: &BridgeContext| old.settings == new.context.settings && old.tls_digest == new.context.tls_digest;
+            let is_same = |old: &BridgeContext| {
+                old.settings == new.context.settings && old.tls_digest == new.context.tls_digest
+            };
             let kept = before.iter().find(|old| is_same(&old.opened.context)).cloned();
             active.push(kept.unwrap_or_else(|| Arc::new(self.activate(new))));
         }
@@ -81,7 +94,9 @@ impl Bridges {
     fn activate(&self, opened: OpenedBridge) -> ActiveBridge {
         let settings = worker_settings(&opened.context.settings);
         let counters = BridgeCounters::new(&self.metrics, &settings.name);
-        let worker = |number| Worker::new(number, Arc::clone(&opened.context), counters.clone(), Arc::clone(&self.host));
+        let worker = |number| {
+            Worker::new(number, Arc::clone(&opened.context), counters.clone(), Arc::clone(&self.host))
+        };
         ActiveBridge { workers: (0..settings.workers).map(worker).collect(), opened, settings, counters }
     }
 }
@@ -105,7 +120,8 @@ impl Bridge for ActiveBridge {
 
     fn selects(&self, event: &Event) -> Selection {
         let BridgeContext { settings, via, .. } = &*self.opened.context;
-        let mut covering = settings.outgoing.iter().filter(|rule| rule.covers(event.kind, topic_of(event))).peekable();
+        let mut covering =
+            settings.outgoing.iter().filter(|rule| rule.covers(event.kind, topic_of(event))).peekable();
         // A bridge for both directions meets its own messages all the time, so these are not counted as a loop.
         if covering.peek().is_none() || marks::publishing_bridge(event) == Some(&settings.name) {
             return Selection::Skip;
@@ -158,5 +174,9 @@ fn opened_levels(settings: &BridgeSettings) -> BTreeSet<String> {
     let targets = settings.incoming.iter().map(|rule| rule.mapping.image(&rule.target));
     let topics = sources.chain(targets).chain(settings.dead_letter.clone());
     let levels = topics.filter_map(|topic| topic.split('/').next().map(str::to_owned));
-    levels.filter(|it| it.starts_with('$') && !it.contains(['+', '#']) && !rules::is_reserved(&format!("{it}/"))).collect()
+    levels
+        .filter(|it| {
+            it.starts_with('$') && !it.contains(['+', '#']) && !rules::is_reserved(&format!("{it}/"))
+        })
+        .collect()
 }

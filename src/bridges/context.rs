@@ -55,16 +55,22 @@ impl BridgeContext {
     pub fn open(settings: BridgeSettings) -> Result<Self, BridgeError> {
         let (cafile, key_pair) = (settings.tls.cafile.as_deref(), settings.tls.key_pair.as_ref());
         let files = cafile.into_iter().chain(key_pair.map(|pair| pair.cert.as_path()));
-        let contents: Vec<u8> = files.filter_map(|it| read_at_most(it, TLS_FILE_BYTES_MAX).ok()?).flatten().collect();
+        let contents: Vec<u8> =
+            files.filter_map(|it| read_at_most(it, TLS_FILE_BYTES_MAX).ok()?).flatten().collect();
         let tls_digest = marks::digest([&*String::from_utf8_lossy(&contents)]);
         let mut tls = None;
         if settings.servers.iter().any(|server| server.is_tls) {
             let mut config = tls::client_config(cafile, key_pair).map_err(|error| {
-                let names_key = key_pair.is_some_and(|it| error.to_string().contains(&*it.key.to_string_lossy()));
+                let names_key =
+                    key_pair.is_some_and(|it| error.to_string().contains(&*it.key.to_string_lossy()));
                 let of_pair = if names_key { "key" } else { "cert" };
-                BridgeError::new(if tls::client_config(cafile, None).is_err() { "cafile" } else { of_pair }, error)
+                BridgeError::new(
+                    if tls::client_config(cafile, None).is_err() { "cafile" } else { of_pair },
+                    error,
+                )
             })?;
-            Arc::make_mut(&mut config).alpn_protocols = settings.tls.alpn.iter().map(|it| it.clone().into()).collect();
+            Arc::make_mut(&mut config).alpn_protocols =
+                settings.tls.alpn.iter().map(|it| it.clone().into()).collect();
             tls = Some(config);
         }
         let remote_name = match &settings.own {
@@ -72,8 +78,11 @@ impl BridgeContext {
             TypeSettings::Kafka(own) | TypeSettings::Pulsar(own) => own.group.as_deref().unwrap_or_default(),
             TypeSettings::Postgres | TypeSettings::InfluxDb | TypeSettings::Webhook(_) => "",
         };
-        let servers: std::collections::BTreeSet<String> = settings.servers.iter().map(Server::to_string).collect();
-        let via = marks::digest([&settings.name, remote_name].into_iter().chain(servers.iter().map(String::as_str)));
+        let servers: std::collections::BTreeSet<String> =
+            settings.servers.iter().map(Server::to_string).collect();
+        let via = marks::digest(
+            [&settings.name, remote_name].into_iter().chain(servers.iter().map(String::as_str)),
+        );
         Ok(Self { settings, tls, via: format!("{via:016x}"), tls_digest })
     }
 
@@ -84,7 +93,9 @@ impl BridgeContext {
     pub async fn token(&self) -> Result<Option<Secret>, String> {
         let Some(path) = &self.settings.token_file else { return Ok(None) };
         let mut text = String::new();
-        let read = async { tokio::fs::File::open(path).await?.take(TOKEN_BYTES_MAX).read_to_string(&mut text).await };
+        let read = async {
+            tokio::fs::File::open(path).await?.take(TOKEN_BYTES_MAX).read_to_string(&mut text).await
+        };
         read.await.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         Ok(Some(Secret::new(text.trim_start_matches('\u{feff}').trim())))
     }
@@ -117,7 +128,9 @@ impl BridgeContext {
 
     /// The time limit for making a client. It lets the client try all servers, and report its own failure first.
     pub(crate) fn connect_timeout(&self) -> Duration {
-        self.settings.timeout.saturating_mul(u32::try_from(self.settings.servers.len() + 1).unwrap_or(u32::MAX))
+        self.settings
+            .timeout
+            .saturating_mul(u32::try_from(self.settings.servers.len() + 1).unwrap_or(u32::MAX))
     }
 }
 
@@ -126,7 +139,9 @@ impl BridgeContext {
 /// # Errors
 /// The name has no address, or none answers.
 pub async fn dial(server: &Server) -> Result<TcpStream, String> {
-    names::connect(&server.to_string(), TcpStream::connect).await.map_err(|error| format!("cannot connect: {error}"))
+    names::connect(&server.to_string(), TcpStream::connect)
+        .await
+        .map_err(|error| format!("cannot connect: {error}"))
 }
 
 /// Puts a time limit on a call to another system.
@@ -134,5 +149,7 @@ pub async fn dial(server: &Server) -> Result<TcpStream, String> {
 /// # Errors
 /// The time has passed.
 pub async fn within<T>(limit: Duration, call: impl Future<Output = T>) -> Result<T, String> {
-    tokio::time::timeout(limit, call).await.map_err(|_| format!("no answer within {}", humantime::format_duration(limit)))
+    tokio::time::timeout(limit, call)
+        .await
+        .map_err(|_| format!("no answer within {}", humantime::format_duration(limit)))
 }

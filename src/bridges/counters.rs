@@ -32,6 +32,11 @@ pub struct BridgeCounters {
 impl BridgeCounters {
     pub(crate) fn new(all: &BridgeMetrics, name: &str) -> Self {
         let of = |family: &ByBridge| family.get_or_create_owned(&vec![("bridge", name.to_owned())]);
-        Self { sent: of(&all.sent), received: of(&all.received), retries: of(&all.retries), skipped: of(&all.skipped) }
+        Self {
+            sent: of(&all.sent),
+            received: of(&all.received),
+            retries: of(&all.retries),
+            skipped: of(&all.skipped),
+        }
     }
 }

@@ -107,7 +107,8 @@ fn rmqtt(scope: &Scope<'_>, object: &mut Object) {
         object.put("ts", scope.unix_ms());
         object.put_some("pts", (event.kind != EventKind::MessagePublish).then(|| scope.unix_ms()));
     }
-    if matches!(event.kind, EventKind::ClientConnect | EventKind::ClientConnack | EventKind::ClientConnected) {
+    if matches!(event.kind, EventKind::ClientConnect | EventKind::ClientConnack | EventKind::ClientConnected)
+    {
         object.put_some("keepalive", event.keep_alive);
         object.put_some("proto_ver", event.protocol_level);
         let name = if event.protocol_level == Some(5) { "clean_start" } else { "clean_session" };
@@ -121,7 +122,9 @@ fn rmqtt(scope: &Scope<'_>, object: &mut Object) {
         }
         EventKind::ClientDisconnected => object.put("disconnected_at", scope.unix_ms()),
         EventKind::SessionCreated => object.put("created_at", scope.unix_ms()),
-        EventKind::ClientSubscribe | EventKind::SessionSubscribed => object.put("opts", json!({ "qos": scope.qos() })),
+        EventKind::ClientSubscribe | EventKind::SessionSubscribed => {
+            object.put("opts", json!({ "qos": scope.qos() }))
+        }
         _ => {}
     }
     object.put_some("reason", event.reason.as_ref().filter(|_| event.kind != EventKind::ClientConnack));
@@ -141,7 +144,10 @@ fn emqx(scope: &Scope<'_>, object: &mut Object) {
         object.put("topic", topic);
         object.put("qos", scope.qos());
     } else {
-        object.put_some("proto_name", event.protocol_level.map(|level| if level == 3 { "MQIsdp" } else { "MQTT" }));
+        object.put_some(
+            "proto_name",
+            event.protocol_level.map(|level| if level == 3 { "MQIsdp" } else { "MQTT" }),
+        );
         object.put_some("proto_ver", event.protocol_level);
         object.put_some("keepalive", event.keep_alive);
         object.put_some("clean_start", event.clean_start);
@@ -197,7 +203,8 @@ fn comqtt(scope: &Scope<'_>, object: &mut Object) {
     }
     object.put_some("topics", scope.topic().map(|topic| [topic]));
     // comqtt puts the reason of a disconnect into the payload.
-    let payload = event.message.as_ref().map(|it| &it.payload[..]).or(event.reason.as_deref().map(str::as_bytes));
+    let payload =
+        event.message.as_ref().map(|it| &it.payload[..]).or(event.reason.as_deref().map(str::as_bytes));
     object.put_some("payload", payload.filter(|it| !it.is_empty()).map(|it| STANDARD.encode(it)));
     object.put("ts", scope.unix_ms() / 1_000);
 }

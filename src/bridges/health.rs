@@ -87,7 +87,13 @@ impl Health {
         if let Some(failures) = state.failures.count(clock::now()) {
             state.is_announced = false;
             drop(state);
-            warn!(bridge = self.bridge, worker = self.worker, error, failures, "a bridge has failed and will try again");
+            warn!(
+                bridge = self.bridge,
+                worker = self.worker,
+                error,
+                failures,
+                "a bridge has failed and will try again"
+            );
         }
     }
 

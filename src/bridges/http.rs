@@ -32,13 +32,18 @@ pub(crate) struct HttpTarget {
 
 impl HttpTarget {
     /// Reads the token, which is sent behind the word `token_scheme`.
-    pub(crate) async fn new(context: &BridgeContext, server: &Server, token_scheme: &str) -> Result<Self, ProbeFailure> {
+    pub(crate) async fn new(
+        context: &BridgeContext,
+        server: &Server,
+        token_scheme: &str,
+    ) -> Result<Self, ProbeFailure> {
         let token = context.token().await.map_err(|error| ProbeStep::Login.failure(error))?;
         let authorization = match (token, &context.settings.login) {
             (Some(token), _) => Some(format!("{token_scheme} {}", token.expose())),
             (None, Login { user: None, password: None }) => None,
             (None, Login { user, password }) => {
-                let pair = [user.as_deref(), password.as_ref().map(Secret::expose)].map(Option::unwrap_or_default);
+                let pair =
+                    [user.as_deref(), password.as_ref().map(Secret::expose)].map(Option::unwrap_or_default);
                 Some(format!("Basic {}", STANDARD.encode(pair.join(":"))))
             }
         };
@@ -46,12 +51,19 @@ impl HttpTarget {
         Ok(Self {
             server: server.clone(),
             client: HttpClient::new(context.tls.clone(), context.settings.timeout),
-            authorization: authorization.map_err(|_| ProbeStep::Login.failure("the token has a control character"))?,
+            authorization: authorization
+                .map_err(|_| ProbeStep::Login.failure("the token has a control character"))?,
         })
     }
 
     /// Sends a request. Answers that say nothing about its content or its path are failures.
-    pub(crate) async fn send(&self, method: Method, path: &str, mut headers: HeaderMap, body: Bytes) -> Result<Response<Bytes>, ProbeFailure> {
+    pub(crate) async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        mut headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<Response<Bytes>, ProbeFailure> {
         if let Some(authorization) = &self.authorization {
             headers.entry(AUTHORIZATION).or_insert_with(|| authorization.clone());
         }
@@ -61,12 +73,15 @@ impl HttpTarget {
         *request.headers_mut() = headers;
         let response = self.client.send(request, ANSWER_BYTES_MAX).await.map_err(|error| match &error {
             // In TLS 1.3 a server refuses the client's certificate after the handshake.
-            HttpError::Connect(cause) | HttpError::Broken(cause) if cause.contains("alert") => ProbeStep::Tls.failure(error),
+            HttpError::Connect(cause) | HttpError::Broken(cause) if cause.contains("alert") => {
+                ProbeStep::Tls.failure(error)
+            }
             HttpError::Connect(_) => ProbeStep::Tcp.failure(error),
             HttpError::Broken(_) | HttpError::TooLarge(_) => ProbeStep::Target.failure(error),
         })?;
         let status = status_line(&response);
-        let complaint = || TLS_COMPLAINTS.iter().find(|it| String::from_utf8_lossy(response.body()).contains(**it));
+        let complaint =
+            || TLS_COMPLAINTS.iter().find(|it| String::from_utf8_lossy(response.body()).contains(**it));
         match response.status().as_u16() {
             300..400 => Err(ProbeStep::Target.failure(format!("{status}: redirects are not followed"))),
             401 | 403 | 407 => Err(ProbeStep::Login.failure(status)),

@@ -21,8 +21,13 @@ use crate::server::Server;
 pub fn check_write_url(server: &Server) -> Result<(), String> {
     let (path, query) = server.resource.expose().split_once('?').unwrap_or_default();
     let options = || url::form_urlencoded::parse(query.as_bytes());
-    if !path.contains("write") || !options().any(|(name, value)| matches!(&*name, "db" | "bucket") && !value.is_empty()) {
-        return Err("expected a URL that ends with /api/v2/write?org=ORG&bucket=BUCKET or /write?db=DATABASE".to_owned());
+    if !path.contains("write")
+        || !options().any(|(name, value)| matches!(&*name, "db" | "bucket") && !value.is_empty())
+    {
+        return Err(
+            "expected a URL that ends with /api/v2/write?org=ORG&bucket=BUCKET or /write?db=DATABASE"
+                .to_owned(),
+        );
     }
     if options().any(|(name, value)| name == "precision" && !value.starts_with('n')) {
         return Err("times are written in nanoseconds: remove precision from the URL".to_owned());
@@ -43,7 +48,9 @@ impl InfluxDb {
 #[async_trait]
 impl Connector for InfluxDb {
     async fn sink(&self, _: u16) -> Result<Box<dyn Sink>, String> {
-        Ok(Box::new(self.0.first_server(|server| async { self.connect(server).await.map_err(|it| it.cause) }).await?))
+        Ok(Box::new(
+            self.0.first_server(|server| async { self.connect(server).await.map_err(|it| it.cause) }).await?,
+        ))
     }
 
     async fn probe(&self, server: Option<&Server>, _: Option<&Record>) -> Result<(), ProbeFailure> {
@@ -57,14 +64,16 @@ struct Writer(HttpTarget);
 impl Writer {
     async fn write(&self, lines: Vec<u8>) -> Result<Response<Bytes>, ProbeFailure> {
         let content_type = HeaderValue::from_static("text/plain; charset=utf-8");
-        let headers = HeaderMap::from_iter([(CONTENT_TYPE, content_type), (CONTENT_LENGTH, lines.len().into())]);
+        let headers =
+            HeaderMap::from_iter([(CONTENT_TYPE, content_type), (CONTENT_LENGTH, lines.len().into())]);
         self.0.send(Method::POST, self.0.server.resource.expose(), headers, lines.into()).await
     }
 
     /// Finds a wrong URL before a point is blamed for it. Some versions refuse an empty write as such, which is fine.
     async fn write_nothing(&self) -> Result<(), ProbeFailure> {
         let response = self.write(Vec::new()).await?;
-        let blames_url = ["org", "bucket", "database", "consistency"].iter().any(|it| explanation(&response).contains(it));
+        let blames_url =
+            ["org", "bucket", "database", "consistency"].iter().any(|it| explanation(&response).contains(it));
         match response.status().is_success() || (is_rejection(&response) && !blames_url) {
             true => Ok(()),
             false => Err(ProbeStep::Target.failure(failure(&response))),
@@ -78,9 +87,9 @@ impl Sink for Writer {
         let lines: Vec<&[u8]> = batch.iter().map(|record| &record.body[..]).collect();
         match self.write(lines.concat()).await.map_err(|failure| SendError::Failed(failure.cause))? {
             response if response.status().is_success() => Ok(Vec::new()),
-            response if is_rejection(&response) => {
-                Err(SendError::Rejected(Rejection::new(status_line(&response)).with_detail(&explanation(&response))))
-            }
+            response if is_rejection(&response) => Err(SendError::Rejected(
+                Rejection::new(status_line(&response)).with_detail(&explanation(&response)),
+            )),
             response => Err(SendError::Failed(failure(&response))),
         }
     }

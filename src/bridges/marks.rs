@@ -31,7 +31,8 @@ pub fn digest<'a>(parts: impl IntoIterator<Item = &'a str>) -> u64 {
 /// The id of an event. A message that a bridge has brought keeps the id that it came with; a client cannot choose one.
 #[must_use]
 pub fn id(event: &Event) -> &str {
-    let is_usable = |id: &&str| (1..=ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(|it| it.is_ascii_graphic());
+    let is_usable =
+        |id: &&str| (1..=ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(|it| it.is_ascii_graphic());
     publishing_bridge(event).and_then(|_| values(event, ID).find(is_usable)).unwrap_or(&event.id)
 }
 

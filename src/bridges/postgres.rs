@@ -43,7 +43,12 @@ impl Postgres {
         }
         let connection = match self.0.tls.as_deref().filter(|_| server.is_tls) {
             Some(tls) => {
-                Connection::open(config.ssl_mode(SslMode::Require), MakeRustlsConnect::new(tls.clone()), settings.timeout).await
+                Connection::open(
+                    config.ssl_mode(SslMode::Require),
+                    MakeRustlsConnect::new(tls.clone()),
+                    settings.timeout,
+                )
+                .await
             }
             None => Connection::open(config.ssl_mode(SslMode::Disable), NoTls, settings.timeout).await,
         };
@@ -60,7 +65,9 @@ impl Postgres {
 #[async_trait]
 impl Connector for Postgres {
     async fn sink(&self, _: u16) -> Result<Box<dyn Sink>, String> {
-        Ok(Box::new(self.0.first_server(|server| async { self.connect(server).await.map_err(|it| it.cause) }).await?))
+        Ok(Box::new(
+            self.0.first_server(|server| async { self.connect(server).await.map_err(|it| it.cause) }).await?,
+        ))
     }
 
     async fn probe(&self, server: Option<&Server>, sample: Option<&Record>) -> Result<(), ProbeFailure> {
@@ -69,7 +76,10 @@ impl Connector for Postgres {
         for rule in &self.0.settings.outgoing {
             if let Target::Sql(sql) = &rule.target {
                 let sample = sample.filter(|record| record.target == sql.statement());
-                connection.plan(sql, sample).await.map_err(|error| ProbeStep::Target.failure(describe(&error)))?;
+                connection
+                    .plan(sql, sample)
+                    .await
+                    .map_err(|error| ProbeStep::Target.failure(describe(&error)))?;
             }
         }
         Ok(())
@@ -92,13 +102,16 @@ impl Connection {
         // The server notices no closed socket while it waits for a lock, and no dead node at all. Without these limits,
         // abandoned transactions would use up its connections, and hold the locks of the rows that are sent again.
         let ms = timeout.as_millis() * 2;
-        let begin = format!("BEGIN; SET LOCAL statement_timeout = {ms}; SET LOCAL idle_in_transaction_session_timeout = {ms}");
+        let begin = format!(
+            "BEGIN; SET LOCAL statement_timeout = {ms}; SET LOCAL idle_in_transaction_session_timeout = {ms}"
+        );
         Ok(Self { client, begin, _driver: AbortOnDropHandle::new(spawn_for_library(driver)) })
     }
 
     async fn execute(&self, statement: &str, values: &[Option<String>]) -> Result<(), Error> {
         let values: Vec<_> = values.iter().map(|value| value.as_deref().map(Parameter)).collect();
-        let typed: Vec<_> = values.iter().map(|value| (value as &(dyn ToSql + Sync), Type::UNKNOWN)).collect();
+        let typed: Vec<_> =
+            values.iter().map(|value| (value as &(dyn ToSql + Sync), Type::UNKNOWN)).collect();
         self.client.execute_typed(statement, &typed).await.map(drop)
     }
 
@@ -136,7 +149,9 @@ impl Sink for Connection {
             return Err(SendError::Failed(describe(&error)));
         };
         self.client.batch_execute("ROLLBACK").await.map_err(|error| SendError::Failed(describe(&error)))?;
-        Err(SendError::Rejected(Rejection::new(format!("SQLSTATE {}", code(&error))).with_detail(refusal.message())))
+        Err(SendError::Rejected(
+            Rejection::new(format!("SQLSTATE {}", code(&error))).with_detail(refusal.message()),
+        ))
     }
 
     async fn check(&self) -> Result<(), String> {
@@ -176,7 +191,11 @@ impl std::fmt::Debug for Parameter<'_> {
 }
 
 impl ToSql for Parameter<'_> {
-    fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn std::error::Error + Sync + Send>> {
+    fn to_sql(
+        &self,
+        _: &Type,
+        out: &mut BytesMut,
+    ) -> Result<IsNull, Box<dyn std::error::Error + Sync + Send>> {
         out.extend_from_slice(self.0.as_bytes());
         Ok(IsNull::No)
     }

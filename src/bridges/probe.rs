@@ -99,7 +99,11 @@ pub async fn run(bridge: &OpenedBridge, sample: Option<(String, Bytes)>) -> Prob
             let error = failure.as_ref().filter(|it| it.step == step).map(|it| printable(&it.cause));
             let has_failed = error.is_some();
             if applies || has_failed {
-                report.steps.push(StepOutcome { server: server.map(Server::to_string), step: step.name(), error });
+                report.steps.push(StepOutcome {
+                    server: server.map(Server::to_string),
+                    step: step.name(),
+                    error,
+                });
             }
             if has_failed {
                 break;
@@ -111,14 +115,20 @@ pub async fn run(bridge: &OpenedBridge, sample: Option<(String, Bytes)>) -> Prob
     report
 }
 
-async fn try_server(bridge: &OpenedBridge, server: Option<&Server>, sample: Option<&Record>) -> Result<(), ProbeFailure> {
+async fn try_server(
+    bridge: &OpenedBridge,
+    server: Option<&Server>,
+    sample: Option<&Record>,
+) -> Result<(), ProbeFailure> {
     let BridgeContext { settings, tls, .. } = &*bridge.context;
     if let Some(server) = server.filter(|server| !server.is_socket()) {
         let address = server.to_string();
         step(ProbeStep::Dns, within(settings.timeout, names::look_up(&address)).await)?;
         let stream = step(ProbeStep::Tcp, within(settings.timeout, dial(server)).await)?;
         // PostgreSQL negotiates TLS in its own protocol.
-        if let Some(tls) = tls.clone().filter(|_| server.is_tls && settings.own.kind() != BridgeKind::Postgres) {
+        if let Some(tls) =
+            tls.clone().filter(|_| server.is_tls && settings.own.kind() != BridgeKind::Postgres)
+        {
             step(ProbeStep::Tls, within(settings.timeout, dial_tls(tls, &address, stream)).await)?;
         }
     }
@@ -130,12 +140,21 @@ fn step<T>(step: ProbeStep, outcome: Result<Result<T, impl ToString>, String>) -
     outcome.map_err(|silence| step.failure(silence))?.map_err(|error| step.failure(error))
 }
 
-fn render<'a>(context: &'a BridgeContext, topic: &str, payload: Bytes) -> Result<(&'a OutRule, Record), String> {
+fn render<'a>(
+    context: &'a BridgeContext,
+    topic: &str,
+    payload: Bytes,
+) -> Result<(&'a OutRule, Record), String> {
     let (rules, properties) = (&context.settings.outgoing, ContentProperties::default());
-    let message = Content { topic: parse_topic(topic)?, payload, qos: Qos::AtLeastOnce, retain: false, properties };
-    let is_wanted = |kind: &&EventKind| has_message(**kind) && rules.iter().any(|it| it.covers(**kind, Some(topic)));
+    let message =
+        Content { topic: parse_topic(topic)?, payload, qos: Qos::AtLeastOnce, retain: false, properties };
+    let is_wanted =
+        |kind: &&EventKind| has_message(**kind) && rules.iter().any(|it| it.covers(**kind, Some(topic)));
     let event = Event {
-        kind: *EventKind::ALL.iter().find(is_wanted).ok_or("the topic matches no source of a rule for messages")?,
+        kind: *EventKind::ALL
+            .iter()
+            .find(is_wanted)
+            .ok_or("the topic matches no source of a rule for messages")?,
         id: SAMPLE_NAME.to_owned(),
         unix_ns: clock::unix_us().saturating_mul(1_000),
         node: SAMPLE_NAME.to_owned(),

@@ -52,11 +52,17 @@ impl Record {
         let empty = Self { unix_ns: event.unix_ns, ..Self::default() };
         let (target, is_fixed) = match &rule.target {
             Target::Sql(sql) => {
-                return Ok(Self { target: sql.statement().to_owned(), parameters: sql.bind(&scope)?, ..empty });
+                return Ok(Self {
+                    target: sql.statement().to_owned(),
+                    parameters: sql.bind(&scope)?,
+                    ..empty
+                });
             }
             Target::Point(point) => return Ok(Self { body: point.line(&scope)?.into(), ..empty }),
             Target::Topic(topic) => (topic.topic(&scope)?, topic.as_fixed().is_some()),
-            Target::Url(url) => (url.path_and_query(&scope)?, url.as_fixed().is_some() || url.prefix().contains('?')),
+            Target::Url(url) => {
+                (url.path_and_query(&scope)?, url.as_fixed().is_some() || url.prefix().contains('?'))
+            }
         };
         let message = event.message.as_ref().filter(|_| event.kind == EventKind::MessagePublish);
         let key = match (&rule.partition_key, context.settings.own.kind()) {
@@ -116,7 +122,8 @@ fn body(own: &TypeSettings, rule: &OutRule, scope: &Scope<'_>) -> Result<(Bytes,
     if is_json || !needs_json {
         return Ok((body, is_json));
     }
-    let text = str::from_utf8(&body).map_err(|_| Rejection::new("a body that is not UTF-8 cannot stand in JSON"))?;
+    let text =
+        str::from_utf8(&body).map_err(|_| Rejection::new("a body that is not UTF-8 cannot stand in JSON"))?;
     let line = match serde_json::from_str::<IgnoredAny>(text) {
         // Valid JSON has line breaks only between its tokens.
         Ok(_) => text.replace(['\r', '\n'], " "),
@@ -125,13 +132,19 @@ fn body(own: &TypeSettings, rule: &OutRule, scope: &Scope<'_>) -> Result<(Bytes,
     Ok((line.into(), true))
 }
 
-fn headers(context: &BridgeContext, rule: &OutRule, scope: &Scope<'_>) -> Result<Vec<(String, String)>, Rejection> {
+fn headers(
+    context: &BridgeContext,
+    rule: &OutRule,
+    scope: &Scope<'_>,
+) -> Result<Vec<(String, String)>, Rejection> {
     let (event, kind) = (scope.event, context.settings.own.kind());
     let topic = topic_of(event).filter(|_| kind != BridgeKind::Mqtt);
     let mut headers = Vec::new();
     // A client chooses no header of an HTTP request, and none that the bridge sets.
     if kind != BridgeKind::Webhook {
-        let is_set = |name: &str| rule.headers.iter().any(|(own, _)| own == name) || (topic.is_some() && name == marks::TOPIC);
+        let is_set = |name: &str| {
+            rule.headers.iter().any(|(own, _)| own == name) || (topic.is_some() && name == marks::TOPIC)
+        };
         headers.extend(marks::unmarked(event).filter(|(name, _)| !is_set(name)));
     }
     for (name, value) in &rule.headers {
@@ -195,8 +208,11 @@ pub(crate) fn dead_letter(context: &BridgeContext, event: &Event, rejection: &Re
     ];
     let mut properties = message.map(|it| carried(&it.properties, true)).unwrap_or_default();
     (properties.expiry_s, properties.is_utf8) = (None, None);
-    properties.user.extend(marks::unmarked(event).filter(|(name, _)| own.iter().all(|(mark, _)| mark != name)));
+    properties
+        .user
+        .extend(marks::unmarked(event).filter(|(name, _)| own.iter().all(|(mark, _)| mark != name)));
     properties.user.extend(own.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
-    let payload = message.map_or_else(|| Format::FlockMq.render(&Scope::new(event)).0, |it| it.payload.clone());
+    let payload =
+        message.map_or_else(|| Format::FlockMq.render(&Scope::new(event)).0, |it| it.payload.clone());
     Some(Content { topic, payload, qos: Qos::AtLeastOnce, retain: false, properties })
 }

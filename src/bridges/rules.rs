@@ -124,7 +124,8 @@ impl OutRule {
     pub(crate) fn covers(&self, kind: EventKind, topic: Option<&str>) -> bool {
         let is_subscription = has_topic(kind) && !has_message(kind);
         let source = &self.mapping.source;
-        self.events.contains(&kind) && topic.is_none_or(|topic| overlap(source, topic) || (is_subscription && source == "#"))
+        self.events.contains(&kind)
+            && topic.is_none_or(|topic| overlap(source, topic) || (is_subscription && source == "#"))
     }
 }
 
@@ -137,7 +138,8 @@ pub fn has_message(kind: EventKind) -> bool {
 
 fn has_topic(kind: EventKind) -> bool {
     use EventKind::{ClientSubscribe, ClientUnsubscribe, SessionSubscribed, SessionUnsubscribed};
-    has_message(kind) || matches!(kind, ClientSubscribe | ClientUnsubscribe | SessionSubscribed | SessionUnsubscribed)
+    has_message(kind)
+        || matches!(kind, ClientSubscribe | ClientUnsubscribe | SessionSubscribed | SessionUnsubscribed)
 }
 
 /// Checks a configured Topic Filter.

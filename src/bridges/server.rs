@@ -36,8 +36,12 @@ impl Server {
     /// A sentence that quotes nothing of the URL, because any part of a mistyped one may be the password.
     pub fn parse(kind: BridgeKind, text: &str, has_tls_keys: bool) -> Result<(Self, Login), String> {
         let Schemes { plain, tls } = match kind {
-            BridgeKind::Mqtt => Schemes { plain: (&["mqtt", "tcp"], 1883), tls: (&["mqtts", "ssl", "tls"], 8883) },
-            BridgeKind::Kafka => Schemes { plain: (&["kafka"], 9092), tls: (&["kafka+ssl", "ssl", "tls"], 9093) },
+            BridgeKind::Mqtt => {
+                Schemes { plain: (&["mqtt", "tcp"], 1883), tls: (&["mqtts", "ssl", "tls"], 8883) }
+            }
+            BridgeKind::Kafka => {
+                Schemes { plain: (&["kafka"], 9092), tls: (&["kafka+ssl", "ssl", "tls"], 9093) }
+            }
             BridgeKind::Pulsar => Schemes { plain: (&["pulsar"], 6650), tls: (&["pulsar+ssl"], 6651) },
             _ => Schemes { plain: (&["http"], 80), tls: (&["https"], 443) },
         };
@@ -62,14 +66,22 @@ impl Server {
         if !is_valid {
             return Err(expected());
         }
-        let decode = |text: &str| (!text.is_empty()).then(|| percent_decode_str(text).decode_utf8_lossy().into_owned());
+        let decode = |text: &str| {
+            (!text.is_empty()).then(|| percent_decode_str(text).decode_utf8_lossy().into_owned())
+        };
         let server = Self {
             host: host.trim_matches(['[', ']']).to_owned(),
             port: url.port().unwrap_or(if is_tls { tls.1 } else { plain.1 }),
             is_tls,
             resource: Secret::new(resource),
         };
-        Ok((server, Login { user: decode(url.username()), password: url.password().and_then(decode).map(Secret::new) }))
+        Ok((
+            server,
+            Login {
+                user: decode(url.username()),
+                password: url.password().and_then(decode).map(Secret::new),
+            },
+        ))
     }
 
     /// Whether the host is the directory of a Unix socket.

@@ -49,7 +49,12 @@ pub struct Admission {
 }
 
 impl Worker {
-    pub(crate) fn new(number: u16, context: Arc<BridgeContext>, counters: BridgeCounters, host: Arc<Host>) -> Self {
+    pub(crate) fn new(
+        number: u16,
+        context: Arc<BridgeContext>,
+        counters: BridgeCounters,
+        host: Arc<Host>,
+    ) -> Self {
         Self { number, health: Health::new(context.settings.name.clone(), number), context, counters, host }
     }
 

@@ -49,6 +49,9 @@ impl Config {
                 values.set(format!("listener.{number}.{key}"), &value, DEFAULT);
             }
         }
+        for (key, value) in self.bridges.iter().flat_map(|bridge| bridge.shared_values()) {
+            values.set(key, &value, DEFAULT);
+        }
         for (key, value) in self.chosen_limits.iter().filter_map(|limit| limit.split_once('=')) {
             values.set(key.to_owned(), value, CHOSEN);
         }

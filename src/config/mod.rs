@@ -8,6 +8,7 @@ mod auth_jwt;
 mod auth_sources;
 mod auth_stores;
 mod black_box;
+mod bridges;
 mod cluster;
 mod discovery;
 mod effective;
@@ -40,6 +41,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+pub use bridges::ConfiguredBridge;
 pub use effective::{CHOSEN, is_same_value};
 pub use error::ConfigError;
 use error::Origin;
@@ -81,6 +83,8 @@ pub struct Config {
     pub auth: flockmq_auth::Settings,
     /// The systems that are asked about users and permissions.
     pub identity: flockmq_identity::Settings,
+    /// The bridges, and behind them the web-hooks.
+    pub bridges: Vec<ConfiguredBridge>,
     /// Health, metrics and API.
     pub http: flockmq_http::Settings,
     /// Logging.
@@ -322,6 +326,7 @@ struct Draft {
     broker: flockmq_broker::Settings,
     listeners: listener::Listeners,
     auth: listener::AuthDraft,
+    bridges: bridges::Draft,
     http: http::Draft,
     log: (log::Settings, section::Place),
     opentelemetry: (flockmq_spans::Settings, section::Place),
@@ -352,6 +357,7 @@ impl Draft {
         broker.auto_subscribe = rules::read_auto_subscribe(reader)?;
         let listeners = listener::read(reader, &session)?;
         let auth = listener::read_auth(reader)?;
+        let bridges = bridges::read(reader)?;
         let http = http::read(reader)?;
         http::read_cli(reader)?;
         let log = log::read(reader)?;
@@ -368,6 +374,7 @@ impl Draft {
             broker,
             listeners,
             auth,
+            bridges,
             http,
             log,
             opentelemetry,
@@ -406,6 +413,7 @@ impl Draft {
         places.extend(self.cluster.as_ref().and_then(cluster::Draft::tls));
         places.extend(self.cluster.as_ref().map(cluster::Draft::node_address));
         places.extend(self.listeners.places());
+        places.extend(&self.bridges.places);
         places.extend(self.auth.sources.iter().map(|source| &source.place));
         let places = Places::new(places);
         let identity = self.listeners.settle_sources(&self.auth)?;
@@ -447,6 +455,7 @@ impl Draft {
             broker,
             auth,
             identity,
+            bridges: self.bridges.settle(&values),
             http,
             log: self.log.0,
             opentelemetry: self.opentelemetry.0,

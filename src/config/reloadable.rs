@@ -8,6 +8,7 @@ const RELOADABLE: &[&str] = &[
     "auth.",
     "auto_subscribe.",
     "black_box.",
+    "bridge.",
     "delayed.",
     "flapping.",
     "http.token_file",
@@ -26,6 +27,7 @@ const RELOADABLE: &[&str] = &[
     "sessions.max_queued_bytes",
     "sessions.max_sessions",
     "sessions.max_will_bytes",
+    "webhook.",
 ];
 
 /// The keys in which a new configuration differs from the one in force, sorted.
@@ -49,9 +51,11 @@ impl Config {
         self.log.connections = new.log.connections;
         self.black_box.clone_from(&new.black_box);
         adopt_broker(&mut self.broker, &new.broker);
+        let waiting_workers = super::bridges::adopt(&mut self.bridges, &new.bridges);
         let is_applied = |key: &str| match key.split('.').next() {
             Some("cluster") => of_cluster.contains(&key),
             Some("http") => is_applied_by_http(key),
+            Some("bridge" | "webhook") => waiting_workers.iter().all(|waiting| waiting != key),
             Some("auth" | "listener" | "mqtt") => is_applied_by_mqtt(key),
             _ => is_reloadable(key),
         };

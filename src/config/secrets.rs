@@ -9,6 +9,9 @@ const KEYS: &[&str] =
 
 /// Returns a value in TOML syntax as it may be displayed, if that differs from the value.
 pub(super) fn masked(key: &str, value: &str) -> Option<String> {
+    if let ["bridge" | "webhook", rest @ ..] = &key.split('.').collect::<Vec<_>>()[..] {
+        return masked_of_bridge(rest, value);
+    }
     let of_source = key.strip_prefix("auth.source.").and_then(|rest| rest.split('.').nth(1));
     let is_placeholder =
         value.strip_prefix("\"${").and_then(|it| it.split_once('}')).is_some_and(|(_, rest)| rest == "\"");
@@ -17,6 +20,24 @@ pub(super) fn masked(key: &str, value: &str) -> Option<String> {
         Some("params" | "acl_params") if !is_placeholder => Some(HIDDEN.to_owned()),
         Some(name) if name.ends_with("url") => Some(masked_url(value)),
         _ => KEYS.contains(&key).then(|| HIDDEN.to_owned()),
+    }
+}
+
+/// Like [`masked`], for the parts of a key behind `bridge` or `webhook`. A variable can set whole sections at once.
+fn masked_of_bridge(key: &[&str], value: &str) -> Option<String> {
+    match key {
+        [] | [_, "password" | "out"] | [_, "headers", ..] | [_, "out", _, "headers", ..] => {
+            Some(HIDDEN.to_owned())
+        }
+        [_, "url" | "servers"] if value.contains(['@', '?']) => Some(match value.strip_prefix('[') {
+            Some(list) => {
+                let urls = list.trim_end_matches(']').split_inclusive("\", ");
+                let urls: Vec<String> = urls.map(|url| masked_url(url.trim_end_matches(", "))).collect();
+                format!("[{}]", urls.join(", "))
+            }
+            None => masked_url(value),
+        }),
+        _ => None,
     }
 }
 

@@ -97,6 +97,24 @@ impl Reader {
         }
     }
 
+    /// Records `keys` as those of `[[name]]`, and all other keys of these sections as unknown. Returns whether there
+    /// are no others.
+    pub(super) fn screen(
+        &mut self,
+        name: &'static str,
+        keys: Vec<&'static str>,
+        sections: &[Section],
+    ) -> bool {
+        let unknown_before = self.unknown.len();
+        for section in sections {
+            let mut rest = section.table.clone();
+            rest.retain(|key, _| !keys.contains(&key.as_str()));
+            self.close(Section::new(name, section.path.clone(), rest, Origin::Default));
+        }
+        self.known.insert(name.to_owned(), keys);
+        self.unknown.len() == unknown_before
+    }
+
     /// Returns every known key, as `section.key`.
     ///
     /// # Errors
@@ -371,6 +389,29 @@ impl Section {
         name: &'static str,
     ) -> Result<Option<Vec<Self>>, ConfigError> {
         self.table.remove(inner).map(|node| split(name, node)).transpose()
+    }
+
+    /// Like `sections`, for an entry of an array, so that messages have the numbers of both entries.
+    pub(super) fn numbered_sections(
+        &mut self,
+        inner: &str,
+        name: &'static str,
+    ) -> Result<Vec<Self>, ConfigError> {
+        let sections = self.sections(inner, name)?.into_iter().flatten().enumerate();
+        Ok(sections
+            .map(|(n, section)| Self { path: format!("{}.{inner}.{n}", self.path), ..section })
+            .collect())
+    }
+
+    /// Whether the key is set and has not been taken.
+    pub(super) fn has(&self, key: &str) -> bool {
+        self.table.contains_key(key)
+    }
+
+    /// The location of a key that has not been taken, or that of the section if it is not set.
+    pub(super) fn place_of(&self, key: &str) -> Place {
+        let origin = self.table.get(key).map_or(&self.origin, |node| &node.origin);
+        Place { key: join(&self.path, key), origin: origin.clone() }
     }
 
     /// Fails with this sentence if a key is set that `fits`. Such keys do not count as known.

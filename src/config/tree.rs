@@ -26,6 +26,7 @@ pub(super) enum Value {
     Text(String),
     String(String),
     Integer(i64),
+    Float(f64),
     Boolean(bool),
     Array(Vec<Node>),
     Table(Table),
@@ -39,6 +40,7 @@ impl Value {
         match self {
             Self::Text(_) | Self::String(_) => "a string",
             Self::Integer(_) => "an integer",
+            Self::Float(_) => "a floating-point number",
             Self::Boolean(_) => "a boolean",
             Self::Array(_) => "an array",
             Self::Table(_) => "a section",
@@ -102,7 +104,7 @@ fn convert(value: DeValue<'_>, origin: &dyn Fn(usize) -> Origin) -> Value {
             parsed.map_or(Value::Other("an integer beyond 64 bits"), Value::Integer)
         }
         DeValue::Boolean(flag) => Value::Boolean(flag),
-        DeValue::Float(_) => Value::Other("a floating-point number"),
+        DeValue::Float(number) => Value::Float(number.as_str().parse().unwrap_or(f64::NAN)),
         DeValue::Datetime(_) => Value::Other("a date or time"),
         DeValue::Array(items) => Value::Array(
             items

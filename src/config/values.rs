@@ -122,6 +122,7 @@ fn shown(value: &Value) -> String {
     match value {
         Value::Text(text) | Value::String(text) => format!("{text:?}"),
         Value::Integer(number) => number.to_string(),
+        Value::Float(number) => format!("{number:?}"),
         Value::Boolean(flag) => flag.to_string(),
         Value::Array(items) => {
             let items: Vec<String> = items.iter().map(|Node { value, .. }| shown(value)).collect();

@@ -19,6 +19,7 @@ use crate::config::{Config, ConfigError};
 pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
     let users = authenticator(config)?.users();
     identity_sources::open(config)?;
+    super::bridges::open(config)?;
     if let Some(path) = &config.data_dir {
         check_data_dir(path).map_err(|problem| config.places.error("data_dir", problem))?;
     }

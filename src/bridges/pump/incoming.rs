@@ -67,7 +67,11 @@ async fn consume(
 }
 
 /// Stores each message or its dead letter.
-async fn publish(worker: &Worker, publisher: &Publisher<'_>, batch: Vec<Received>) -> Result<(), SessionClosed> {
+async fn publish(
+    worker: &Worker,
+    publisher: &Publisher<'_>,
+    batch: Vec<Received>,
+) -> Result<(), SessionClosed> {
     let (mut originals, mut messages, mut letters) = (Vec::new(), Vec::new(), Vec::new());
     for received in batch {
         let Admission { event, local } = worker.admit(received);
@@ -83,6 +87,8 @@ async fn publish(worker: &Worker, publisher: &Publisher<'_>, batch: Vec<Received
     let rejected = publisher.store(Direction::In, &messages).await?;
     worker.counters.received.inc_by((messages.len() - rejected.len()) as u64);
     worker.counters.skipped.inc_by(rejected.len() as u64);
-    letters.extend(rejected.iter().filter_map(|(index, rejection)| worker.reject(&originals[*index], rejection)));
+    letters.extend(
+        rejected.iter().filter_map(|(index, rejection)| worker.reject(&originals[*index], rejection)),
+    );
     publisher.store_dead_letters(Direction::In, &letters).await
 }

@@ -50,7 +50,11 @@ async fn run(connector: &dyn Connector, worker: &Worker, session: &dyn WorkerSes
 }
 
 /// Hands each step of the broker to the loop that waits for it.
-async fn dispatch(session: &dyn WorkerSession, publisher: &Publisher<'_>, outgoing: mpsc::Sender<Deliveries>) -> Ended {
+async fn dispatch(
+    session: &dyn WorkerSession,
+    publisher: &Publisher<'_>,
+    outgoing: mpsc::Sender<Deliveries>,
+) -> Ended {
     let mut steps = Vec::new();
     loop {
         session.receive(&mut steps).await?;

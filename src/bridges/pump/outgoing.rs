@@ -72,7 +72,8 @@ impl<'a> Outgoing<'a> {
         let (mut sending, mut settling) = (FuturesUnordered::new(), FuturesUnordered::new());
         let has_rules = !self.worker.context.settings.outgoing.is_empty();
         loop {
-            while let Some((batch, lanes)) = window.open(|first, next| self.connector.can_batch(first, next)) {
+            while let Some((batch, lanes)) = window.open(|first, next| self.connector.can_batch(first, next))
+            {
                 sending.push(self.deliver(batch, lanes));
             }
             let is_idle = sending.is_empty();
@@ -99,7 +100,8 @@ impl<'a> Outgoing<'a> {
                 continue;
             }
             let message = event.message.as_ref().filter(|_| event.kind == EventKind::MessagePublish);
-            let expires = message.and_then(|it| now.checked_add(Duration::from_secs(it.properties.expiry_s?.max(1).into())));
+            let expires = message
+                .and_then(|it| now.checked_add(Duration::from_secs(it.properties.expiry_s?.max(1).into())));
             match Record::render(&self.worker.context, &event) {
                 Ok(record) => window.push(Job { id, event, record, expires }),
                 Err(rejection) => settled.rejected.push((id, event, rejection)),
@@ -122,7 +124,8 @@ impl<'a> Outgoing<'a> {
         let mut parts = vec![batch];
         while let Some(mut part) = parts.pop() {
             let now = clock::now();
-            self.discard(&mut part, Settlement::Expired, |job| job.expires.is_some_and(|at| at <= now)).await?;
+            self.discard(&mut part, Settlement::Expired, |job| job.expires.is_some_and(|at| at <= now))
+                .await?;
             if part.is_empty() {
                 continue;
             }
@@ -176,7 +179,9 @@ impl<'a> Outgoing<'a> {
         };
         let (attempt, error) = match outcome {
             Ok(Ok(rejected)) => (Attempt::Answered(rejected), None),
-            Ok(Err(SendError::Rejected(only))) if jobs.len() == 1 => (Attempt::Answered(vec![(0, only)]), None),
+            Ok(Err(SendError::Rejected(only))) if jobs.len() == 1 => {
+                (Attempt::Answered(vec![(0, only)]), None)
+            }
             Ok(Err(SendError::Rejected(_))) => (Attempt::Rejected, None),
             Ok(Err(SendError::Failed(error))) => (Attempt::Failed, Some(error)),
             Err(error) => (Attempt::TimedOut, Some(error)),
@@ -206,8 +211,14 @@ impl<'a> Outgoing<'a> {
         settled
     }
 
-    async fn discard(&self, jobs: &mut Vec<Job>, reason: Settlement, is_due: impl Fn(&Job) -> bool) -> Result<(), SessionClosed> {
-        let steps = jobs.extract_if(.., |job| is_due(job)).map(|job| ToBroker::Acknowledge(job.id, reason)).collect();
+    async fn discard(
+        &self,
+        jobs: &mut Vec<Job>,
+        reason: Settlement,
+        is_due: impl Fn(&Job) -> bool,
+    ) -> Result<(), SessionClosed> {
+        let steps =
+            jobs.extract_if(.., |job| is_due(job)).map(|job| ToBroker::Acknowledge(job.id, reason)).collect();
         self.acknowledge(steps).await
     }
 

@@ -41,18 +41,28 @@ impl<'a> Publisher<'a> {
     }
 
     /// Publishes until each message is stored or rejected. Returns the indexes of the rejected ones.
-    pub(super) async fn store(&self, direction: Direction, messages: &[Content]) -> Result<Vec<(usize, Rejection)>, SessionClosed> {
+    pub(super) async fn store(
+        &self,
+        direction: Direction,
+        messages: &[Content],
+    ) -> Result<Vec<(usize, Rejection)>, SessionClosed> {
         let (mut open, mut rejected): (Vec<usize>, _) = ((0..messages.len()).collect(), Vec::new());
         let (mut backoff, mut count) = (self.worker.backoff(), CHUNK_MAX);
         while !open.is_empty() {
             let chunk: Vec<usize> = open.drain(..count.min(open.len())).collect();
             let (mut refused, mut refusal) = (Vec::new(), None);
             for (index, code) in self.publish(messages, &chunk).await? {
-                if matches!(code, ReasonCode::QuotaExceeded | ReasonCode::ServerBusy | ReasonCode::UnspecifiedError) {
+                if matches!(
+                    code,
+                    ReasonCode::QuotaExceeded | ReasonCode::ServerBusy | ReasonCode::UnspecifiedError
+                ) {
                     refused.push(index);
                     refusal = Some(code);
                 } else if code.is_error() {
-                    rejected.push((index, Rejection::new(format!("this broker has refused it: {}", code.name()))));
+                    rejected.push((
+                        index,
+                        Rejection::new(format!("this broker has refused it: {}", code.name())),
+                    ));
                 }
             }
             open.splice(..0, refused);
@@ -60,7 +70,10 @@ impl<'a> Publisher<'a> {
             count = if refusal.is_some() { 1 } else { CHUNK_MAX.min(count * 2) };
             match refusal {
                 Some(code) => {
-                    self.worker.on_failure(direction, &format!("this broker cannot store a message: {}", code.name()));
+                    self.worker.on_failure(
+                        direction,
+                        &format!("this broker cannot store a message: {}", code.name()),
+                    );
                     tokio::time::sleep(backoff.next_pause()).await;
                 }
                 None => backoff.reset(),
@@ -70,20 +83,32 @@ impl<'a> Publisher<'a> {
     }
 
     /// Like [`Publisher::store`]. A dead letter that is rejected itself has nowhere to go, and is logged.
-    pub(super) async fn store_dead_letters(&self, direction: Direction, letters: &[Content]) -> Result<(), SessionClosed> {
+    pub(super) async fn store_dead_letters(
+        &self,
+        direction: Direction,
+        letters: &[Content],
+    ) -> Result<(), SessionClosed> {
         for (_, rejection) in self.store(direction, letters).await? {
-            self.worker.health.on_rejection(&Rejection::new(format!("its dead letter is lost, because {rejection}")));
+            self.worker
+                .health
+                .on_rejection(&Rejection::new(format!("its dead letter is lost, because {rejection}")));
         }
         Ok(())
     }
 
     /// Publishes the messages with these indexes once. Returns the answers, which those of QoS 0 do not get.
-    async fn publish(&self, messages: &[Content], indexes: &[usize]) -> Result<Vec<(usize, ReasonCode)>, SessionClosed> {
+    async fn publish(
+        &self,
+        messages: &[Content],
+        indexes: &[usize],
+    ) -> Result<Vec<(usize, ReasonCode)>, SessionClosed> {
         let _turn = self.callers.acquire().await.map_err(|_| SessionClosed)?;
         let (mut steps, mut answers) = (Vec::new(), Vec::new());
         for &index in indexes {
-            let message = Content { qos: messages[index].qos.min(Qos::AtLeastOnce), ..messages[index].clone() };
-            let (id, answer) = (message.qos == Qos::AtLeastOnce).then(|| self.unanswered.lock().add()).unzip();
+            let message =
+                Content { qos: messages[index].qos.min(Qos::AtLeastOnce), ..messages[index].clone() };
+            let (id, answer) =
+                (message.qos == Qos::AtLeastOnce).then(|| self.unanswered.lock().add()).unzip();
             answers.extend(answer.map(|answer| (index, answer)));
             steps.push(ToBroker::Publish(id, Box::new(message)));
         }

@@ -35,7 +35,14 @@ pub(super) struct Window {
 
 impl Window {
     pub(super) fn new(limits: Batching) -> Self {
-        Self { limits, hasher: RandomState::new(), lanes: BTreeMap::new(), ready: BTreeSet::new(), arrivals: 0, open: 0 }
+        Self {
+            limits,
+            hasher: RandomState::new(),
+            lanes: BTreeMap::new(),
+            ready: BTreeSet::new(),
+            arrivals: 0,
+            open: 0,
+        }
     }
 
     pub(super) fn push(&mut self, job: Job) {
@@ -49,7 +56,10 @@ impl Window {
     }
 
     /// Takes the next batch, beginning with the oldest job that may be sent. Its lanes wait for [`Window::close`].
-    pub(super) fn open(&mut self, can_batch: impl Fn(&Record, &Record) -> bool) -> Option<(Vec<Job>, Vec<Lane>)> {
+    pub(super) fn open(
+        &mut self,
+        can_batch: impl Fn(&Record, &Record) -> bool,
+    ) -> Option<(Vec<Job>, Vec<Lane>)> {
         if self.open == self.limits.open_max {
             return None;
         }

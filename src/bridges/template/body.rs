@@ -38,9 +38,13 @@ impl BodyTemplate {
         let template = Template::parse(text)?;
         let outline = template.outline(|_| "1").replace(char::is_whitespace, "");
         let is_json = outline.starts_with("{\"")
-            || (outline.starts_with(['[', '"']) && serde_json::from_str::<serde_json::Value>(&outline).is_ok());
+            || (outline.starts_with(['[', '"'])
+                && serde_json::from_str::<serde_json::Value>(&outline).is_ok());
         if is_json && template.as_fixed().is_none() {
-            return Err("inserted text could break this JSON: write a table, as in body = { a = \"${json.a}\" }".to_owned());
+            return Err(
+                "inserted text could break this JSON: write a table, as in body = { a = \"${json.a}\" }"
+                    .to_owned(),
+            );
         }
         Ok(Self::Text(template))
     }
@@ -60,7 +64,9 @@ impl ValueTemplate {
         match self {
             Self::Fixed(value) => Ok(Serde(value).into()),
             Self::Text(template) => match template.value(scope)? {
-                value if value.kind() == ValueKind::Bytes => Err(Rejection::new(format!("a value {NOT_TEXT}"))),
+                value if value.kind() == ValueKind::Bytes => {
+                    Err(Rejection::new(format!("a value {NOT_TEXT}")))
+                }
                 value => Ok(value),
             },
             Self::Array(items) => items.iter().map(|item| item.value(scope)).collect(),

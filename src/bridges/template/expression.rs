@@ -49,9 +49,11 @@ impl Expression {
             return Err("an expression names its variables without ${ }, as in json.temp > 30".to_owned());
         }
         let compiled = ENGINE.compile_expression_owned(source.clone());
-        let compiled = compiled.map_err(|error| format!("syntax error: {}", error.detail().unwrap_or_default()))?;
+        let compiled =
+            compiled.map_err(|error| format!("syntax error: {}", error.detail().unwrap_or_default()))?;
         let mut names = compiled.undeclared_variables(false);
-        let variables: Vec<Variable> = VARIABLES.iter().filter(|(name, _)| names.remove(*name)).copied().collect();
+        let variables: Vec<Variable> =
+            VARIABLES.iter().filter(|(name, _)| names.remove(*name)).copied().collect();
         if let Some(unknown) = names.iter().min() {
             let known: Vec<&str> = VARIABLES.iter().map(|(name, _)| *name).collect();
             return Err(format!("unknown variable {unknown}: there are {}", known.join(", ")));
@@ -78,9 +80,9 @@ impl Expression {
     pub(crate) fn value(&self, scope: &Scope<'_>) -> Result<Value, Rejection> {
         match self.evaluate(scope) {
             Ok(value) if !value.is_undefined() => Ok(value),
-            Err(error) if error.kind() != ErrorKind::UndefinedError => {
-                Err(self.rejection(&format!("has failed: {}", error.kind())).with_detail(error.detail().unwrap_or_default()))
-            }
+            Err(error) if error.kind() != ErrorKind::UndefinedError => Err(self
+                .rejection(&format!("has failed: {}", error.kind()))
+                .with_detail(error.detail().unwrap_or_default())),
             _ => Err(self.rejection("has no value")),
         }
     }
@@ -113,7 +115,8 @@ impl fmt::Debug for Expression {
 /// Checks the name behind each `operator`. The engine itself would notice an unknown one only at the first message.
 fn check_names(code: &str, operator: &str, kind: &str) -> Result<(), String> {
     for rest in code.split(operator).skip(1) {
-        let name: String = rest.trim_start().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
+        let name: String =
+            rest.trim_start().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
         let question = ENGINE.compile_expression_owned(format!("'{name}' is {kind}"));
         if !question.and_then(|it| it.eval(())).is_ok_and(|answer| answer.is_true()) {
             return Err(format!("unknown {kind} {name}"));

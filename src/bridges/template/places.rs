@@ -61,10 +61,13 @@ impl Template {
             _ if !may_span_levels && text.contains('/') => Err("has a /, which needs the filter safe"),
             _ => Ok(text.into()),
         })?;
-        TopicRef::parse(&topic).map_err(|error| Rejection::new(format!("the target is not a topic: {error}")))?;
+        TopicRef::parse(&topic)
+            .map_err(|error| Rejection::new(format!("the target is not a topic: {error}")))?;
         // Such topics command a broker, so only the configuration may lead a message there.
         let is_inserted_dollar = topic.starts_with('$') && !self.prefix().starts_with('$');
-        if is_inserted_dollar && topic.split('/').next() != topic_of(scope.event).and_then(|it| it.split('/').next()) {
+        if is_inserted_dollar
+            && topic.split('/').next() != topic_of(scope.event).and_then(|it| it.split('/').next())
+        {
             return Err(Rejection::new("inserted text would begin the topic with $"));
         }
         Ok(topic)
@@ -72,8 +75,12 @@ impl Template {
 
     pub(crate) fn path_and_query(&self, scope: &Scope<'_>) -> Result<String, Rejection> {
         match self.fill(scope, |text, _| Ok(encode_segment(text).into()))? {
-            url if URL_BYTES_MAX < url.len() => Err(Rejection::new(format!("the URL has more than {URL_BYTES_MAX} bytes"))),
-            url if has_dot_segment(&url) => Err(Rejection::new("inserted text would put . or .. into the URL's path")),
+            url if URL_BYTES_MAX < url.len() => {
+                Err(Rejection::new(format!("the URL has more than {URL_BYTES_MAX} bytes")))
+            }
+            url if has_dot_segment(&url) => {
+                Err(Rejection::new("inserted text would put . or .. into the URL's path"))
+            }
             url => Ok(url),
         }
     }
@@ -84,7 +91,8 @@ impl Template {
             false => Ok(text.into()),
         })?;
         let fits = value.len() <= HEADER_BYTES_MAX;
-        fits.then_some(value).ok_or_else(|| Rejection::new(format!("a header has more than {HEADER_BYTES_MAX} bytes")))
+        fits.then_some(value)
+            .ok_or_else(|| Rejection::new(format!("a header has more than {HEADER_BYTES_MAX} bytes")))
     }
 }
 

@@ -30,7 +30,8 @@ impl PointTemplate {
     /// # Errors
     /// The line protocol cannot express it.
     pub fn check_name(name: &str) -> Result<(), String> {
-        let escaped = if name == "time" { Err("is reserved by InfluxDB") } else { escape(name, SPECIAL_IN_NAME) };
+        let escaped =
+            if name == "time" { Err("is reserved by InfluxDB") } else { escape(name, SPECIAL_IN_NAME) };
         escaped.map(drop).map_err(|problem| format!("the name {name:?} {problem}"))
     }
 
@@ -52,7 +53,8 @@ impl PointTemplate {
             Some(time) => unix_ns(&time.value(scope)?),
             None => i64::try_from(scope.event.unix_ns).ok(),
         };
-        let time = time.ok_or_else(|| Rejection::new("the time is neither RFC 3339 nor a number since 1970"))?;
+        let time =
+            time.ok_or_else(|| Rejection::new("the time is neither RFC 3339 nor a number since 1970"))?;
         Ok(format!("{line} {} {time}\n", fields.join(",")))
     }
 }

@@ -31,7 +31,9 @@ impl SqlTemplate {
         for (literal, expression) in parts {
             if ends_in_quotes(&literal) {
                 let source = expression.source();
-                return Err(format!("${{{source}}} is a parameter, so it cannot stand in quotes or in a comment"));
+                return Err(format!(
+                    "${{{source}}} is a parameter, so it cannot stand in quotes or in a comment"
+                ));
             }
             parameters.push(expression);
             _ = write!(statement, "{literal}${}", parameters.len());
@@ -57,10 +59,12 @@ impl SqlTemplate {
             let value = expression.value(scope)?;
             Ok(match (value.kind(), value.as_bytes()) {
                 (ValueKind::None, _) => None,
-                (ValueKind::Bytes, Some(bytes)) => Some(bytes.iter().fold("\\x".to_owned(), |mut hex, byte| {
-                    _ = write!(hex, "{byte:02x}");
-                    hex
-                })),
+                (ValueKind::Bytes, Some(bytes)) => {
+                    Some(bytes.iter().fold("\\x".to_owned(), |mut hex, byte| {
+                        _ = write!(hex, "{byte:02x}");
+                        hex
+                    }))
+                }
                 _ => Some(text_of(&value).map_err(|problem| expression.rejection(problem))?.into_owned()),
             })
         };
@@ -69,7 +73,9 @@ impl SqlTemplate {
 }
 
 fn ends_in_quotes(mut sql: &str) -> bool {
-    while let Some((at, start, end)) = QUOTES.iter().filter_map(|(start, end)| Some((sql.find(start)?, start, end))).min() {
+    while let Some((at, start, end)) =
+        QUOTES.iter().filter_map(|(start, end)| Some((sql.find(start)?, start, end))).min()
+    {
         let Some((_, rest)) = sql[at + start.len()..].split_once(end) else { return true };
         sql = rest;
     }

@@ -26,7 +26,10 @@ impl LineFile {
         Self { path, turn: Arc::new(Semaphore::new(1)) }
     }
 
-    async fn on_disk(&self, work: impl FnOnce(&Path) -> io::Result<()> + Send + 'static) -> Result<(), String> {
+    async fn on_disk(
+        &self,
+        work: impl FnOnce(&Path) -> io::Result<()> + Send + 'static,
+    ) -> Result<(), String> {
         let (path, turn) = (self.path.clone(), Arc::clone(&self.turn).acquire_owned().await);
         let done = tokio::task::spawn_blocking(move || {
             let _turn = turn;

@@ -37,18 +37,25 @@ const ENCODED_IN_TOPIC: &AsciiSet = &CONTROLS.add(b'%');
 /// HTTP does not allow the name, or the header follows from the body.
 pub fn check_header_name(name: &str) -> Result<(), String> {
     match name.parse::<HeaderName>() {
-        Ok(name) if name == CONTENT_LENGTH || name == TRANSFER_ENCODING => Err(format!("{name} follows from the body, and cannot be set")),
+        Ok(name) if name == CONTENT_LENGTH || name == TRANSFER_ENCODING => {
+            Err(format!("{name} follows from the body, and cannot be set"))
+        }
         Ok(_) => Ok(()),
         Err(_) => Err("a header's name is invalid".to_owned()),
     }
 }
 
-pub(crate) fn open(context: Arc<BridgeContext>, own: &WebhookSettings) -> Result<Box<dyn Driver>, BridgeError> {
+pub(crate) fn open(
+    context: Arc<BridgeContext>,
+    own: &WebhookSettings,
+) -> Result<Box<dyn Driver>, BridgeError> {
     if let Some(path) = &own.file {
         return Ok(Box::new(Pumps(file::LineFile::new(path.clone()))));
     }
-    let server = context.settings.servers.first().cloned().ok_or_else(|| BridgeError::new("url", "has to be set"))?;
-    let key = own.secret.as_ref().map(signing_key).transpose().map_err(|it| BridgeError::new("secret_file", it))?;
+    let server =
+        context.settings.servers.first().cloned().ok_or_else(|| BridgeError::new("url", "has to be set"))?;
+    let key =
+        own.secret.as_ref().map(signing_key).transpose().map_err(|it| BridgeError::new("secret_file", it))?;
     Ok(Box::new(Pumps(Webhook { context, server, key, batch: own.batch.into() })))
 }
 
@@ -106,7 +113,9 @@ impl Webhook {
                 record.target = url.outline(|_| "test");
                 record.is_target_templated = url.as_fixed().is_none() && !url.prefix().contains('?');
             }
-            record.headers.extend(rule.headers.iter().map(|(name, value)| (name.clone(), value.outline(|_| "test"))));
+            record
+                .headers
+                .extend(rule.headers.iter().map(|(name, value)| (name.clone(), value.outline(|_| "test"))));
         }
         record
     }
@@ -115,7 +124,11 @@ impl Webhook {
 #[async_trait]
 impl Connector for Webhook {
     fn batching(&self) -> Batching {
-        Batching { records_max: self.batch, bytes_max: BATCH_BYTES_MAX, open_max: self.context.settings.inflight_max.into() }
+        Batching {
+            records_max: self.batch,
+            bytes_max: BATCH_BYTES_MAX,
+            open_max: self.context.settings.inflight_max.into(),
+        }
     }
 
     fn can_batch(&self, first: &Record, next: &Record) -> bool {
@@ -123,7 +136,10 @@ impl Connector for Webhook {
     }
 
     async fn sink(&self, _: u16) -> Result<Box<dyn Sink>, String> {
-        Ok(Box::new(Poster { hook: self.clone(), target: self.target().await.map_err(|failure| failure.cause)? }))
+        Ok(Box::new(Poster {
+            hook: self.clone(),
+            target: self.target().await.map_err(|failure| failure.cause)?,
+        }))
     }
 
     /// Asks with methods that change nothing. Some frameworks know a route for POST only when asked with OPTIONS, and
@@ -154,7 +170,10 @@ impl Sink for Poster {
     async fn send(&self, batch: &[&Record]) -> Result<Vec<(usize, Rejection)>, SendError> {
         let joined = (1 < self.hook.batch).then(|| self.hook.join(batch));
         let record = joined.as_ref().unwrap_or(batch[0]);
-        let headers = self.hook.headers(record).map_err(|error| SendError::Rejected(Rejection::new(error.to_string())))?;
+        let headers = self
+            .hook
+            .headers(record)
+            .map_err(|error| SendError::Rejected(Rejection::new(error.to_string())))?;
         let response = self.target.send(Method::POST, &record.target, headers, record.body.clone()).await;
         let response = response.map_err(|failure| SendError::Failed(failure.cause))?;
         let is_missing = matches!(response.status(), StatusCode::NOT_FOUND | StatusCode::GONE);

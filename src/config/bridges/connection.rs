@@ -1,0 +1,130 @@
+//! The servers of a bridge, with TLS and the account there.
+
+use flockmq_bridges::check_write_url;
+use flockmq_bridges::rules::Target;
+use flockmq_bridges::server::{Server, file_path};
+use flockmq_bridges::settings::{BridgeKind, BridgeSettings, Login, TlsSettings, TypeSettings};
+use flockmq_bridges::template::Template;
+use flockmq_identity::stores::{ServerKind, ServerSettings};
+use flockmq_runtime::secret::Secret;
+
+use super::{needed, optional, short_text};
+use crate::config::auth_sources::take_secret;
+use crate::config::error::ConfigError;
+use crate::config::kind::{Fit, list, name, parsed, path, text};
+use crate::config::section::Section;
+use crate::config::text_file::{read_secret, trim_token};
+use crate::config::tls::take_client_key_pair;
+use crate::config::tree::{Node, Value};
+
+const SERVERS_MAX: usize = 256;
+const TLS_KEYS: [&str; 4] = ["cafile", "cert", "key", "alpn"];
+const HTTP_KEYS: [&str; 6] = ["user", "password", "password_file", "token_file", "secret_file", "headers"];
+
+pub(super) fn read_servers(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
+    let (kind, place) = (settings.own.kind(), section.place_of("servers"));
+    let has_tls_keys = TLS_KEYS.iter().any(|key| section.has(key));
+    let entries = needed(section, "servers", one_or_list(parsed(|text| server(kind, text, has_tls_keys))))?;
+    let Some((first, login)) = entries.first().filter(|_| entries.len() <= SERVERS_MAX) else {
+        return Err(place.error(format!("expected 1 to {SERVERS_MAX} servers")));
+    };
+    if entries.iter().any(|(_, other)| other != login) {
+        return Err(place.error("all servers have one account: set user and password_file"));
+    }
+    if kind == BridgeKind::Kafka && entries.iter().any(|(other, _)| other.is_tls != first.is_tls) {
+        return Err(place.error("either all servers of Kafka have TLS, or none"));
+    }
+    if kind == BridgeKind::Pulsar {
+        section.refuse(
+            |key| TLS_KEYS[1..].contains(&key),
+            "the client of Pulsar has neither client certificates nor ALPN",
+        )?;
+    }
+    settings.login = login.clone();
+    settings.servers = entries.into_iter().map(|(server, _)| server).collect();
+    read_tls(section, settings)?;
+    read_login(section, settings)
+}
+
+/// Reads the server of a web-hook, and returns the rest of its URL.
+pub(super) fn read_url(section: &mut Section, settings: &mut BridgeSettings) -> Result<Target, ConfigError> {
+    let place = section.place_of("url");
+    let (url, wrong) = (needed(section, "url", text)?, |problem: String| place.error(problem));
+    let mut target = Template::default();
+    if let (Some(file), TypeSettings::Webhook(own)) = (url.trim().strip_prefix("file:"), &mut settings.own) {
+        own.file = Some(file_path(file).map_err(wrong)?);
+        section.refuse(|key| HTTP_KEYS.contains(&key), "has no meaning for a file")?;
+    } else {
+        let (origin, rest) = Template::parse_url(url.trim()).map_err(wrong)?;
+        let (server, login) = Server::parse(BridgeKind::Webhook, origin, false).map_err(wrong)?;
+        (settings.servers, settings.login, target) = (vec![server], login, rest);
+    }
+    read_tls(section, settings)?;
+    read_login(section, settings)?;
+    Ok(Target::Url(target))
+}
+
+fn server(kind: BridgeKind, text: &str, has_tls_keys: bool) -> Result<(Server, Login), String> {
+    if text.contains("${") {
+        return Err("a server is not a template, so it cannot have ${…}".to_owned());
+    }
+    if kind != BridgeKind::Postgres {
+        let (server, login) = Server::parse(kind, text, has_tls_keys)?;
+        if kind == BridgeKind::InfluxDb {
+            check_write_url(&server)?;
+        }
+        return Ok((server, login));
+    }
+    let url = ServerSettings::parse(ServerKind::Postgres, text.trim())?;
+    let server = Server {
+        is_tls: url.socket.is_none() && url.tls.unwrap_or(has_tls_keys),
+        host: url.socket.unwrap_or(url.host),
+        port: url.port,
+        resource: Secret::new(url.database.unwrap_or_default()),
+    };
+    Ok((server, Login { user: url.user, password: url.password }))
+}
+
+fn read_tls(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
+    if !settings.servers.iter().any(|server| server.is_tls) {
+        return section
+            .refuse(|key| TLS_KEYS.contains(&key), "needs a URL with TLS, such as https:// or mqtts://");
+    }
+    settings.tls = TlsSettings {
+        cafile: optional(section, "cafile", path)?,
+        key_pair: take_client_key_pair(section)?,
+        alpn: optional(section, "alpn", one_or_list(name))?.unwrap_or_default(),
+    };
+    Ok(())
+}
+
+/// Reads the keys of the account, which override the one in a URL.
+fn read_login(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
+    let login = &mut settings.login;
+    login.user = optional(section, "user", short_text)?.or(login.user.take());
+    if let Some(password) = take_secret(section, "password", "password_file")? {
+        login.password = Some(Secret::new(password.value.expose().trim_start_matches('\u{feff}')));
+    }
+    if login.password.is_some() {
+        section.refuse(|key| key == "token_file", "a password is set too: set one of the two")?;
+    }
+    settings.token_file = optional(section, "token_file", |node| token(node).and_then(|_| path(node)))?;
+    Ok(())
+}
+
+/// The one line of the file that a key names.
+pub(super) fn token(node: &Node) -> Fit<Secret> {
+    match trim_token(&read_secret(&path(node)?)?) {
+        "" => Err("the file is empty".to_owned().into()),
+        token if token.contains(char::is_control) => Err("the file has more than one line".to_owned().into()),
+        token => Ok(Secret::new(token)),
+    }
+}
+
+/// An array, or a string in place of an array with one entry.
+pub(super) fn one_or_list<T>(entry: impl Fn(&Node) -> Fit<T>) -> impl Fn(&Node) -> Fit<Vec<T>> {
+    move |node| match node.value {
+        Value::String(_) => Ok(vec![entry(node)?]),
+        _ => list(&entry)(node),
+    }
+}

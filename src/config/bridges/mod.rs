@@ -1,0 +1,236 @@
+//! `[[bridge]]` and `[[webhook]]`.
+
+mod connection;
+mod keys;
+mod own;
+mod rules;
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use flockmq_bridges::marks::digest;
+use flockmq_bridges::rules::{is_reserved, parse_topic};
+use flockmq_bridges::settings::{BridgeKind, BridgeSettings};
+use flockmq_runtime::workers::QueueDrop;
+use keys::{BRIDGE, IN, OUT, WEBHOOK};
+
+use super::Values;
+use super::auth_sources::required;
+use super::error::ConfigError;
+use super::kind::{Fit, boolean, bytes, duration, integer, or_auto, parsed, text, word};
+use super::section::{Place, Reader, Section};
+use super::tree::Node;
+
+const BRIDGES_MAX: usize = 1_024;
+const WORKERS_MAX: u16 = 256;
+const DAY: Duration = Duration::from_secs(24 * 3_600);
+const TIMES: RangeInclusive<Duration> = Duration::from_millis(1)..=DAY;
+const TYPES: &[(&str, BridgeKind)] = &[
+    ("mqtt", BridgeKind::Mqtt),
+    ("kafka", BridgeKind::Kafka),
+    ("pulsar", BridgeKind::Pulsar),
+    ("postgres", BridgeKind::Postgres),
+    ("influxdb", BridgeKind::InfluxDb),
+];
+const QUEUE_DROPS: &[(&str, QueueDrop)] =
+    &[("newest", QueueDrop::Newest), ("oldest", QueueDrop::Oldest), ("never", QueueDrop::Never)];
+/// The keys in which the nodes of a flock may differ, and `workers`, which counts only as it is in force.
+const NOT_IN_DIGEST: [&str; 8] =
+    ["cafile", "cert", "key", "password", "password_file", "secret_file", "token_file", "workers"];
+
+/// One `[[bridge]]` or `[[webhook]]`.
+#[derive(Clone, Debug)]
+pub struct ConfiguredBridge {
+    /// The start of its keys, such as `bridge.0.`.
+    pub prefix: String,
+    /// Its settings.
+    pub settings: BridgeSettings,
+}
+
+/// The bridges, and the source locations of their keys.
+#[derive(Default)]
+pub(super) struct Draft {
+    bridges: Vec<ConfiguredBridge>,
+    pub(super) places: Vec<Place>,
+}
+
+pub(super) fn read(reader: &mut Reader) -> Result<Draft, ConfigError> {
+    let mut bridges = reader.sections(BRIDGE.name)?.unwrap_or_default();
+    let webhooks = reader.sections(WEBHOOK.name)?.unwrap_or_default();
+    let (mut all_rules, mut is_known) = (Vec::new(), OUT.screen(reader, &[]) & IN.screen(reader, &[]));
+    for bridge in &mut bridges {
+        let (outgoing, incoming) =
+            (bridge.numbered_sections("out", OUT.name)?, bridge.numbered_sections("in", IN.name)?);
+        is_known &= OUT.screen(reader, &outgoing) & IN.screen(reader, &incoming);
+        all_rules.push((outgoing, incoming));
+    }
+    let mut draft = Draft::default();
+    // An unknown key may be a misspelling of a missing one, and is reported instead.
+    if !(is_known & BRIDGE.screen(reader, &bridges) & WEBHOOK.screen(reader, &webhooks)) {
+        return Ok(draft);
+    }
+    for (mut section, (outgoing, incoming)) in bridges.into_iter().zip(all_rules) {
+        draft.places.extend(BRIDGE.places(&section));
+        let kind = needed(&mut section, "type", built_in_type)?;
+        BRIDGE.refuse_foreign(&section, kind)?;
+        let mut settings = draft.read_shared(&mut section, kind)?;
+        connection::read_servers(&mut section, &mut settings)?;
+        own::read(&mut section, &mut settings)?;
+        rules::read(&section, outgoing, incoming, &mut settings)?;
+        draft.add(reader, section, settings);
+    }
+    for mut section in webhooks {
+        draft.places.extend(WEBHOOK.places(&section));
+        let mut settings = draft.read_shared(&mut section, BridgeKind::Webhook)?;
+        let target = connection::read_url(&mut section, &mut settings)?;
+        own::read(&mut section, &mut settings)?;
+        settings.outgoing.push(rules::read_out(&mut section, BridgeKind::Webhook, target)?);
+        draft.add(reader, section, settings);
+    }
+    Ok(draft)
+}
+
+impl Draft {
+    /// Reads the keys that every type has, except those of the connection.
+    fn read_shared(&self, section: &mut Section, kind: BridgeKind) -> Result<BridgeSettings, ConfigError> {
+        let name = needed(section, "name", |node| self.new_name(node))?;
+        let mut it = BridgeSettings::new(name, own::defaults(kind));
+        section.fill("enabled", boolean, &mut it.is_enabled)?;
+        let workers = section.fill("workers", integer(1..=WORKERS_MAX), &mut it.workers)?;
+        if kind == BridgeKind::Mqtt && it.workers != 1 {
+            return Err(
+                workers.error("an MQTT bridge has one session at the other broker, and so one worker")
+            );
+        }
+        section.fill("timeout", duration(TIMES), &mut it.timeout)?;
+        section.fill("max_retry_delay", duration(TIMES), &mut it.retry_delay_max)?;
+        section.fill("max_inflight", integer(1..=u16::MAX), &mut it.inflight_max)?;
+        section.fill("max_message_rate", integer(0..=100_000_000_u32), &mut it.message_rate_max)?;
+        section.fill("max_queue", or_auto(integer(1..=usize::MAX)), &mut it.queue_len_max)?;
+        section.fill("max_queue_bytes", or_auto(bytes(1..=usize::MAX)), &mut it.queue_bytes_max)?;
+        section.fill("queue_drop", word(QUEUE_DROPS), &mut it.queue_drop)?;
+        section.fill("queue_qos0", boolean, &mut it.queue_qos0)?;
+        section.fill("start_delay", duration(Duration::ZERO..=DAY), &mut it.start_delay)?;
+        it.dead_letter = optional(section, "dead_letter", local_topic)?;
+        Ok(it)
+    }
+
+    fn new_name(&self, node: &Node) -> Fit<String> {
+        let name = text(node)?;
+        let is_plain = name.starts_with(char::is_alphanumeric)
+            && name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c));
+        let problem = if !is_plain || 64 < name.len() {
+            format!("{name:?} is not a name: 1 to 64 bytes of letters and digits, with - _ . between them")
+        } else if self.bridges.iter().any(|other| other.settings.name == name) {
+            format!("another bridge or web-hook is named {name:?} too")
+        } else if self.bridges.len() == BRIDGES_MAX {
+            format!("there are {BRIDGES_MAX} bridges and web-hooks already")
+        } else {
+            return Ok(name);
+        };
+        Err(problem.into())
+    }
+
+    fn add(&mut self, reader: &mut Reader, section: Section, settings: BridgeSettings) {
+        self.bridges.push(ConfiguredBridge { prefix: section.place("").key, settings });
+        reader.close(section);
+    }
+
+    /// Gives each bridge the digest of its values as they are displayed, which is without secrets.
+    pub(super) fn settle(mut self, values: &Values) -> Vec<ConfiguredBridge> {
+        let all: Vec<_> = values.iter().collect();
+        for ConfiguredBridge { prefix, settings } in &mut self.bridges {
+            let own = all
+                .iter()
+                .filter_map(|(key, value, _)| Some([key.strip_prefix(&**prefix)?, value.trim_matches('"')]));
+            settings.digest = digest(own.filter(|[key, _]| !NOT_IN_DIGEST.contains(key)).flatten());
+        }
+        self.bridges
+    }
+}
+
+impl ConfiguredBridge {
+    /// The keys that every type has and that have a default, with their values in TOML syntax.
+    pub(super) fn shared_values(&self) -> impl Iterator<Item = (String, String)> {
+        let it = &self.settings;
+        let time = |time| format!("\"{}\"", humantime::format_duration(time));
+        let limit =
+            |limit: Option<usize>| limit.map_or_else(|| "\"auto\"".to_owned(), |limit| limit.to_string());
+        let drop = QUEUE_DROPS.iter().find(|(_, drop)| *drop == it.queue_drop).map_or("", |(word, _)| word);
+        let values = [
+            ("enabled", it.is_enabled.to_string()),
+            ("workers", it.workers.to_string()),
+            ("timeout", time(it.timeout)),
+            ("max_retry_delay", time(it.retry_delay_max)),
+            ("max_inflight", it.inflight_max.to_string()),
+            ("max_message_rate", it.message_rate_max.to_string()),
+            ("max_queue", limit(it.queue_len_max)),
+            ("max_queue_bytes", limit(it.queue_bytes_max)),
+            ("queue_drop", format!("{drop:?}")),
+            ("queue_qos0", it.queue_qos0.to_string()),
+            ("start_delay", time(it.start_delay)),
+        ];
+        values.into_iter().map(|(key, value)| (format!("{}{key}", self.prefix), value))
+    }
+}
+
+/// Takes the new bridges. One that exists keeps its number of workers, on which the order of each client's messages
+/// depends. Returns the keys that wait for a restart.
+pub(super) fn adopt(own: &mut Vec<ConfiguredBridge>, new: &[ConfiguredBridge]) -> Vec<String> {
+    let (old, mut waiting) = (std::mem::replace(own, new.to_vec()), Vec::new());
+    for ConfiguredBridge { prefix, settings } in own {
+        let is_same =
+            |old: &&BridgeSettings| old.name == settings.name && old.own.kind() == settings.own.kind();
+        if let Some(old) = old.iter().map(|old| &old.settings).find(is_same)
+            && old.workers != settings.workers
+        {
+            settings.workers = old.workers;
+            waiting.push(format!("{prefix}workers"));
+        }
+    }
+    waiting
+}
+
+fn built_in_type(node: &Node) -> Fit<BridgeKind> {
+    let kind = word(TYPES)(node)?;
+    let name = kind.name();
+    match kind.is_built_in() {
+        true => Ok(kind),
+        false => {
+            Err(format!("this program was built without the feature {name}: build it with --features {name}")
+                .into())
+        }
+    }
+}
+
+fn local_topic(node: &Node) -> Fit<String> {
+    match parsed(parse_topic)(node)? {
+        topic if is_reserved(&topic) => Err(format!("{topic:?} is reserved for the broker").into()),
+        topic => Ok(topic),
+    }
+}
+
+fn optional<T: 'static>(
+    section: &mut Section,
+    key: &'static str,
+    fit: impl Fn(&Node) -> Fit<T>,
+) -> Result<Option<T>, ConfigError> {
+    Ok(section.take(key, fit)?.map(|placed| placed.value))
+}
+
+fn needed<T: 'static>(
+    section: &mut Section,
+    key: &'static str,
+    fit: impl Fn(&Node) -> Fit<T>,
+) -> Result<T, ConfigError> {
+    let value = optional(section, key, fit)?;
+    required(section, key, value)
+}
+
+/// Text that fits a string of MQTT or Kafka, and is not empty.
+fn short_text(node: &Node) -> Fit<String> {
+    match text(node)? {
+        text if (1..=32_767).contains(&text.len()) && !text.contains(char::is_control) => Ok(text),
+        _ => Err("expected 1 to 32767 bytes without control characters".to_owned().into()),
+    }
+}

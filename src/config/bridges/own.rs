@@ -1,0 +1,136 @@
+//! The keys that only some types of bridges have.
+
+use std::time::Duration;
+
+use flockmq_bridges::rules::parse_topic;
+use flockmq_bridges::settings::{
+    BridgeKind, BridgeSettings, Login, MqttSettings, Sasl, StreamCompression, StreamSettings, TypeSettings,
+    WebhookSettings, WillSettings,
+};
+use flockmq_bridges::{ProtocolVersion, signing_key};
+
+use super::connection::token;
+use super::rules::qos;
+use super::{local_topic, needed, optional, short_text};
+use crate::config::error::ConfigError;
+use crate::config::kind::{Fit, boolean, bytes, duration, duration_or_never, integer, parsed, text, word};
+use crate::config::section::Section;
+use crate::config::tree::{Node, Value};
+
+const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
+const KEEP_ALIVE_MAX: Duration = Duration::from_secs(u16::MAX as u64);
+const VERSIONS: &[(&str, ProtocolVersion)] =
+    &[("5", ProtocolVersion::V5), ("3.1.1", ProtocolVersion::V311), ("3.1", ProtocolVersion::V31)];
+const COMPRESSIONS: &[(&str, StreamCompression)] = &[
+    ("none", StreamCompression::None),
+    ("gzip", StreamCompression::Deflate),
+    ("zlib", StreamCompression::Deflate),
+    ("snappy", StreamCompression::Snappy),
+    ("lz4", StreamCompression::Lz4),
+    ("zstd", StreamCompression::Zstd),
+];
+const MECHANISMS: &[(&str, Sasl)] = &[
+    ("plain", Sasl::Plain),
+    ("scram-sha-256", Sasl::ScramSha256),
+    ("scram-sha-512", Sasl::ScramSha512),
+    ("oauthbearer", Sasl::OAuthBearer),
+];
+
+pub(super) fn defaults(kind: BridgeKind) -> TypeSettings {
+    match kind {
+        BridgeKind::Mqtt => TypeSettings::Mqtt(MqttSettings::default()),
+        BridgeKind::Kafka => TypeSettings::Kafka(StreamSettings::default()),
+        BridgeKind::Pulsar => TypeSettings::Pulsar(StreamSettings::default()),
+        BridgeKind::Postgres => TypeSettings::Postgres,
+        BridgeKind::InfluxDb => TypeSettings::InfluxDb,
+        BridgeKind::Webhook => TypeSettings::Webhook(WebhookSettings::default()),
+    }
+}
+
+/// Reads the keys of the bridge's type. Its account has been read before.
+pub(super) fn read(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
+    let (login, has_token) = (&settings.login, settings.token_file.is_some());
+    match &mut settings.own {
+        TypeSettings::Mqtt(own) => {
+            read_mqtt(section, own)?;
+            if own.version != ProtocolVersion::V5
+                && login.user.is_none()
+                && (has_token || login.password.is_some())
+            {
+                return Err(section
+                    .place("user")
+                    .error("has to be set, because MQTT 3 has no password without it"));
+            }
+        }
+        TypeSettings::Kafka(own) => {
+            read_stream(section, own)?;
+            own.sasl = read_sasl(section, login, has_token)?;
+        }
+        TypeSettings::Pulsar(own) => read_stream(section, own)?,
+        TypeSettings::Webhook(own) => {
+            section.fill("batch", integer(1..=10_000_u16), &mut own.batch)?;
+            own.secret = optional(section, "secret_file", |node| {
+                let secret = token(node)?;
+                signing_key(&secret)?;
+                Ok(secret)
+            })?;
+        }
+        TypeSettings::Postgres | TypeSettings::InfluxDb => {}
+    }
+    Ok(())
+}
+
+fn read_mqtt(section: &mut Section, own: &mut MqttSettings) -> Result<(), ConfigError> {
+    own.client_id = needed(section, "client_id", short_text)?;
+    section.fill("version", version, &mut own.version)?;
+    section.fill("clean_start", boolean, &mut own.clean_start)?;
+    let expiry = |node: &Node| Ok(duration_or_never(Duration::ZERO..=NEVER)(node)?.unwrap_or(NEVER));
+    section.fill("session_expiry", expiry, &mut own.session_expiry)?;
+    section.fill("keep_alive", duration(Duration::from_secs(1)..=KEEP_ALIVE_MAX), &mut own.keep_alive)?;
+    section.fill("try_private", boolean, &mut own.try_private)?;
+    own.packet_size_max = optional(section, "max_packet_size", bytes(20..=268_435_460_u32))?;
+    own.will = section.inner("will")?.map(read_will).transpose()?;
+    own.state_topic = optional(section, "state_topic", local_topic)?;
+    Ok(())
+}
+
+fn version(node: &Node) -> Fit<ProtocolVersion> {
+    if matches!(node.value, Value::Integer(5)) { Ok(ProtocolVersion::V5) } else { word(VERSIONS)(node) }
+}
+
+fn read_will(mut section: Section) -> Result<WillSettings, ConfigError> {
+    let is_unknown = |key: &str| !matches!(key, "topic" | "payload" | "qos" | "retain");
+    section.refuse(is_unknown, "unknown key: a Will has topic, payload, qos and retain")?;
+    let mut will = WillSettings {
+        topic: needed(&mut section, "topic", parsed(parse_topic))?,
+        ..WillSettings::default()
+    };
+    let payload = section.fill("payload", text, &mut will.payload)?;
+    if u16::try_from(will.payload.len()).is_err() {
+        return Err(payload.error("a Will has at most 65535 bytes"));
+    }
+    section.fill("qos", qos, &mut will.qos)?;
+    section.fill("retain", boolean, &mut will.retain)?;
+    Ok(will)
+}
+
+fn read_stream(section: &mut Section, own: &mut StreamSettings) -> Result<(), ConfigError> {
+    own.group = optional(section, "group", short_text)?;
+    section.fill("compression", word(COMPRESSIONS), &mut own.compression).map(drop)
+}
+
+fn read_sasl(section: &mut Section, login: &Login, has_token: bool) -> Result<Option<Sasl>, ConfigError> {
+    let place = section.place_of("sasl");
+    match optional(section, "sasl", word(MECHANISMS))? {
+        None if has_token || *login != Login::default() => {
+            Err(place.error("has to be set for a user or a token"))
+        }
+        Some(Sasl::OAuthBearer) if !has_token => Err(place.error("needs token_file")),
+        Some(Sasl::Plain | Sasl::ScramSha256 | Sasl::ScramSha512)
+            if login.user.is_none() || login.password.is_none() =>
+        {
+            Err(place.error("needs user, and password or password_file"))
+        }
+        sasl => Ok(sasl),
+    }
+}

@@ -1,0 +1,223 @@
+//! `[[bridge.out]]`, `[[bridge.in]]`, and the rule in a `[[webhook]]`.
+
+use flockmq_bridges::rules::{
+    InRule, Mapping, OutRule, StartPosition, Target, has_message, is_reserved, parse_filter,
+};
+use flockmq_bridges::settings::{BridgeKind, BridgeSettings, TypeSettings};
+use flockmq_bridges::template::{
+    BodyTemplate, Expression, PointTemplate, SqlTemplate, Template, ValueTemplate,
+};
+use flockmq_bridges::{Format, ProtocolVersion, Qos, check_header_name};
+use flockmq_runtime::workers::EventKind;
+
+use super::connection::one_or_list;
+use super::keys::{BROKERS, IN, OUT};
+use super::{needed, optional, short_text};
+use crate::config::auth_sources::named_values;
+use crate::config::error::ConfigError;
+use crate::config::kind::{Fit, boolean, integer, list, parsed, table, text, word};
+use crate::config::section::Section;
+use crate::config::tree::{Node, Value};
+
+const FORMATS: &[(&str, Format)] = &[
+    ("raw", Format::Raw),
+    ("flockmq", Format::FlockMq),
+    ("rmqtt", Format::Rmqtt),
+    ("emqx", Format::Emqx),
+    ("comqtt", Format::Comqtt),
+];
+const STARTS: &[(&str, StartPosition)] =
+    &[("latest", StartPosition::Latest), ("earliest", StartPosition::Earliest)];
+
+/// Reads the rules of a bridge whose other keys have been read.
+pub(super) fn read(
+    bridge: &Section,
+    outgoing: Vec<Section>,
+    incoming: Vec<Section>,
+    settings: &mut BridgeSettings,
+) -> Result<(), ConfigError> {
+    let kind = settings.own.kind();
+    if outgoing.is_empty() && incoming.is_empty() {
+        return Err(bridge.place("out").error("a bridge needs a [[bridge.out]] or a [[bridge.in]]"));
+    }
+    for mut section in outgoing {
+        OUT.refuse_foreign(&section, kind)?;
+        let lacks_target = kind != BridgeKind::Postgres && !section.has("target");
+        let target = read_target(&mut section, kind)?;
+        let rule = read_out(&mut section, kind, target)?;
+        if let Some(event) = rule.events.iter().find(|event| lacks_target && !has_message(**event)) {
+            return Err(section
+                .place("target")
+                .error(format!("has to be set for the event {}", event.name())));
+        }
+        settings.outgoing.push(rule);
+    }
+    for mut section in incoming {
+        let source = section.place_of("source");
+        if !BROKERS.contains(&kind) {
+            return Err(source.error(format!("a bridge of the type {:?} only sends", kind.name())));
+        }
+        let rule = read_in(&mut section, kind)?;
+        match &settings.own {
+            TypeSettings::Kafka(own) | TypeSettings::Pulsar(own) if own.group.is_none() => {
+                return Err(bridge.place("group").error("has to be set for [[bridge.in]]"));
+            }
+            TypeSettings::Mqtt(own) if own.version != ProtocolVersion::V5 && !own.try_private => {
+                if let Some(out) = settings.outgoing.iter().find(|out| out.feeds(&rule)) {
+                    return Err(source.error(format!(
+                        "overlaps the rule out for {:?}, so messages would loop back: use other topics, \
+                         version = \"5\" or try_private = true",
+                        out.mapping.source
+                    )));
+                }
+            }
+            _ => {}
+        }
+        settings.incoming.push(rule);
+    }
+    Ok(())
+}
+
+pub(super) fn read_out(
+    section: &mut Section,
+    kind: BridgeKind,
+    target: Target,
+) -> Result<OutRule, ConfigError> {
+    let source = match kind == BridgeKind::Webhook || section.has("events") {
+        true => optional(section, "source", local_filter)?.unwrap_or_else(|| "#".to_owned()),
+        false => needed(section, "source", local_filter)?,
+    };
+    let mut rule = OutRule::new(read_mapping(section, source)?, target);
+    let events = section.fill("events", one_or_list(event), &mut rule.events)?;
+    if rule.events.is_empty() {
+        return Err(events.error("the list is empty"));
+    }
+    if rule.mapping.body.is_some() {
+        section.refuse(|key| key == "format", "body is set too: set one of the two")?;
+    }
+    rule.format = optional(section, "format", word(FORMATS))?;
+    rule.partition_key = optional(section, "partition_key", parsed(Template::parse))?;
+    section.fill("headers", |node| headers(node, kind), &mut rule.headers)?;
+    Ok(rule)
+}
+
+fn read_in(section: &mut Section, kind: BridgeKind) -> Result<InRule, ConfigError> {
+    IN.refuse_foreign(section, kind)?;
+    let source = needed(section, "source", |node| match (kind, short_text(node)?) {
+        (BridgeKind::Mqtt, filter) => Ok(parse_filter(&filter)?),
+        (_, topic) if topic.contains(['+', '#', '*', '$']) => {
+            Err("expected one topic, without wildcards".to_owned().into())
+        }
+        (_, topic) => Ok(topic),
+    })?;
+    let place = section.place_of("target");
+    let target = target_template(section, Template::parse_topic)?;
+    if is_reserved(target.prefix()) && !target.prefix().starts_with("$delayed/") {
+        return Err(place.error("this topic is reserved for the broker"));
+    }
+    let start = optional(section, "start", word(STARTS))?.unwrap_or_default();
+    Ok(InRule { mapping: read_mapping(section, source)?, target, start })
+}
+
+fn read_mapping(section: &mut Section, source: String) -> Result<Mapping, ConfigError> {
+    let mut mapping = Mapping::new(source);
+    mapping.when = optional(section, "when", parsed(Expression::parse))?;
+    let skip = section.fill("skip_levels", integer(0..=127_usize), &mut mapping.skip_levels)?;
+    if !mapping.filter().ends_with('#') && mapping.filter().split('/').count() <= mapping.skip_levels {
+        return Err(skip.error("leaves no level of the source"));
+    }
+    mapping.body = optional(section, "body", body)?;
+    section.fill("qos", qos, &mut mapping.qos)?;
+    mapping.retain = optional(section, "retain", boolean)?;
+    Ok(mapping)
+}
+
+fn read_target(section: &mut Section, kind: BridgeKind) -> Result<Target, ConfigError> {
+    Ok(match kind {
+        BridgeKind::Postgres => Target::Sql(needed(section, "sql", parsed(SqlTemplate::parse))?),
+        BridgeKind::InfluxDb => Target::Point(PointTemplate {
+            measurement: target_template(section, Template::parse)?,
+            tags: optional(section, "tags", point_values)?.unwrap_or_default(),
+            fields: needed(section, "fields", |node| match point_values(node)? {
+                fields if fields.is_empty() => Err("a point needs a field".to_owned().into()),
+                fields => Ok(fields),
+            })?,
+            time: optional(section, "time", parsed(Template::parse))?,
+        }),
+        _ => Target::Topic(target_template(section, Template::parse_topic)?),
+    })
+}
+
+fn target_template(
+    section: &mut Section,
+    parse: fn(&str) -> Result<Template, String>,
+) -> Result<Template, ConfigError> {
+    let mut target = "${topic}".to_owned();
+    let place = section.fill("target", short_text, &mut target)?;
+    parse(&target).map_err(|problem| place.error(problem))
+}
+
+fn local_filter(node: &Node) -> Fit<String> {
+    match parsed(parse_filter)(node)? {
+        filter if filter.starts_with("$share/") || filter.starts_with("$queue/") => {
+            Err("a bridge runs once in a flock, so it needs no shared subscription".to_owned().into())
+        }
+        filter => Ok(filter),
+    }
+}
+
+pub(super) fn qos(node: &Node) -> Fit<Qos> {
+    integer(0..=2_u8)(node).map(|level| Qos::from_u8(level).unwrap_or_default())
+}
+
+fn event(node: &Node) -> Fit<EventKind> {
+    let found = text(node)?;
+    EventKind::ALL.iter().copied().find(|kind| kind.name() == found).ok_or_else(|| {
+        let all: Vec<&str> = EventKind::ALL.iter().map(|kind| kind.name()).collect();
+        format!("unknown event {found:?}: there are {}", all.join(", ")).into()
+    })
+}
+
+fn headers(node: &Node, kind: BridgeKind) -> Fit<Vec<(String, Template)>> {
+    let headers = named_values(node, parsed(Template::parse_header))?;
+    for (name, _) in &headers {
+        if !(1..=1_024).contains(&name.len()) || name.contains(char::is_control) {
+            return Err("a header's name is invalid".to_owned().into());
+        }
+        if name.to_ascii_lowercase().starts_with("flockmq-") {
+            return Err(format!("{name}: the names with flockmq- are set by the bridge").into());
+        }
+        if kind == BridgeKind::Webhook {
+            check_header_name(name)?;
+        }
+    }
+    Ok(headers)
+}
+
+fn body(node: &Node) -> Fit<BodyTemplate> {
+    match &node.value {
+        // A variable holds a table in TOML syntax.
+        Value::Text(_) if table(node).is_ok() => {
+            Ok(BodyTemplate::Json(ValueTemplate::Table(named_values(node, value)?)))
+        }
+        Value::Text(text) | Value::String(text) => Ok(BodyTemplate::parse_text(text)?),
+        _ => value(node).map(BodyTemplate::Json),
+    }
+}
+
+fn value(node: &Node) -> Fit<ValueTemplate> {
+    match &node.value {
+        Value::Integer(number) => Ok(ValueTemplate::Fixed((*number).into())),
+        Value::Float(number) => Ok(ValueTemplate::Fixed((*number).into())),
+        Value::Boolean(flag) => Ok(ValueTemplate::Fixed((*flag).into())),
+        Value::Array(_) => list(value)(node).map(ValueTemplate::Array),
+        Value::Table(_) => named_values(node, value).map(ValueTemplate::Table),
+        _ => parsed(Template::parse)(node).map(ValueTemplate::Text),
+    }
+}
+
+fn point_values(node: &Node) -> Fit<Vec<(String, ValueTemplate)>> {
+    let values = named_values(node, value)?;
+    values.iter().try_for_each(|(name, _)| PointTemplate::check_name(name))?;
+    Ok(values)
+}

@@ -124,7 +124,7 @@ async fn ready(Shared(state): Shared<State>) -> Response {
 #[utoipa::path(get, path = "/metrics", responses((status = 200, description = "The metrics.",
     content((String = "application/openmetrics-text"), (String = "text/plain")))))]
 async fn metrics(Shared(state): Shared<State>, headers: HeaderMap) -> Response {
-    let State { broker, metrics, .. } = state;
+    let (broker, metrics) = (&state.broker, &state.metrics);
     broker.workers().update_gauges();
     let (encoded, kind) = match wants_plain_metrics(&headers) {
         true => (metrics.encode_plain(), PLAIN_METRICS_TYPE),

@@ -39,7 +39,9 @@ pub(super) fn register(routes: &mut Routes) {
 async fn table(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result<Response, Refusal> {
     let query = Query::parse(query.as_deref().unwrap_or_default(), &["limit", "after"]);
     let query = query.map_err(Refusal::wrong)?;
-    let Some(cluster) = state.cluster else { return Ok(Json(json!({ "routes": [] })).into_response()) };
+    let Some(cluster) = state.cluster.clone() else {
+        return Ok(Json(json!({ "routes": [] })).into_response());
+    };
     if query.get("limit").is_none() && query.get("after").is_none() {
         let mut table = Table {
             cluster,

@@ -1,5 +1,7 @@
 //! The handles to the node that the handlers share.
 
+use std::borrow::Borrow;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use axum::extract::FromRef;
@@ -18,13 +20,20 @@ use super::settings::QUESTIONS_MAX;
 use super::stream::Streams;
 use super::traces::Traces;
 
+/// The large parts of a node, which handlers reach as fields of [`State`].
+pub struct NodeParts {
+    pub(super) broker: Arc<Broker>,
+    pub(super) cluster: Option<Arc<Cluster>>,
+    pub(super) metrics: Arc<Metrics>,
+}
+
 /// State shared by all handlers.
 #[derive(Clone)]
 pub struct State {
     pub(super) identity: Identity,
-    pub(super) broker: Arc<Broker>,
-    pub(super) cluster: Option<Arc<Cluster>>,
-    pub(super) metrics: Arc<Metrics>,
+    /// A trait object, so that the compiler proves once that the broker is `Send`. Doing so for every handler took most
+    /// of the time of this crate's build.
+    pub(super) parts: Arc<dyn Borrow<NodeParts> + Send + Sync>,
     pub(super) readiness: Arc<dyn Readiness>,
     pub(super) changes: Changes,
     /// Limits concurrent explain queries, each of which may block a runtime thread for milliseconds.
@@ -57,9 +66,7 @@ impl State {
             tasks: Tasks::new(),
             traces: Traces::new(Tracer::new(metrics.black_box.clone())),
             identity,
-            broker,
-            cluster,
-            metrics,
+            parts: Arc::new(NodeParts { broker, cluster, metrics }),
             readiness: Arc::new(readiness),
             changes: Changes::default(),
             questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
@@ -105,6 +112,14 @@ fn obstacles(broker: &Broker, cluster: Option<&Cluster>) -> Vec<String> {
     }
     let of_flock = cluster.and_then(Cluster::obstacle).or_else(|| broker.workers().obstacle());
     broker.storage_obstacle().into_iter().chain(of_flock).collect()
+}
+
+impl Deref for State {
+    type Target = NodeParts;
+
+    fn deref(&self) -> &NodeParts {
+        (*self.parts).borrow()
+    }
 }
 
 /// Lets a handler take only the metrics.

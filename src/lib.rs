@@ -33,6 +33,8 @@
 
 #[doc(hidden)]
 pub mod cli;
+#[cfg(feature = "redis")]
+mod comqtt;
 pub mod config;
 mod exports;
 #[doc(hidden)]

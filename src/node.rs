@@ -1,5 +1,7 @@
 //! The composition root: makes one node out of its parts, and takes it down in reverse order.
 
+mod access_log;
+mod backing;
 mod bridges;
 mod check;
 mod cluster_credentials;
@@ -7,9 +9,12 @@ mod http_files;
 mod identity_api;
 mod identity_sources;
 mod managed_access;
+#[cfg(feature = "redis")]
+mod redis;
 mod reload;
 mod start;
 mod start_notes;
+mod stopped_store;
 
 use std::io::{BufRead, Write};
 use std::net::SocketAddr;
@@ -31,8 +36,11 @@ use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::{info, warn};
 use flockmq_server as server;
 use flockmq_spans::Exporter;
-use flockmq_storage::{self as storage, DataDir, EngineError, Moment, Store};
+use flockmq_storage::{self as storage, EngineError, Moment, Store};
+#[cfg(feature = "redis")]
+pub(crate) use redis::redis_server;
 pub use reload::{Process, Reloader};
+pub(crate) use stopped_store::StoppedStore;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, ConfigError};
@@ -63,7 +71,7 @@ pub struct Node {
     /// Closed when nothing is to be written any more.
     store: Option<Arc<Store>>,
     /// Held until the node has stopped.
-    _data_dir: Option<DataDir>,
+    _backing: Option<backing::Backing>,
 }
 
 impl Node {

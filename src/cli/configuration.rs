@@ -14,6 +14,7 @@ use crate::config::{CHOSEN, is_same_value};
 /// The keys in which nodes are meant to differ, besides the `bind` addresses.
 const OWN_KEYS: &[&str] = &[
     "data_dir",
+    "store.url",
     "node.name",
     "node.zone",
     "cluster.listen",

@@ -1,5 +1,7 @@
-//! `flockmq import`: takes over the configuration, users and data of mosquitto.
+//! `flockmq import`: takes over the configuration, users and data of mosquitto, or the data of comqtt.
 
+#[cfg(feature = "redis")]
+mod comqtt;
 mod probe;
 mod take_over;
 
@@ -30,6 +32,9 @@ pub(super) struct Arguments {
 enum Command {
     /// Translate a mosquitto.conf, and take over its users, rules, sessions and messages
     Mosquitto(MosquittoArguments),
+    /// Take over the sessions and messages that comqtt keeps in Redis
+    #[cfg(feature = "redis")]
+    Comqtt(comqtt::Arguments),
 }
 
 #[derive(Debug, clap::Args)]
@@ -65,7 +70,14 @@ struct MosquittoArguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let Command::Mosquitto(arguments) = &arguments.command;
+    match &arguments.command {
+        Command::Mosquitto(arguments) => run_mosquitto(arguments),
+        #[cfg(feature = "redis")]
+        Command::Comqtt(arguments) => comqtt::run(arguments),
+    }
+}
+
+fn run_mosquitto(arguments: &MosquittoArguments) -> Result<(), Failure> {
     let running = Running::find(&arguments.file);
     let translation = translate(arguments, running.as_ref().ok())?;
     for note in &translation.notes {
@@ -146,13 +158,7 @@ fn import(translation: &Translation, config_file: &Path) -> Result<(), Failure> 
 fn write_files(translation: &Translation, config_file: &Path, made: &mut Made) -> Result<Config, Failure> {
     let copies = translation.files.iter().map(|file| (file.path.as_path(), &file.text));
     let files: Vec<_> = copies.chain([(config_file, &translation.config)]).collect();
-    let mut paths = files.iter().map(|(path, _)| *path).chain(translation.data_dir.as_deref());
-    if let Some(taken) = paths.find(|path| path.symlink_metadata().is_ok()) {
-        return Err(Failure::new(format!(
-            "{} is there already: move it away, or import elsewhere",
-            taken.display()
-        )));
-    }
+    check_free(files.iter().map(|(path, _)| *path).chain(translation.data_dir.as_deref()))?;
     for (path, text) in files {
         made.write(path, text).map_err(|error| cannot("write", path, &error))?;
     }
@@ -180,15 +186,25 @@ fn write_data(translation: &Translation, made: &mut Made) -> Result<Option<(Tall
         Database::parse(&bytes).map_err(|error| Failure::new(format!("{}: {error}", file.display())))?;
     let contents = Contents::new(&database, translation.session_expiry_seconds_max);
     let imported = (contents.tally, database.is_final);
-    // The directory gets its name when it is whole, so that no node starts with half of it.
+    store_whole(contents, data_dir, made)?;
+    Ok(Some(imported))
+}
+
+/// Refuses to overwrite anything.
+fn check_free<'a>(mut paths: impl Iterator<Item = &'a Path>) -> Result<(), Failure> {
+    let Some(taken) = paths.find(|path| path.symlink_metadata().is_ok()) else { return Ok(()) };
+    Err(Failure::new(format!("{} is there already: move it away, or import elsewhere", taken.display())))
+}
+
+/// Creates a data directory. It gets its name when it is whole, so that no node starts with half of it.
+fn store_whole(contents: Contents, data_dir: &Path, made: &mut Made) -> Result<(), Failure> {
     let partial = data_dir.with_extension(format!("partial-{}", std::process::id()));
     made.0.push(partial.clone());
     contents.store(&partial).map_err(failed)?;
     fs::rename(&partial, data_dir).map_err(|error| cannot("write", data_dir, &error))?;
-    made.0.push(data_dir.clone());
+    made.0.push(data_dir.to_owned());
     let synced = data_dir.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all());
-    synced.map_err(|error| cannot("write", data_dir, &error))?;
-    Ok(Some(imported))
+    synced.map_err(|error| cannot("write", data_dir, &error))
 }
 
 /// The files and directories that this import has created. They are removed unless it succeeds.

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use super::console::{Failure, complain, say, say_json};
-use crate::node;
+use super::serve::environment;
+use crate::config::{self, Overrides};
+use crate::node::StoppedStore;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -34,7 +36,7 @@ enum Command {
 The node has to be stopped. Nothing is changed: a copy is read, which for a moment takes up to 64 MiB \
 for its journal in the same place. The exit code is 0 only when nothing is damaged.")]
 struct CheckArguments {
-    /// The data directory of a stopped node
+    /// The data directory of a stopped node, or its configuration file (*.toml), which may name a Redis
     #[arg(value_name = "DIRECTORY")]
     data_dir: PathBuf,
     /// Print JSON instead of text
@@ -50,7 +52,7 @@ struct CheckArguments {
 The node has to be stopped; nothing is changed. Damaged entries are skipped and reported on stderr; the exit code is 0 when \
 the rest was written. The file has the payloads of all messages, so it can be read by its owner alone.")]
 struct ExportArguments {
-    /// The data directory of a stopped node
+    /// The data directory of a stopped node, or its configuration file (*.toml), which may name a Redis
     #[arg(value_name = "DIRECTORY")]
     data_dir: PathBuf,
     /// A new file, or - for stdout
@@ -66,7 +68,7 @@ struct ExportArguments {
 The data directory must have no store; it is made when it is missing. A node that starts with it is the exported one, \
 with the same Node Id: never run both.")]
 struct ImportArguments {
-    /// A data directory without a store
+    /// A data directory without a store, or a configuration file (*.toml) that names one or a Redis
     #[arg(value_name = "DIRECTORY")]
     data_dir: PathBuf,
     /// The exported file, or - for stdin
@@ -87,9 +89,25 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     done
 }
 
+/// The store in a directory, or the one that a configuration file names.
+fn locate(path: &Path) -> Result<StoppedStore, Failure> {
+    if path.starts_with("redis:") || path.starts_with("rediss:") {
+        return Err(Failure::new(
+            "name the node's configuration file instead of a URL: it has [store] and node.name",
+        ));
+    }
+    if path.is_dir() || path.extension().is_none_or(|extension| extension != "toml") {
+        return Ok(StoppedStore::Directory(path.to_owned()));
+    }
+    let config = config::load(Some(path), environment(), &Overrides::default()).map_err(failed)?;
+    StoppedStore::of(config)
+        .ok_or_else(|| Failure::new(format!("{} has neither data_dir nor [store]", path.display())))
+}
+
 fn check(arguments: &CheckArguments) -> Result<(), Failure> {
     let data_dir = arguments.data_dir.display();
-    let found = node::check_store(&arguments.data_dir).map_err(failed)?;
+    let store = locate(&arguments.data_dir)?;
+    let found = store.check().map_err(failed)?;
     if arguments.json {
         say_json(&json!({ "sound": found.is_sound(), "found": found }))?;
     } else {
@@ -108,20 +126,25 @@ fn check(arguments: &CheckArguments) -> Result<(), Failure> {
     if found.is_sound() {
         return if arguments.json { Ok(()) } else { say("nothing is damaged") };
     }
+    let clear = match store {
+        StoppedStore::Directory(_) => "move its store and last-commit away",
+        StoppedStore::Remote(..) => "choose another store.prefix",
+    };
     Err(Failure::new(format!(
         "{data_dir} is damaged. Restore it from a copy; or save what is left with `flockmq store export {data_dir} FILE`, \
-         move its store and last-commit away, and start again from `flockmq store import {data_dir} FILE`"
+         {clear}, and start again from `flockmq store import {data_dir} FILE`"
     )))
 }
 
 fn export(data_dir: &Path, file: &Path) -> Result<(), Failure> {
+    let store = locate(data_dir)?;
     let found = if file == Path::new("-") {
-        node::export_store(data_dir, &mut BufWriter::new(io::stdout().lock())).map_err(failed)?
+        store.export(&mut BufWriter::new(io::stdout().lock())).map_err(failed)?
     } else {
         let made = File::options().write(true).create_new(true).mode(0o600).open(file);
         let made = made.map_err(|error| cannot("create", file, &error))?;
         let mut out = BufWriter::new(made);
-        let found = node::export_store(data_dir, &mut out).map_err(failed);
+        let found = store.export(&mut out).map_err(failed);
         let kept = found.and_then(|found| {
             let synced = out.flush().and_then(|()| out.get_ref().sync_all());
             synced.map(|()| found).map_err(|error| cannot("write", file, &error))
@@ -142,11 +165,12 @@ fn export(data_dir: &Path, file: &Path) -> Result<(), Failure> {
 }
 
 fn import(data_dir: &Path, file: &Path) -> Result<(), Failure> {
+    let store = locate(data_dir)?;
     let entries = if file == Path::new("-") {
-        node::import_store(data_dir, &mut io::stdin().lock())
+        store.import(&mut io::stdin().lock())
     } else {
         let opened = File::open(file).map_err(|error| cannot("read", file, &error))?;
-        node::import_store(data_dir, &mut BufReader::new(opened))
+        store.import(&mut BufReader::new(opened))
     };
     say(format_args!("{} entries imported to {}", entries.map_err(failed)?, data_dir.display()))
 }

@@ -44,6 +44,9 @@ impl Config {
         for (key, value) in self.derived_defaults() {
             values.set(key.to_owned(), &value, DEFAULT);
         }
+        for (key, value) in self.store.iter().flat_map(|store| store.defaults()) {
+            values.set(key.to_owned(), &value, DEFAULT);
+        }
         for (number, listener) in self.server.listeners.iter().enumerate() {
             for (key, value) in listener_defaults(listener) {
                 values.set(format!("listener.{number}.{key}"), &value, DEFAULT);

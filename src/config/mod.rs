@@ -30,6 +30,7 @@ mod reloadable;
 mod rules;
 mod secrets;
 mod section;
+pub(crate) mod store;
 mod text_file;
 mod tls;
 mod transport;
@@ -52,6 +53,7 @@ pub use machine::Machine;
 pub use places::Places;
 pub use reloadable::Changed;
 use section::{Placed, Reader};
+pub use store::StoreSettings;
 pub use text_file::{read_password, read_token};
 use tree::{Node, Table, Value, overlay};
 pub use values::Values;
@@ -63,9 +65,11 @@ const FLUSH_INTERVALS: RangeInclusive<Duration> = Duration::from_millis(1)..=Dur
 /// Everything that a node needs to know to start; every value has been checked.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The directory for the node's identity and state; `None` keeps everything in memory.
+    /// The directory for the node's identity and state. Without it or `store`, everything is in memory.
     pub data_dir: Option<PathBuf>,
-    /// Storage settings for that directory.
+    /// The Redis that takes the place of that directory.
+    pub store: Option<StoreSettings>,
+    /// Storage settings for either.
     pub storage: flockmq_storage::Settings,
     /// A human-readable label; need not be unique.
     pub node_name: String,
@@ -106,6 +110,12 @@ pub struct Config {
 }
 
 impl Config {
+    /// Whether the node's identity and state outlive its process, in a data directory or in `[store]`.
+    #[must_use]
+    pub fn is_durable(&self) -> bool {
+        self.data_dir.is_some() || self.store.is_some()
+    }
+
     /// The facts from which this configuration's automatic limits were derived.
     #[must_use]
     pub fn basis(&self) -> Basis {
@@ -319,6 +329,7 @@ fn read_file(file: &Path) -> Result<Table, ConfigError> {
 /// The configured values, each validated individually.
 struct Draft {
     data_dir: Option<Placed<PathBuf>>,
+    store: Option<Placed<StoreSettings>>,
     storage: flockmq_storage::Settings,
     node_name: Option<String>,
     cluster: Option<cluster::Draft>,
@@ -349,6 +360,7 @@ impl Draft {
         let zone = node.take("zone", kind::zone)?.map(|placed| placed.value);
         reader.close(node);
         let cluster = cluster::read(reader, flockmq_cluster::Settings { zone, ..defaults.cluster })?;
+        let store = store::read(reader, data_dir.as_ref().map(|it| &it.place), node_name.is_some())?;
         let session = mqtt::read(reader, defaults.session)?;
         let mut broker = defaults.broker;
         broker.sessions.copies = cluster.as_ref().map_or(1, cluster::Draft::default_copies);
@@ -367,6 +379,7 @@ impl Draft {
         let chosen_limits = reader.left_to_node().iter().filter(is_in_force).cloned().collect();
         Ok(Self {
             data_dir,
+            store,
             storage,
             node_name,
             cluster,
@@ -408,6 +421,7 @@ impl Draft {
         let mut places: Vec<&section::Place> = vec![&self.http.bind, &self.log.1, &self.opentelemetry.1];
         places.extend(&self.http.files);
         places.extend(self.data_dir.as_ref().map(|data_dir| &data_dir.place));
+        places.extend(self.store.as_ref().map(|store| &store.place));
         places.extend(self.auth.password_file.as_ref().map(|file| &file.place));
         places.extend(self.cluster.as_ref().map(|cluster| cluster.listen().0));
         places.extend(self.cluster.as_ref().and_then(cluster::Draft::tls));
@@ -423,6 +437,7 @@ impl Draft {
         let server = self.listeners.settle(&ports)?;
         let discovery = self.cluster.as_ref().map(|cluster| cluster.discovery.clone()).unwrap_or_default();
         let cluster = self.cluster.map(cluster::Draft::settle).transpose()?;
+        let store = self.store.map(|store| store::settle(store, cluster.as_ref())).transpose()?;
         let mut http = self.http.settings;
         // Accept the names by which peers and the machine's operator know this node.
         http.host_names.extend(host_name.clone().or_else(system_host_name));
@@ -446,6 +461,7 @@ impl Draft {
             server.listeners.iter().filter_map(|it| it.mountpoint.clone()).collect();
         Ok(Config {
             data_dir: self.data_dir.map(|data_dir| data_dir.value),
+            store,
             storage: flockmq_storage::Settings { retained_memory_max, ..self.storage },
             node_name: self.node_name.unwrap_or_else(|| default_name(host_name)),
             cluster,

@@ -38,65 +38,65 @@ pub enum DatabaseError {
 }
 
 /// The key by which other chunks refer to a message.
-pub(super) type MessageKey = [u8; 8];
+pub(crate) type MessageKey = [u8; 8];
 
 /// The chunks of one file, borrowed from its bytes.
 #[derive(Default)]
 pub struct Database<'a> {
     /// Whether mosquitto wrote the file as it stopped, so that nothing happened afterwards.
     pub is_final: bool,
-    pub(super) messages: HashMap<MessageKey, Message<'a>>,
-    pub(super) retained: Vec<MessageKey>,
-    pub(super) clients: Vec<Client<'a>>,
-    pub(super) subscriptions: Vec<Subscription<'a>>,
+    pub(crate) messages: HashMap<MessageKey, Message<'a>>,
+    pub(crate) retained: Vec<MessageKey>,
+    pub(crate) clients: Vec<Client<'a>>,
+    pub(crate) subscriptions: Vec<Subscription<'a>>,
     /// In the order of each client's queues.
-    pub(super) deliveries: Vec<Delivery<'a>>,
+    pub(crate) deliveries: Vec<Delivery<'a>>,
 }
 
-pub(super) struct Message<'a> {
+pub(crate) struct Message<'a> {
     /// Seconds since 1970.
-    pub(super) expires_at: Option<u64>,
-    pub(super) publisher: &'a [u8],
-    pub(super) topic: &'a [u8],
-    pub(super) payload: &'a [u8],
+    pub(crate) expires_at: Option<u64>,
+    pub(crate) publisher: &'a [u8],
+    pub(crate) topic: &'a [u8],
+    pub(crate) payload: &'a [u8],
     /// MQTT 5 properties, without their length.
-    pub(super) properties: &'a [u8],
-    pub(super) qos: Qos,
-    pub(super) retain: bool,
+    pub(crate) properties: &'a [u8],
+    pub(crate) qos: Qos,
+    pub(crate) retain: bool,
 }
 
-pub(super) struct Client<'a> {
-    pub(super) id: &'a [u8],
-    pub(super) user: &'a [u8],
+pub(crate) struct Client<'a> {
+    pub(crate) id: &'a [u8],
+    pub(crate) user: &'a [u8],
     /// The Session Expiry Interval.
-    pub(super) expiry_seconds: u32,
+    pub(crate) expiry_seconds: u32,
     /// Seconds since 1970; `None` while the client is connected, and for a session without an end.
-    pub(super) ends_at: Option<u64>,
+    pub(crate) ends_at: Option<u64>,
 }
 
-pub(super) struct Subscription<'a> {
-    pub(super) client: &'a [u8],
-    pub(super) filter: &'a [u8],
+pub(crate) struct Subscription<'a> {
+    pub(crate) client: &'a [u8],
+    pub(crate) filter: &'a [u8],
     /// The Subscription Identifier, or 0.
-    pub(super) id: u32,
-    pub(super) qos: Qos,
+    pub(crate) id: u32,
+    pub(crate) qos: Qos,
     /// The Subscription Options of MQTT 5, without the QoS.
-    pub(super) options: u8,
+    pub(crate) options: u8,
 }
 
 /// A message on its way to or from a client.
-pub(super) struct Delivery<'a> {
-    pub(super) client: &'a [u8],
-    pub(super) message: MessageKey,
-    pub(super) packet_id: u16,
-    pub(super) stage: Stage,
-    pub(super) qos: Qos,
-    pub(super) retain: bool,
-    pub(super) subscription_id: Option<u32>,
+pub(crate) struct Delivery<'a> {
+    pub(crate) client: &'a [u8],
+    pub(crate) message: MessageKey,
+    pub(crate) packet_id: u16,
+    pub(crate) stage: Stage,
+    pub(crate) qos: Qos,
+    pub(crate) retain: bool,
+    pub(crate) subscription_id: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(crate) enum Stage {
     /// The message waits to be sent.
     Queued,
     /// The message may have been sent, and is not acknowledged.

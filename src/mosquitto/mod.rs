@@ -7,7 +7,7 @@ mod access;
 mod addresses;
 mod certificates;
 mod contents;
-mod database;
+pub(crate) mod database;
 mod draft;
 mod general;
 mod go_auth;

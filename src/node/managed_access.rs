@@ -1,9 +1,8 @@
-//! Puts the users, rules and API keys of the registry in force, and keeps them in the data directory.
+//! Puts the users, rules and API keys of the registry in force, and keeps them in the backing store.
 //!
 //! Two tasks follow the registry, so a slow disk does not delay a removal.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,8 +18,10 @@ use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::{error, info};
-use flockmq_storage::{AccessFile, EngineError};
+use flockmq_storage::EngineError;
 
+use super::access_log::AccessLog;
+use super::backing::Backing;
 use super::reload::{CLIENTS_AT_ONCE, recheck_clients};
 
 /// Number of entries applied before yielding.
@@ -40,12 +41,12 @@ pub(super) struct ManagedAccess {
 }
 
 impl ManagedAccess {
-    /// Reads the entries of the data directory, if there is one.
-    pub(super) fn read(node: NodeId, data_dir: Option<&Path>) -> Result<Self, EngineError> {
+    /// Reads the entries of the backing store, if there is one.
+    pub(super) fn read(node: NodeId, backing: Option<&Backing>) -> Result<Self, EngineError> {
         let (mut file, mut entries) = (None, Vec::new());
-        if let Some(data_dir) = data_dir {
-            let (opened, body) = AccessFile::open(data_dir)?;
-            let decoded = AccessEntry::decode_all(&body.unwrap_or_default());
+        if let Some(backing) = backing {
+            let (opened, body) = backing.open_access()?;
+            let decoded = AccessEntry::decode_all(&body);
             entries = decoded.ok_or_else(|| opened.damaged("an entry is malformed"))?;
             file = Some(Stored { file: opened, entries: entries.len() });
         }
@@ -198,7 +199,7 @@ impl InForce {
 
 /// The file and the number of entries in it, replaced ones included.
 struct Stored {
-    file: AccessFile,
+    file: AccessLog,
     entries: usize,
 }
 
@@ -214,8 +215,7 @@ impl Stored {
             (entries, through) = registry.since(0, usize::MAX);
         }
         let bytes = AccessEntry::encode_all(entries.iter().map(Arc::as_ref)).map_err(|it| it.to_string())?;
-        let written = if appends { self.file.append(&bytes) } else { self.file.replace(&bytes) };
-        written.map_err(|error| format!("cannot write {}: {error}", self.file.path().display()))?;
+        self.file.write(&bytes, appends)?;
         self.entries = entries.len() + if appends { self.entries } else { 0 };
         Ok(through)
     }

@@ -1,13 +1,12 @@
 //! The start of a node: opens its resources, builds its parts and starts their tasks.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use flockmq_auth::Authenticator;
 use flockmq_broker::Broker;
-use flockmq_cluster::{AccessRegistry, Cluster, Identity, Inbound, NodeId, RaftDirectory, Renewal};
+use flockmq_cluster::{AccessRegistry, Cluster, Identity, Inbound, NodeId, Renewal};
 use flockmq_http as http;
 use flockmq_identity::OpenedSources;
 use flockmq_mqtt::session;
@@ -18,11 +17,10 @@ use flockmq_runtime::tls::{Certificates, Watcher};
 use flockmq_runtime::{info, warn};
 use flockmq_server::{self as server, Listeners, Server};
 use flockmq_spans::Exporter;
-use flockmq_storage::{
-    self as storage, DataDir, DataDirError, Disk, EngineError, Incarnation, Recovered, Reserve, Store, Writer,
-};
+use flockmq_storage::{EngineError, Incarnation, Recovered, Store, Writer};
 use tokio_util::sync::CancellationToken;
 
+use super::backing::Backing;
 use super::http_files::{self, HttpFiles};
 use super::identity_api::IdentityApi;
 use super::identity_sources::{self, ChainInForce};
@@ -34,11 +32,6 @@ use crate::config::{Config, ConfigError};
 
 /// Interval at which the broker checks for due Wills, session expiries and delayed messages.
 const BROKER_TICK: Duration = Duration::from_millis(200);
-/// Time that a starting node waits for a locked data directory, and its polling interval.
-const IN_USE_MAX: Duration = Duration::from_secs(5);
-const IN_USE_PAUSE: Duration = Duration::from_millis(50);
-/// Interval between liveness timestamps.
-const ALIVE_PAUSE: Duration = Duration::from_secs(60);
 
 impl Node {
     /// Opens all resources before starting anything, so that a failed start leaves nothing running.
@@ -118,7 +111,7 @@ impl Node {
             drain,
             reloader,
             store,
-            _data_dir: base.data_dir,
+            _backing: base.backing,
         })
     }
 }
@@ -153,33 +146,31 @@ impl Inputs {
 struct Base {
     config: Config,
     identity: Identity,
-    /// The incarnation that last wrote the data directory, or 0.
+    /// The incarnation that last wrote the store, or 0.
     data_of: u64,
     metrics: Arc<Metrics>,
     tasks: Tasks,
-    data_dir: Option<DataDir>,
+    backing: Option<Backing>,
     chain: ChainInForce,
 }
 
 impl Base {
-    /// Locks the data directory, and reads from it the identity and the users, rules and keys of the API.
+    /// Takes the backing store, and reads from it the identity and the users, rules and keys of the API.
     async fn open(config: Config, renewal: Option<Renewal>) -> Result<(Self, ManagedAccess), ConfigError> {
-        let wrong_data_dir = |error: DataDirError| config.places.error("data_dir", error);
-        let data_dir = match &config.data_dir {
-            Some(path) => Some(take_data_dir(path).await.map_err(wrong_data_dir)?),
-            None => None,
+        let (tasks, failed) = (Tasks::new(), |error: EngineError| Backing::error(&config, error));
+        let backing = Backing::open(&config, &tasks).await.map_err(failed)?;
+        let (Incarnation { node, incarnation }, data_of) = match &backing {
+            Some(backing) => backing.next_incarnation(renewal).map_err(failed)?,
+            None => (Incarnation::after(None, rand::random(), clock::unix_ms()), 0),
         };
-        let (identity, data_of) =
-            identity(data_dir.as_ref(), &config.node_name, renewal).map_err(wrong_data_dir)?;
-        let access = ManagedAccess::read(identity.id, config.data_dir.as_deref());
-        let access = access.map_err(|error| config.places.error("data_dir", error))?;
-        let tasks = Tasks::new();
+        let identity = Identity { id: NodeId::new(node), incarnation, name: config.node_name.clone() };
+        let access = ManagedAccess::read(identity.id, backing.as_ref()).map_err(failed)?;
         let metrics = Arc::new(all_metrics());
         metrics.incidents.tell_connections(config.log.connections);
         metrics.black_box.set_identity(identity.id.as_u128(), identity.incarnation);
         metrics.black_box.configure(&config.black_box);
         Ok((
-            Self { config, identity, data_of, metrics, tasks, data_dir, chain: ChainInForce::default() },
+            Self { config, identity, data_of, metrics, tasks, backing, chain: ChainInForce::default() },
             access,
         ))
     }
@@ -203,12 +194,8 @@ impl Base {
         if cluster.as_ref().map_or(1, |cluster| cluster.copies()) < config.broker.sessions.copies {
             warn!(target: LOG_TARGET, "sessions.copies has no effect: it needs a cluster with cluster.sessions");
         }
-        if let Some((path, cluster)) = config.data_dir.as_ref().zip(cluster.as_ref()) {
-            tasks.spawn("alive", note_alive(path.clone(), tasks.clone()));
-            match cluster.raft() {
-                Some(raft) => raft.set_disk(Arc::new(RaftDirectory::new(path, tasks.clone()))),
-                None => remove_raft_log(path),
-            }
+        if let Some((backing, cluster)) = self.backing.as_ref().zip(cluster.as_ref()) {
+            backing.attach(cluster, tasks);
         }
         Ok(cluster)
     }
@@ -217,28 +204,25 @@ impl Base {
     fn cluster_settings(&self, certificates: Option<Arc<Certificates>>) -> Option<flockmq_cluster::Settings> {
         let (mut settings, broker) = (self.config.cluster.clone()?, &self.config.broker);
         settings.retained_fetch = broker.retained.is_fetched();
-        settings.keeps_sessions = self.data_dir.is_some();
+        settings.keeps_sessions = self.backing.is_some();
         settings.copies = if settings.sessions { broker.sessions.copies } else { 1 };
         settings.copy_bytes_max = broker.sessions.copy_bytes_max;
         settings.data_of = self.data_of;
         settings.certificates = certificates;
-        settings.data_until_ms = self.data_dir.as_ref().map_or(0, DataDir::alive_at);
+        settings.data_until_ms = self.backing.as_ref().map_or(0, Backing::alive_at);
         Some(settings)
     }
 
-    /// Opens the store and starts its writer. Without a data directory, only standbys need a store, in memory.
+    /// Opens the store and starts its writer. Without a backing store, only standbys need a store, in memory.
     fn open_store(&self, cluster: Option<&Cluster>) -> Result<(Option<Arc<Store>>, Recovered), ConfigError> {
         let Self { config, metrics, tasks, .. } = self;
-        let Some(path) = &config.data_dir else {
+        let Some(backing) = &self.backing else {
             let has_standbys = cluster.is_some_and(|cluster| 1 < cluster.copies());
             let store = has_standbys.then(|| Arc::new(Store::in_memory(moment, Arc::clone(metrics))));
             return Ok((store, Recovered::default()));
         };
-        let kept = open_disk(path, config.storage.disk_reserve).and_then(|disk| {
-            Store::open(Box::new(disk), config.storage, moment, Arc::clone(metrics))
-                .map_err(|error| storage::unreadable(path, &error))
-        });
-        let (store, writer, recovered) = kept.map_err(|error| config.places.error("data_dir", error))?;
+        let kept = backing.open_store(config.storage, Arc::clone(metrics));
+        let (store, writer, recovered) = kept.map_err(|error| Backing::error(config, error))?;
         tasks.spawn_essential("storage", write(Arc::clone(&store), writer, tasks.clone()));
         Ok((Some(store), recovered))
     }
@@ -269,7 +253,7 @@ impl Base {
             follows_bind: self.config.http.allow_changes.is_none(),
             accounts,
             access: Some(registry),
-            has_data_dir: self.data_dir.is_some(),
+            has_data_dir: self.backing.is_some(),
             configuration,
             identity: Some(Arc::new(IdentityApi {
                 chain: self.chain.clone(),
@@ -356,41 +340,6 @@ fn bind_listeners(config: &Config) -> Result<(Server, session::Settings), Config
     Ok((server, away_limits))
 }
 
-/// Removes the Raft log of a node in gossip mode, which would be out of date at a later switch back.
-fn remove_raft_log(data_dir: &Path) {
-    match RaftDirectory::remove(data_dir) {
-        Ok(true) => info!(target: LOG_TARGET, "the Raft log is removed: this node runs in gossip mode"),
-        Ok(false) => {}
-        Err(error) => {
-            warn!(target: LOG_TARGET, %error, "cannot remove the directory raft from the data directory")
-        }
-    }
-}
-
-/// Opens the store with disk space reserved for deletions, or without a reserve if the disk cannot be
-/// measured.
-fn open_disk(data_dir: &Path, reserve: Option<u64>) -> Result<Disk, EngineError> {
-    match Reserve::open(data_dir, reserve) {
-        Ok(reserve) => Disk::open_with(data_dir, reserve),
-        Err(error) => {
-            warn!(target: LOG_TARGET, %error, "cannot reserve disk space for deletions");
-            Disk::open(data_dir)
-        }
-    }
-}
-
-/// Opens the data directory, waiting briefly for its lock, so that an immediate restart works while the
-/// previous process is still exiting.
-async fn take_data_dir(path: &Path) -> Result<DataDir, DataDirError> {
-    let until = clock::now() + IN_USE_MAX;
-    loop {
-        match DataDir::open(path) {
-            Err(DataDirError::InUse(_)) if clock::now() < until => tokio::time::sleep(IN_USE_PAUSE).await,
-            outcome => return outcome,
-        }
-    }
-}
-
 /// The limits for sessions whose client has not connected yet. The listener is unknown, so the largest queue
 /// limits apply.
 fn widest_queue(listeners: &server::Settings, session: &session::Settings) -> session::Settings {
@@ -400,47 +349,6 @@ fn widest_queue(listeners: &server::Settings, session: &session::Settings) -> se
         queue_bytes_max: widest.queue_bytes_max.max(settings.queue_bytes_max),
         ..widest
     })
-}
-
-/// Returns the node's identity, and the incarnation that last wrote its data directory, or 0. Without a data
-/// directory, every start creates a new node.
-fn identity(
-    data_dir: Option<&DataDir>,
-    name: &str,
-    renewal: Option<Renewal>,
-) -> Result<(Identity, u64), DataDirError> {
-    let (random, unix_ms) = (rand::random(), clock::unix_ms());
-    let last = data_dir.map(DataDir::identity).transpose()?.flatten();
-    let Incarnation { node, incarnation } = match (data_dir, renewal) {
-        (None, _) => Incarnation { node: random, incarnation: unix_ms.max(1) },
-        (Some(data_dir), None) => data_dir.next_incarnation(random, unix_ms)?,
-        (Some(data_dir), Some(Renewal::LaterLife { above })) => {
-            data_dir.next_incarnation(random, unix_ms.max(above.saturating_add(1)))?
-        }
-        (Some(data_dir), Some(Renewal::OtherNode { is_copy })) => {
-            if is_copy && let Some(aside) = data_dir.set_store_aside(unix_ms)? {
-                warn!(target: LOG_TARGET, aside = %aside.display(), "the original has all that this copy had: it was put aside and can be deleted");
-            }
-            data_dir.become_other(random, unix_ms)?
-        }
-    };
-    let identity = Identity { id: NodeId::new(node), incarnation, name: name.to_owned() };
-    Ok((identity, last.map_or(0, |last| last.incarnation)))
-}
-
-/// Periodically writes the liveness timestamp, by which a restored older copy of the data directory is
-/// recognized.
-async fn note_alive(data_dir: PathBuf, tasks: Tasks) {
-    let is_stopping = || tasks.stopping().is_cancelled();
-    while !is_stopping() {
-        let path = data_dir.clone();
-        // Disk failures are reported elsewhere.
-        let _ = tasks.compute("alive", move || storage::note_alive(&path, clock::unix_ms())).await;
-        tokio::select! {
-            () = tokio::time::sleep(ALIVE_PAUSE) => {}
-            () = tasks.stopping().cancelled() => {}
-        }
-    }
 }
 
 /// Runs the storage writer on a blocking thread until the store is closed.

@@ -20,7 +20,7 @@ pub(super) fn log(config: &Config, mqtt_addresses: &[SocketAddr], http_address: 
             "only this machine can connect: every listener is on loopback"
         );
     }
-    if config.data_dir.is_none() {
+    if !config.is_durable() {
         warn!(
             target: LOG_TARGET,
             remedy = "data_dir = 'data' at the top of the file, or --data-dir data",

@@ -1,1 +1,17 @@
 //! Redis as the store of one node. This crate knows nothing of sessions or of other nodes.
+//!
+//! All calls block, as those to a disk do. docs/internals/storage-format.md describes the keys.
+
+mod client;
+mod connection;
+mod requirements;
+mod settings;
+mod store;
+#[doc(hidden)]
+pub mod test_server;
+#[cfg(test)]
+mod tests;
+
+pub use connection::{Connection, RedisError};
+pub use settings::{Fsync, ServerSettings, Settings};
+pub use store::RedisStore;

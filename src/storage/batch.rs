@@ -19,7 +19,7 @@ struct Slot {
 
 impl Batch {
     /// Sets a key.
-    pub(super) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
+    pub fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
         self.entries.insert(key, Slot { value: Some(value), is_new: false });
     }
 
@@ -32,7 +32,7 @@ impl Batch {
     }
 
     /// Removes a key.
-    pub(super) fn remove(&mut self, key: Vec<u8>) {
+    pub fn remove(&mut self, key: Vec<u8>) {
         match self.entries.entry(key) {
             Entry::Vacant(place) => _ = place.insert(Slot { value: None, is_new: false }),
             Entry::Occupied(slot) if slot.get().is_new => _ = slot.remove(),

@@ -63,6 +63,12 @@ pub trait Engine: Send {
     fn tend(&mut self) -> Condition {
         Condition::default()
     }
+
+    /// Whether a failed read is always an outage, as on a network. It is then repeated until it succeeds. Otherwise
+    /// entries that cannot be read while commits succeed count as lost.
+    fn has_transient_read_errors(&self) -> bool {
+        false
+    }
 }
 
 /// An in-memory store, shared between its clones.

@@ -26,6 +26,7 @@ use super::record::{
     HEAD, HeadRecord, Malformed, MessageRecord, OUTSTANDING, RETAINED, RetainedRecord, SESSION, SPOOLED,
     SUBSCRIPTION, SpooledRecord, TAKEN, UNRELEASED, WANTED,
 };
+use super::remote::{RemoteHeader, RemoteStore};
 use super::upgrade::{OLDEST_FORMAT, OLDEST_FORMAT_AS_IS};
 use super::wills::{self, LAST_WILL, LastWill, SPENT_WILL, SpentWill};
 
@@ -141,11 +142,30 @@ pub(super) fn examine(
             reading.findings.report(format!("entries {:?} cannot be read", char::from(first)));
         }
     }
-    let Reading { findings, failed, .. } = reading;
-    match failed {
-        Some(error) => Err(EngineError(format!("cannot write the output: {error}"))),
-        None => Ok(findings),
+    reading.finish()
+}
+
+/// Like [`examine`], for a store on a server.
+pub(super) fn examine_remote(
+    store: &dyn RemoteStore,
+    moment: Moment,
+    show: &mut dyn FnMut(Entry<'_>) -> io::Result<()>,
+) -> Result<Findings, EngineError> {
+    let RemoteHeader { identity, last_commit, damage, .. } = store.header().clone();
+    let findings = Findings {
+        problems: Vec::from_iter(damage),
+        last_commit,
+        acknowledged_commit: last_commit,
+        identity,
+        access: Some(store.access()?).filter(|body| !body.is_empty()),
+        ..Findings::default()
+    };
+    let mut reading = Reading { moment, bodies: HashSet::new(), findings, show, failed: None };
+    store.engine().scan(&[], &mut |key, value| reading.take(key, value))?;
+    if reading.findings.entries == 0 && reading.findings.is_sound() {
+        return Err(EngineError(format!("there is no store {store}")));
     }
+    reading.finish()
 }
 
 /// Reads entries one after the other.
@@ -159,6 +179,13 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
+    fn finish(self) -> Result<Findings, EngineError> {
+        match self.failed {
+            Some(error) => Err(EngineError(format!("cannot write the output: {error}"))),
+            None => Ok(self.findings),
+        }
+    }
+
     /// Reads all entries whose key begins with this byte. After hitting damage, reads the rest backwards from
     /// the end.
     fn read_below(&mut self, opened: &Opened, first: u8) {

@@ -16,11 +16,12 @@ use serde_json::Value;
 use super::access_file::AccessFile;
 use super::batch::Batch;
 use super::disk::{Disk, MARK_FILE, STORE_DIRECTORY};
-use super::engine::{Engine as _, EngineError};
-use super::examine::{Findings, examine};
-use super::identity::DataDir;
+use super::engine::{Engine, EngineError};
+use super::examine::{Entry, Findings, examine, examine_remote};
+use super::identity::{DataDir, Incarnation};
 use super::moment::Moment;
 use super::recovery;
+use super::remote::RemoteStore;
 use super::scribe::Scribe;
 
 /// The version of the export format.
@@ -56,6 +57,18 @@ struct Last {
     access: Option<String>,
 }
 
+impl Last {
+    fn identity(&self) -> Option<Incarnation> {
+        let node = u128::from_str_radix(self.node.as_ref()?, 16).ok()?;
+        Some(Incarnation { node, incarnation: self.incarnation.unwrap_or_default() })
+    }
+
+    fn access(&self) -> Result<Option<Vec<u8>>, EngineError> {
+        let body = self.access.as_ref().map(|body| BASE64_STANDARD.decode(body)).transpose();
+        body.map_err(|error| EngineError(format!("the last line: {error}")))
+    }
+}
+
 /// Reports the contents and damage of a data directory's store, without modifying it.
 ///
 /// # Errors
@@ -69,9 +82,36 @@ pub fn check(data_dir: &Path, moment: Moment) -> Result<Findings, EngineError> {
 /// # Errors
 /// The store is missing, in use by a node or entirely unreadable, or `out` cannot be written.
 pub fn export(data_dir: &Path, moment: Moment, out: &mut dyn Write) -> Result<Findings, EngineError> {
+    write_export(out, |show| examine(data_dir, moment, show))
+}
+
+/// Like [`check`], for a store on a server.
+///
+/// # Errors
+/// The store is missing or cannot be read.
+pub fn check_remote(store: &dyn RemoteStore, moment: Moment) -> Result<Findings, EngineError> {
+    examine_remote(store, moment, &mut |_| Ok(()))
+}
+
+/// Like [`export`], for a store on a server.
+///
+/// # Errors
+/// The store is missing or cannot be read, or `out` cannot be written.
+pub fn export_remote(
+    store: &dyn RemoteStore,
+    moment: Moment,
+    out: &mut dyn Write,
+) -> Result<Findings, EngineError> {
+    write_export(out, |show| examine_remote(store, moment, show))
+}
+
+fn write_export(
+    out: &mut dyn Write,
+    examine: impl FnOnce(&mut dyn FnMut(Entry<'_>) -> io::Result<()>) -> Result<Findings, EngineError>,
+) -> Result<Findings, EngineError> {
     let failed = |error: io::Error| EngineError(format!("cannot write the output: {error}"));
     write_line(out, &First { flockmq_store_export: EXPORT_VERSION }).map_err(failed)?;
-    let findings = examine(data_dir, moment, &mut |(key, value, what)| {
+    let findings = examine(&mut |(key, value, what)| {
         let (key, value) = (BASE64_STANDARD.encode(key), BASE64_STANDARD.encode(value));
         write_line(out, &Line { key, value, what })
     })?;
@@ -106,13 +146,13 @@ pub fn import(data_dir: &Path, moment: Moment, text: &mut dyn BufRead) -> Result
             return Err(EngineError(problem));
         }
     }
-    let imported = fill(data_dir, moment, text).and_then(|last| {
-        if let Some(body) = &last.access {
-            import_access(data_dir, body)?;
+    let filled = Disk::open(data_dir).and_then(|mut disk| fill(&mut disk, moment, text));
+    let imported = filled.and_then(|last| {
+        if let Some(body) = last.access()? {
+            import_access(data_dir, &body)?;
         }
-        let node = last.node.and_then(|node| u128::from_str_radix(&node, 16).ok());
-        if let (Some(node), None) = (node, lock.identity().map_err(in_words)?) {
-            lock.next_incarnation(node, last.incarnation.unwrap_or_default()).map_err(in_words)?;
+        if let (Some(exported), None) = (last.identity(), lock.identity().map_err(in_words)?) {
+            lock.next_incarnation(exported.node, exported.incarnation).map_err(in_words)?;
         }
         Ok(last.entries)
     });
@@ -124,16 +164,34 @@ pub fn import(data_dir: &Path, moment: Moment, text: &mut dyn BufRead) -> Result
     imported
 }
 
+/// Like [`import`], for a store on a server.
+///
+/// # Errors
+/// As for [`import`]. A partial store that cannot be removed stays marked as incomplete.
+pub fn import_remote(
+    store: &dyn RemoteStore,
+    moment: Moment,
+    text: &mut dyn BufRead,
+) -> Result<usize, EngineError> {
+    store.begin_import()?;
+    let filled = fill(&mut *store.engine(), moment, text);
+    let imported = filled.and_then(|last| {
+        store.write_access(0, &last.access()?.unwrap_or_default())?;
+        last.identity().map_or(Ok(()), |identity| store.set_identity(identity))?;
+        Ok(last.entries)
+    });
+    let ended = store.end_import(imported.is_ok());
+    imported.and_then(|entries| ended.map(|()| entries))
+}
+
 /// Writes the file `access`, unless the directory has one.
-fn import_access(data_dir: &Path, body: &str) -> Result<(), EngineError> {
-    let body =
-        BASE64_STANDARD.decode(body).map_err(|error| EngineError(format!("the last line: {error}")))?;
+fn import_access(data_dir: &Path, body: &[u8]) -> Result<(), EngineError> {
     let (mut file, None) = AccessFile::open(data_dir)? else { return Ok(()) };
-    file.replace(&body)
+    file.replace(body)
         .map_err(|error| EngineError(format!("cannot write {}: {error}", file.path().display())))
 }
 
-fn fill(data_dir: &Path, moment: Moment, text: &mut dyn BufRead) -> Result<Last, EngineError> {
+fn fill(engine: &mut dyn Engine, moment: Moment, text: &mut dyn BufRead) -> Result<Last, EngineError> {
     let mut number = 0;
     let mut next_line = || {
         number += 1;
@@ -149,7 +207,6 @@ fn fill(data_dir: &Path, moment: Moment, text: &mut dyn BufRead) -> Result<Last,
         let problem = format!("the export has version {version}, this release knows {EXPORT_VERSION}");
         return Err(EngineError(problem));
     }
-    let mut disk = Disk::open(data_dir)?;
     let (mut batch, mut bytes, mut entries) = (Batch::default(), 0, 0);
     let last = loop {
         let (number, line) = next_line()?;
@@ -170,13 +227,16 @@ fn fill(data_dir: &Path, moment: Moment, text: &mut dyn BufRead) -> Result<Last,
         entries += 1;
         batch.put(key, value);
         if COMMIT_BYTES <= bytes {
-            disk.commit(&std::mem::take(&mut batch), false)?;
+            engine.commit(&std::mem::take(&mut batch), false)?;
             bytes = 0;
+            if let Some(room) = engine.tend().shortage {
+                return Err(EngineError(format!("the export does not fit: {room}")));
+            }
         }
     };
-    disk.commit(&batch, true)?;
+    engine.commit(&batch, true)?;
     // Verify that a node can recover from the result.
-    recovery::load(&mut disk, moment, &mut Scribe::default())?;
+    recovery::load(engine, moment, &mut Scribe::default())?;
     Ok(last)
 }
 

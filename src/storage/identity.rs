@@ -41,6 +41,24 @@ pub struct Incarnation {
     pub incarnation: u64,
 }
 
+impl Incarnation {
+    /// The next incarnation of a node, which is at least `unix_ms`. A new node gets the Node Id `random`.
+    #[must_use]
+    pub fn after(last: Option<Self>, random: u128, unix_ms: u64) -> Self {
+        let Some(last) = last else { return Self { node: random, incarnation: unix_ms.max(1) } };
+        let is_later = last.incarnation < unix_ms;
+        let incarnation = if is_later { unix_ms } else { last.incarnation.saturating_add(CLOCK_SET_BACK_MS) };
+        Self { node: last.node, incarnation }
+    }
+
+    /// The first incarnation of the node `random`, which takes over the data of `last`.
+    #[must_use]
+    pub fn of_other_node(last: Option<Self>, random: u128, unix_ms: u64) -> Self {
+        let last = last.map_or(0, |last| last.incarnation);
+        Self { node: random, incarnation: unix_ms.max(last.saturating_add(1)) }
+    }
+}
+
 /// The reason a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
@@ -120,16 +138,7 @@ impl DataDir {
     /// When the file cannot be read or written, or is damaged.
     pub fn next_incarnation(&self, random: u128, unix_ms: u64) -> Result<Incarnation, DataDirError> {
         let path = self.path.join(IDENTITY_FILE);
-        let last = read(&path)?;
-        let next = match last {
-            None => Incarnation { node: random, incarnation: unix_ms.max(1) },
-            Some(last) => {
-                let is_later = last.incarnation < unix_ms;
-                let incarnation =
-                    if is_later { unix_ms } else { last.incarnation.saturating_add(CLOCK_SET_BACK_MS) };
-                Incarnation { node: last.node, incarnation }
-            }
-        };
+        let next = Incarnation::after(read(&path)?, random, unix_ms);
         self.write(&path, next)?;
         Ok(next)
     }
@@ -147,8 +156,7 @@ impl DataDir {
     /// The file cannot be read or written, or is damaged.
     pub fn become_other(&self, random: u128, unix_ms: u64) -> Result<Incarnation, DataDirError> {
         let path = self.path.join(IDENTITY_FILE);
-        let last = read(&path)?.map_or(0, |last| last.incarnation);
-        let other = Incarnation { node: random, incarnation: unix_ms.max(last.saturating_add(1)) };
+        let other = Incarnation::of_other_node(read(&path)?, random, unix_ms);
         self.write(&path, other)?;
         Ok(other)
     }
@@ -168,6 +176,14 @@ impl DataDir {
             }
         }
         Ok(Some(aside).filter(|aside| aside.exists()))
+    }
+
+    /// Stores the node's identity durably.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn set_identity(&self, identity: Incarnation) -> Result<(), DataDirError> {
+        self.write(&self.path.join(IDENTITY_FILE), identity)
     }
 
     fn write(&self, path: &Path, identity: Incarnation) -> Result<(), DataDirError> {

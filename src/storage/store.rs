@@ -205,7 +205,7 @@ impl Store {
         }
     }
 
-    /// Whether the node has a data directory.
+    /// Whether the node has a data directory or a remote store.
     #[must_use]
     pub fn has_disk(&self) -> bool {
         self.has_disk

@@ -140,9 +140,13 @@ impl Writer {
                     info!("the data directory can be written again");
                 }
                 self.store.on_commit(self.ticket, std::mem::take(&mut self.load));
-                // The disk works, so anything still unreadable is lost.
                 for reading in std::mem::take(&mut self.doubted) {
-                    self.read_what_is_left(reading);
+                    if self.engine.has_transient_read_errors() {
+                        self.read(reading);
+                    } else {
+                        // The disk works, so anything still unreadable is lost.
+                        self.read_what_is_left(reading);
+                    }
                 }
                 self.tend();
             }
@@ -208,6 +212,9 @@ impl Writer {
     /// Handles a write that depends on unreadable entries. If the disk still accepts a commit, those entries
     /// are damaged and count as lost, so that they do not block all other writes.
     fn go_on_without(&mut self, error: &EngineError) -> Result<(), EngineError> {
+        if self.engine.has_transient_read_errors() {
+            return Err(error.clone());
+        }
         self.engine.commit(&Batch::default(), self.store.syncs())?;
         error!(%error, "a part of the store cannot be read, so messages that wait there are lost");
         self.store.counters.storage_errors.inc();

@@ -45,6 +45,13 @@ impl Entry {
             "listener.forwarded_header" => "type = \"ws\"\nforwarded_from = [\"127.0.0.1\"]",
             "listener.max_record_size" => "type = \"tls\"\ntls = { cert = \"c\", key = \"k\" }",
             "listener.proxy_user_name" | "listener.proxy_require" => "proxy_protocol_from = [\"127.0.0.1\"]",
+            _ if self.section == "store" => {
+                // The example of `password_file` is a file that is not there.
+                let section = entries()
+                    .into_iter()
+                    .filter(|it| it.section == "store" && it.key() != "store.password_file");
+                return section.map(|entry| entry.line + "\n").collect();
+            }
             _ if self.section.contains(".tls") => {
                 let section = entries().into_iter().filter(|entry| entry.section == self.section);
                 return section.map(|entry| entry.line + "\n").collect();

@@ -18,7 +18,7 @@ use crate::support::{PATIENCE, http, wait_for, wait_until};
 /// Number of times the node is killed.
 const KILLS: u32 = 8;
 
-fn alone(name: &str) -> Spec {
+pub(crate) fn alone(name: &str) -> Spec {
     Spec { in_cluster: false, ..Spec::new(name) }
 }
 
@@ -26,8 +26,13 @@ fn alone(name: &str) -> Spec {
 /// one offline subscriber.
 #[test]
 fn sessions_outlive_a_node_that_is_killed_under_load() {
+    check_kills_under_load(alone("lonely"), |_| {});
+}
+
+/// Calls `before_kill` with the number of each life, while its messages are flowing.
+pub(crate) fn check_kills_under_load(spec: Spec, mut before_kill: impl FnMut(u32)) {
     let mut flock = Flock::empty();
-    let at = flock.spawn(alone("lonely"));
+    let at = flock.spawn(spec);
     flock.nodes[at].wait_ready();
     let mqtt = flock.nodes[at].mqtt();
     let [present, away] = ["present", "away"].map(|name| Options::new(Version::V5, name).persistent());
@@ -54,6 +59,7 @@ fn sessions_outlive_a_node_that_is_killed_under_load() {
         });
         let least = 5 + life * 7;
         wait_until("messages are acknowledged", PATIENCE, || count.load(Ordering::SeqCst), |n| least <= *n);
+        before_kill(life);
         flock.nodes[at].kill();
         publisher.join().expect("the publisher ends with the node");
         acknowledged.extend((0..count.load(Ordering::SeqCst)).map(|number| base + number));
@@ -97,8 +103,12 @@ fn check_received(who: &str, messages: &[Message], acknowledged: &[u32]) {
 
 #[test]
 fn retained_messages_outlive_a_node_that_is_killed_and_one_that_stops() {
+    check_retained_messages(alone("lonely"));
+}
+
+pub(crate) fn check_retained_messages(spec: Spec) {
     let mut flock = Flock::empty();
-    let at = flock.spawn(alone("lonely"));
+    let at = flock.spawn(spec);
     flock.nodes[at].wait_ready();
     let mut publisher = Client::connect(flock.nodes[at].mqtt(), &Options::new(Version::V311, "publisher"));
     for (topic, payload) in [("r/a", "1"), ("r/b", "2"), ("r/a", "3"), ("r/c", "4"), ("r/b", "")] {

@@ -75,6 +75,8 @@ mod proxies;
 mod raft;
 mod raft_drains;
 mod raft_latency;
+#[cfg(feature = "redis")]
+mod redis_store;
 mod refusals;
 mod released;
 mod reloading;

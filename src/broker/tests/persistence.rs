@@ -4,6 +4,7 @@ mod clocks;
 mod entries;
 mod formats;
 mod last_wills;
+mod redis;
 mod retained;
 mod shortage;
 mod spilling;

@@ -100,6 +100,7 @@ pub(crate) const TABLE: &[Row] = &[
             all("node"),
             all("mosquitto"),
             only("broker", &["backup"]),
+            all("comqtt"),
             only("server", SETTINGS),
             all("config"),
             all("auth"),
@@ -137,6 +138,8 @@ pub(crate) const TABLE: &[Row] = &[
         ],
         true,
     ),
+    // Reads the records of comqtt, and gives them the form of mosquitto's.
+    row("comqtt", &[all("mosquitto"), all("redis_store"), all("codec")], true),
     // Reads the files of mosquitto, and turns them into a configuration's text and a store's contents.
     row(
         "mosquitto",
@@ -312,7 +315,7 @@ pub(crate) const LEAVES: &[&str] = &[
 
 /// Extra modules that tests may import, for example to read the clock or run tasks.
 pub(crate) const LEAVES_OF_TESTS: &[&str] =
-    &["net", "incidents", "metrics", "tasks", "test_clock", "visible"];
+    &["net", "incidents", "metrics", "redis_store", "tasks", "test_clock", "visible"];
 
 /// Sans-io modules, including all their submodules except the `driver` of a cluster feature.
 pub(crate) const SANS_IO: &[&str] = &[

@@ -1,0 +1,109 @@
+//! `[store]`: a Redis that takes the place of the data directory.
+
+use std::time::Duration;
+
+use flockmq_cluster::Consistency;
+use flockmq_identity::TlsSettings;
+use flockmq_identity::stores::{ServerKind, ServerSettings};
+
+use super::auth_sources::{required, take_secret};
+use super::error::ConfigError;
+use super::kind::{boolean, duration, name, parsed, path, word};
+use super::section::{Place, Placed, Reader};
+use super::tls::take_client_key_pair;
+
+pub(crate) const REDIS_NOT_BUILT: &str = "this program was built without the cargo feature redis";
+
+/// The keys of `[store]`.
+#[derive(Clone, Debug)]
+pub struct StoreSettings {
+    /// The address and the account.
+    pub server: ServerSettings,
+    /// The files for `rediss://`.
+    pub tls: TlsSettings,
+    /// The first part of each key in Redis.
+    pub prefix: String,
+    /// Longest silence of Redis during a small request.
+    pub timeout: Duration,
+    /// Whether a Redis that hides its configuration is trusted to sync every write.
+    pub assume_fsync: bool,
+}
+
+impl StoreSettings {
+    /// The default settings for a URL.
+    pub(crate) fn parse(url: &str) -> Result<Self, String> {
+        Ok(Self {
+            server: ServerSettings::parse(ServerKind::Redis, url)?,
+            tls: TlsSettings::default(),
+            prefix: "flockmq".to_owned(),
+            timeout: Duration::from_secs(5),
+            assume_fsync: false,
+        })
+    }
+
+    /// The values of the keys that have a default, in TOML syntax.
+    pub(super) fn defaults(&self) -> [(&'static str, String); 3] {
+        [
+            ("store.prefix", format!("{:?}", self.prefix)),
+            ("store.timeout", format!("\"{}\"", humantime::format_duration(self.timeout))),
+            ("store.assume_fsync", self.assume_fsync.to_string()),
+        ]
+    }
+}
+
+/// Reads the section, and checks it against the keys that it depends on. Its place is that of `url`.
+pub(super) fn read(
+    reader: &mut Reader,
+    data_dir: Option<&Place>,
+    has_node_name: bool,
+) -> Result<Option<Placed<StoreSettings>>, ConfigError> {
+    let mut section = reader.section("store")?;
+    let kind = section.take("type", word(&[("redis", ())]))?;
+    let url = section.take("url", parsed(StoreSettings::parse))?;
+    let prefix = section.take("prefix", name)?;
+    let password = take_secret(&mut section, "password", "password_file")?;
+    let cafile = section.take("cafile", path)?.map(|placed| placed.value);
+    let tls = TlsSettings { cafile, key_pair: take_client_key_pair(&mut section)? };
+    let timeout = section.take("timeout", duration(Duration::from_millis(100)..=Duration::from_secs(600)))?;
+    let assume_fsync = section.take("assume_fsync", boolean)?;
+    // The reader reports a misspelt key, which says more than the missing one would.
+    if !section.is_present() || section.has_rest() {
+        reader.close(section);
+        return Ok(None);
+    }
+    let kind = required(&section, "type", kind)?;
+    let Placed { value: mut store, place } = required(&section, "url", url)?;
+    if !cfg!(feature = "redis") {
+        return Err(kind.place.error(REDIS_NOT_BUILT));
+    }
+    if let Some(data_dir) = data_dir {
+        return Err(data_dir.error("a node has either data_dir or [store]: remove one of them"));
+    }
+    if tls.is_set() && store.server.tls.is_none() {
+        return Err(place.error("cafile and cert need a URL with rediss://"));
+    }
+    if !has_node_name {
+        section.warn(
+            &kind.place,
+            "set node.name: the store is found by it, so another host name means an empty store",
+        );
+    }
+    reader.close(section);
+    store.server.password = password.map(|it| it.value).or(store.server.password);
+    store.tls = tls;
+    store.prefix = prefix.map_or(store.prefix, |it| it.value);
+    store.timeout = timeout.map_or(store.timeout, |it| it.value);
+    store.assume_fsync = assume_fsync.is_some_and(|it| it.value);
+    Ok(Some(Placed { value: store, place }))
+}
+
+/// Refuses Raft mode, whose log is a directory.
+pub(super) fn settle(
+    store: Placed<StoreSettings>,
+    cluster: Option<&flockmq_cluster::Settings>,
+) -> Result<StoreSettings, ConfigError> {
+    if cluster.is_some_and(|cluster| matches!(cluster.consistency, Consistency::Raft)) {
+        return Err(store.place.error("Raft mode keeps its log on a disk: use data_dir instead of [store]"));
+    }
+    Ok(store.value)
+}

@@ -1,0 +1,88 @@
+//! A real `redis-server` on loopback, for the tests of several crates. Every failure panics.
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use super::connection::Connection;
+use super::settings::{Fsync, ServerSettings, Settings};
+
+/// A server that syncs every write. Dropping it kills the process.
+pub struct TestServer {
+    pub port: u16,
+    command: Command,
+    child: Child,
+}
+
+impl TestServer {
+    /// Starts a server with its files in `directory` and with further flags. Port 0 picks a free port.
+    pub fn start(directory: &Path, port: u16, flags: &str) -> Self {
+        let free =
+            || TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr()).expect("a port is free");
+        let port = if port == 0 { free().port() } else { port };
+        let flags = format!("--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always {flags}");
+        let mut command = Command::new("redis-server");
+        command.args(flags.split_whitespace()).current_dir(directory).stdout(Stdio::null());
+        let child = command.spawn().expect("scripts/setup-tests has installed redis-server");
+        let server = Self { port, command, child };
+        server.wait_ready();
+        server
+    }
+
+    /// The settings of a store on this server.
+    pub fn settings(&self, node_name: &str) -> Settings {
+        let (host, timeout) = ("127.0.0.1".to_owned(), Duration::from_secs(60));
+        Settings {
+            server: ServerSettings {
+                host,
+                port: self.port,
+                user: None,
+                password: None,
+                database: 0,
+                tls: None,
+                timeout,
+            },
+            prefix: "flockmq".to_owned(),
+            node_name: node_name.to_owned(),
+            fsync: Fsync::Verified,
+            reserve: None,
+        }
+    }
+
+    /// Runs a command whose words are separated by spaces.
+    pub fn run(&self, line: &str) {
+        let mut connection = Connection::open(&self.settings("").server).expect("Redis runs");
+        connection.ask::<()>(redis::Cmd::new().arg(line.split(' ').collect::<Vec<_>>())).expect(line);
+    }
+
+    /// Sends SIGKILL.
+    pub fn kill(&mut self) {
+        _ = self.child.kill();
+        _ = self.child.wait();
+    }
+
+    /// Starts the server again with its files, after SIGKILL if it still runs.
+    pub fn restart(&mut self) {
+        self.kill();
+        self.child = self.command.spawn().expect("Redis starts again");
+        self.wait_ready();
+    }
+
+    fn wait_ready(&self) {
+        let server = self.settings("").server;
+        let answers = |_| {
+            std::thread::sleep(Duration::from_millis(10));
+            Connection::open(&server)
+                .and_then(|mut it| it.ask_if_allowed::<()>(&redis::cmd("DBSIZE")))
+                .is_ok()
+        };
+        assert!((0..6_000).any(answers), "Redis does not start: {:?}", self.command);
+    }
+}
+
+impl Drop for TestServer {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}

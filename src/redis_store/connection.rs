@@ -28,6 +28,9 @@ pub enum RedisError {
     /// The server has refused the request, or is unfit for a store.
     #[error("{0}")]
     Refused(String),
+    /// The TLS handshake has failed.
+    #[error("TLS: {0}")]
+    Tls(io::Error),
     /// The store has another owner.
     #[error("the store is in use by another process; each node needs a node.name of its own")]
     Fenced,
@@ -36,7 +39,7 @@ pub enum RedisError {
 impl From<io::Error> for RedisError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            io::ErrorKind::InvalidData => Self::Refused(format!("TLS: {error}")),
+            io::ErrorKind::InvalidData => Self::Tls(error),
             io::ErrorKind::WouldBlock => Self::Unavailable(SILENT.to_owned()),
             _ => Self::Unavailable(error.to_string()),
         }

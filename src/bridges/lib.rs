@@ -23,6 +23,8 @@ pub mod rules;
 pub mod server;
 pub mod settings;
 pub mod template;
+#[cfg(test)]
+mod tests;
 mod webhook;
 pub mod worker;
 

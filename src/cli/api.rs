@@ -35,7 +35,7 @@ pub(super) struct Target {
     node: Option<NodeAddress>,
     /// A configuration file, for the keys of its sections cli and http
     #[arg(short, long, value_name = "FILE", global = true)]
-    config: Option<PathBuf>,
+    pub(super) config: Option<PathBuf>,
     #[command(flatten)]
     login: Login,
 }

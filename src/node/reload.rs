@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flockmq_auth::Authenticator;
+use flockmq_bridges::{Bridges, OpenedBridge};
 use flockmq_broker::{Broker, Burst, ChangedUsers};
 use flockmq_cluster::Keyring;
 use flockmq_http::{Accounts, Configuration, Reload, Reloaded};
@@ -59,6 +60,7 @@ struct Prepared {
     warnings: Vec<String>,
     authenticator: Authenticator,
     sources: OpenedSources,
+    bridges: Vec<OpenedBridge>,
     listeners: server::Prepared,
     http: HttpFiles,
     cluster: Option<Loaded>,
@@ -78,6 +80,7 @@ impl Prepared {
         Ok(Self {
             authenticator: authenticator(&config)?,
             sources: identity_sources::open(&config)?,
+            bridges: super::bridges::open(&config)?,
             listeners: Listeners::prepare(listeners, session)
                 .map_err(|it| config.places.error(&it.key, &it))?,
             http: HttpFiles::read(&config)?,
@@ -96,6 +99,7 @@ pub(super) struct Parts {
     pub(super) broker: Arc<Broker>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) chain: ChainInForce,
+    pub(super) bridges: Arc<Bridges>,
     pub(super) http_accounts: Accounts,
     pub(super) http_certificates: Option<Arc<Certificates>>,
     pub(super) keyring: Option<Keyring>,
@@ -106,8 +110,17 @@ pub(super) struct Parts {
 impl Parts {
     /// Puts everything in force. Also returns the MQTT users whose credentials have changed.
     fn apply(&self, prepared: Prepared) -> (Reloaded, ChangedUsers) {
-        let Prepared { config, changed, warnings, mut authenticator, sources, listeners, http, cluster } =
-            prepared;
+        let Prepared {
+            config,
+            changed,
+            warnings,
+            mut authenticator,
+            sources,
+            bridges,
+            listeners,
+            http,
+            cluster,
+        } = prepared;
         let Changed { mut applied, needs_restart } = changed;
         let (users, http_users) = (authenticator.users(), http.users.as_ref().map(|users| users.len()));
 
@@ -115,6 +128,7 @@ impl Parts {
         self.metrics.incidents.tell_connections(config.log.connections);
         self.metrics.black_box.configure(&config.black_box);
         self.broker.renew(config.broker.clone());
+        self.broker.workers().configure(self.bridges.replace(bridges));
         self.chain.replace(sources, &self.metrics, &mut authenticator);
         let changed_users =
             self.broker.admin().access_reload.renew_access(authenticator, config.auth.rules.clone());

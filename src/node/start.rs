@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flockmq_auth::Authenticator;
+use flockmq_bridges::{BridgeMetrics, Bridges, OpenedBridge};
 use flockmq_broker::Broker;
 use flockmq_cluster::{AccessRegistry, Cluster, Identity, Inbound, NodeId, Renewal};
 use flockmq_http as http;
@@ -51,7 +52,7 @@ impl Node {
         renewal: Option<Renewal>,
         process: Option<Arc<dyn Process>>,
     ) -> Result<Self, ConfigError> {
-        let Inputs { mut authenticator, sources, http_files, exporter, cluster_certificates } =
+        let Inputs { mut authenticator, sources, bridges, http_files, exporter, cluster_certificates } =
             Inputs::read(&config)?;
         let (base, access) = Base::open(config, renewal).await?;
         let Base { config, identity, tasks, metrics, .. } = &base;
@@ -68,6 +69,7 @@ impl Node {
         let broker = base.build_broker(authenticator, cluster.clone(), store.clone(), away_limits);
         let (accounts, registry) = (http::Accounts::default(), Arc::clone(&access.registry));
         access.start(&broker, &accounts, tasks).await;
+        broker.workers().configure(base.bridges.replace(bridges));
         broker.recovery().settle_ownership(&mut recovered).await;
         broker.recovery().recover(clock::now(), recovered);
         broker.start_workers(&identity.name, tasks);
@@ -80,6 +82,7 @@ impl Node {
         running.start_cluster(http_address, &registry);
         let closing = CancellationToken::new();
         let listeners = running.start_listeners(server, &closing);
+        base.bridges.on_listening();
         let tracer = listeners.tracer();
         let http_certificates = http_files.certificates.map(|loaded| Certificates::new("http", loaded));
         http_certificates
@@ -120,6 +123,7 @@ impl Node {
 struct Inputs {
     authenticator: Authenticator,
     sources: OpenedSources,
+    bridges: Vec<OpenedBridge>,
     http_files: HttpFiles,
     exporter: Option<Exporter>,
     cluster_certificates: Option<Arc<Certificates>>,
@@ -134,6 +138,7 @@ impl Inputs {
         Ok(Self {
             authenticator,
             sources: identity_sources::open(config)?,
+            bridges: super::bridges::open(config)?,
             http_files: HttpFiles::read(config)?,
             exporter: span_exporter(config)?,
             cluster_certificates: cluster_credentials::read(config)?
@@ -152,6 +157,7 @@ struct Base {
     tasks: Tasks,
     backing: Option<Backing>,
     chain: ChainInForce,
+    bridges: Arc<Bridges>,
 }
 
 impl Base {
@@ -169,8 +175,18 @@ impl Base {
         metrics.incidents.tell_connections(config.log.connections);
         metrics.black_box.set_identity(identity.id.as_u128(), identity.incarnation);
         metrics.black_box.configure(&config.black_box);
+        let bridges = Arc::new(Bridges::new(identity.name.clone(), BridgeMetrics::new(&metrics)));
         Ok((
-            Self { config, identity, data_of, metrics, tasks, backing, chain: ChainInForce::default() },
+            Self {
+                config,
+                identity,
+                data_of,
+                metrics,
+                tasks,
+                backing,
+                chain: ChainInForce::default(),
+                bridges,
+            },
             access,
         ))
     }
@@ -302,6 +318,7 @@ impl Running<'_> {
             broker: Arc::clone(self.broker),
             metrics: Arc::clone(&self.base.metrics),
             chain: self.base.chain.clone(),
+            bridges: Arc::clone(&self.base.bridges),
             http_accounts: changes.accounts.clone(),
             http_certificates,
             keyring: self.cluster.map(|cluster| cluster.keyring().clone()),

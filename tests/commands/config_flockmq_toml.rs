@@ -171,7 +171,12 @@ fn every_limit_of_a_session_can_be_set_for_one_listener() {
 #[test]
 fn examples_of_keys_without_a_default_are_right() {
     let alone = |entry: &&Entry| !entry.has_default && !WHOLE_SECTIONS.contains(&entry.header.as_str());
-    for entry in entries().iter().filter(alone).filter(|entry| entry.section != AUTH_SOURCE) {
+    for entry in entries()
+        .iter()
+        .filter(alone)
+        .filter(|entry| !is_of_bridge(entry))
+        .filter(|entry| entry.section != AUTH_SOURCE)
+    {
         let text = format!("{}{}\n{}\n", entry.preamble(), entry.header, entry.lines());
         if matches!(entry.key().as_str(), "auth.acl_file" | "cluster.secret_file" | "http.token_file") {
             continue; // Its example is a file that is not there.
@@ -216,6 +221,60 @@ fn examples_of_the_keys_of_sources_are_right() {
             load(Some(file.path()), [], &Overrides::default()).is_ok()
         };
         assert!(SOURCES.iter().any(loads), "{line}");
+    }
+}
+
+fn is_of_bridge(entry: &Entry) -> bool {
+    entry.section.starts_with("bridge") || entry.section == "webhook"
+}
+
+/// One bridge of each type that has keys of its own, as its sections.
+const BRIDGES: &[&[&str]] = &[
+    &["[[webhook]]\nname = 'a'\nurl = 'https://a.example'\ncert = 'c'\nkey = 'k'"],
+    &[
+        "[[bridge]]\nname = 'a'\ntype = 'mqtt'\nservers = ['a.example']\nclient_id = 'a'\ncert = 'c'\nkey = 'k'",
+        "[[bridge.out]]\nsource = 'a'",
+        "[[bridge.in]]\nsource = 'b'",
+    ],
+    &[
+        "[[bridge]]\nname = 'a'\ntype = 'kafka'\nservers = ['u:p@a.example']\nsasl = 'plain'\ngroup = 'g'",
+        "[[bridge.out]]\nsource = 'a'",
+        "[[bridge.in]]\nsource = 'b'",
+    ],
+    &[
+        "[[bridge]]\nname = 'a'\ntype = 'postgres'\nservers = ['postgres://a.example']",
+        "[[bridge.out]]\nsource = 'a'",
+    ],
+    &[
+        "[[bridge]]\nname = 'a'\ntype = 'influxdb'\nservers = ['http://a.example/write?db=a']",
+        "[[bridge.out]]\nsource = 'a'\nfields = { a = 1 }",
+    ],
+];
+
+/// The keys of a bridge depend on its type, so each example is tried in several bridges.
+#[test]
+fn examples_of_the_keys_of_bridges_are_right() {
+    let [file, secret] = [(); 2].map(|()| tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(secret.path(), "whsec_c2VjcmV0\n").unwrap();
+    for entry in entries().into_iter().filter(is_of_bridge) {
+        let key = entry.line.split_inclusive('=').next().unwrap();
+        let is_secret = entry.line.contains("/run/secrets/");
+        let line = if is_secret { format!("{key} {:?}", secret.path()) } else { entry.line.clone() };
+        let with_line = |section: &&str| match section.starts_with(&entry.header) {
+            true => section
+                .lines()
+                .filter(|it| !it.starts_with(key))
+                .chain([&*line])
+                .collect::<Vec<_>>()
+                .join("\n"),
+            false => (*section).to_owned(),
+        };
+        let loads = |bridge: &&[&str]| {
+            let text = bridge.iter().map(with_line).collect::<Vec<_>>().join("\n");
+            std::fs::write(file.path(), &text).unwrap();
+            text.contains(&line) && load(Some(file.path()), [], &Overrides::default()).is_ok()
+        };
+        assert!(BRIDGES.iter().any(loads), "{}: {line}", entry.section);
     }
 }
 

@@ -47,6 +47,7 @@ mod hostile;
 mod http_logins;
 mod http_port;
 mod identity;
+mod integrations;
 mod ledger;
 mod lifecycle;
 mod listeners;

@@ -13,6 +13,8 @@ pub(crate) mod mqtt;
 pub(crate) mod node;
 pub(crate) mod ports;
 pub(crate) mod relay;
+pub(crate) mod servers;
+pub(crate) mod service;
 pub(crate) mod wire;
 
 use std::fmt::Debug;

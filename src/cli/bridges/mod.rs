@@ -1,5 +1,7 @@
 //! `flockmq bridges`: the state of the flock's bridges and web-hooks, and the orders for their workers.
 
+mod probe;
+
 use clap::Subcommand;
 use flockmq_runtime::net::ask::encode_segment;
 use serde::Deserialize;
@@ -31,6 +33,8 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Try a bridge of the file of --config step by step, without a node and without sending a message
+    Test(probe::Arguments),
     /// Stop a bridge's workers until it is resumed; their queues go on filling
     #[command(after_help = "Examples:\n  flockmq bridges pause cloud")]
     Pause(Named),
@@ -94,6 +98,7 @@ struct Outcome {
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     match &arguments.command {
         None => list(arguments),
+        Some(Command::Test(test)) => probe::run(test, arguments.target.config.as_deref(), arguments.json),
         Some(Command::Pause(bridge)) => order(arguments, bridge, "pause", None, |_| "is paused".to_owned()),
         Some(Command::Resume(bridge)) => {
             order(arguments, bridge, "resume", None, |_| "is resumed".to_owned())

@@ -7,7 +7,6 @@ mod grants;
 mod http;
 mod imported;
 mod no_way_around;
-pub(crate) mod service;
 mod stores;
 mod tokens;
 
@@ -16,6 +15,7 @@ use std::io::{Read as _, Write as _};
 use crate::door::tcp;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::Node;
+pub(crate) use crate::support::service;
 use crate::support::{PATIENCE, wait_until, wire};
 
 /// The outcomes of [`log_in`].

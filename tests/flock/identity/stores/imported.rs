@@ -1,8 +1,8 @@
 //! The sources that `flockmq import mosquitto` makes of the options of mosquitto-go-auth.
 
-use super::servers::{Product, SERVER_PASSWORD, Server};
 use super::{REFUSED, Site, check_filtered_deliveries, may_publish};
 use crate::from_mosquitto::go_auth_sources;
+use crate::support::servers::{Product, SERVER_PASSWORD, Server};
 use crate::terminal::Terminal;
 
 /// Checks a server that has the data of the layout `go-auth`, or the directory of the manual.
@@ -26,6 +26,7 @@ pub(super) fn check(site: &Site, server: &Server) {
         Product::MariaDb => ("mysql", "mysql", sql("?", "?")),
         Product::Redis => ("redis", "redis", format!("{account}; db 0")),
         Product::Slapd => ("ldap", "ldap", directory),
+        other => panic!("{other:?} stores no users"),
     };
     let terminal = Terminal::new();
     site.configure(&go_auth_sources(&terminal, backend, prefix, &options));

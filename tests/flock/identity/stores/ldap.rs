@@ -1,7 +1,7 @@
 //! The source `ldap` against slapd.
 
-use super::servers::Product;
 use super::{ODD_NAMES, REFUSED, Site, UNAVAILABLE, example, may_publish, with};
+use crate::support::servers::Product;
 
 #[test]
 fn slapd_serves_users_and_groups_through_outages() {

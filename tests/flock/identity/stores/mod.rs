@@ -5,7 +5,6 @@ mod imported;
 #[cfg(feature = "ldap")]
 mod ldap;
 mod redis;
-mod servers;
 mod settings;
 mod sql;
 
@@ -14,12 +13,11 @@ use std::io::Write as _;
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 
-use servers::{Product, SERVER_PASSWORD, Server};
-
 use super::{REFUSED, UNAVAILABLE};
 use crate::door::Door;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::flockmq;
+use crate::support::servers::{Product, SERVER_PASSWORD, Server};
 use crate::support::{PATIENCE, wait_for, wire};
 use crate::terminal::repository_file;
 

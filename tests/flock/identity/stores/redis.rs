@@ -1,11 +1,11 @@
 //! The source `redis` against redis-server.
 
-use super::servers::{Product, Server};
 use super::{
     HASH, ODD_NAMES, REFUSED, Site, UNAVAILABLE, check_filtered_deliveries, example, may_publish, uncached,
     with,
 };
 use crate::support::PATIENCE;
+use crate::support::servers::{Product, Server};
 
 #[test]
 fn redis_serves_users_and_rules_in_all_layouts_through_outages() {

@@ -1,10 +1,10 @@
 //! The sources `postgres` and `mysql` against PostgreSQL and MariaDB.
 
-use super::servers::{Product, Server};
 use super::{
     Example, HASH, ODD_NAMES, Site, UNAVAILABLE, check_filtered_deliveries, example, may_publish, uncached,
     with,
 };
+use crate::support::servers::{Product, Server};
 use crate::support::{PATIENCE, wait_until};
 
 #[test]

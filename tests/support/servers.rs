@@ -1,4 +1,4 @@
-//! Debian's Redis, PostgreSQL, MariaDB and OpenLDAP on loopback, each with TLS and a password for the node.
+//! Debian's databases and OpenLDAP on loopback, with a password for the node. All but InfluxDB and PgBouncer have TLS.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -13,14 +13,16 @@ use crate::support::ports::free_port;
 use crate::support::{PATIENCE, wait_until};
 
 /// The node's password at every server.
-pub(super) const SERVER_PASSWORD: &str = "s3cret@of/the:node";
+pub(crate) const SERVER_PASSWORD: &str = "s3cret@of/the:node";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Product {
+pub(crate) enum Product {
     Redis,
     Postgres,
     MariaDb,
-    #[cfg_attr(not(feature = "ldap"), expect(dead_code, reason = "its test needs the feature"))]
+    InfluxDb,
+    PgBouncer,
+    #[cfg_attr(not(feature = "ldap"), allow(dead_code, reason = "its test needs the feature"))]
     Slapd,
 }
 
@@ -67,6 +69,28 @@ const MARIADB: Commands = Commands {
     client: "mariadb --no-defaults -S $PWD/socket -u root --default-character-set=utf8mb4 -N mqtt",
 };
 
+/// The second port is that for backups. The first statement has to create the user `flockmq`.
+const INFLUXDB: Commands = Commands {
+    prepare: r#"influxd version
+        printf '%s\n' reporting-disabled=true reporting-enabled=false "bind-address='127.0.0.1:$TLS_PORT'" \
+            '[meta]' "dir='meta'" '[data]' "dir='data'" "wal-dir='wal'" '[monitor]' store-enabled=false \
+            '[http]' auth-enabled=true "bind-address='127.0.0.1:$PORT'" > influxdb.conf"#,
+    serve: "influxd run -config influxdb.conf",
+    probe: "curl -sf http://127.0.0.1:$PORT/ping",
+    client: "influx -host 127.0.0.1 -port $PORT -username flockmq -password $SECRET -format json -execute \"$(cat)\"",
+};
+
+/// The test writes `databases.ini`.
+const PGBOUNCER: Commands = Commands {
+    prepare: r#"pgbouncer --version
+        echo "\"flockmq\" \"$SECRET\"" > users
+        printf '%s\n' '%include databases.ini' '[pgbouncer]' listen_addr=127.0.0.1 listen_port=$PORT \
+            unix_socket_dir= auth_file=users pool_mode=transaction server_reset_query_always=1 > pgbouncer.ini"#,
+    serve: "pgbouncer pgbouncer.ini",
+    probe: "pg_isready -h 127.0.0.1 -p $PORT",
+    client: "PGPASSWORD=$SECRET psql -XqAt -h 127.0.0.1 -p $PORT -U flockmq mqtt",
+};
+
 /// With `bind_anon_dn`, a bind with an empty password succeeds, as at Active Directory.
 const SLAPD: Commands = Commands {
     prepare: r"printf 'include /etc/ldap/schema/%s.schema\n' core cosine inetorgperson > slapd.conf
@@ -85,11 +109,11 @@ const SLAPD: Commands = Commands {
 const NOBODY: u32 = 65_534;
 
 /// A server and its data. Dropping it ends the process.
-pub(super) struct Server {
-    pub(super) product: Product,
-    pub(super) port: u16,
+pub(crate) struct Server {
+    pub(crate) product: Product,
+    pub(crate) port: u16,
     /// The port for TLS. The SQL servers have only one port.
-    pub(super) tls_port: u16,
+    pub(crate) tls_port: u16,
     commands: Commands,
     directory: TempDir,
     is_root: bool,
@@ -98,7 +122,7 @@ pub(super) struct Server {
 
 impl Server {
     /// Makes the data directory with the files of `flockmq cert demo`, and does not start the server yet.
-    pub(super) fn prepare(product: Product, certificates: &Path) -> Self {
+    pub(crate) fn prepare(product: Product, certificates: &Path) -> Self {
         // The directory must be open to `nobody`, and its path short enough for a socket.
         let directory = tempfile::tempdir_in("/tmp").expect("a directory");
         let is_root = directory.path().metadata().expect("it exists").uid() == 0;
@@ -113,6 +137,8 @@ impl Server {
             Product::Redis => (REDIS, free_port()),
             Product::Postgres => (POSTGRES, port),
             Product::MariaDb => (MARIADB, port),
+            Product::InfluxDb => (INFLUXDB, free_port()),
+            Product::PgBouncer => (PGBOUNCER, port),
             Product::Slapd => (SLAPD, free_port()),
         };
         let server = Self { product, port, tls_port, commands, directory, is_root, process: None };
@@ -121,11 +147,11 @@ impl Server {
         server
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    pub(super) fn start(&mut self) {
+    pub(crate) fn start(&mut self) {
         let log = File::create(self.path("log")).expect("a writable directory");
         let mut serve = self.shell(&format!("exec {} 2>&1", self.commands.serve));
         self.process = Some(serve.stdout(log).spawn().expect("a shell"));
@@ -137,7 +163,7 @@ impl Server {
     }
 
     /// Ends the server in order, with its data saved.
-    pub(super) fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         self.signal("CONT");
         if let Some(mut process) = self.process.take() {
             // After TERM, PostgreSQL would wait for its clients.
@@ -148,7 +174,7 @@ impl Server {
     }
 
     /// Sends a signal to the server and to its children.
-    pub(super) fn signal(&self, name: &str) {
+    pub(crate) fn signal(&self, name: &str) {
         if let Some(pid) = self.process.as_ref().map(Child::id) {
             _ = self.shell(&format!("kill -{name} {pid} $(ps -o pid= --ppid {pid})")).output();
         }
@@ -156,7 +182,7 @@ impl Server {
 
     /// Runs SQL, Redis commands or LDIF, and returns the output.
     #[track_caller]
-    pub(super) fn run(&self, statements: &str) -> String {
+    pub(crate) fn run(&self, statements: &str) -> String {
         let mut client = self.shell(self.commands.client);
         client.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut client = client.spawn().expect("a shell");

@@ -16,6 +16,8 @@ pub(crate) struct Request {
     pub(crate) method: String,
     /// The path as it was sent, without the query.
     pub(crate) path: String,
+    pub(crate) query: String,
+    pub(crate) body: String,
     /// The headers, with their names in lower case.
     pub(crate) headers: BTreeMap<String, String>,
     /// The JSON body, or else the fields of the query and the form.
@@ -176,7 +178,14 @@ fn read_request(reader: &mut BufReader<&TcpStream>) -> Option<Request> {
             pairs.map(|(name, value)| (decode(name), decode(value))).collect()
         }
     };
-    Some(Request { method: method.to_owned(), path: path.to_owned(), headers, fields })
+    Some(Request {
+        method: method.to_owned(),
+        path: path.to_owned(),
+        query: query.to_owned(),
+        body,
+        headers,
+        fields,
+    })
 }
 
 /// Decodes a value of a form.

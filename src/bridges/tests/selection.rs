@@ -1,0 +1,100 @@
+//! The choice of rules, and the end of loops.
+
+use std::sync::Arc;
+
+use flockmq_mqtt::topic::{TopicFilter, TopicRef};
+use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::workers::{Bridge, Content, Event, EventKind, Selection};
+
+use super::{content, published, rule_in, rule_out, settings, worker};
+use crate::connector::{Received, Rejection};
+use crate::record::Record;
+use crate::rules::overlap;
+use crate::settings::{BridgeSettings, TypeSettings};
+use crate::template::Expression;
+use crate::{BridgeMetrics, Bridges, OpenedBridge, marks};
+
+fn bridges() -> Bridges {
+    Bridges::new("node".to_owned(), BridgeMetrics::new(&Metrics::new()))
+}
+
+fn activate(bridges: &Bridges, settings: BridgeSettings) -> Arc<dyn Bridge> {
+    bridges
+        .replace(vec![
+            OpenedBridge::open(BridgeSettings { own: TypeSettings::InfluxDb, ..settings }).unwrap(),
+        ])
+        .remove(0)
+}
+
+#[test]
+fn the_first_matching_rule_decides() {
+    let mut outgoing =
+        vec![rule_out("a/#", "hot"), rule_out("a/+/c", "x/${topic}/${levels[0]}"), rule_out("$aws/#", "y")];
+    outgoing[0].mapping.when = Some(Expression::parse("json > 30").unwrap());
+    outgoing[1].mapping.skip_levels = 1;
+    let settings = BridgeSettings { outgoing, ..settings() };
+    let (bridge, worker) = (activate(&bridges(), settings.clone()), worker(settings));
+    for (topic, payload, target) in
+        [("a/b/c", "31", Some("hot")), ("a/b/c", "3", Some("x/b/c/a")), ("a/b", "3", None), ("b", "31", None)]
+    {
+        let event = published("c", content(topic, payload));
+        let is_selected = bridge.selects(&event) == Selection::AtLeastOnce;
+        assert_eq!(
+            is_selected.then(|| Record::render(&worker.context, &event).unwrap().target).as_deref(),
+            target
+        );
+    }
+    assert!(!bridge.may_select(EventKind::ClientConnected, None));
+    assert_eq!(bridge.settings().opened_levels, ["$aws"]);
+}
+
+#[test]
+fn only_a_changed_bridge_is_replaced() {
+    let bridges = bridges();
+    let first = activate(&bridges, settings());
+    assert!(Arc::ptr_eq(&first, &activate(&bridges, settings())));
+    assert!(!Arc::ptr_eq(
+        &first,
+        &activate(&bridges, BridgeSettings { outgoing: vec![rule_out("#", "x")], ..settings() })
+    ));
+}
+
+#[test]
+fn no_message_passes_a_bridge_twice_and_its_id_stays() {
+    let named = |name: &str| BridgeSettings {
+        name: name.to_owned(),
+        incoming: vec![rule_in("t", "t")],
+        ..settings()
+    };
+    let mut message = content("t", "x");
+    message.properties.user = vec![(marks::ID.to_owned(), "chosen by the client".to_owned())];
+    message.properties.user =
+        Record::render(&worker(named("a")).context, &published("c", message.clone())).unwrap().headers;
+    let echo = Received { id: "t-0-7".to_owned(), unix_ns: 0, key: None, content: message };
+    assert_eq!(worker(named("a")).admit(echo.clone()).local, Ok(None));
+
+    let brought = worker(named("b")).admit(echo).local.unwrap().unwrap();
+    let event = Event { id: "id2".to_owned(), ..published("$bridge/b/0", brought) };
+    let selections = ["a", "b", "c"].map(|name| activate(&bridges(), named(name)).selects(&event));
+    assert_eq!(selections, [Selection::Loop, Selection::Skip, Selection::AtLeastOnce]);
+    assert_eq!(marks::id(&event), "id1");
+}
+
+#[test]
+fn a_dead_letter_causes_no_other() {
+    let reject =
+        |event: Event| -> Option<Content> { worker(settings()).reject(&event, &Rejection::new("no")) };
+    let letter = reject(published("c", content("t", "x"))).unwrap();
+    assert_eq!(reject(published("$bridge/other/0", letter.clone())), None);
+    assert_eq!(reject(Event { kind: EventKind::MessageDelivered, ..published("c", letter.clone()) }), None);
+    // A client that tries it again gets a new one.
+    assert_eq!(reject(published("c", Content { topic: "t".to_owned(), ..letter.clone() })), Some(letter));
+}
+
+proptest::proptest! {
+    #[test]
+    fn sources_match_as_subscriptions_do(filter in r"((a|\$a|\+|)/){0,3}(a|b|\+|#)", topic in r"(a|\$a|/)(/(a|b|)){0,3}") {
+        let expected = TopicFilter::parse(&filter).unwrap().matches(TopicRef::parse(&topic).unwrap());
+        proptest::prop_assert_eq!(overlap(&filter, &topic), expected);
+    }
+}

@@ -1,0 +1,6 @@
+//! Bridges and web-hooks against the systems at their other end.
+
+mod configuration;
+mod databases;
+mod site;
+mod webhooks;

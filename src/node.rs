@@ -5,9 +5,11 @@ mod backing;
 mod bridges;
 mod check;
 mod cluster_credentials;
+pub(crate) mod doctor;
 mod http_files;
 mod identity_api;
 mod identity_sources;
+mod invitation;
 mod managed_access;
 #[cfg(feature = "redis")]
 mod redis;
@@ -26,6 +28,7 @@ pub use bridges::probe_bridge;
 pub use check::check;
 use flockmq_auth::Authenticator;
 use flockmq_broker::{Broker, DrainOrder, DrainReport, LAST_PACKETS_WAIT_MAX, Remains};
+pub(crate) use flockmq_cluster::AccessEntry;
 pub use flockmq_cluster::Renewal;
 use flockmq_cluster::{Cluster, NodeId, Sessions as _, VoteHandover};
 use flockmq_mqtt::session::{self, ClientId};
@@ -37,6 +40,7 @@ use flockmq_runtime::{info, warn};
 use flockmq_server as server;
 use flockmq_spans::Exporter;
 use flockmq_storage::{self as storage, EngineError, Moment, Store};
+pub(crate) use invitation::Invited;
 #[cfg(feature = "redis")]
 pub(crate) use redis::redis_server;
 pub use reload::{Process, Reloader};

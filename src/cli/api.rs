@@ -1,7 +1,7 @@
 //! The CLI's client for a node's HTTP API.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -54,6 +54,11 @@ static ACCESS: OnceLock<Access> = OnceLock::new();
 static IS_TURNED_AWAY: AtomicBool = AtomicBool::new(false);
 
 impl Target {
+    /// The file of `--config`.
+    pub(super) fn config_file(&self) -> Option<&Path> {
+        self.config.as_deref()
+    }
+
     /// `host:port` to connect to. The first call also collects the credentials for all requests.
     pub(super) fn address(&self) -> Result<String, Failure> {
         let failed = |error: config::ConfigError| Failure::new(error.to_string());

@@ -17,10 +17,12 @@ mod cluster;
 mod configuration;
 mod console;
 mod demo;
+mod doctor;
 mod drain;
 mod explain;
 mod health;
 mod import;
+mod invite;
 mod ledger;
 mod listing;
 mod log;
@@ -101,6 +103,10 @@ enum Command {
     Log(log::Arguments),
     /// Inspect or change a cluster
     Cluster(cluster::Arguments),
+    /// Print a command line that starts a further node of this flock
+    Invite(invite::Arguments),
+    /// Check the limits, disks, clocks, ports, certificates and settings of all nodes
+    Doctor(doctor::Arguments),
     /// List the alarms of all nodes, each with its remedy
     Alarms(alarms::Arguments),
     /// List the connected clients of all nodes, or show or disconnect one
@@ -174,6 +180,8 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Config(arguments) => configuration::run(&arguments),
         Command::Log(arguments) => log::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
+        Command::Invite(arguments) => invite::run(&arguments),
+        Command::Doctor(arguments) => doctor::run(&arguments),
         Command::Alarms(arguments) => alarms::run(&arguments),
         Command::Clients(arguments) => clients::run(&arguments),
         Command::Sessions(arguments) => clients::run_sessions(&arguments),

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use flockmq_runtime::net::turns;
@@ -10,12 +10,12 @@ use flockmq_runtime::{info, warn};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::console::Failure;
+use super::console::{Failure, complain};
 use super::logging;
 use super::service_manager::ServiceManager;
 use super::signal::{HangUp, HangUps, StopSignals};
 use crate::config::{self, Basis, Config, ConfigError, Machine, Overrides};
-use crate::node::{Node, Process, Renewal};
+use crate::node::{AccessEntry, Invited, Node, Process, Renewal};
 
 const FAILED: &str = "the node failed: its log says why";
 /// The name that the documentation gives a configuration file.
@@ -37,6 +37,9 @@ pub(super) struct Arguments {
     /// Configuration file; without it one node on loopback, in memory
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Join a flock and take its settings; `flockmq invite` prints the whole line
+    #[arg(long, value_name = "TOKEN@HOST:PORT", conflicts_with_all = ["config", "secret_file"])]
+    invitation: Option<String>,
     /// MQTT over TCP at this address, instead of the file's listeners; may be repeated
     #[arg(short, long, value_name = "IP:PORT")]
     listen: Vec<String>,
@@ -44,7 +47,7 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "IP:PORT")]
     http: Option<String>,
     /// Directory for the node's identity and state
-    #[arg(short, long, value_name = "DIR")]
+    #[arg(short, long, value_name = "DIR", overrides_with = "data_dir")]
     data_dir: Option<String>,
     /// Label of the node
     #[arg(long, value_name = "NAME")]
@@ -87,9 +90,23 @@ impl Arguments {
     }
 }
 
-pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
+pub(super) fn run(mut arguments: Arguments) -> Result<(), Failure> {
+    let invitation = arguments.invitation.take();
     let (file, overrides) = arguments.overrides();
-    run_checked(file, overrides, || Ok(()))
+    let (data_dir, flags) = (overrides.data_dir(environment()), overrides.clone().of_invited());
+    let invited = match invitation {
+        Some(invitation) => {
+            let accepted = Invited::accept(&invitation, data_dir.as_deref(), environment().collect(), &flags);
+            Some(runtime()?.block_on(accepted).map_err(Failure::new)?)
+        }
+        None => data_dir.as_deref().filter(|_| file.is_none()).and_then(Invited::stored),
+    };
+    let Some(invited) = invited.map(Arc::new) else { return run_checked(file, overrides, || Ok(())) };
+    invited.notes.iter().for_each(|note| complain(&format!("note: {note}")));
+    run_from(
+        Sources { file: Some(invited.file()), overrides: flags, invited: Arc::downgrade(&invited) },
+        || Ok(()),
+    )
 }
 
 /// Runs a node. `check` is called once when it serves, and stops it by failing.
@@ -98,6 +115,10 @@ pub(super) fn run_checked(
     overrides: Overrides,
     check: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
+    run_from(Sources { file, overrides, invited: Weak::new() }, check)
+}
+
+fn run_from(sources: Sources, check: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
     logging::guard_stderr()?;
     let runtime = runtime()?;
     let (mut signals, mut hang_ups) = {
@@ -105,7 +126,7 @@ pub(super) fn run_checked(
         (StopSignals::listen(), HangUps::listen())
     };
     let mut check = Some(check);
-    let source = Arc::new(Sources { file, overrides });
+    let source = Arc::new(sources);
     let manager = ServiceManager::from_environment();
     let mut start = Start::First;
     loop {
@@ -145,6 +166,8 @@ pub(super) fn run_checked(
 struct Sources {
     file: Option<PathBuf>,
     overrides: Overrides,
+    /// Weak, so that the temporary files of an invitation go when the command ends.
+    invited: Weak<Invited>,
 }
 
 impl Sources {
@@ -174,6 +197,10 @@ impl Process for Sources {
 
     fn set_log_level(&self, level: &str) {
         logging::set_level(level);
+    }
+
+    fn take_inherited_access(&self) -> Vec<AccessEntry> {
+        self.invited.upgrade().map(|invited| invited.take_access()).unwrap_or_default()
     }
 }
 

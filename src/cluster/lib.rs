@@ -60,6 +60,7 @@ use self::access::driver::AccessDriver;
 pub use self::access::driver::{AccessEdit, AccessRegistry, Confirmation, Freshness};
 pub use self::access::{AccessEntry, TableFull};
 pub use self::admin::explain::{Hop, HopRoute};
+pub use self::admin::ports::PortProbe;
 use self::admin::remote_query::driver::QueryDriver;
 pub use self::admin::remote_query::{Answer, QueryHandler, QueryMethod, RemoteQuery};
 pub use self::admin::route_listing::{RouteCursor, RouteListing};
@@ -80,6 +81,9 @@ pub use self::forwarding::spool_store::SpoolStore;
 pub use self::inbound::{Inbound, InboundBurst, Members, Presence, RaftHost, Takers};
 pub use self::keyring::Keyring;
 use self::link::Link;
+pub use self::link::invitation::{
+    InvitationOffer, InvitationSource, InvitationToken, Invitations, Redemption,
+};
 use self::membership::driver::MembershipDriver;
 pub use self::membership::driver::PeerStanding;
 pub use self::membership::driver::lifecycle::{ForgetError, JoinError, NodeName};
@@ -389,6 +393,18 @@ impl Cluster {
     #[must_use]
     pub fn seeds(&self) -> Vec<SeedStatus> {
         self.seeds.status()
+    }
+
+    /// Tests of the ports of peers and seeds.
+    #[must_use]
+    pub fn ports(&self) -> PortProbe<'_> {
+        PortProbe { context: &self.context, membership: &self.membership }
+    }
+
+    /// The open invitations for further nodes.
+    #[must_use]
+    pub fn invitations(&self) -> &Invitations {
+        &self.context.endpoint.invitations
     }
 
     /// The credentials in force.

@@ -101,6 +101,13 @@ pub struct Settings {
 impl Settings {
     /// The value of `advertise` that stands for this machine's address on the route to its seeds.
     pub const ADVERTISE_AUTO: &'static str = "auto";
+
+    /// The seeds of the form `host:port`, without those that name a way of discovery.
+    pub fn fixed_seeds(&self) -> impl Iterator<Item = &str> {
+        self.node_address.iter().map(String::as_str).filter(|seed| {
+            seed.starts_with('[') || seed.split_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+        })
+    }
 }
 
 impl Default for Settings {
@@ -190,8 +197,9 @@ impl Secret {
         EXAMPLES.contains(&self.0.as_slice())
     }
 
-    /// The secret itself, for key derivation only.
-    pub(super) fn expose(&self) -> &[u8] {
+    /// The secret itself, for key derivation and for an invited node.
+    #[must_use]
+    pub fn expose(&self) -> &[u8] {
         &self.0
     }
 }

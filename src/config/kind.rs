@@ -339,7 +339,8 @@ pub(super) fn parsed<T, E: std::fmt::Display>(
 }
 
 fn split(text: &str, origin: &Origin) -> Fit<Vec<Node>> {
-    if text.trim_start().starts_with('[') {
+    let begins_with_ipv6 = text.split(',').next().is_some_and(|it| it.trim().parse::<SocketAddr>().is_ok());
+    if text.trim_start().starts_with('[') && !begins_with_ipv6 {
         return match parse_value(text.trim(), origin)? {
             Value::Array(items) => Ok(items),
             other => Err(format!("expected an array, found {}", other.kind()).into()),

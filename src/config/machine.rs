@@ -40,6 +40,11 @@ impl Machine {
         let memory = memory_below(Path::new("/")).map(|memory| memory.min(ADDRESSABLE_BYTES));
         Self { memory, disk: data_dir.and_then(disk_of) }
     }
+
+    /// The memory that this process occupies.
+    pub(crate) fn resident_bytes() -> Option<u64> {
+        size_field(&fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
+    }
 }
 
 /// The available memory, read from the system files under `root`.
@@ -48,9 +53,14 @@ fn memory_below(root: &Path) -> Option<u64> {
     installed.into_iter().chain(group_limits(root)).min()
 }
 
-/// `MemTotal` of /proc/meminfo, which counts in units of 1,024 bytes.
+/// `MemTotal` of /proc/meminfo.
 fn installed(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    size_field(meminfo, "MemTotal:")
+}
+
+/// A field of a file in /proc, which counts in units of 1,024 bytes.
+fn size_field(text: &str, name: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.trim().strip_suffix("kB")?.trim_end().parse::<u64>().ok()?.checked_mul(1_024)
 }
 

@@ -10,12 +10,14 @@ mod auth_stores;
 mod black_box;
 mod bridges;
 mod cluster;
+pub(crate) mod differences;
 mod discovery;
 mod effective;
 mod environment;
 mod error;
 mod hints;
 mod http;
+mod inheritance;
 mod interface;
 mod kind;
 mod limits;
@@ -47,6 +49,7 @@ pub use effective::{CHOSEN, is_same_value};
 pub use error::ConfigError;
 use error::Origin;
 pub use http::{CliSettings, cli_settings};
+pub(crate) use inheritance::{Heir, Inheritance, is_own_key};
 pub use limits::Basis;
 use limits::{Defaults, Needs};
 pub use machine::Machine;
@@ -135,6 +138,8 @@ impl Config {
 pub struct Overrides {
     values: Vec<(&'static str, &'static str, String)>,
     listeners: Vec<(&'static str, String)>,
+    /// Whether those listeners get the keys of the one that they replace.
+    keeps_listener_keys: bool,
 }
 
 impl Overrides {
@@ -152,6 +157,21 @@ impl Overrides {
         self
     }
 
+    /// Makes these the flags of an invited node, whose listener stays guarded at another address.
+    pub(crate) fn of_invited(self) -> Self {
+        Self { keeps_listener_keys: true, ..self }
+    }
+
+    /// The data directory that these flags or the environment name.
+    pub(crate) fn data_dir(
+        &self,
+        environment: impl IntoIterator<Item = (String, String)>,
+    ) -> Option<PathBuf> {
+        let variable =
+            environment.into_iter().filter(|(name, _)| name.eq_ignore_ascii_case("FLOCKMQ__DATA_DIR"));
+        kind::path(read_sources(None, variable, self).ok()?.0.get("data_dir")?).ok()
+    }
+
     fn overlay(&self, root: &mut Table) -> Result<(), ConfigError> {
         for (flag, key, value) in &self.values {
             let path: Vec<String> = key.split('.').map(str::to_owned).collect();
@@ -160,9 +180,17 @@ impl Overrides {
         let listeners: Vec<Node> = self
             .listeners
             .iter()
-            .map(|(flag, address)| {
+            .enumerate()
+            .map(|(number, (flag, address))| {
                 let node = |value| Node { value, origin: Origin::Flag(flag) };
-                node(Value::Table(Table::from([("bind".to_owned(), node(Value::Text(address.clone())))])))
+                let mut table = if self.keeps_listener_keys {
+                    inheritance::move_listener(root, address)
+                } else {
+                    Table::new()
+                };
+                table.retain(|key, _| number == 0 || key != "name");
+                table.insert("bind".to_owned(), node(Value::Text(address.clone())));
+                node(Value::Table(table))
             })
             .collect();
         if let Some(first) = listeners.first() {

@@ -4,6 +4,7 @@
 use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::error::{ConfigError, Origin};
@@ -20,6 +21,23 @@ pub(super) struct Reader {
     left: Vec<String>,
     /// Warnings about values that are probably unintended.
     warnings: Vec<String>,
+    /// The forms of the keys that are paths or were set as untyped text, by their [`unnumbered`] names.
+    forms: BTreeMap<String, KeyForm>,
+}
+
+/// The form of a key's value, which is needed to write a configuration for another node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyForm {
+    Path,
+    /// A value that a file may have as a string.
+    Scalar,
+    /// An array or a table.
+    Compound,
+}
+
+/// A dotted key without the numbers of entries: `listener.bind` for `listener.0.bind`.
+pub(super) fn unnumbered(key: &str) -> String {
+    key.split('.').filter(|part| part.parse::<usize>().is_err()).collect::<Vec<_>>().join(".")
 }
 
 struct Unknown {
@@ -32,7 +50,18 @@ struct Unknown {
 
 impl Reader {
     pub(super) fn new(root: Table) -> Self {
-        Self { root, known: BTreeMap::new(), unknown: Vec::new(), left: Vec::new(), warnings: Vec::new() }
+        Self {
+            root,
+            known: BTreeMap::new(),
+            unknown: Vec::new(),
+            left: Vec::new(),
+            warnings: Vec::new(),
+            forms: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn into_forms(self) -> BTreeMap<String, KeyForm> {
+        self.forms
     }
 
     /// Takes the warnings collected so far.
@@ -81,6 +110,7 @@ impl Reader {
     /// Records a section's requested keys as known and its leftover keys as unknown.
     pub(super) fn close(&mut self, mut section: Section) {
         self.warnings.append(&mut section.warnings);
+        self.forms.append(&mut section.forms);
         // A listener's unset limits are the node-wide ones, so they are not listed again.
         if section.path == section.name {
             self.left.append(&mut section.left);
@@ -237,6 +267,7 @@ pub(super) struct Section {
     /// As in [`Reader`].
     left: Vec<String>,
     warnings: Vec<String>,
+    forms: BTreeMap<String, KeyForm>,
 }
 
 impl Section {
@@ -250,6 +281,7 @@ impl Section {
             asked: Vec::new(),
             left: Vec::new(),
             warnings: Vec::new(),
+            forms: BTreeMap::new(),
         }
     }
 
@@ -283,6 +315,7 @@ impl Section {
         let Some(node) = self.table.remove(key) else {
             return Ok(None);
         };
+        self.note_form(key, &node, TypeId::of::<T>(), &|node| fit(node).is_ok());
         match fit(&node) {
             Ok(value) => {
                 if is_time::<T>() && means_months(&node.value) {
@@ -299,6 +332,17 @@ impl Section {
                 })
             }
         }
+    }
+
+    fn note_form(&mut self, key: &str, node: &Node, wanted: TypeId, fits: &dyn Fn(&Node) -> bool) {
+        let quoted = |text: &str| Node { value: Value::String(text.to_owned()), origin: Origin::Default };
+        let form = match &node.value {
+            _ if wanted == TypeId::of::<PathBuf>() => KeyForm::Path,
+            Value::Text(text) if fits(&quoted(text)) => KeyForm::Scalar,
+            Value::Text(_) => KeyForm::Compound,
+            _ => return,
+        };
+        self.forms.insert(unnumbered(&join(&self.path, key)), form);
     }
 
     /// Overwrites `setting` if the key is set. Returns the setting's source location.

@@ -49,6 +49,35 @@ impl Value {
     }
 }
 
+/// One step on the way from the root to a value. Names may contain dots, so a dotted key does not tell the way.
+#[derive(Clone, Debug)]
+pub(super) enum Branch {
+    Name(String),
+    Entry(usize),
+}
+
+impl Node {
+    /// Puts `leaf` at the end of a way below this node, and makes the sections on it.
+    pub(super) fn graft(&mut self, way: &[Branch], leaf: &Self) {
+        let Some((branch, rest)) = way.split_first() else { return self.clone_from(leaf) };
+        let empty = || Self { value: Value::Table(Table::new()), origin: leaf.origin.clone() };
+        match (branch, &mut self.value) {
+            (Branch::Name(name), Value::Table(table)) => {
+                table.entry(name.clone()).or_insert_with(empty).graft(rest, leaf);
+            }
+            (Branch::Entry(number), Value::Array(items)) => {
+                items.resize_with(items.len().max(number + 1), empty);
+                items[*number].graft(rest, leaf);
+            }
+            (_, value) => {
+                *value =
+                    if matches!(branch, Branch::Entry(_)) { Value::Array(Vec::new()) } else { empty().value };
+                self.graft(way, leaf);
+            }
+        }
+    }
+}
+
 /// Reads the text of a TOML file; `path` is only for messages.
 pub(super) fn parse_file(path: &str, text: &str) -> Result<Table, ConfigError> {
     let places = Places::new(path, text);

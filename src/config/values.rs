@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use super::error::Origin;
 use super::http::CLI;
+use super::kind::{self, parse_bytes};
 use super::secrets::masked;
-use super::tree::{Node, Table, Value};
+use super::tree::{Branch, Node, Table, Value};
 
 /// The source of a value that no source sets.
 pub(super) const DEFAULT: &str = "default";
@@ -21,6 +23,8 @@ struct Set {
     masked: Option<String>,
     /// The source, as people read it.
     from: String,
+    /// The value as its source has it, and the way to it; `None` for a default.
+    leaf: Option<(Vec<Branch>, Node)>,
 }
 
 /// Equality compares values and ignores their origin.
@@ -35,7 +39,7 @@ impl Eq for Set {}
 impl Values {
     pub(super) fn of(root: &Table) -> Self {
         let mut values = BTreeMap::new();
-        add(&mut values, String::new(), root);
+        add(&mut values, String::new(), &[], root);
         // A node has none of these in force.
         values.retain(|key, _| key.split('.').next() != Some(CLI));
         Self(values)
@@ -43,7 +47,7 @@ impl Values {
 
     pub(super) fn set(&mut self, key: String, text: &str, from: &str) {
         let masked = masked(&key, text);
-        self.0.insert(key, Set { text: text.to_owned(), masked, from: from.to_owned() });
+        self.0.insert(key, Set { text: text.to_owned(), masked, from: from.to_owned(), leaf: None });
     }
 
     /// Replaces the value of a key that is present and has another one.
@@ -81,6 +85,18 @@ impl Values {
         self.0.extend(wanted.map(|(key, set)| (key.clone(), set.clone())));
     }
 
+    /// The tree of the values that the sources set. After a reload it has only those that are in force.
+    pub(super) fn tree(&self) -> Table {
+        let mut root = Node { value: Value::Table(Table::new()), origin: Origin::Default };
+        self.0.values().filter_map(|set| set.leaf.as_ref()).for_each(|(way, leaf)| root.graft(way, leaf));
+        kind::table(&root).unwrap_or_default()
+    }
+
+    /// The keys whose values are counts or sizes, with those values.
+    pub(crate) fn amounts(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.iter().filter_map(|(key, value, _)| Some((key, parse_bytes(value.trim_matches('"'))?)))
+    }
+
     /// Each key, its value in TOML syntax, and its source location.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str, String)> {
         self.0
@@ -96,15 +112,16 @@ impl fmt::Debug for Values {
     }
 }
 
-fn add(values: &mut BTreeMap<String, Set>, prefix: String, table: &Table) {
+fn add(values: &mut BTreeMap<String, Set>, prefix: String, way: &[Branch], table: &Table) {
     for (name, node) in table {
         let key = if prefix.is_empty() { name.clone() } else { format!("{prefix}.{name}") };
+        let way = [way, &[Branch::Name(name.clone())]].concat();
         match &node.value {
-            Value::Table(table) => add(values, key, table),
+            Value::Table(table) => add(values, key, &way, table),
             Value::Array(items) if items.iter().any(|item| matches!(item.value, Value::Table(_))) => {
                 for (n, item) in items.iter().enumerate() {
                     if let Value::Table(table) = &item.value {
-                        add(values, format!("{key}.{n}"), table);
+                        add(values, format!("{key}.{n}"), &[&way[..], &[Branch::Entry(n)]].concat(), table);
                     }
                 }
             }
@@ -112,7 +129,7 @@ fn add(values: &mut BTreeMap<String, Set>, prefix: String, table: &Table) {
                 let from = node.origin.to_string().trim_end_matches([':', ' ']).to_owned();
                 let text = shown(value);
                 let masked = masked(&key, &text);
-                values.insert(key, Set { text, masked, from });
+                values.insert(key, Set { text, masked, from, leaf: Some((way, node.clone())) });
             }
         }
     }

@@ -38,8 +38,10 @@ fn register(routes: &mut Routes) {
     super::clients::register(routes);
     super::configuration::register(routes);
     super::dashboard::register(routes);
+    super::doctor::register(routes);
     super::explain::register(routes);
     super::identity::register(routes);
+    super::invitations::register(routes);
     super::ledger::register(routes);
     super::listings::register(routes);
     super::live::register(routes);

@@ -56,6 +56,13 @@ pub(super) fn register(routes: &mut Routes) {
 async fn show(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result<Json<Value>, Refusal> {
     let query = Query::parse(query.as_deref().unwrap_or_default(), &[NODE, SCOPE]).map_err(Refusal::wrong)?;
     let audience = Audience::of(&state, &query)?;
+    let (nodes, unreachable) = gather(&state, &audience).await;
+    let (id, name) = (state.identity.id, &state.identity.name);
+    Ok(Json(json!({ "id": id, "name": name, "nodes": nodes, "unreachable": unreachable })))
+}
+
+/// The settings of each node that answers, and the nodes that do not.
+pub(super) async fn gather(state: &State, audience: &Audience) -> (Vec<Value>, Vec<Unreachable>) {
     let (id, name) = (state.identity.id, &state.identity.name);
     let own = audience.is_here.then(|| {
         let (settings, needs_restart) = &*state.changes.configuration.0.load_full();
@@ -69,7 +76,7 @@ async fn show(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result
             Err(silent) => unreachable.push(silent),
         }
     }
-    Ok(Json(json!({ "id": id, "name": name, "nodes": nodes, "unreachable": unreachable })))
+    (nodes, unreachable)
 }
 
 /// Replaces `log.level` while `flockmq log level` overrides it.

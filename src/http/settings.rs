@@ -70,6 +70,8 @@ pub(super) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(15);
 pub(super) const PEER_QUESTIONS_MAX: usize = 64;
 /// Most concurrent explain queries; further ones wait.
 pub(super) const QUESTIONS_MAX: usize = 1;
+/// Most concurrent runs of the doctor's checks, each of which connects to every peer; further ones are refused.
+pub(super) const EXAMINATIONS_MAX: usize = 16;
 /// Timeout for producing a response.
 pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// Longest lifetime of a keep-alive connection.

@@ -14,9 +14,11 @@ use flockmq_runtime::trace::Tracer;
 use tokio::sync::Semaphore;
 
 use super::changes::Changes;
+use super::doctor::Examiner;
+use super::invitations::Inviter;
 use super::monitor::Monitor;
 use super::readers::Readers;
-use super::settings::QUESTIONS_MAX;
+use super::settings::{EXAMINATIONS_MAX, QUESTIONS_MAX};
 use super::stream::Streams;
 use super::traces::Traces;
 
@@ -39,6 +41,9 @@ pub struct State {
     /// Limits concurrent explain queries, each of which may block a runtime thread for milliseconds.
     pub(super) questions: Arc<Semaphore>,
     pub(super) readers: Readers,
+    pub(super) examiner: Option<Arc<dyn Examiner>>,
+    pub(super) examinations: Arc<Semaphore>,
+    pub(super) inviter: Option<Arc<dyn Inviter>>,
     /// The source of alarms about TLS files.
     pub(super) certificates: Watcher,
     pub(super) monitor: Arc<Monitor>,
@@ -69,6 +74,9 @@ impl State {
             parts: Arc::new(NodeParts { broker, cluster, metrics }),
             readiness: Arc::new(readiness),
             changes: Changes::default(),
+            examiner: None,
+            examinations: Arc::new(Semaphore::new(EXAMINATIONS_MAX)),
+            inviter: None,
             questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
             readers: Readers::new(Tasks::new()),
         }
@@ -84,6 +92,18 @@ impl State {
     #[must_use]
     pub fn with_certificates(self, certificates: Watcher) -> Self {
         Self { certificates, ..self }
+    }
+
+    /// Adds the checks of the machine and of the settings to those of the doctor.
+    #[must_use]
+    pub fn with_examiner(self, examiner: Arc<dyn Examiner>) -> Self {
+        Self { examiner: Some(examiner), ..self }
+    }
+
+    /// Lets operators invite further nodes.
+    #[must_use]
+    pub fn with_inviter(self, inviter: Arc<dyn Inviter>) -> Self {
+        Self { inviter: Some(inviter), ..self }
     }
 
     /// Serves the traces of this tracer.

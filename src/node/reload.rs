@@ -14,7 +14,7 @@ use std::time::Duration;
 use flockmq_auth::Authenticator;
 use flockmq_bridges::{Bridges, OpenedBridge};
 use flockmq_broker::{Broker, Burst, ChangedUsers};
-use flockmq_cluster::Keyring;
+use flockmq_cluster::{AccessEntry, Keyring};
 use flockmq_http::{Accounts, Configuration, Reload, Reloaded};
 use flockmq_identity::OpenedSources;
 use flockmq_runtime::metrics::Metrics;
@@ -50,7 +50,15 @@ pub trait Process: Send + Sync + 'static {
 
     /// Applies a checked value of `log.level`.
     fn set_log_level(&self, level: &str);
+
+    /// Takes the users, rules and keys that an invitation has brought for the first start.
+    fn take_inherited_access(&self) -> Vec<AccessEntry> {
+        Vec::new()
+    }
 }
+
+/// Returns the configuration of the start, with the changes of all reloads since.
+pub(super) type ConfigInForce = Arc<dyn Fn() -> Config + Send + Sync>;
 
 /// A new configuration and the contents of its files, checked and not yet in force.
 struct Prepared {

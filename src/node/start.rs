@@ -22,11 +22,13 @@ use flockmq_storage::{EngineError, Incarnation, Recovered, Store, Writer};
 use tokio_util::sync::CancellationToken;
 
 use super::backing::Backing;
+use super::doctor::NodeExaminer;
 use super::http_files::{self, HttpFiles};
 use super::identity_api::IdentityApi;
 use super::identity_sources::{self, ChainInForce};
+use super::invitation::NodeInviter;
 use super::managed_access::ManagedAccess;
-use super::reload::{self, Process, Reloader};
+use super::reload::{self, ConfigInForce, Process, Reloader};
 use super::start_notes::{self, LOG_TARGET};
 use super::{Drained, Node, all_metrics, authenticator, cluster_credentials, moment, offered, span_exporter};
 use crate::config::{Config, ConfigError};
@@ -68,6 +70,7 @@ impl Node {
         base.chain.replace(sources, metrics, &mut authenticator);
         let broker = base.build_broker(authenticator, cluster.clone(), store.clone(), away_limits);
         let (accounts, registry) = (http::Accounts::default(), Arc::clone(&access.registry));
+        registry.inherit(process.as_ref().map(|it| it.take_inherited_access()).unwrap_or_default());
         access.start(&broker, &accounts, tasks).await;
         broker.workers().configure(base.bridges.replace(bridges));
         broker.recovery().settle_ownership(&mut recovered).await;
@@ -96,7 +99,7 @@ impl Node {
         changes.reload = reloader.clone().map(|reloader| Arc::new(reloader) as Arc<dyn http::Reload>);
         running.start_drainer(&changes, closing);
         let (leave, drain) = (changes.leave.clone(), Arc::clone(&changes.drain));
-        let state = running.http_state().with_changes(changes).with_tracer(tracer);
+        let state = running.http_state(reloader.clone(), &changes).with_changes(changes).with_tracer(tracer);
         let readiness = state.readiness();
         http.with_tls(http_certificates).start(state.with_certificates(watcher.clone()), tasks);
         watcher.start(tasks);
@@ -337,14 +340,24 @@ impl Running<'_> {
         tasks.spawn_essential("drain", drained.run(closing, changes.leave.clone(), tasks.clone()));
     }
 
-    fn http_state(&self) -> http::State {
+    fn http_state(&self, reloader: Option<Reloader>, changes: &http::Changes) -> http::State {
         let Base { identity, metrics, .. } = self.base;
-        http::State::new(
+        let at_start = self.base.config.clone();
+        let config: ConfigInForce =
+            Arc::new(move || reloader.as_ref().map_or_else(|| at_start.clone(), Reloader::in_force));
+        let state = http::State::new(
             identity.clone(),
             Arc::clone(self.broker),
             self.cluster.cloned(),
             Arc::clone(metrics),
-        )
+        );
+        let state = state.with_examiner(Arc::new(NodeExaminer(Arc::clone(&config))));
+        match self.cluster.cloned().zip(changes.access.clone()) {
+            Some((cluster, registry)) => {
+                state.with_inviter(Arc::new(NodeInviter { config, cluster, registry }))
+            }
+            None => state,
+        }
     }
 }
 

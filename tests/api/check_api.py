@@ -29,6 +29,7 @@ GENERATED_CHANGES = {
     "/api/v1/auth/try",
     "/api/v1/bans",
     "/api/v1/clients/{id}",
+    "/api/v1/cluster/invitations",
     "/api/v1/cluster/raft/{command}",
     "/api/v1/keys",
     "/api/v1/log",
@@ -216,6 +217,7 @@ def use_the_flock(api: Api) -> None:
     api.ask("POST /api/v1/publish", {"topic": "$delayed/600/x", "properties": {"user": [["a", "b"]]}})
     api.ask("POST /api/v1/publish", {"topic": "$SYS/x"}, 403)
     api.ask("POST /api/v1/reload", {})
+    api.ask("POST /api/v1/cluster/invitations", {"seconds": 60})
     read_everything(api)
     api.ask("GET /metrics", headers={"Accept": "text/plain"})
     peer = api.ask("GET /api/v1/cluster")["nodes"][1]["id"]

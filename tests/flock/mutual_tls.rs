@@ -18,10 +18,10 @@ use crate::support::relay::Relay;
 use crate::support::{PATIENCE, wait_until};
 
 /// Authorities and nodes' files, each in a directory of its name.
-struct Files(TempDir);
+pub(crate) struct Files(TempDir);
 
 impl Files {
-    fn with_authorities(names: &[&str]) -> Self {
+    pub(crate) fn with_authorities(names: &[&str]) -> Self {
         let files = Self(tempfile::tempdir().expect("a directory"));
         for name in names {
             run(&files.of(name), &commands().0);
@@ -29,21 +29,21 @@ impl Files {
         files
     }
 
-    fn of(&self, name: &str) -> PathBuf {
+    pub(crate) fn of(&self, name: &str) -> PathBuf {
         let directory = self.0.path().join(name);
         fs::create_dir_all(&directory).expect("a directory");
         directory
     }
 
     /// Gives a node a new certificate and key.
-    fn issue(&self, node: &str, authority: &str) {
+    pub(crate) fn issue(&self, node: &str, authority: &str) {
         run(&self.of(authority), &commands().1);
         for file in ["node.crt", "node.key"] {
             fs::rename(self.of(authority).join(file), self.of(node).join(file)).expect("it can be moved");
         }
     }
 
-    fn trust(&self, node: &str, authorities: &[&str]) {
+    pub(crate) fn trust(&self, node: &str, authorities: &[&str]) {
         let read = |name: &&str| fs::read_to_string(self.of(name).join("ca.crt")).expect("it was made");
         let all: String = authorities.iter().map(read).collect();
         fs::write(self.of(node).join("ca.crt"), all).expect("it can be written");

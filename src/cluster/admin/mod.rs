@@ -1,6 +1,7 @@
 //! The cluster as operators see it: status, the paths of messages, route tables, and queries to other nodes.
 
 pub(super) mod explain;
+pub(super) mod ports;
 pub mod remote_query;
 pub(super) mod route_listing;
 pub(super) mod route_views;

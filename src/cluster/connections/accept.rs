@@ -108,6 +108,13 @@ async fn run(connections: &Connections, stream: TcpStream, from: SocketAddr, str
         ConnectionKind::Stream(kind) => run_stream(connections, kind, connection).await,
         ConnectionKind::Renewal => connections.proofs.renew(connection).await,
         ConnectionKind::Gossip => gossip::run_accepted(connections, from, connection).await,
+        ConnectionKind::Invitation => {
+            let (context, Connection { opened, socket, .. }) = (&connections.context, connection);
+            if let Err(error) = context.endpoint.invitations.serve(opened, socket, from, &context.tasks).await
+            {
+                debug!(%from, %error, "an invited node has not got its settings");
+            }
+        }
     }
 }
 

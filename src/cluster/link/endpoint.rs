@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use super::HANDSHAKE_MAX;
 use super::handshake::{self, ConnectionKind, Credentials, HandshakeError, Hello, Opened, cluster_hash};
+use super::invitation::Invitations;
 use super::release::Release;
 use super::socket::{Secured, Socket, explained};
 use crate::keyring::{Keyring, Keys};
@@ -27,6 +28,7 @@ const TLS_POLL_PAUSE: Duration = Duration::from_millis(500);
 pub(crate) struct Endpoint {
     pub(crate) hello: Hello,
     pub(crate) keyring: Keyring,
+    pub(crate) invitations: Invitations,
     cluster_hash: [u8; 8],
     pub(crate) release: Release,
     /// The feature bits of `hello` with those of the features' frames.
@@ -100,7 +102,15 @@ struct Prepared {
 impl Endpoint {
     pub(crate) fn new(settings: &Settings, keyring: Keyring, release: Release, hello: Hello) -> Self {
         let (cluster_hash, has_secret) = (cluster_hash(&settings.name), settings.secret.is_some());
-        Self { hello, keyring, cluster_hash, release, announced: OnceLock::new(), has_secret }
+        Self {
+            hello,
+            keyring,
+            invitations: Invitations::default(),
+            cluster_hash,
+            release,
+            announced: OnceLock::new(),
+            has_secret,
+        }
     }
 
     /// Sets the feature bits of every hello. Called once, before the first connection.
@@ -128,7 +138,7 @@ impl Endpoint {
     }
 
     /// Returns the hello of the node at an address, which ignores the connection. The caller sets the deadline.
-    pub(super) async fn ask(&self, address: &str) -> Result<Hello, DialError> {
+    pub(crate) async fn ask(&self, address: &str) -> Result<Hello, DialError> {
         let Prepared { mut socket, own, .. } = self.connect(address).await?;
         Ok(handshake::probe(&mut socket, &own).await.map_err(explained)?)
     }
@@ -143,7 +153,8 @@ impl Endpoint {
                 Prepared { socket: Socket::Tcp(stream), own, proof: None }
             }
         };
-        let opened = handshake::accept(&mut socket, &own).await.map_err(explained)?;
+        let invited = |id| self.invitations.credentials(id);
+        let opened = handshake::accept(&mut socket, &own, invited).await.map_err(explained)?;
         Ok(Connection { proof: proof.unwrap_or(Proof::Key(opened.key)), opened, socket })
     }
 

@@ -5,6 +5,7 @@
 mod channel;
 pub(super) mod endpoint;
 pub(super) mod handshake;
+pub(super) mod invitation;
 pub(super) mod probe;
 pub(super) mod release;
 pub(super) mod session_sender;

@@ -14,6 +14,7 @@ use utoipa::ToSchema;
 use super::conditions::{Alarm, AlarmKey};
 use super::reports::refresh;
 use crate::changes::Refusal;
+use crate::doctor::{Finding, Severity};
 use crate::flock::Unreachable;
 use crate::openapi::{Routes, serve};
 use crate::query::Query;
@@ -48,6 +49,15 @@ async fn list(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result
     Query::parse(query.as_deref().unwrap_or_default(), &[]).map_err(Refusal::wrong)?;
     let unreachable = refresh(&state, PATIENCE).await;
     Ok(Json(AlarmList::new(&state, unreachable)))
+}
+
+/// The alarms of all nodes, as findings of the doctor.
+pub(crate) async fn as_findings(state: &State) -> Vec<Finding> {
+    let finding = |alarm: Alarm| {
+        let severity = if alarm.severity == "critical" { Severity::Critical } else { Severity::Warning };
+        Finding::new("alarm", severity, alarm.text, &alarm.remedy).at(&alarm.node).about(&alarm.name)
+    };
+    AlarmList::new(state, refresh(state, PATIENCE).await).alarms.into_iter().map(finding).collect()
 }
 
 impl AlarmList {

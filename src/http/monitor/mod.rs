@@ -15,6 +15,7 @@ mod whereabouts;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
+pub(super) use alarms::as_findings;
 use conditions::Alarm;
 use events::FlockEvent;
 use flockmq_cluster::{Identity, NodeId};

@@ -134,6 +134,12 @@ impl AccessRegistry {
         has_taken_all
     }
 
+    /// Merges the entries that came with an invitation, before the node starts.
+    pub fn inherit(&self, entries: Vec<AccessEntry>) {
+        // The entries are those of one table, so they fit.
+        _ = self.merge(&mut self.table.lock(), entries);
+    }
+
     /// At most `max` entries that came after the change `number`, and the number of the last of them.
     #[must_use]
     pub fn since(&self, number: u64, max: usize) -> (Vec<Arc<AccessEntry>>, u64) {

@@ -26,6 +26,8 @@ const MAGIC: [u8; 4] = *b"FLKM";
 /// The first bytes of a TLS connection: a handshake record, and the major version.
 const TLS_HANDSHAKE: [u8; 2] = [22, 3];
 const PREAMBLE_BYTES: usize = 16;
+/// The kind of an invitation in a preamble, which then has the invitation's id in place of the cluster hash.
+const INVITATION: u8 = 5;
 const NOISE: &str = "Noise_NNpsk0_25519_ChaChaPoly_BLAKE2s";
 /// Room for a Noise handshake message: 32 bytes of key, 16 of tag, and the hello.
 const MESSAGE_BYTES_MAX: usize = 512;
@@ -52,6 +54,8 @@ pub(crate) enum ConnectionKind {
     Renewal,
     /// Carries gossip datagrams, inside TLS only.
     Gossip,
+    /// Fetches the settings for a new node, with the key of a token.
+    Invitation,
 }
 
 impl From<StreamKind> for ConnectionKind {
@@ -176,6 +180,9 @@ pub(crate) enum HandshakeError {
     /// The peer does not hold the same secret, or somebody altered bytes on the way.
     #[error("the peer did not prove the cluster secret")]
     Proof,
+    /// The other end names an invitation that is not open.
+    #[error("the invitation is used, expired or unknown")]
+    Invitation,
     /// Authentication succeeded, but the hello is malformed.
     #[error("the peer's hello is malformed")]
     Hello,
@@ -197,6 +204,7 @@ impl HandshakeError {
             Self::Version { .. } => Some("mesh_version"),
             Self::Cluster => Some("mesh_cluster"),
             Self::Proof => Some("mesh_proof"),
+            Self::Invitation => Some("mesh_invitation"),
             Self::Hello => Some("mesh_hello"),
             Self::OwnNode => Some("mesh_self"),
         }
@@ -204,7 +212,15 @@ impl HandshakeError {
 
     /// Whether the failure points at a configuration that an operator can correct.
     pub(crate) fn is_mendable(&self) -> bool {
-        matches!(self, Self::Cluster | Self::Proof | Self::Version { .. } | Self::Tls(_) | Self::TlsUnwanted)
+        matches!(
+            self,
+            Self::Cluster
+                | Self::Proof
+                | Self::Invitation
+                | Self::Version { .. }
+                | Self::Tls(_)
+                | Self::TlsUnwanted
+        )
     }
 }
 
@@ -296,7 +312,8 @@ fn closed_as(error: io::Error, meaning: HandshakeError) -> HandshakeError {
     }
 }
 
-/// Runs the acceptor's handshake.
+/// Runs the acceptor's handshake. `invited` returns the credentials of an open invitation, which take the place of
+/// `own` for a connection of that kind and for no other.
 ///
 /// The first Noise message alone proves nothing, since it may be a replay. The peer is trusted only after the
 /// proof record that follows the answer.
@@ -306,9 +323,17 @@ fn closed_as(error: io::Error, meaning: HandshakeError) -> HandshakeError {
 pub(crate) async fn accept(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &Credentials,
+    invited: impl FnOnce(u64) -> Option<Credentials>,
 ) -> Result<Opened, HandshakeError> {
     let mut received = [0; PREAMBLE_BYTES];
     io.read_exact(&mut received).await?;
+    let of_invitation = match received {
+        [_, _, _, _, _, _, INVITATION, _, id @ ..] if received.starts_with(&MAGIC) => {
+            Some(invited(u64::from_be_bytes(id)).ok_or(HandshakeError::Invitation)?)
+        }
+        _ => None,
+    };
+    let own = of_invitation.as_ref().unwrap_or(own);
     let (kind, version) = match check_preamble(&received, own) {
         Ok(agreed) => agreed,
         Err(error) => {
@@ -384,6 +409,7 @@ fn preamble(kind: impl Into<ConnectionKind>, own: &Credentials) -> [u8; PREAMBLE
         ConnectionKind::Stream(kind) => kind as u8,
         ConnectionKind::Renewal => 3,
         ConnectionKind::Gossip => 4,
+        ConnectionKind::Invitation => INVITATION,
     };
     bytes[8..].copy_from_slice(&own.cluster_hash);
     bytes
@@ -412,6 +438,7 @@ fn check_preamble(
         2 => Ok((StreamKind::Data.into(), version)),
         3 => Ok((ConnectionKind::Renewal, version)),
         4 if own.is_in_tls => Ok((ConnectionKind::Gossip, version)),
+        INVITATION => Ok((ConnectionKind::Invitation, version)),
         _ => Err(HandshakeError::Preamble),
     }
 }

@@ -29,7 +29,7 @@ async fn meet(
     // Each end closes when it is done, as a socket would.
     let peer = acceptor.hello.node;
     let dialing = async move { dial(&mut near, StreamKind::Data, dialer, peer, b"opening").await };
-    let accepting = async move { accept(&mut far, acceptor).await };
+    let accepting = async move { accept(&mut far, acceptor, |_| None).await };
     tokio::join!(dialing, accepting)
 }
 
@@ -43,7 +43,7 @@ async fn handshake_with_the_wrong_node_sends_no_proof() {
         drop(near);
         dialed
     };
-    let (dialed, accepted) = tokio::join!(dialing, accept(&mut far, &acceptor));
+    let (dialed, accepted) = tokio::join!(dialing, accept(&mut far, &acceptor, |_| None));
     check_error(dialed, "OtherNode");
     check_error(accepted, "Io");
 }
@@ -262,7 +262,7 @@ async fn check_preamble_answer(
 ) {
     let (mut near, mut far) = duplex(4_096);
     near.write_all(&sent).await.unwrap();
-    check_error(accept(&mut far, node).await, expected);
+    check_error(accept(&mut far, node, |_| None).await, expected);
     drop(far);
     let mut answer = Vec::new();
     near.read_to_end(&mut answer).await.unwrap();
@@ -278,7 +278,7 @@ async fn recording(dialer: &Credentials, acceptor: &Credentials) -> Vec<u8> {
     let dialing = async move {
         dial(&mut near, StreamKind::Control, dialer, acceptor.hello.node, &[]).await.map(|_| ())
     };
-    let accepting = async move { accept(&mut far, acceptor).await.map(|_| ()) };
+    let accepting = async move { accept(&mut far, acceptor, |_| None).await.map(|_| ()) };
     let there = async move {
         let mut tape = Vec::new();
         let mut buffer = [0; 256];
@@ -302,7 +302,7 @@ async fn replayed_handshake_is_refused() {
     let tape = recording(&credentials(2), &node).await;
     let (mut near, mut far) = duplex(4_096);
     near.write_all(&tape).await.unwrap();
-    check_error(accept(&mut far, &node).await, "Proof");
+    check_error(accept(&mut far, &node, |_| None).await, "Proof");
 }
 
 #[tokio::test]
@@ -316,7 +316,7 @@ async fn truncated_or_corrupted_handshake_is_refused() {
             let (mut near, mut far) = duplex(4_096);
             near.write_all(sent).await.unwrap();
             near.shutdown().await.unwrap();
-            assert!(accept(&mut far, &node).await.is_err(), "byte {at}");
+            assert!(accept(&mut far, &node, |_| None).await.is_err(), "byte {at}");
         }
     }
 }

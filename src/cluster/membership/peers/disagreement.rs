@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use super::{PeerEvent, Peers};
+use crate::node_id::NodeId;
 
 /// A disagreement raises an alarm after this multiple of `dead_after`.
 const LIMIT_FACTOR: u32 = 4;
@@ -88,6 +89,11 @@ impl Peers {
                 Some(_) | None => {}
             }
         }
+    }
+
+    /// The time since the peer's gossip heartbeat last increased.
+    pub(crate) fn gossip_silence(&self, peer: NodeId, now: Instant) -> Option<Duration> {
+        Some(now.saturating_duration_since(self.peers.get(&peer)?.witnesses.gossip_at))
     }
 
     /// Number of peers with this kind of disagreement.

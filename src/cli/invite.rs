@@ -1,0 +1,48 @@
+//! `flockmq invite`: prints the line that starts a further node.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::json;
+
+use super::api::{Target, parse, post};
+use super::console::{Failure, complain, say, say_json, visible};
+use super::serve::runtime;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  flockmq invite                        a line to run on the new machine
+  flockmq invite --for 2h --json
+
+The line works once. Keep it private until then: its holder gets the flock's settings and its secret. You may add \
+--listen, --cluster-listen, --http, --name and --data-dir to it.")]
+pub(super) struct Arguments {
+    /// Time for which the line works, at most 24h
+    #[arg(long = "for", value_name = "TIME", default_value = "15m", value_parser = humantime::parse_duration)]
+    lifetime: Duration,
+    /// Print JSON instead of the line
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Deserialize)]
+struct Invitation {
+    command: String,
+    notes: Vec<String>,
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let address = arguments.target.address()?;
+    let order = json!({ "seconds": arguments.lifetime.as_secs() });
+    let answer = runtime()?.block_on(post(&address, "/api/v1/cluster/invitations", &order))?;
+    if arguments.json {
+        return say_json(&answer);
+    }
+    let Invitation { command, notes } = parse(&address, answer)?;
+    let lifetime = humantime::format_duration(arguments.lifetime);
+    complain(&format!("note: the line works once, within {lifetime}; keep it private until then"));
+    notes.iter().for_each(|note| complain(&format!("note: {note}")));
+    say(visible(&command))
+}

@@ -1,0 +1,180 @@
+//! `GET /api/v1/doctor`: each node checks its machine and its ways to the others, and the node that is asked compares
+//! clocks, versions and settings.
+
+mod finding;
+mod ports;
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{RawQuery, State as Shared};
+use axum::http::StatusCode;
+use flockmq_cluster::{NodeId, QueryMethod};
+use flockmq_mqtt::sorting::SortCold as _;
+use flockmq_runtime::net::clock;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::ToSchema;
+
+pub use self::finding::{Finding, Severity};
+use super::changes::Refusal;
+use super::flock::{Audience, NODE, SCOPE, Unreachable};
+use super::openapi::{Routes, Scope, serve};
+use super::query::Query;
+use super::state::State;
+use super::{configuration, monitor};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Differences between two clocks that are a warning, and that are critical.
+const SKEW_WARNING_MS: u64 = 1_000;
+const SKEW_CRITICAL_MS: u64 = 60_000;
+const UPGRADE: &str = "Finish the upgrade: restart the older nodes with the new program, one at a time.";
+
+/// The checks that need the node's configuration.
+pub trait Examiner: Send + Sync + 'static {
+    /// Checks the limits, the disk and the files of this node. It blocks.
+    fn examine(&self) -> Vec<Finding>;
+
+    /// Compares the `nodes` of `GET /api/v1/config`.
+    fn compare(&self, nodes: Vec<Value>) -> Vec<Finding>;
+}
+
+/// The outcome of all checks.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Diagnosis {
+    /// Whether no finding is critical or a warning.
+    pub healthy: bool,
+    /// The nodes that have checked themselves.
+    pub nodes: Vec<ExaminedNode>,
+    /// The problems, the heaviest first.
+    pub findings: Vec<Finding>,
+    /// The checks that have passed.
+    pub passed: Vec<Finding>,
+}
+
+/// A node that has checked itself.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ExaminedNode {
+    /// The node's name.
+    pub node: String,
+    /// The node's id.
+    pub node_id: NodeId,
+    /// The version of its program.
+    pub version: String,
+    /// Its clock before the checks, in Unix milliseconds.
+    pub began_ms: u64,
+    /// Its clock after the checks.
+    pub ended_ms: u64,
+}
+
+impl Diagnosis {
+    /// Sorts the outcomes into problems and checks that have passed.
+    #[must_use]
+    pub fn new(nodes: Vec<ExaminedNode>, mut outcomes: Vec<Finding>) -> Self {
+        outcomes.sort_cold_by(|a, b| (a.severity, &a.check, &a.node).cmp(&(b.severity, &b.check, &b.node)));
+        let healthy = outcomes.iter().all(|it| Severity::Warning < it.severity);
+        let (passed, findings) = outcomes.into_iter().partition(|it| it.severity == Severity::Ok);
+        Self { healthy, nodes, findings, passed }
+    }
+}
+
+pub(super) fn register(routes: &mut Routes) {
+    serve!(routes, diagnose);
+}
+
+/// Check the limits, disks, certificates, ports, clocks, versions and settings of all nodes.
+#[utoipa::path(get, path = "/api/v1/doctor", params(Scope),
+    responses((status = 200, description = "The findings, each with a remedy.", body = Diagnosis)))]
+async fn diagnose(
+    Shared(state): Shared<State>,
+    RawQuery(query): RawQuery,
+) -> Result<Json<Diagnosis>, Refusal> {
+    let query = Query::parse(query.as_deref().unwrap_or_default(), &[NODE, SCOPE]).map_err(Refusal::wrong)?;
+    let audience = Audience::of(&state, &query)?;
+    let busy = |_| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "too many checks are running: try again");
+    let _place = state.examinations.try_acquire().map_err(busy)?;
+    let is_whole = audience.is_flock && query.get(NODE).is_none();
+    let (own, (mut nodes, mut outcomes), of_flock) = tokio::join!(
+        async { if audience.is_here { Some(examine_self(&state).await) } else { None } },
+        examine_peers(&state, &audience),
+        async { if is_whole { examine_flock(&state, &audience).await } else { Vec::new() } },
+    );
+    if let Some((node, findings)) = own {
+        nodes.insert(0, node);
+        outcomes.extend(findings);
+    }
+    outcomes.extend(of_flock);
+    Ok(Json(Diagnosis::new(nodes, outcomes)))
+}
+
+async fn examine_self(state: &State) -> (ExaminedNode, Vec<Finding>) {
+    let (began_ms, examiner, name) = (clock::unix_ms(), state.examiner.clone(), &state.identity.name);
+    let (of_machine, mut findings) = tokio::join!(
+        state.tasks.compute("doctor", move || examiner.map(|it| it.examine())),
+        ports::examine(state.cluster.as_deref()),
+    );
+    findings.extend(of_machine.flatten().unwrap_or_default());
+    let (node_id, version) = (state.identity.id, VERSION.to_owned());
+    let node = ExaminedNode { node: name.clone(), node_id, version, began_ms, ended_ms: clock::unix_ms() };
+    (node, findings.into_iter().map(|it| it.at(name)).collect())
+}
+
+async fn examine_peers(state: &State, audience: &Audience) -> (Vec<ExaminedNode>, Vec<Finding>) {
+    let (own, asked_ms) = (&state.identity.name, clock::unix_ms());
+    let (replies, mut unreachable) = audience.ask_timed(&QueryMethod::Get, "/api/v1/doctor").await;
+    let (mut nodes, mut findings) = (Vec::new(), Vec::new());
+    for (reply, at) in replies {
+        match Diagnosis::deserialize(&reply.value) {
+            Ok(theirs) => {
+                let answered_ms = monitor::unix_ms_of(at, clock::both());
+                for node in theirs.nodes {
+                    findings.push(compare_clocks(own, &node, asked_ms, answered_ms).at(&node.node));
+                    findings.push(compare_versions(own, &node.version).at(&node.node));
+                    nodes.push(node);
+                }
+                findings.extend(theirs.findings.into_iter().chain(theirs.passed));
+            }
+            Err(_) if reply.status == StatusCode::NOT_FOUND => {
+                findings
+                    .push(compare_versions(own, "an earlier release without these checks").at(&reply.name));
+            }
+            Err(_) => unreachable.push(Unreachable::refused(&reply)),
+        }
+    }
+    for Unreachable { name, reason, .. } in unreachable {
+        let text = format!("The node has not checked itself: {reason}.");
+        let remedy = "Run `flockmq doctor --config FILE` on its machine.";
+        findings.push(Finding::new("node", Severity::Critical, text, remedy).at(&name));
+    }
+    (nodes, findings)
+}
+
+async fn examine_flock(state: &State, audience: &Audience) -> Vec<Finding> {
+    let ((nodes, _), mut findings) =
+        tokio::join!(configuration::gather(state, audience), monitor::as_findings(state));
+    // Certificates have a check of their own.
+    findings.retain(|it| it.subject != "certificate");
+    findings.extend(state.examiner.as_ref().map(|it| it.compare(nodes)).unwrap_or_default());
+    findings
+}
+
+/// Reports only the difference that the time on the network cannot explain.
+fn compare_clocks(own: &str, peer: &ExaminedNode, asked_ms: u64, answered_ms: u64) -> Finding {
+    let (ahead, behind) = (peer.ended_ms.saturating_sub(answered_ms), asked_ms.saturating_sub(peer.began_ms));
+    let (skew_ms, side) = if behind < ahead { (ahead, "ahead of") } else { (behind, "behind") };
+    if skew_ms < SKEW_WARNING_MS {
+        return Finding::passed("clock", format!("The clock agrees with that of {own}."));
+    }
+    let severity = if skew_ms < SKEW_CRITICAL_MS { Severity::Warning } else { Severity::Critical };
+    let skew = humantime::format_duration(Duration::from_secs(skew_ms.saturating_add(500) / 1_000));
+    let text = format!("The clock is {skew} {side} that of {own}, so the two disagree about expiry times.");
+    Finding::new("clock", severity, text, "Synchronize both machines by NTP: `timedatectl set-ntp true`.")
+}
+
+fn compare_versions(own: &str, version: &str) -> Finding {
+    if version == VERSION {
+        return Finding::passed("version", format!("The node runs {version}, as {own} does."));
+    }
+    let text = format!("The node runs {version}, and {own} runs {VERSION}.");
+    Finding::new("version", Severity::Warning, text, UPGRADE)
+}

@@ -1,0 +1,72 @@
+//! Checks the ways from this node to the cluster ports of its peers and seeds.
+
+use std::collections::BTreeSet;
+
+use flockmq_cluster::{Cluster, NodeStatus};
+use futures_util::future::join_all;
+
+use super::finding::{Finding, Severity};
+
+/// Most addresses of seeds that are tried besides those of the peers.
+const SEEDS_MAX: usize = 64;
+const OPEN_TCP: &str = "Start that node, or let TCP through to that port. It needs the same `cluster.name` and \
+                        secret, and a `cluster.advertise` that its peers reach.";
+const OPEN_UDP: &str = "Let UDP through between the cluster ports, both ways.";
+
+pub(super) async fn examine(cluster: Option<&Cluster>) -> Vec<Finding> {
+    let Some(cluster) = cluster else { return Vec::new() };
+    let nodes = cluster.admin().status().nodes;
+    let peers: Vec<&NodeStatus> = nodes.iter().filter(|it| !it.is_self && it.state != "left").collect();
+    let mut seeds: BTreeSet<String> = cluster.seeds().into_iter().flat_map(|seed| seed.addresses).collect();
+    seeds.retain(|seed| nodes.iter().all(|node| node.address != *seed));
+    let (of_peers, of_seeds) = tokio::join!(
+        join_all(peers.iter().map(|peer| of_peer(cluster, peer))),
+        join_all(seeds.iter().take(SEEDS_MAX).map(|seed| of_seed(cluster, seed, &nodes))),
+    );
+    let mut findings: Vec<Finding> = of_peers.into_iter().chain(of_seeds).flatten().collect();
+    if findings.is_empty() && !peers.is_empty() {
+        findings.push(Finding::passed("tcp", "Every peer takes a new connection.".to_owned()));
+        findings.push(Finding::passed("udp", "The gossip of every peer arrives.".to_owned()));
+    }
+    findings
+}
+
+async fn of_peer(cluster: &Cluster, peer: &NodeStatus) -> Option<Finding> {
+    let (NodeStatus { name, address, .. }, ports) = (peer, cluster.ports());
+    let problem = match ports.identify(address).await {
+        Ok(id) if id == peer.id => {
+            let seconds = ports.gossip_overdue(peer.id)?.as_secs();
+            let text = format!("{name} answers TCP at {address}, but has sent no gossip for {seconds} s.");
+            return Some(no_gossip(cluster, text).about(name));
+        }
+        Ok(_) => "another node answers there".to_owned(),
+        Err(problem) => problem,
+    };
+    let text = format!("{name} cannot be reached by TCP at {address}: {problem}.");
+    Some(Finding::new("tcp", Severity::Critical, text, OPEN_TCP).about(name))
+}
+
+async fn of_seed(cluster: &Cluster, seed: &str, nodes: &[NodeStatus]) -> Option<Finding> {
+    let finding = match cluster.ports().identify(seed).await {
+        Ok(id) if nodes.iter().any(|node| node.id == id) => return None,
+        Ok(_) => no_gossip(cluster, format!("The seed {seed} answers TCP, but has sent no gossip.")),
+        Err(problem) => {
+            let has_joined = nodes.iter().any(|node| !node.is_self && node.state == "live");
+            let severity = if has_joined { Severity::Warning } else { Severity::Critical };
+            let text = format!("The seed {seed} cannot be reached by TCP: {problem}.");
+            let remedy = format!("{OPEN_TCP} If it is gone for good, remove it from `cluster.node_address`.");
+            Finding::new("tcp", severity, text, &remedy)
+        }
+    };
+    Some(finding.about(seed))
+}
+
+fn no_gossip(cluster: &Cluster, text: String) -> Finding {
+    match cluster.keyring().certificates() {
+        // Gossip travels in TLS connections, which the other node dials.
+        Some(_) => {
+            Finding::new("tcp", Severity::Warning, text, "Let TCP through to this node's cluster port.")
+        }
+        None => Finding::new("udp", Severity::Warning, text, OPEN_UDP),
+    }
+}

@@ -1,0 +1,94 @@
+//! The checks of `flockmq doctor` that need a node's configuration. They also work while no node runs.
+
+mod certificates;
+mod resources;
+mod settings;
+
+use std::time::Duration;
+
+use flockmq_http::Examiner;
+pub(crate) use flockmq_http::{Diagnosis, Finding, Severity};
+use flockmq_runtime::net::{clock, names};
+use serde_json::Value;
+use tokio::net::TcpStream;
+
+pub(crate) use self::settings::shareable;
+use super::check;
+use super::reload::ConfigInForce;
+use crate::config::{Config, ConfigError};
+
+/// The beginning of 2026. A clock that shows an earlier time was never set.
+const CLOCK_SET_MS: u64 = 1_767_225_600_000;
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+
+/// Examines a running node.
+pub(super) struct NodeExaminer(pub(super) ConfigInForce);
+
+impl Examiner for NodeExaminer {
+    fn examine(&self) -> Vec<Finding> {
+        examine_machine(Some(&(self.0)()))
+    }
+
+    fn compare(&self, nodes: Vec<Value>) -> Vec<Finding> {
+        settings::compare(nodes)
+    }
+}
+
+/// Examines this machine in place of a node that does not answer. The limits are those of this process.
+pub(crate) async fn examine_without_node(config: Option<&Result<Config, ConfigError>>) -> Vec<Finding> {
+    // A node raises its limit in the same way.
+    _ = flockmq_runtime::net::descriptors::for_clients();
+    let valid = config.and_then(|it| it.as_ref().ok());
+    let mut findings = examine_machine(valid);
+    let remedy = "Correct the file or the machine. `flockmq check-config FILE` repeats this check.";
+    let finding = |severity, text| Finding::new("configuration", severity, text, remedy);
+    match config.map(|it| it.as_ref().map_err(ConfigError::clone).and_then(check)) {
+        Some(Ok(notes)) => {
+            findings.extend(notes.iter().map(|note| finding(Severity::Note, format!("{note}."))))
+        }
+        Some(Err(error)) => {
+            findings.push(
+                finding(Severity::Critical, format!("A node would not start: {error}.")).about(error.key()),
+            );
+        }
+        None => {}
+    }
+    if let Some(cluster) = valid.and_then(|it| it.cluster.as_ref()) {
+        let own = [Some(cluster.listen.to_string()), cluster.advertise.clone()];
+        for seed in cluster.fixed_seeds().filter(|seed| own.iter().flatten().all(|own| own != seed)) {
+            findings.push(try_seed(seed).await.about(seed));
+        }
+    }
+    findings.into_iter().map(|it| it.at("this machine")).collect()
+}
+
+fn examine_machine(config: Option<&Config>) -> Vec<Finding> {
+    let mut findings = resources::examine(config);
+    findings.extend(config.map(certificates::examine).unwrap_or_default());
+    if clock::unix_ms() < CLOCK_SET_MS {
+        let text = "The clock shows a time before this program was made.".to_owned();
+        findings.push(Finding::new(
+            "clock",
+            Severity::Critical,
+            text,
+            "Set it by NTP: `timedatectl set-ntp true`.",
+        ));
+    }
+    findings
+}
+
+async fn try_seed(seed: &str) -> Finding {
+    let connected = tokio::time::timeout(CONNECT_MAX, names::connect(seed, TcpStream::connect)).await;
+    match connected.unwrap_or_else(|late| Err(late.into())) {
+        Ok(_) => Finding::passed("tcp", format!("The seed {seed} takes a connection.")),
+        Err(error) => {
+            let text = format!("The seed {seed} cannot be reached by TCP: {error}.");
+            Finding::new(
+                "tcp",
+                Severity::Warning,
+                text,
+                "Start that node, or let TCP and UDP through to that port.",
+            )
+        }
+    }
+}

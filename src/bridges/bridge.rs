@@ -23,6 +23,7 @@ use crate::{BridgeCounters, BridgeMetrics, marks, rules};
 fn driver(context: &Arc<BridgeContext>) -> Result<Box<dyn Driver>, BridgeError> {
     let shared = Arc::clone(context);
     Ok(match &context.settings.own {
+        TypeSettings::Mqtt(own) => Box::new(crate::mqtt::MqttBridge { context: shared, own: own.clone() }),
         TypeSettings::Webhook(own) => crate::webhook::open(shared, own)?,
         TypeSettings::InfluxDb => Box::new(Pumps(crate::influxdb::InfluxDb(shared))),
         #[cfg(feature = "postgres")]

@@ -79,6 +79,11 @@ impl Health {
         }
     }
 
+    /// Withdraws a failure, so that the other direction alone decides whether the worker is connected.
+    pub(crate) fn on_recovery(&self, direction: Direction) {
+        self.state.lock().outcomes[direction as usize] = None;
+    }
+
     pub(crate) fn on_failure(&self, direction: Direction, error: &str) {
         let error = printable(error);
         let mut state = self.state.lock();

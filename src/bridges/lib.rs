@@ -13,6 +13,7 @@ pub mod health;
 mod http;
 mod influxdb;
 pub mod marks;
+mod mqtt;
 pub mod pacer;
 #[cfg(feature = "postgres")]
 mod postgres;

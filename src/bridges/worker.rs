@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::codec::Qos;
 use flockmq_runtime::net::backoff::Backoff;
-use flockmq_runtime::workers::{Content, Event, WORKER_PREFIX};
+use flockmq_runtime::workers::{Content, Event, EventKind, WORKER_PREFIX};
 use tokio::sync::SetOnce;
 
 use crate::connector::{Received, Rejection};
@@ -76,6 +77,13 @@ impl Worker {
     pub fn reject(&self, event: &Event, rejection: &Rejection) -> Option<Content> {
         self.health.on_rejection(rejection);
         record::dead_letter(&self.context, event, rejection)
+    }
+
+    /// Whether the event is dropped while the target is away.
+    pub(crate) fn is_volatile(&self, event: &Event) -> bool {
+        !self.context.settings.queue_qos0
+            && event.kind == EventKind::MessagePublish
+            && event.message.as_ref().is_some_and(|message| message.qos == Qos::AtMostOnce)
     }
 
     /// Waits until clients have had `start_delay` to connect to this node.

@@ -9,8 +9,10 @@ use std::convert::Infallible;
 
 use async_trait::async_trait;
 use flockmq_runtime::workers::{FromBroker, SessionClosed, ToBroker, WorkerSession};
+pub(crate) use outgoing::expiry_of;
 use outgoing::{Deliveries, Outgoing};
 use publisher::Publisher;
+pub(crate) use publisher::is_temporary;
 use tokio::sync::mpsc;
 
 use crate::connector::{Connector, Driver};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use flockmq_mqtt::codec::{PacketId, Qos};
+use flockmq_mqtt::codec::PacketId;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::workers::{Event, EventKind, SessionClosed, Settlement, ToBroker, WorkerSession};
 use futures_util::StreamExt as _;
@@ -95,26 +95,17 @@ impl<'a> Outgoing<'a> {
     fn render(&self, deliveries: Deliveries, is_away: bool, window: &mut Window) -> Settled {
         let (mut settled, now) = (Settled::default(), clock::now());
         for (id, event) in deliveries {
-            if is_away && self.is_volatile(&event) {
+            if is_away && self.worker.is_volatile(&event) {
                 settled.acknowledgements.push(ToBroker::Acknowledge(id, Settlement::Offline));
                 continue;
             }
-            let message = event.message.as_ref().filter(|_| event.kind == EventKind::MessagePublish);
-            let expires = message
-                .and_then(|it| now.checked_add(Duration::from_secs(it.properties.expiry_s?.max(1).into())));
+            let expires = expiry_of(now, &event);
             match Record::render(&self.worker.context, &event) {
                 Ok(record) => window.push(Job { id, event, record, expires }),
                 Err(rejection) => settled.rejected.push((id, event, rejection)),
             }
         }
         settled
-    }
-
-    /// Whether the event is dropped while the target is away.
-    fn is_volatile(&self, event: &Event) -> bool {
-        !self.worker.context.settings.queue_qos0
-            && event.kind == EventKind::MessagePublish
-            && event.message.as_ref().is_some_and(|message| message.qos == Qos::AtMostOnce)
     }
 
     /// Sends a batch until each of its events is settled, however long that takes. Hands back the lanes.
@@ -132,7 +123,8 @@ impl<'a> Outgoing<'a> {
             self.pacer.admit(part.len()).await;
             let attempt = self.attempt(&part).await;
             if matches!(attempt, Attempt::Failed | Attempt::TimedOut) {
-                self.discard(&mut part, Settlement::Offline, |job| self.is_volatile(&job.event)).await?;
+                self.discard(&mut part, Settlement::Offline, |job| self.worker.is_volatile(&job.event))
+                    .await?;
                 tokio::time::sleep(backoff.next_pause()).await;
             }
             match attempt {
@@ -236,4 +228,10 @@ impl<'a> Outgoing<'a> {
     async fn acknowledge(&self, steps: Vec<ToBroker>) -> Result<(), SessionClosed> {
         if steps.is_empty() { Ok(()) } else { self.session.send(steps).await }
     }
+}
+
+/// The end of the Message Expiry Interval of an event that has just left the queue.
+pub(crate) fn expiry_of(now: Instant, event: &Event) -> Option<Instant> {
+    let message = event.message.as_ref().filter(|_| event.kind == EventKind::MessagePublish)?;
+    now.checked_add(Duration::from_secs(message.properties.expiry_s?.max(1).into()))
 }

@@ -52,10 +52,7 @@ impl<'a> Publisher<'a> {
             let chunk: Vec<usize> = open.drain(..count.min(open.len())).collect();
             let (mut refused, mut refusal) = (Vec::new(), None);
             for (index, code) in self.publish(messages, &chunk).await? {
-                if matches!(
-                    code,
-                    ReasonCode::QuotaExceeded | ReasonCode::ServerBusy | ReasonCode::UnspecifiedError
-                ) {
+                if is_temporary(code) {
                     refused.push(index);
                     refusal = Some(code);
                 } else if code.is_error() {
@@ -131,4 +128,9 @@ impl Unanswered {
         self.waiters.insert(self.last_id, waiter);
         (self.last_id, answer)
     }
+}
+
+/// Whether this broker's refusal is no fault of the message.
+pub(crate) fn is_temporary(code: ReasonCode) -> bool {
+    matches!(code, ReasonCode::QuotaExceeded | ReasonCode::ServerBusy | ReasonCode::UnspecifiedError)
 }

@@ -1,0 +1,186 @@
+//! Messages from the other broker, which gets each acknowledgement only after this broker has given its own. Sans-io.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Instant;
+
+use flockmq_mqtt::codec::{PacketId, ProtocolVersion, PubAck, PubComp, PubRec, Publish, Qos, ReasonCode};
+use flockmq_runtime::workers::ToBroker;
+
+use super::local::{INFLIGHT_MAX, Local, LocalMessage, Origin, RelayedId};
+use super::packets::{Failure, content_of};
+use super::throttle::RateLimit;
+use crate::connector::{Received, Rejection};
+use crate::pacer::Pacer;
+use crate::worker::{Admission, Worker};
+
+/// The memory of waiting messages from which those of QoS 0 are dropped. Reading goes on up to twice as much, because the
+/// acknowledgements for the other direction share the connection.
+const WAITING_BYTES_MAX: usize = 32 << 20;
+
+/// A message that waits for `start_delay`, the rate limit or this broker.
+struct Waiting {
+    received: Received,
+    /// Its Packet Identifier, and the number of its acknowledgement.
+    owed: Option<(PacketId, u64)>,
+    dup: bool,
+    bytes: usize,
+}
+
+struct Acknowledgement {
+    id: PacketId,
+    qos: Qos,
+    is_due: bool,
+}
+
+pub(super) struct Inbound<'a> {
+    worker: &'a Worker,
+    state_topic: Option<&'a str>,
+    qos_max: Qos,
+    pub(super) rate: RateLimit,
+    waiting: VecDeque<Waiting>,
+    waiting_bytes: usize,
+    /// The acknowledgements of this connection by their numbers, since they must leave in order [MQTT5-4.6.0-2].
+    owed: BTreeMap<u64, Acknowledgement>,
+    count: u64,
+    /// The identifiers of this connection's PUBRELs that this broker has not answered yet.
+    releasing: BTreeSet<PacketId>,
+    completed: Vec<PacketId>,
+    /// The identifiers that have been relayed for the remote session; `None` if its beginning was not seen.
+    relayed: Option<BTreeSet<PacketId>>,
+}
+
+impl<'a> Inbound<'a> {
+    pub(super) fn new(worker: &'a Worker, state_topic: Option<&'a str>, qos_max: Qos) -> Self {
+        Self {
+            worker,
+            state_topic,
+            qos_max,
+            rate: RateLimit::new(Pacer::new(&worker.context.settings)),
+            waiting: VecDeque::new(),
+            waiting_bytes: 0,
+            owed: BTreeMap::new(),
+            count: 0,
+            releasing: BTreeSet::new(),
+            completed: Vec::new(),
+            relayed: None,
+        }
+    }
+
+    pub(super) fn on_connected(&mut self, is_new_session: bool) {
+        self.owed.clear();
+        self.releasing.clear();
+        self.completed.clear();
+        if is_new_session {
+            self.relayed = Some(BTreeSet::new());
+            self.waiting.iter_mut().for_each(|it| it.owed = None);
+        }
+        // A resumed session sends its unacknowledged messages again.
+        self.waiting.retain(|it| it.owed.is_none());
+        self.waiting_bytes = self.waiting.iter().map(|it| it.bytes).sum();
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.waiting_bytes < 2 * WAITING_BYTES_MAX
+    }
+
+    pub(super) fn on_publish(&mut self, unix_ns: u64, publish: &Publish<'_>) -> Result<(), Failure> {
+        if publish.properties.topic_alias.is_some() {
+            return Err(Failure::Other(
+                "the broker has sent a Topic Alias, although none was allowed".to_owned(),
+            ));
+        }
+        self.check_window()?;
+        // The bridge's own Will would overwrite the newer local state.
+        let is_state = Some(publish.topic) == self.state_topic;
+        self.count += 1;
+        let owed = publish.packet_id.map(|id| (id, self.count));
+        self.owed.extend(
+            owed.map(|(id, number)| (number, Acknowledgement { id, qos: publish.qos, is_due: is_state })),
+        );
+        if owed.is_none() && WAITING_BYTES_MAX <= self.waiting_bytes {
+            self.worker.counters.skipped.inc();
+            self.worker
+                .health
+                .on_rejection(&Rejection::new("it has QoS 0, and too many incoming messages are waiting"));
+        } else if !is_state {
+            let content = content_of(publish);
+            let bytes = size_of::<Waiting>()
+                + size_of_val(&content.properties.user[..])
+                + publish.encoded_len(ProtocolVersion::V5).unwrap_or(publish.payload.len());
+            let received = Received { id: String::new(), unix_ns, key: None, content };
+            self.waiting_bytes += bytes;
+            self.waiting.push_back(Waiting { received, owed, dup: publish.dup, bytes });
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_pubrel(&mut self, id: PacketId, local: &mut Local<'_>) -> Result<(), Failure> {
+        if self.releasing.insert(id) {
+            local.acknowledgements.push(ToBroker::Release(id));
+        }
+        self.check_window()
+    }
+
+    pub(super) fn on_completed(&mut self, id: PacketId) {
+        self.completed.extend(self.releasing.take(&id));
+    }
+
+    /// Applies the rules to some waiting messages. Returns whether there were any.
+    pub(super) fn admit(&mut self, now: Instant, local: &mut Local<'_>) -> bool {
+        let mut count = 0;
+        while count < INFLIGHT_MAX
+            && !self.waiting.is_empty()
+            && self.rate.admit(now)
+            && let Some(Waiting { received, owed, dup, bytes }) = self.waiting.pop_front()
+        {
+            count += 1;
+            self.waiting_bytes -= bytes;
+            let (id, number) = owed.unzip();
+            let origin = Origin::Remote(number);
+            match self.worker.admit(received) {
+                Admission { event, local: Ok(Some(mut content)) } => {
+                    content.qos = content.qos.min(if id.is_some() { self.qos_max } else { Qos::AtLeastOnce });
+                    let relayed = id.filter(|_| content.qos == Qos::ExactlyOnce).map(|id| {
+                        let is_first_use = self.relayed.as_mut().is_some_and(|ids| ids.insert(id));
+                        RelayedId { id, is_new: is_first_use || !dup }
+                    });
+                    local.publish(LocalMessage { content, origin, relayed, original: Some(event) });
+                }
+                Admission { local: Ok(None), .. } => local.stored.extend(number),
+                Admission { event, local: Err(rejection) } => local.reject(origin, &event, &rejection),
+            }
+        }
+        0 < count
+    }
+
+    /// Appends the acknowledgements that are due.
+    pub(super) fn transmit(
+        &mut self,
+        version: ProtocolVersion,
+        local: &mut Local<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Failure> {
+        for number in local.stored.drain(..) {
+            self.owed.entry(number).and_modify(|it| it.is_due = true);
+        }
+        for id in self.completed.drain(..) {
+            PubComp::new(id, ReasonCode::Success).encode(version, out)?;
+        }
+        while let Some(first) = self.owed.first_entry().filter(|it| it.get().is_due) {
+            match first.remove() {
+                Acknowledgement { id, qos: Qos::ExactlyOnce, .. } => {
+                    PubRec::new(id, ReasonCode::Success).encode(version, out)?
+                }
+                Acknowledgement { id, .. } => PubAck::new(id, ReasonCode::Success).encode(version, out)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn check_window(&self) -> Result<(), Failure> {
+        if usize::from(u16::MAX) < self.owed.len() + self.completed.len() {
+            return Err(Failure::Other("the broker sends without reading the acknowledgements".to_owned()));
+        }
+        Ok(())
+    }
+}

@@ -11,7 +11,7 @@ use crate::connector::printable;
 use crate::context::{BridgeContext, dial, within};
 use crate::record::Record;
 use crate::rules::{OutRule, Target, has_message, parse_topic};
-use crate::server::Server;
+use crate::server::{Server, tokens_in_path};
 use crate::settings::BridgeKind;
 use crate::template::Scope;
 
@@ -133,7 +133,10 @@ async fn try_server(
         }
     }
     let probed = within(settings.timeout * 2, bridge.driver.probe(server, sample)).await;
-    probed.map_err(|silence| ProbeStep::Login.failure(silence))?
+    // HTTP has no login before the request.
+    let is_http = matches!(settings.own.kind(), BridgeKind::Webhook | BridgeKind::InfluxDb);
+    let waiting = if is_http { ProbeStep::Target } else { ProbeStep::Login };
+    probed.map_err(|silence| waiting.failure(silence))?
 }
 
 fn step<T>(step: ProbeStep, outcome: Result<Result<T, impl ToString>, String>) -> Result<T, ProbeFailure> {
@@ -176,13 +179,17 @@ fn render<'a>(
     Err(problem)
 }
 
-/// Hides the configured text of headers and of the query, where tokens stand.
+/// Hides the configured text in which tokens stand: headers, the query, and long segments of the path.
 fn describe(rule: &OutRule, record: &Record) -> Vec<(String, String)> {
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).trim_end_matches('\n').to_owned();
-    let mut parts = match (&rule.target, record.target.split_once('?')) {
-        (Target::Url(_), Some((path, _))) => vec![("target".to_owned(), format!("{path}?{HIDDEN}"))],
-        _ => vec![("target".to_owned(), record.target.clone())],
-    };
+    let mut target = record.target.clone();
+    if let Target::Url(url) = &rule.target {
+        if let Some(at) = target.find('?') {
+            target.replace_range(at + 1.., HIDDEN);
+        }
+        target = tokens_in_path(&url.outline(|_| "/")).fold(target, |it, token| it.replace(token, HIDDEN));
+    }
+    let mut parts = vec![("target".to_owned(), target)];
     parts.extend(record.key.iter().map(|key| ("key".to_owned(), text(key))));
     for (name, value) in &record.headers {
         let has_literal = rule.headers.iter().any(|(own, it)| own == name && !it.outline(|_| "").is_empty());

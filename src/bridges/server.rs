@@ -100,6 +100,12 @@ impl fmt::Display for Server {
     }
 }
 
+/// The segments of a configured path that are long enough to be a token, as in the URLs of Slack and Telegram.
+pub fn tokens_in_path(path: &str) -> impl Iterator<Item = &str> {
+    let segments = path.split('?').next().unwrap_or_default().split(['/', '"']);
+    segments.filter(|segment| 20 <= segment.len() && !segment.contains("${"))
+}
+
 /// Reads the part of a URL behind `file:`. A path without a leading slash is relative to the working directory.
 ///
 /// # Errors

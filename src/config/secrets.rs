@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use flockmq_bridges::server::tokens_in_path;
+
 const HIDDEN: &str = "(not shown)";
 /// Keys whose values are never displayed. A variable can set a whole section at once.
 const KEYS: &[&str] =
@@ -29,7 +31,11 @@ fn masked_of_bridge(key: &[&str], value: &str) -> Option<String> {
         [] | [_, "password" | "out"] | [_, "headers", ..] | [_, "out", _, "headers", ..] => {
             Some(HIDDEN.to_owned())
         }
-        [_, "url" | "servers"] if value.contains(['@', '?']) => Some(match value.strip_prefix('[') {
+        [_, "url"] if !value.starts_with("\"file:") => {
+            let tokens = tokens_in_path(value.splitn(4, '/').nth(3).unwrap_or_default());
+            Some(tokens.fold(masked_url(value), |url, token| url.replace(token, HIDDEN)))
+        }
+        [_, "servers"] if value.contains(['@', '?']) => Some(match value.strip_prefix('[') {
             Some(list) => {
                 let urls = list.trim_end_matches(']').split_inclusive("\", ");
                 let urls: Vec<String> = urls.map(|url| masked_url(url.trim_end_matches(", "))).collect();

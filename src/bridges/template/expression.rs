@@ -10,8 +10,8 @@ use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior, Value};
 use super::variables::{Scope, VARIABLES, Variable};
 use crate::connector::Rejection;
 
-/// Most instructions of one evaluation.
-const FUEL: u64 = 50_000;
+/// The work of one evaluation. A unit pays for an instruction or 64 bytes, so filters can handle a payload of 16 MiB.
+const FUEL: u64 = 1_000_000;
 const SOURCE_BYTES_MAX: usize = 4_096;
 
 static ENGINE: LazyLock<Environment<'static>> = LazyLock::new(|| {

@@ -93,6 +93,15 @@ fn json_keeps_its_shape_and_its_types() {
 }
 
 #[test]
+fn a_large_payload_is_within_the_limits() {
+    let event = published("c", content("a", vec![b'x'; 15 << 20]));
+    let render =
+        |text: &str| BodyTemplate::Text(template(text)).render(&Scope::new(&event)).map(|it| it.0.len());
+    assert_eq!(render("${payload | base64}"), Ok(20 << 20));
+    assert!(render(&"${payload}".repeat(5)).unwrap_err().cause.contains("64 MiB"));
+}
+
+#[test]
 fn sql_gets_parameters() {
     let sql =
         SqlTemplate::parse("SELECT 'it''s', ${payload}, ${username | default(none)}, ${levels} -- it's")

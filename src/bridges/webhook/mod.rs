@@ -145,7 +145,8 @@ impl Connector for Webhook {
     /// Asks with methods that change nothing. Some frameworks know a route for POST only when asked with OPTIONS, and
     /// only that answer has a body that explains a status 400.
     async fn probe(&self, _: Option<&Server>, sample: Option<&Record>) -> Result<(), ProbeFailure> {
-        let record = Record { body: Bytes::new(), ..sample.cloned().unwrap_or_else(|| self.fixed_parts()) };
+        let record = sample.cloned().unwrap_or_else(|| self.fixed_parts());
+        let record = Record { body: Bytes::new(), is_json: false, ..record };
         let headers = self.headers(&record).map_err(|error| ProbeStep::Target.failure(error))?;
         let target = self.target().await?;
         let mut response = target.send(Method::HEAD, &record.target, headers.clone(), Bytes::new()).await?;

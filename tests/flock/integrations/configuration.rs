@@ -81,7 +81,7 @@ fn the_shown_configuration_has_defaults_and_no_secrets() {
     let text = format!(
         "{INFLUXDB}; servers = ['http://u:s3cret@127.0.0.1/write?db=a', 'http://u:s3cret@[::1]/write?db=a&p=s3cret']; \
          [[bridge.out]]; source = 'a'; fields = {{ a = 1 }}; [[webhook]]; name = 'b'; password = 's3cret'; \
-         url = 'http://127.0.0.1/hook?key=s3cret'; headers = {{ x-key = 's3cret' }}"
+         url = 'http://127.0.0.1/hook/s3cret-of-twenty-bytes?key=s3cret'; headers = {{ x-key = 's3cret' }}"
     );
     let (is_valid, output) = check_config(&text, &["--show"]);
     assert!(is_valid && !output.contains("s3cret"), "{output}");

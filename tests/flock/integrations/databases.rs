@@ -30,6 +30,8 @@ fn publish_temperatures(door: &Door, values: std::ops::Range<u32>) {
 fn publish_through_outages(door: &Door, server: &mut Server) {
     assert!(door.reload(&[IMPATIENT]).0);
     server.signal("STOP");
+    // This also stops a process that the server has started for the reloaded bridge just now.
+    server.signal("STOP");
     publish_temperatures(door, 100..110);
     wait_error(door, "no answer within");
     server.stop();
@@ -145,7 +147,7 @@ fn influxdb_gets_each_point_once() {
     wait_sent(&door, 71);
     let answer = server.run("SELECT count(temp), max(temp) FROM iot..climate GROUP BY device");
     let answer: Value = serde_json::from_str(&answer).unwrap();
-    let series = answer["results"][0]["series"].as_array().unwrap().iter();
+    let series = answer["results"].as_array().unwrap().iter().flat_map(|it| it["series"].as_array().unwrap());
     let found: Value =
         series.map(|it| json!([it["tags"]["device"], it["values"][0][1], it["values"][0][2]])).collect();
     assert_eq!(found, json!([["a b,c=\"d\\e", 1, 20.5], ["oven", 70, 119]]));

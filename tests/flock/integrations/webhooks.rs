@@ -195,7 +195,7 @@ fn a_reload_adds_and_corrects_a_webhook_and_keeps_its_backlog() {
     assert!(!is_applied && output.contains("unknown variable"), "{output}");
     let (is_applied, output) = door.reload(&[("/${nothing}", "/right"), ("workers = 1", "workers = 2")]);
     assert!(
-        is_applied && output.lines().any(|it| it.contains("restart") && it.contains("webhook.0.workers")),
+        is_applied && output.lines().any(|it| it.contains("next start") && it.contains("webhook.0.workers")),
         "{output}"
     );
     wait_sent(&door, 1);
@@ -204,14 +204,17 @@ fn a_reload_adds_and_corrects_a_webhook_and_keeps_its_backlog() {
 
 #[test]
 fn the_test_of_a_webhook_names_the_failing_step() {
-    let service = Service::start(|request| match request.path[1..].parse() {
+    let service = Service::start(|request| match request.path.rsplit('/').next().unwrap().parse() {
         _ if request.headers["authorization"] != "Basic dTpzM2NyZXQ=" => Reply::status(401),
         Ok(status) => Reply::status(status),
         Err(_) => Reply::Close,
     });
     let door = Door::new().start(&format!("[[listener]]\ntype = 'tls'\nbind = 'ADDRESS0'\n{TLS}"));
-    let config =
-        hook(&service, "/405?key=s3cret", "user = 'u'\npassword = 's3cret'\nheaders = { x-key = 's3cret' }");
+    let config = hook(
+        &service,
+        "/s3cret-of-twenty-bytes/405?key=s3cret",
+        "user = 'u'\npassword = 's3cret'\nheaders = { x-key = 's3cret' }",
+    );
     let (origin, arguments) =
         (format!("http://{}", service.address), ["h", "--topic", "t", "--payload", "{}"]);
     check_probes(

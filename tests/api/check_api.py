@@ -28,6 +28,7 @@ GENERATED_CHANGES = {
     "/api/v1/auth/refresh",
     "/api/v1/auth/try",
     "/api/v1/bans",
+    "/api/v1/bridges/{name}/{action}",
     "/api/v1/clients/{id}",
     "/api/v1/cluster/invitations",
     "/api/v1/cluster/raft/{command}",
@@ -236,6 +237,9 @@ def use_the_flock(api: Api) -> None:
     api.ask("DELETE /api/v1/retained?topic=binary")
     api.ask("DELETE /api/v1/clients/away?session=true")
     api.ask("DELETE /api/v1/bans?who=client:intruder")
+    assert api.ask("GET /api/v1/bridges/cloud")["bridges"][0]["workers"]
+    assert api.ask("POST /api/v1/bridges/cloud/pause", {})["done"]
+    api.ask("POST /api/v1/bridges/cloud/move", {"node": "node2"})
 
 
 def watch_the_flock(api: Api) -> None:

@@ -159,11 +159,11 @@ fn a_delayed_message_comes_in_time_when_the_clock_was_behind_at_the_start() {
 }
 
 /// A small tmpfs, unmounted on drop.
-struct SmallDisk<'a>(&'a Path);
+pub(crate) struct SmallDisk<'a>(&'a Path);
 
 impl<'a> SmallDisk<'a> {
     /// `None` where mounting is not allowed.
-    fn mount(path: &'a Path, size: &str) -> Option<Self> {
+    pub(crate) fn mount(path: &'a Path, size: &str) -> Option<Self> {
         std::fs::create_dir_all(path).expect("the directory can be made");
         let size = format!("size={size}");
         let mount = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(path).status();

@@ -111,4 +111,5 @@ mod tls;
 mod traces;
 mod typed;
 mod wills;
+mod workers;
 mod zones;

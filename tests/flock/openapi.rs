@@ -11,6 +11,7 @@ use crate::support::flock::Flock;
 use crate::support::http;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec};
+use crate::support::ports::free_port;
 
 /// Random requests for each operation in the gate, besides those at the limits of each parameter.
 const EXAMPLES: &str = "3";
@@ -37,8 +38,13 @@ fn the_document_describes_every_answer() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let python = root.join("target/schemathesis/bin/python");
     assert!(python.exists(), "{} is missing: run scripts/setup-tests first", python.display());
+    let hook =
+        format!("[[webhook]]\nname = 'cloud'\nurl = 'http://127.0.0.1:{}'\nsource = 'cloud/#'", free_port());
     // A busy machine must not make a node look dead.
-    let mut flock = Flock::start_with(2, |_, spec| spec.cluster_lines = "dead_after = \"30s\"".to_owned());
+    let mut flock = Flock::start_with(2, |_, spec| {
+        spec.cluster_lines = "dead_after = \"30s\"".to_owned();
+        spec.auth_lines.clone_from(&hook);
+    });
     let token = flock.directory().join("token");
     std::fs::write(&token, "t".repeat(32)).expect("the directory is writable");
     std::fs::set_permissions(&token, Permissions::from_mode(0o600)).expect("the file is ours");

@@ -195,14 +195,12 @@ impl Watch {
         if self.is_running() || self.run.as_ref().is_some_and(|run| now - run.began < pause) {
             return false;
         }
+        // A second session must not do the work of a paused one.
+        let is_second = matches!(self.whereabouts, Whereabouts::Away | Whereabouts::Doubled);
         let is_paused = queues.is_subscribed(&address.paused)
-            || (self.whereabouts != Whereabouts::Stranded && self.is_paused_elsewhere(workers));
+            || (is_second && !queues.holders(&address.paused).is_empty());
         let patience = self.whereabouts.patience(flock.is_first(address, &flock.candidates(&self.bridge)));
         !is_paused && patience.is_some_and(|patience| self.since + patience <= now)
-    }
-
-    fn is_paused_elsewhere(&self, workers: &Workers) -> bool {
-        !workers.capture.queues.holders(&self.worker().address.paused).is_empty()
     }
 
     /// Tells the peers whether a queue here is full, and learns the same from them.

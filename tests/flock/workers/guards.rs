@@ -44,7 +44,7 @@ fn no_client_can_read_or_fill_a_queue() {
 fn a_worker_publishes_past_all_rules_but_not_into_its_own_bridge() {
     let (target, letters) = (Target::start(), Target::start());
     let rules = "[[auto_subscribe]]\nfilter = 'auto'\n[[rewrite]]\nsource = 't/dead'\npattern = '.*'\ntarget = 'elsewhere'\n\
-        [[auth.rule]]\npermission = 'deny'\ntopics = ['t/dead']\n[[auth.rule]]\npermission = 'allow'\ntopics = ['#']\n";
+        [[auth.rule]]\npermission = 'deny'\ntopic = ['t/dead']\n[[auth.rule]]\npermission = 'allow'\ntopic = ['#']\n";
     let hooks = target.hook("hook", "source = 't/#'\ndead_letter = 't/dead'")
         + &letters.hook("letters", "source = 't/dead'");
     let flock = alone(&(rules.to_owned() + &hooks));

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use crate::identity::service::{Reply, Service};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
+use crate::support::service::{Reply, Service};
 use crate::support::{PATIENCE, http, wait_until, wire};
 
 /// The receiver of a web-hook. It rejects the payload `bad`.

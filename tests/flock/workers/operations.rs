@@ -3,10 +3,10 @@
 use super::{
     Target, alone, command, dropped, flock_with, json, publish, reconfigure, wait_alarm, wait_worker,
 };
-use crate::identity::service::Reply;
 use crate::standbys::destroy;
 use crate::support::flock::Flock;
 use crate::support::node::flockmq;
+use crate::support::service::Reply;
 
 #[test]
 fn a_pause_outlives_a_move_an_adoption_and_a_restart() {

@@ -24,7 +24,7 @@ fn story(events: &[Value], client: &str) -> Vec<String> {
 #[test]
 fn all_events_of_a_client_arrive_in_order() {
     let target = Target::start();
-    let mut flock = alone(&target.hook("hook", ALL));
+    let mut flock = alone(&format!("[mqtt]\nmax_payload_size = 4\n{}", target.hook("hook", ALL)));
     let node = &mut flock.nodes[0];
     let mut lamp = Client::connect(node.mqtt(), &Options::new(Version::V5, "lamp").persistent());
     lamp.subscribe("gone", 0);
@@ -36,7 +36,7 @@ fn all_events_of_a_client_arrive_in_order() {
     let mut switch = client(node, "switch");
     switch.publish("t", b"lost", 0);
     switch.publish("t", b"kept", 1);
-    assert_eq!(code_of(&mut switch, "$SYS/x", "refused"), 0x87);
+    assert_eq!(code_of(&mut switch, "t", "refused"), 0x97);
     command(node, &["clients", "lamp", "--kick", "--session"]);
     command(node, &["bans", "add", "client:thief"]);
     assert!(Client::refusal(node.mqtt(), &Options::new(Version::V5, "thief")).is_some());
@@ -64,7 +64,7 @@ fn all_events_of_a_client_arrive_in_order() {
     let switch = [
         "message_publish lost",
         "message_publish kept",
-        "message_dropped topic_refused refused",
+        "message_dropped packet_too_large refused",
         "client_disconnected ServerShuttingDown",
         "session_terminated disconnected",
     ];

@@ -19,7 +19,7 @@ use crate::support::node::{Node, Spec, flockmq};
 use crate::support::service::{Reply, Service};
 use crate::support::{PATIENCE, http, wait_until, wire};
 
-/// The receiver of a web-hook. It rejects the payload `bad`.
+/// The receiver of a web-hook. It rejects the topic `t/bad`.
 struct Target {
     service: Service,
     accepted: Arc<Mutex<Vec<Value>>>,
@@ -40,7 +40,7 @@ impl Target {
     fn open(&self) {
         let accepted = Arc::clone(&self.accepted);
         self.service.answer(move |request| {
-            if request.field("payload") == "bad" {
+            if request.field("topic") == "t/bad" {
                 return Reply::status(400);
             }
             accepted.lock().push(request.fields.clone());

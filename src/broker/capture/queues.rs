@@ -81,7 +81,7 @@ impl WorkerQueues {
         // The local copy comes first, as in `FanOut::send`, so that a moving session is not missed.
         let (mut here, peers) = (self.deliver(now, id, &copy, burst), forward(burst));
         if here + peers == 0 {
-            self.subscribe(worker, &self.find_or_begin(worker));
+            self.begin(worker);
             here = self.deliver(now, id, &copy, burst);
         }
         burst.spend(1 + peers);
@@ -106,6 +106,17 @@ impl WorkerQueues {
     /// The worker's session, if this node has it.
     pub(crate) fn find(&self, worker: &WorkerAddress) -> Option<Arc<Client>> {
         self.clients.find(worker.client_id())
+    }
+
+    /// Begins a provisional session, unless this node has one of the worker.
+    pub(crate) fn begin(&self, worker: &WorkerAddress) {
+        let _transaction = self.context.transaction();
+        self.subscribe(worker, &self.find_or_begin(worker));
+    }
+
+    /// Whether this node has a session to which the worker has never connected.
+    pub(crate) fn is_provisional(&self, worker: &WorkerAddress) -> bool {
+        self.find(worker).is_some_and(|it| it.state.lock().epoch.time == PROVISIONAL_TIME)
     }
 
     fn find_or_begin(&self, worker: &WorkerAddress) -> Arc<Client> {

@@ -31,8 +31,9 @@ impl<'a> FlockView<'a> {
         let is_at_rest =
             queues.find(worker).map(|it| it.with_state(|state| state.is_here() && state.is_at_rest()));
         match is_at_rest {
-            Some(true) if present.is_empty() => Whereabouts::Here,
-            Some(true) => Whereabouts::Doubled,
+            Some(true) if !present.is_empty() => Whereabouts::Doubled,
+            Some(true) if !self.peers.is_empty() && queues.is_provisional(worker) => Whereabouts::Provisional,
+            Some(true) => Whereabouts::Here,
             Some(false) => Whereabouts::Moving,
             None if queues.is_subscribed(&worker.queue) => Whereabouts::Moving,
             None if queues.holders(&bridge.presence).iter().any(|id| present.contains(id)) => {

@@ -131,6 +131,10 @@ impl Supervisor {
             if context.lacks_lease() {
                 watch.run.iter().for_each(|run| run.stop.cancel());
             } else if may_start && watch.is_due(now, &self.workers, flock) {
+                if whereabouts == Whereabouts::Missing && !flock.peers.is_empty() {
+                    self.workers.capture.queues.begin(&watch.worker().address);
+                    continue;
+                }
                 let (stop, ended) = (self.tasks.stopping().child_token(), CancellationToken::new());
                 let runner = Runner {
                     workers: Arc::clone(&self.workers),
@@ -226,7 +230,9 @@ impl Watch {
     fn remind_peers(&self, workers: &Workers, flock: &FlockView<'_>, is_draining: bool) {
         let (Some(cluster), address) = (&workers.context.cluster, &self.worker().address) else { return };
         match self.whereabouts {
-            Whereabouts::Here if is_draining => _ = workers.hand_over(flock, &self.bridge, address),
+            Whereabouts::Here | Whereabouts::Provisional if is_draining => {
+                _ = workers.hand_over(flock, &self.bridge, address)
+            }
             // The owner of an adopted session fetches it in its own time.
             Whereabouts::Doubled if !cluster.standby().has_unused(address.client_id()) => {
                 cluster.takeover().announce_session(address.client_id());

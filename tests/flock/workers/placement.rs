@@ -143,6 +143,7 @@ fn each_side_of_a_partition_runs_the_worker_until_they_merge() {
         events.map(|it| (it["payload"].to_string(), it["id"].to_string())).collect()
     };
     wait_copies(&flock, 0..3, 2);
+    wait_worker(&flock.nodes[0], |it| it["state"] == "connected");
     network.cut(Traffic::All, &[0], &[1, 2]);
     network.cut(Traffic::All, &[1], &[2]);
     for (number, node) in flock.nodes.iter().enumerate() {

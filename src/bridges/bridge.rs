@@ -28,6 +28,10 @@ fn driver(context: &Arc<BridgeContext>) -> Result<Box<dyn Driver>, BridgeError> 
         TypeSettings::InfluxDb => Box::new(Pumps(crate::influxdb::InfluxDb(shared))),
         #[cfg(feature = "postgres")]
         TypeSettings::Postgres => Box::new(Pumps(crate::postgres::Postgres(shared))),
+        #[cfg(feature = "kafka")]
+        TypeSettings::Kafka(own) => Box::new(Pumps(crate::kafka::Kafka::open(shared, own)?)),
+        #[cfg(feature = "pulsar")]
+        TypeSettings::Pulsar(own) => Box::new(Pumps(crate::pulsar::Pulsar::open(shared, own)?)),
         #[allow(unreachable_patterns, reason = "a build may have every type")]
         other => {
             return Err(BridgeError::new(

@@ -12,17 +12,23 @@ mod formats;
 pub mod health;
 mod http;
 mod influxdb;
+#[cfg(feature = "kafka")]
+mod kafka;
 pub mod marks;
 mod mqtt;
 pub mod pacer;
 #[cfg(feature = "postgres")]
 mod postgres;
 pub mod probe;
+#[cfg(feature = "pulsar")]
+mod pulsar;
 pub mod pump;
 pub mod record;
 pub mod rules;
 pub mod server;
 pub mod settings;
+#[cfg(any(feature = "kafka", feature = "pulsar"))]
+mod streams;
 pub mod template;
 #[cfg(test)]
 mod tests;

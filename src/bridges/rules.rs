@@ -160,6 +160,28 @@ pub fn parse_topic(text: &str) -> Result<String, String> {
     fixed_topic(text)
 }
 
+/// Checks the name of a topic of Kafka.
+///
+/// # Errors
+/// Kafka would refuse it.
+pub fn check_kafka_topic(name: &str) -> Result<(), &'static str> {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    let is_valid = name.len() <= 249 && !matches!(name, "" | "." | "..") && name.bytes().all(is_legal);
+    is_valid
+        .then_some(())
+        .ok_or("a topic of Kafka has 1 to 249 letters, digits, dots, underscores and hyphens")
+}
+
+/// Checks the literal text in the template of a topic of Kafka.
+///
+/// # Errors
+/// As for [`Template::parse`] and [`check_kafka_topic`].
+pub fn parse_kafka_target(text: &str) -> Result<Template, String> {
+    let template = Template::parse(text)?;
+    check_kafka_topic(&template.outline(|_| "x"))?;
+    Ok(template)
+}
+
 /// Whether a local topic has a meaning to the broker, so that it carries no message of a bridge.
 #[must_use]
 pub fn is_reserved(topic: &str) -> bool {

@@ -66,7 +66,15 @@ pub(super) fn read(section: &mut Section, settings: &mut BridgeSettings) -> Resu
             read_stream(section, own)?;
             own.sasl = read_sasl(section, login, has_token)?;
         }
-        TypeSettings::Pulsar(own) => read_stream(section, own)?,
+        TypeSettings::Pulsar(own) => {
+            let place = section.place_of("compression");
+            read_stream(section, own)?;
+            if own.compression == StreamCompression::Snappy {
+                return Err(place.error(
+                    "other clients of Pulsar cannot read this client's Snappy: use lz4, zlib or zstd",
+                ));
+            }
+        }
         TypeSettings::Webhook(own) => {
             section.fill("batch", integer(1..=10_000_u16), &mut own.batch)?;
             own.secret = optional(section, "secret_file", |node| {

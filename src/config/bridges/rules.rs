@@ -1,7 +1,8 @@
 //! `[[bridge.out]]`, `[[bridge.in]]`, and the rule in a `[[webhook]]`.
 
 use flockmq_bridges::rules::{
-    InRule, Mapping, OutRule, StartPosition, Target, has_message, is_reserved, parse_filter,
+    InRule, Mapping, OutRule, StartPosition, Target, check_kafka_topic, has_message, is_reserved,
+    parse_filter, parse_kafka_target,
 };
 use flockmq_bridges::settings::{BridgeKind, BridgeSettings, TypeSettings};
 use flockmq_bridges::template::{
@@ -108,6 +109,10 @@ fn read_in(section: &mut Section, kind: BridgeKind) -> Result<InRule, ConfigErro
         (_, topic) if topic.contains(['+', '#', '*', '$']) => {
             Err("expected one topic, without wildcards".to_owned().into())
         }
+        (BridgeKind::Kafka, topic) => {
+            check_kafka_topic(&topic).map_err(str::to_owned)?;
+            Ok(topic)
+        }
         (_, topic) => Ok(topic),
     })?;
     let place = section.place_of("target");
@@ -144,6 +149,7 @@ fn read_target(section: &mut Section, kind: BridgeKind) -> Result<Target, Config
             })?,
             time: optional(section, "time", parsed(Template::parse))?,
         }),
+        BridgeKind::Kafka => Target::Topic(target_template(section, parse_kafka_target)?),
         _ => Target::Topic(target_template(section, Template::parse_topic)?),
     })
 }

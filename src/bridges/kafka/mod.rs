@@ -1,0 +1,190 @@
+//! The bridge to Apache Kafka: TLS, login and the probe. Each producer and consumer has connections of its own, which
+//! end when it is dropped.
+
+mod consumer;
+mod producer;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use flockmq_runtime::files::read_at_most;
+use krafka::KrafkaError;
+use krafka::admin::{AdminClient, DescribeTopicsOptions, ListConsumerGroupOffsetsOptions};
+use krafka::auth::{AuthConfig, TlsConfig};
+use krafka::error::ErrorCode;
+
+use self::consumer::KafkaSource;
+use self::producer::KafkaSink;
+use crate::connector::{Connector, Sink, Source};
+use crate::context::{BridgeContext, BridgeError, dial, within};
+use crate::probe::{ProbeFailure, ProbeStep};
+use crate::record::Record;
+use crate::server::Server;
+use crate::settings::{Sasl, StreamSettings, TlsSettings};
+use crate::streams;
+
+const KEY_BYTES_MAX: u64 = 1 << 20;
+
+pub(crate) struct Kafka {
+    context: Arc<BridgeContext>,
+    own: StreamSettings,
+    tls: Option<TlsConfig>,
+}
+
+impl Kafka {
+    /// Reads the TLS files, so it blocks.
+    pub(crate) fn open(context: Arc<BridgeContext>, own: &StreamSettings) -> Result<Self, BridgeError> {
+        let tls = context.tls.as_ref().map(|_| read_tls(&context.settings.tls)).transpose()?;
+        Ok(Self { context, own: own.clone(), tls })
+    }
+
+    async fn connect(&self, servers: &[Server]) -> Result<Client, String> {
+        let settings = &self.context.settings;
+        let timeout = streams::request_timeout(settings);
+        let security = self.security().await?;
+        let addresses: Vec<String> = servers.iter().map(Server::to_string).collect();
+        let builder = krafka::Kafka::builder(addresses.join(","))
+            .client_id(format!("flockmq-{}", settings.name))
+            .security(security)
+            .connect_timeout(timeout)
+            .request_timeout(timeout)
+            .allow_auto_create_topics(true);
+        let kafka = builder.connect().await.map_err(|error| self.explain_login(&error))?;
+        Ok(Client { admin: kafka.admin().metrics_push(false).default_api_timeout(timeout), kafka })
+    }
+
+    /// A client keeps its token. When Kafka refuses that, the client fails, and the next one reads the file again.
+    async fn security(&self) -> Result<AuthConfig, String> {
+        let secret = self.context.password().await?;
+        let secret = secret.as_ref().map_or("", |it| it.expose());
+        let user = self.context.settings.login.user.as_deref().unwrap_or_default();
+        let login = match self.own.sasl {
+            None => AuthConfig::plaintext(),
+            Some(Sasl::Plain) => AuthConfig::sasl_plain(user, secret),
+            Some(Sasl::ScramSha256) => AuthConfig::sasl_scram_sha256(user, secret),
+            Some(Sasl::ScramSha512) => AuthConfig::sasl_scram_sha512(user, secret),
+            Some(Sasl::OAuthBearer) => AuthConfig::sasl_oauthbearer(secret),
+        };
+        Ok(match &self.tls {
+            Some(tls) => login.with_tls(tls.clone()),
+            None => login,
+        })
+    }
+
+    /// Adds the likely cause, because a listener that expects TLS or SASL just closes the connection.
+    fn explain_login(&self, error: &KrafkaError) -> String {
+        let text = error.to_string();
+        let is_cut = ["closed", "reset", "eof", "frame", "size", "pipe"]
+            .iter()
+            .any(|word| text.to_lowercase().contains(word));
+        let hint = match (self.tls.is_some(), self.own.sasl.is_some()) {
+            _ if text.contains("IllegalSaslState") => "this port takes no login, so remove sasl",
+            _ if text.contains("fatal alert") => "check cert and key",
+            (false, false) if is_cut => "check that this port is Kafka's, and whether it needs TLS or sasl",
+            (false, true) if is_cut => "check that this port is Kafka's, and whether it needs TLS",
+            (true, false) if is_cut => "check whether this port needs sasl, or cert and key",
+            _ => return text,
+        };
+        format!("{text}; {hint}")
+    }
+
+    /// Only asks, so it creates no topic and joins no group.
+    async fn probe_targets(&self, client: &Client, sample: Option<&Record>) -> Result<(), String> {
+        let settings = &self.context.settings;
+        let reader = client.kafka.consumer_without_group().metrics_push(false).build().await;
+        let reader = reader.map_err(describe)?;
+        for broker in reader.fetch_metadata(None).await.map_err(describe)?.brokers {
+            let (server, _) = Server::parse(settings.own.kind(), broker.address(), false)?;
+            within(settings.timeout, dial(&server)).await.flatten().map_err(|error| {
+                format!("Kafka sends its clients to {server}, as its advertised.listeners says: {error}")
+            })?;
+        }
+        client.partition_counts(Vec::from_iter(streams::probed_topics(settings, sample))).await?;
+        if let Some(group) = self.own.group.clone().filter(|_| !settings.incoming.is_empty()) {
+            let options = ListConsumerGroupOffsetsOptions::default();
+            client.admin.list_consumer_group_offsets(group, options).await.map_err(describe)?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Connector for Kafka {
+    async fn sink(&self, _: u16) -> Result<Box<dyn Sink>, String> {
+        let settings = &self.context.settings;
+        let client = self.connect(&settings.servers).await?;
+        Ok(Box::new(KafkaSink::open(client, settings, self.own.compression).await?))
+    }
+
+    async fn source(&self, worker: u16) -> Result<Box<dyn Source>, String> {
+        let (settings, group) = (&self.context.settings, self.own.group.as_deref().unwrap_or_default());
+        let client = self.connect(&settings.servers).await?;
+        Ok(Box::new(KafkaSource::open(client, settings, group, worker).await?))
+    }
+
+    async fn probe(&self, server: Option<&Server>, sample: Option<&Record>) -> Result<(), ProbeFailure> {
+        let Some(server) = server else { return Ok(()) };
+        let client = self.connect(std::slice::from_ref(server)).await.map_err(|cause| {
+            // In TLS 1.3 the refusal of a client's certificate comes after the handshake.
+            let step = if cause.contains("fatal alert") { ProbeStep::Tls } else { ProbeStep::Login };
+            step.failure(cause)
+        })?;
+        self.probe_targets(&client, sample).await.map_err(|cause| ProbeStep::Target.failure(cause))
+    }
+}
+
+/// The connections to one cluster.
+struct Client {
+    kafka: krafka::Kafka,
+    admin: AdminClient,
+}
+
+impl Client {
+    /// Asks a broker, and not the library's cache, for the number of partitions of each topic. A missing topic has 0.
+    async fn look_up(&self, topics: Vec<String>) -> Result<BTreeMap<String, usize>, String> {
+        let answers = self.admin.describe_topics(topics, DescribeTopicsOptions::default()).await;
+        let mut counts = BTreeMap::new();
+        for (topic, answer) in answers.map_err(describe)? {
+            let count = match answer {
+                Ok(description) => description.partitions.len(),
+                Err(KrafkaError::Broker {
+                    code: ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopic,
+                    ..
+                }) => 0,
+                Err(error) => return Err(format!("cannot use the topic {topic}: {error}")),
+            };
+            counts.insert(topic, count);
+        }
+        Ok(counts)
+    }
+
+    /// Like [`Client::look_up`], but a missing topic is an error.
+    async fn partition_counts(&self, topics: Vec<String>) -> Result<BTreeMap<String, usize>, String> {
+        let counts = self.look_up(topics).await?;
+        match counts.iter().find(|(_, count)| **count == 0) {
+            Some((topic, _)) => Err(missing(topic)),
+            None => Ok(counts),
+        }
+    }
+}
+
+fn read_tls(settings: &TlsSettings) -> Result<TlsConfig, BridgeError> {
+    let config = TlsConfig::new()
+        .with_ca_cert_pem(streams::certificates_pem("cafile", settings.cafile.as_deref())?)
+        .with_alpn_protocols(settings.alpn.iter().map(|name| name.clone().into_bytes()).collect());
+    let Some(pair) = &settings.key_pair else { return Ok(config) };
+    let key = read_at_most(&pair.key, KEY_BYTES_MAX).map_err(|error| BridgeError::new("key", error))?;
+    let key = key.and_then(|bytes| String::from_utf8(bytes).ok());
+    let key = key.ok_or_else(|| BridgeError::new("key", "the client of Kafka takes a key only as PEM"))?;
+    let chain = streams::certificates_pem("cert", Some(pair.cert.as_path()))?;
+    Ok(config.with_client_cert_pem(chain, key.replace('\u{feff}', "").into_bytes()))
+}
+
+fn missing(topic: &str) -> String {
+    format!("the topic {topic} does not exist")
+}
+
+fn describe(error: KrafkaError) -> String {
+    error.to_string()
+}

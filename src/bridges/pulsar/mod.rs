@@ -1,0 +1,148 @@
+//! The bridge to Apache Pulsar: TLS, login and the probe.
+
+mod consumer;
+mod executor;
+mod handshake;
+mod producer;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use pulsar::error::AuthenticationError;
+use pulsar::{Authentication, ConnectionRetryOptions, OperationRetryOptions};
+use tokio_util::sync::DropGuard;
+
+use self::consumer::PulsarSource;
+use self::executor::ClientTasks;
+use self::producer::PulsarSink;
+use crate::connector::{Connector, Sink, Source};
+use crate::context::{BridgeContext, BridgeError};
+use crate::probe::{ProbeFailure, ProbeStep};
+use crate::record::Record;
+use crate::server::Server;
+use crate::settings::StreamSettings;
+use crate::streams;
+
+/// The library's own retries cover only a topic's move to another broker. The pumps do the rest.
+const RETRIES_MAX: u32 = 4;
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+pub(crate) struct Pulsar {
+    context: Arc<BridgeContext>,
+    own: StreamSettings,
+    authorities_pem: Option<Vec<u8>>,
+}
+
+impl Pulsar {
+    /// Reads the authorities, so it blocks.
+    pub(crate) fn open(context: Arc<BridgeContext>, own: &StreamSettings) -> Result<Self, BridgeError> {
+        let cafile = context.settings.tls.cafile.as_deref();
+        let authorities_pem =
+            context.tls.as_ref().map(|_| streams::certificates_pem("cafile", cafile)).transpose()?;
+        Ok(Self { context, own: own.clone(), authorities_pem })
+    }
+
+    async fn connect(&self, server: &Server) -> Result<Client, String> {
+        let message_bytes_max = handshake::run(&self.context, server).await?;
+        let timeout = streams::request_timeout(&self.context.settings);
+        let (tasks, guard) = ClientTasks::new();
+        let scheme = if server.is_tls { "pulsar+ssl" } else { "pulsar" };
+        let mut builder = pulsar::Pulsar::builder(format!("{scheme}://{server}"), tasks)
+            .with_connection_retry_options(ConnectionRetryOptions {
+                max_retries: 0,
+                connection_timeout: timeout,
+                keep_alive: self.context.settings.timeout,
+                ..ConnectionRetryOptions::default()
+            })
+            .with_operation_retry_options(OperationRetryOptions {
+                operation_timeout: timeout,
+                retry_delay: RETRY_DELAY,
+                max_retries: Some(RETRIES_MAX),
+            });
+        if let Some(login) = credentials(&self.context).await? {
+            let account = Account { method: login.name, context: Arc::clone(&self.context) };
+            builder = builder.with_auth_provider(Box::new(account));
+        }
+        if let Some(pem) = &self.authorities_pem {
+            builder = builder.with_certificate_chain(pem.clone());
+        }
+        let pulsar = builder.build().await.map_err(|error| error.to_string())?;
+        Ok(Client { pulsar, server: server.clone(), message_bytes_max, _tasks: guard })
+    }
+}
+
+#[async_trait]
+impl Connector for Pulsar {
+    async fn sink(&self, _: u16) -> Result<Box<dyn Sink>, String> {
+        let client = self.context.first_server(|server| self.connect(server)).await?;
+        Ok(Box::new(PulsarSink::new(client, Arc::clone(&self.context), self.own.compression)?))
+    }
+
+    async fn source(&self, worker: u16) -> Result<Box<dyn Source>, String> {
+        let client = self.context.first_server(|server| self.connect(server)).await?;
+        let group = self.own.group.as_deref().unwrap_or_default();
+        Ok(Box::new(PulsarSource::open(client, &self.context.settings, group, worker).await?))
+    }
+
+    async fn probe(&self, server: Option<&Server>, sample: Option<&Record>) -> Result<(), ProbeFailure> {
+        let Some(server) = server else { return Ok(()) };
+        let client = self.connect(server).await.map_err(|cause| ProbeStep::Login.failure(cause))?;
+        for topic in streams::probed_topics(&self.context.settings, sample) {
+            client.partitions(&topic).await.map_err(|cause| ProbeStep::Target.failure(cause))?;
+        }
+        Ok(())
+    }
+}
+
+/// The connections to one cluster, which end when this is dropped.
+struct Client {
+    pulsar: pulsar::Pulsar<ClientTasks>,
+    server: Server,
+    message_bytes_max: usize,
+    _tasks: DropGuard,
+}
+
+impl Client {
+    /// Asks for the partitions of a topic, and connects to their brokers. A topic without any is its own partition.
+    async fn partitions(&self, topic: &str) -> Result<Vec<String>, String> {
+        let found = self.pulsar.lookup_partitioned_topic(topic.to_owned()).await;
+        Ok(found.map_err(|error| unusable(topic, &error))?.into_iter().map(|(name, _)| name).collect())
+    }
+}
+
+/// Gives each of the library's connections the token that is in the file at that time.
+struct Account {
+    method: String,
+    context: Arc<BridgeContext>,
+}
+
+#[async_trait]
+impl pulsar::authentication::Authentication for Account {
+    fn auth_method_name(&self) -> String {
+        self.method.clone()
+    }
+
+    async fn initialize(&mut self) -> Result<(), AuthenticationError> {
+        Ok(())
+    }
+
+    async fn auth_data(&mut self) -> Result<Vec<u8>, AuthenticationError> {
+        let login = credentials(&self.context).await.map_err(AuthenticationError::Custom)?;
+        Ok(login.map(|login| login.data).unwrap_or_default())
+    }
+}
+
+/// A user with a password logs in by the method `basic`. Any other secret is a token.
+async fn credentials(context: &BridgeContext) -> Result<Option<Authentication>, String> {
+    let Some(secret) = context.password().await? else { return Ok(None) };
+    let (name, data) = match (&context.settings.login.user, &context.settings.token_file) {
+        (Some(user), None) => ("basic", format!("{user}:{}", secret.expose())),
+        _ => ("token", secret.expose().to_owned()),
+    };
+    Ok(Some(Authentication { name: name.to_owned(), data: data.into_bytes() }))
+}
+
+fn unusable(topic: &str, error: &pulsar::Error) -> String {
+    format!("cannot use the topic {topic}: {error}")
+}

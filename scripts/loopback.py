@@ -1,6 +1,7 @@
 """Nodes on loopback and raw MQTT 3.1.1 packets, for the benchmark scripts."""
 
 import os
+import random
 import socket
 import struct
 import subprocess
@@ -33,7 +34,9 @@ class Node(NamedTuple):
 
     def metric(self, name: str) -> float:
         lines = self.get("/metrics").splitlines()
-        return sum(float(line.split()[1]) for line in lines if line.startswith(f"flockmq_{name} "))
+        return sum(
+            float(line.split()[-1]) for line in lines if line.startswith((f"flockmq_{name} ", f"flockmq_{name}{{"))
+        )
 
     def client(self, name: str, topic: str) -> socket.socket:
         """Connects with a persistent session, and subscribes to the topic at QoS 1."""
@@ -71,14 +74,24 @@ def free_port() -> int:
         return int(server.getsockname()[1])
 
 
-def wait(is_done: Callable[[], bool]) -> float:
+def free_ports(count: int) -> int:
+    """Returns the first of several free ports in a row. No outgoing connection takes one while its server restarts."""
+    while True:
+        first = random.randrange(20_000, 30_000)
+        with suppress(OSError):
+            for port in range(first, first + count):
+                socket.create_server(("127.0.0.1", port)).close()
+            return first
+
+
+def wait(is_done: Callable[[], bool], patience_s: float = PATIENCE_S, pause_s: float = 0.05) -> float:
     """Returns the seconds until the condition holds."""
     began = time.monotonic()
-    while time.monotonic() < began + PATIENCE_S:
+    while time.monotonic() < began + patience_s:
         with suppress(OSError):
             if is_done():
                 return time.monotonic() - began
-        time.sleep(0.05)
+        time.sleep(pause_s)
     raise TimeoutError("the nodes did not get there")
 
 

@@ -48,6 +48,8 @@ async fn the_role_decides_what_a_caller_may_do() {
         (basic("fin:x"), [200, 200, 200, 403, 403]),
         (robot, [200, 200, 200, 403, 403]),
         (basic("ann:a:ü"), [200; 5]),
+        (basic("token:x"), [200, 401, 401, 401, 401]),
+        (basic(&format!("token:{NODE_TOKEN}")), [200; 5]),
         (format!("bearer {NODE_TOKEN}"), [200; 5]),
     ] {
         for ((request, body), expected) in requests.into_iter().zip(expected) {

@@ -152,6 +152,10 @@ impl Logins {
             return Err(self.count("missing", Denial::Missing));
         }
         if let Some((name, password)) = basic(headers) {
+            // A browser can open the dashboard only with a name and a password.
+            if name == "token" && known.token.as_ref().is_some_and(|token| token.matches(&password)) {
+                return Ok(Caller::TokenHolder);
+            }
             return self.check_password(source, users, name, password).await.map(Caller::User);
         }
         let owner = credentials(headers, "Bearer").and_then(|token| users.check_token(token));

@@ -47,6 +47,11 @@ impl Token {
         Ok(Self(text.to_owned()))
     }
 
+    /// Compares in constant time. Comparing digests hides the token's length too.
+    pub(super) fn matches(&self, said: &[u8]) -> bool {
+        Sha256::digest(said).ct_eq(&Sha256::digest(&self.0)).into()
+    }
+
     /// The token in plain text, for sending.
     #[must_use]
     pub fn expose(&self) -> String {
@@ -64,9 +69,11 @@ pub(super) fn claim(token: Option<&Token>, headers: &HeaderMap) -> Claim {
     let Some(token) = token.filter(|_| headers.contains_key(header::AUTHORIZATION)) else {
         return Claim::None;
     };
-    // Comparing digests hides the token's length too.
-    let is_token = |said| bool::from(Sha256::digest(said).ct_eq(&Sha256::digest(&token.0)));
-    if credentials(headers, "Bearer").is_some_and(is_token) { Claim::Proven } else { Claim::Wrong }
+    if credentials(headers, "Bearer").is_some_and(|said| token.matches(said)) {
+        Claim::Proven
+    } else {
+        Claim::Wrong
+    }
 }
 
 #[cfg(test)]

@@ -1,14 +1,19 @@
-//! Raft mode with its default times, between nodes that are far apart.
+//! Raft mode with its default times, between nodes that are far apart or have slow disks.
 
+use std::process::Command;
 use std::time::Duration;
 
 use crate::raft::{start, status, wait_group};
+use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::ports::free_port;
 use crate::support::relay::Relay;
 use crate::support::{PATIENCE, wait_for};
 
 const ROUND_TRIP: Duration = Duration::from_millis(300);
+/// Makes each sync of a log take 200 ms, which is more than a heartbeat.
+const SLOW_DISK: &str =
+    "strace -D -f --seccomp-bpf -qqq -o /dev/null -e trace=fdatasync -e inject=fdatasync:delay_enter=200000";
 
 #[test]
 fn raft_group_serves_and_replaces_its_leader_over_slow_links() {
@@ -25,13 +30,23 @@ fn raft_group_serves_and_replaces_its_leader_over_slow_links() {
     flock.nodes[leader].kill();
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     wait_group(&flock, others, 2);
+    check_takeover(&flock, others);
+}
+
+#[test]
+fn raft_group_serves_on_slow_disks() {
+    Command::new("strace").arg("-V").output().expect("scripts/setup-tests installs strace");
+    check_takeover(&start(3, |_, spec| spec.wrapper = SLOW_DISK), [0, 1]);
+}
+
+fn check_takeover(flock: &Flock, [from, to]: [usize; 2]) {
     let options = Options::new(Version::V5, "traveller").persistent();
     let connect = |node: usize| {
         wait_for("the client is accepted", PATIENCE, || {
             Client::try_connect(flock.nodes[node].mqtt(), &options).ok()
         })
     };
-    let mut first = connect(others[0]);
-    assert!(connect(others[1]).session_present);
+    let mut first = connect(from);
+    assert!(connect(to).session_present);
     assert!(first.wait_closed(PATIENCE));
 }

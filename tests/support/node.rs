@@ -50,6 +50,8 @@ pub(crate) struct Spec {
     pub(crate) in_memory: bool,
     /// Environment variables of the process.
     pub(crate) environment: Vec<(String, String)>,
+    /// A command that is given the program, and replaces itself with it.
+    pub(crate) wrapper: &'static str,
 }
 
 impl Spec {
@@ -74,6 +76,7 @@ impl Spec {
             in_cluster: true,
             in_memory: false,
             environment: Vec::new(),
+            wrapper: "",
         }
     }
 
@@ -375,16 +378,11 @@ fn config_path(directory: &Path, name: &str) -> PathBuf {
 fn start(spec: &Spec, directory: &Path) -> Child {
     let log = log_path(directory, &spec.name);
     let open = || -> io::Result<File> { OpenOptions::new().create(true).append(true).open(&log) };
-    let mut command = match &spec.namespace {
-        // `ip netns exec` replaces itself with the program, so the child's PID is the node's.
-        Some(namespace) => {
-            let mut command = Command::new("ip");
-            command.args(["netns", "exec", namespace, PROGRAM]);
-            command
-        }
-        None => Command::new(PROGRAM),
-    };
-    command
+    // `ip netns exec` replaces itself with the program, so the child's PID is the node's.
+    let entering = spec.namespace.iter().flat_map(|namespace| ["ip", "netns", "exec", namespace.as_str()]);
+    let words: Vec<&str> = entering.chain(spec.wrapper.split_whitespace()).chain([PROGRAM]).collect();
+    Command::new(words[0])
+        .args(&words[1..])
         .envs(spec.environment.iter().map(|(name, value)| (name, value)))
         .args(["serve", "--config"])
         .arg(config_path(directory, &spec.name))

@@ -12,6 +12,9 @@ use crate::node_id::NodeId;
 
 /// Most voters of a flock that does not list them.
 const VOTERS_MAX: usize = 5;
+/// Most voters among which a leader and its successor are a quorum. The other voters refuse to vote while they hear the
+/// leader, so a handover among more takes about as long as a lease.
+const HANDOVER_VOTERS_MAX: usize = 3;
 
 /// A member of the group, as the leader sees it.
 #[derive(Clone, Debug)]
@@ -57,8 +60,10 @@ pub(super) fn is_wanted(preference: Option<bool>, name: &str, listed: &[String])
 /// The voter to which a leader that has resigned gives way. A leader that removed its own vote and stopped could leave
 /// the longest log with a node that cannot be elected.
 pub(super) fn next_leader(members: &[Candidate]) -> Option<NodeId> {
-    members.iter().find(|it| it.is_leader && it.has_resigned)?;
-    members.iter().find(|it| it.is_voter && it.is_up() && !it.has_resigned).map(|it| it.member.node)
+    let voters = || members.iter().filter(|it| it.is_voter);
+    let is_due =
+        voters().any(|it| it.is_leader && it.has_resigned) && voters().count() <= HANDOVER_VOTERS_MAX;
+    voters().find(|it| is_due && it.is_up() && !it.has_resigned).map(|it| it.member.node)
 }
 
 /// Returns the next change, if one is due. `listed` are the names of `cluster.raft.voters`.
@@ -83,11 +88,12 @@ fn wanted_voters(members: &[Candidate], listed: &[String]) -> Option<BTreeSet<Ra
         return usual;
     }
     // The quorum must outlast the drain: without the voters that are away if need be, and at last with unlisted nodes.
-    let mut wanted = usual
+    let wanted = usual
         .or_else(|| choose(allowed().filter(|it| it.is_up()), listed))
         .or_else(|| choose(able().filter(|it| it.is_up() && it.preference != Some(false)), &[]))?;
-    wanted.extend(members.iter().filter(|it| it.is_leader && it.has_resigned).map(|it| it.id));
-    Some(wanted)
+    let Some(leader) = members.iter().find(|it| it.is_leader && it.has_resigned) else { return Some(wanted) };
+    let successors = members.iter().filter(|it| it.is_up() && wanted.contains(&it.id));
+    Some(successors.take(HANDOVER_VOTERS_MAX - 1).chain([leader]).map(|it| it.id).collect())
 }
 
 /// Chooses an odd number of voters. `None` if they would have no quorum, or a new one has not caught up.

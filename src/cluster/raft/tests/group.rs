@@ -130,11 +130,13 @@ fn resigned_voters_leave_a_quorum_behind() {
     check("VLL", &[3], &[], &[]);
     check("VVV", &[1, 2, 3], &[], &[]);
     // A leader keeps its vote until another voter leads.
+    check("VVvVV", &[1, 2], &[], &[1, 4, 5]);
     check("VL", &[1], &[], &[1, 2]);
     check("VL", &[1], &["node1".to_owned()], &[1, 2]);
     assert_eq!(next_leader(&resigned("VL", &[1])), None);
     assert_eq!(next_leader(&resigned("VVV", &[2])), None);
-    assert_eq!(next_leader(&resigned("VVvVV", &[1, 2])), Some(node(4)));
+    assert_eq!(next_leader(&resigned("VVVVV", &[1])), None);
+    assert_eq!(next_leader(&resigned("VVV", &[1, 2])), Some(node(3)));
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod http_files;
 mod identity_api;
 mod identity_sources;
 mod invitation;
+mod last_peers;
 mod managed_access;
 #[cfg(feature = "redis")]
 mod redis;

@@ -215,6 +215,10 @@ impl Base {
         }
         if let Some((backing, cluster)) = self.backing.as_ref().zip(cluster.as_ref()) {
             backing.attach(cluster, tasks);
+            let is_required = config.cluster.as_ref().is_some_and(|settings| settings.join_required);
+            if let Some(path) = config.data_dir.clone().filter(|_| is_required) {
+                tasks.spawn("peers", super::last_peers::record(path, Arc::clone(cluster), tasks.clone()));
+            }
         }
         Ok(cluster)
     }
@@ -226,6 +230,9 @@ impl Base {
         settings.keeps_sessions = self.backing.is_some();
         settings.copies = if settings.sessions { broker.sessions.copies } else { 1 };
         settings.copy_bytes_max = broker.sessions.copy_bytes_max;
+        if let Some(path) = self.config.data_dir.as_ref().filter(|_| settings.join_required) {
+            settings.last_peers = super::last_peers::read(path);
+        }
         settings.data_of = self.data_of;
         settings.certificates = certificates;
         settings.data_until_ms = self.backing.as_ref().map_or(0, Backing::alive_at);

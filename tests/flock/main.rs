@@ -39,6 +39,7 @@ mod explain;
 mod extras;
 mod footprint;
 mod from_mosquitto;
+mod full_stop;
 mod guide;
 mod hasty;
 mod history;

@@ -173,6 +173,10 @@ impl Repair {
         self.peers.get(&peer).map(|peer| peer.agrees)
     }
 
+    pub(super) fn has_ready_peer(&self) -> bool {
+        self.peers.values().any(|peer| peer.is_ready)
+    }
+
     /// Whether this node has synchronized with a ready peer, or no peer is ready.
     #[must_use]
     pub fn is_in_step(&self) -> bool {

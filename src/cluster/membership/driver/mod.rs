@@ -258,6 +258,14 @@ impl MembershipDriver {
         self.open_peers(|_, peer| peer.clients.clone()).into_iter().flatten().collect()
     }
 
+    /// The peers that are neither down nor have left.
+    #[must_use]
+    pub fn running_peers(&self) -> BTreeSet<NodeId> {
+        self.with_peers(|peers| {
+            peers.iter().filter(|(_, it)| !it.state().is_gone()).map(|(id, _)| id).collect()
+        })
+    }
+
     /// Whether the whole flock is being stopped: no peer takes clients, and at least one drains or has said goodbye.
     #[must_use]
     pub fn is_flock_stopping(&self) -> bool {

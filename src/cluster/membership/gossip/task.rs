@@ -41,6 +41,8 @@ pub(crate) struct Rounds {
     seeds_are_known: AtomicBool,
     /// Whether the warning about missing seeds has been logged.
     has_complained: AtomicBool,
+    /// Whether the warning about the peers of the last run has been logged.
+    has_given_up: AtomicBool,
     http: Mutex<Option<String>>,
 }
 
@@ -66,6 +68,7 @@ impl Rounds {
             gossip,
             seeds_are_known: AtomicBool::new(has_no_other_seed),
             has_complained: AtomicBool::new(false),
+            has_given_up: AtomicBool::new(false),
             seeds: Arc::clone(seeds),
             own_addresses,
             http: Mutex::default(),
@@ -100,7 +103,25 @@ impl Rounds {
         self.missing_data(grace_is_over).unwrap_or("the routes of the live peers are not all here yet")
     }
 
+    /// Whether no node serves yet, and one that may have newer state has not returned.
+    fn lacks_last_peer(&self) -> bool {
+        let is_back = |id: &NodeId| {
+            self.membership.with_peers(|peers| peers.get(*id).is_some_and(|it| it.state() == PeerState::Live))
+        };
+        !self.context.settings.last_peers.iter().all(is_back) && !self.retained.has_ready_peer()
+    }
+
     fn missing_data(&self, grace_is_over: bool) -> Option<&'static str> {
+        if self.lacks_last_peer() {
+            if !self.context.is_join_over() {
+                return Some(
+                    "the peers of this node's last run may have newer sessions: it waits up to 30 s for them",
+                );
+            }
+            if !self.has_given_up.swap(true, Ordering::Relaxed) {
+                warn!("peers of this node's last run have not returned: it serves without their sessions");
+            }
+        }
         if !self.retained.has_retained(grace_is_over) {
             return Some("the retained messages of the live peers are not all here yet");
         }

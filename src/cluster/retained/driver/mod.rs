@@ -292,6 +292,11 @@ impl RetainedDriver {
         (all_have_spoken || grace_is_over) && repair.is_in_step()
     }
 
+    /// Whether a linked peer has said in its digest that it is ready.
+    pub(crate) fn has_ready_peer(&self) -> bool {
+        self.repair.lock().has_ready_peer()
+    }
+
     /// Whether the peer's latest retained digest matched this node's.
     pub(crate) fn retained_agrees(&self, peer: NodeId) -> Option<bool> {
         self.repair.lock().agrees(peer)

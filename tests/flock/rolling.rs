@@ -301,7 +301,9 @@ fn a_rolling_restart_with_drain_loses_no_message_and_doubles_none() {
         }
         let publishers: Vec<_> = (0..PUBLISHERS)
             .map(|name| {
-                let rover = Rover::new(options(format!("publisher {name}")), &nodes, name);
+                let mut rover = Rover::new(options(format!("publisher {name}")), &nodes, name);
+                // A first CONNECT that is cut off leaves it open whether a session exists.
+                rover.be_connected();
                 let stop = &stop;
                 scope.spawn(move || publish_all(rover, name, clients, stop))
             })
@@ -386,7 +388,9 @@ fn acknowledged_messages_survive_a_crash_of_all_nodes() {
         }
         let publishers: Vec<_> = (0..PUBLISHERS)
             .map(|name| {
-                let rover = Rover::new(options(format!("publisher {name}")), &nodes[..1], 0);
+                let mut rover = Rover::new(options(format!("publisher {name}")), &nodes[..1], 0);
+                // A first CONNECT that is cut off leaves it open whether a session exists.
+                rover.be_connected();
                 let stop = &stop;
                 scope.spawn(move || publish_all(rover, name, 1, stop))
             })

@@ -52,6 +52,12 @@ impl Expression {
         let compiled =
             compiled.map_err(|error| format!("syntax error: {}", error.detail().unwrap_or_default()))?;
         let mut names = compiled.undeclared_variables(false);
+        // The engine overlooks the variable of a slice, such as `topic[4:]`.
+        if code.contains(':') {
+            let words = code.split(|c: char| !c.is_alphanumeric() && c != '_');
+            let known = words.filter(|word| VARIABLES.iter().any(|(name, _)| name == word));
+            names.extend(known.map(str::to_owned));
+        }
         let variables: Vec<Variable> =
             VARIABLES.iter().filter(|(name, _)| names.remove(*name)).copied().collect();
         if let Some(unknown) = names.iter().min() {

@@ -28,6 +28,7 @@ fn topics_keep_their_levels() {
         |text, scope| template(text).topic(scope),
         &[
             ("x/${topic}/${ levels[-1] }", "", Ok("x/a/b/b")),
+            ("x/${topic[2:]}", "", Ok("x/b")),
             ("x/${payload}", "p/q", Err("has a /")),
             ("x/${payload | safe}", "p/q", Ok("x/p/q")),
             ("x/${payload | safe}", "p/#", Err("+ or #")),

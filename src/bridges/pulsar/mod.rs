@@ -21,7 +21,7 @@ use crate::context::{BridgeContext, BridgeError};
 use crate::probe::{ProbeFailure, ProbeStep};
 use crate::record::Record;
 use crate::server::Server;
-use crate::settings::StreamSettings;
+use crate::settings::{StreamCompression, StreamSettings};
 use crate::streams;
 
 /// The library's own retries cover only a topic's move to another broker. The pumps do the rest.
@@ -74,6 +74,11 @@ impl Pulsar {
 
 #[async_trait]
 impl Connector for Pulsar {
+    /// Empty bodies are not compressed, so they have producers of their own, and two producers keep no common order.
+    fn can_batch(&self, first: &Record, next: &Record) -> bool {
+        self.own.compression == StreamCompression::None || first.body.is_empty() == next.body.is_empty()
+    }
+
     async fn sink(&self, _: u16) -> Result<Box<dyn Sink>, String> {
         let client = self.context.first_server(|server| self.connect(server)).await?;
         Ok(Box::new(PulsarSink::new(client, Arc::clone(&self.context), self.own.compression)?))
@@ -144,5 +149,8 @@ async fn credentials(context: &BridgeContext) -> Result<Option<Authentication>, 
 }
 
 fn unusable(topic: &str, error: &pulsar::Error) -> String {
-    format!("cannot use the topic {topic}: {error}")
+    match producer::is_missing(error) {
+        true => format!("the topic {topic} or its namespace does not exist"),
+        false => format!("cannot use the topic {topic}: {error}"),
+    }
 }

@@ -33,8 +33,8 @@ pub(super) struct PulsarSink {
     client: Client,
     context: Arc<BridgeContext>,
     options: ProducerOptions,
-    /// The one open batch takes these out, and puts them back.
-    producers: Mutex<Producers>,
+    /// The producers without and with compression. The one open batch takes its kind out, and puts it back.
+    producers: [Mutex<Producers>; 2],
 }
 
 impl PulsarSink {
@@ -59,7 +59,12 @@ impl PulsarSink {
             routing_policy: Some(RoutingPolicy::RoundRobin),
             ..ProducerOptions::default()
         };
-        Ok(Self { client, context, options, producers: Mutex::default() })
+        Ok(Self { client, context, options, producers: Default::default() })
+    }
+
+    /// Pulsar's clients for C++ and Python discard an empty body that is compressed.
+    fn compresses(&self, record: &Record) -> bool {
+        self.options.compression.is_some() && !record.body.is_empty()
     }
 
     /// Makes the producers before anything is written, so that a topic which fails causes no repeats in the others.
@@ -70,7 +75,9 @@ impl PulsarSink {
             if producers.get(topic).is_some_and(|known| known.is_some() || record.is_target_templated) {
                 continue;
             }
-            let builder = self.client.pulsar.producer().with_topic(topic).with_options(self.options.clone());
+            let mut options = self.options.clone();
+            options.compression = options.compression.filter(|_| self.compresses(record));
+            let builder = self.client.pulsar.producer().with_topic(topic).with_options(options);
             let producer = match builder.build().await {
                 Ok(producer) => Some(producer),
                 Err(error) if record.is_target_templated && is_missing(&error) => None,
@@ -92,7 +99,7 @@ impl PulsarSink {
             match producers.get_mut(&record.target).and_then(Option::as_mut) {
                 None => rejected
                     .push((index, Rejection::new("its topic does not exist").with_detail(&record.target))),
-                Some(_) if limit < size_max(record, self.options.compression.is_some()) => {
+                Some(_) if limit < size_max(record, self.compresses(record)) => {
                     rejected.push((index, Rejection::new(format!("Pulsar takes at most {limit} bytes"))));
                 }
                 Some(producer) => receipts.push((index, producer.send_non_blocking(encode(record)).await?)),
@@ -114,14 +121,15 @@ impl PulsarSink {
 #[async_trait]
 impl Sink for PulsarSink {
     async fn send(&self, batch: &[&Record]) -> Result<Vec<(usize, Rejection)>, SendError> {
-        let mut producers = std::mem::take(&mut *self.producers.lock());
+        let kept = &self.producers[usize::from(batch.iter().any(|record| self.compresses(record)))];
+        let mut producers = std::mem::take(&mut *kept.lock());
         self.open(&mut producers, batch).await.map_err(SendError::Failed)?;
         let rejected =
             self.write(&mut producers, batch).await.map_err(|it| SendError::Failed(it.to_string()))?;
         let has_room = producers.len() <= TOPICS_MAX;
         producers
             .retain(|topic, it| it.is_some() && (has_room || batch.iter().any(|last| last.target == *topic)));
-        *self.producers.lock() = producers;
+        *kept.lock() = producers;
         Ok(rejected)
     }
 
@@ -161,7 +169,7 @@ fn size_max(record: &Record, is_compressed: bool) -> usize {
     record.size() + record.headers.len() * PROPERTY_FRAMING_BYTES + base64 + growth
 }
 
-fn is_missing(error: &Error) -> bool {
+pub(super) fn is_missing(error: &Error) -> bool {
     let (Error::Connection(ConnectionError::PulsarError(code, _))
     | Error::ServiceDiscovery(
         ServiceDiscoveryError::Query(code, _)

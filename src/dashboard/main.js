@@ -5,6 +5,7 @@ import { h } from "./core/dom.js";
 import { flock, start } from "./core/flock.js";
 import * as access from "./pages/access.js";
 import * as alarms from "./pages/alarms.js";
+import * as bridges from "./pages/bridges.js";
 import * as clients from "./pages/clients.js";
 import * as overview from "./pages/flock.js";
 import * as node from "./pages/node.js";
@@ -22,7 +23,7 @@ import { hint, sentence } from "./parts/text.js";
 
 /** @type {Map<string, Page>} */
 const PAGES = new Map(
-  Object.entries({ flock: overview, node, clients, topics, why, sharing, alarms, traces, access, settings }),
+  Object.entries({ flock: overview, node, clients, topics, why, sharing, bridges, alarms, traces, access, settings }),
 );
 
 /** A screen reader hears a changed sentence at most this often. */

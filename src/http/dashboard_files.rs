@@ -35,6 +35,7 @@ static FILES: &[(&str, &[u8])] = with_contents![
     "pages/access_changes.js",
     "pages/access_sources.js",
     "pages/alarms.js",
+    "pages/bridges.js",
     "pages/client.js",
     "pages/client_life.js",
     "pages/clients.js",

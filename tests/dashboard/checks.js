@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer, request } from "node:http";
+import { checkBridges } from "./bridges.js";
 import { DESKTOP, PHONE, audit, confirm, openTab, sees, visit } from "./browser.js";
 import { CLIMATE, HOSTILE, HOSTILE_TOPIC, SCENE } from "./greenhouse.js";
 import { until } from "./nodes.js";
@@ -17,6 +18,7 @@ export const VIEWS = [
   ["topics", { topic: CLIMATE, live: "glass/3/#" }, "[aria-selected=true]", "temperature"],
   ["why", { topic: SCENE, from: "panel-hall", client: "lamp-2-07" }, ".below:has(.levels) td", /ha(s|ve) it/],
   ["sharing", { client: "l" }, "td", "$share/log/glass/+/lamp/all/#"],
+  ["bridges", {}, "h1", "No bridge is set up."],
   ["alarms", {}, "td", "heron"],
   ["traces", {}, "h1", /trace runs/],
   ["access", { tab: "bans" }, "h1", /Nobody is banned/],
@@ -85,6 +87,8 @@ export const CHECKS = {
     await page.keyboard.press("Enter");
     await sees(page, "h1", /^logger-b is connected/);
   },
+
+  "a bridge shows its backlog and error, and is paused, purged, moved and resumed": checkBridges,
 
   async "hostile names and payloads stay text"({ page }) {
     /** @type {[string, Record<string, string>, string, string][]} */

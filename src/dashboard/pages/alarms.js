@@ -31,6 +31,7 @@ const EVENT_MARKS = {
 function lead(alarm) {
   if (alarm.name === "slow_subscribers")
     return h("a", { href: to("clients", { state: "slow" }) }, "Show the slow clients");
+  if (alarm.name.startsWith("bridge_")) return h("a", { href: to("bridges") }, "Show the bridges");
   if (alarm.name === "restart_needed") return h("a", { href: to("settings") }, "Show the settings");
   return h("a", { href: to("node", { node: alarm.node_id }) }, "Show ", h("bdi", alarm.node));
 }

@@ -20,6 +20,7 @@ export const MENU = [
   ["topics", "Topics"],
   ["why", "Why not?"],
   ["sharing", "Sharing"],
+  ["bridges", "Bridges"],
   ["alarms", "Alarms"],
   ["traces", "Traces"],
   ["access", "Access"],

@@ -45,6 +45,8 @@ const STATES = {
   delivered: "check",
   waits: "pause",
   waiting: "pause",
+  paused: "pause",
+  retrying: "cross",
   slow: "pause",
   kept: "box",
   passed_over: "arrow",

@@ -1,0 +1,197 @@
+// The page Bridges: the state, backlog and last error of each bridge and web-hook, and the orders for their workers.
+
+import { get, post, segment } from "../core/api.js";
+import { h, show } from "../core/dom.js";
+import { flock, onFlock } from "../core/flock.js";
+import { bytes, count, duration, number, sum } from "../core/format.js";
+import { watch } from "../core/watch.js";
+import { action, heading, table } from "../parts/controls.js";
+import { ask } from "../parts/dialogs.js";
+import { marked } from "../parts/marks.js";
+import { hint, missing, name, names, nodeLink, note, problem, prose, sentence } from "../parts/text.js";
+
+/** @import { Unreachable } from "../core/types.js" */
+/** @typedef {{number: number, node: string, state: string, queued: number, queued_bytes: number, fill_percent: number, oldest_seconds: number, last_error: string | null}} Worker */
+/** @typedef {{name: string, type: string, configured_workers: number, nodes: string[], differs: string[], workers: Worker[]}} Bridge */
+
+const EXAMPLE = `[[webhook]]
+name = "app"
+url = "http://127.0.0.1:3000/mqtt"
+source = "sensors/#"`;
+
+/** The states that need a look, the worst first, each with its words for one bridge and for several. */
+const TROUBLES = [
+  ["retrying", "is not connected", "are not connected"],
+  ["unknown", "lacks a worker", "lack a worker"],
+  ["paused", "is paused", "are paused"],
+  ["removed", "is removed, but has a queue", "are removed, but have queues"],
+];
+
+/** @type {[string, string?][]} */
+const COLUMNS = [
+  ["Worker", "w2 wide-only"],
+  ["State", "state"],
+  ["Node"],
+  ["Backlog", "right"],
+  ["Size", "right wide-only"],
+  ["Queue used", "right wide-only"],
+  ["Oldest", "right"],
+];
+
+/** @returns {Promise<{bridges: Bridge[], unreachable: Unreachable[]}>} */
+const load = () => get("bridges");
+
+/** @param {Bridge} bridge */
+const backlog = ({ workers }) => sum(workers.map(({ queued }) => queued));
+
+/**
+ * The numbers of the workers that no node has reported.
+ * @param {Bridge} bridge
+ */
+const absent = ({ configured_workers: wanted, workers }) =>
+  [...Array(wanted).keys()].filter((index) => workers.every((worker) => worker.number !== index));
+
+/** @param {Bridge} bridge */
+function statesOf(bridge) {
+  if (bridge.type === "removed") return ["removed"];
+  return [...bridge.workers.map(({ state }) => state), ...absent(bridge).map(() => "unknown")];
+}
+
+/** @param {Bridge[]} bridges */
+function verdict(bridges) {
+  if (bridges.length === 0) return "No bridge is set up.";
+  for (const [state, one, many] of TROUBLES) {
+    const found = bridges.filter((bridge) => statesOf(bridge).includes(state));
+    if (found.length === 0) continue;
+    const waiting = count(sum(found.map(backlog)), "message waits", "messages wait");
+    return [
+      names(found.map((bridge) => bridge.name)),
+      ` ${found.length === 1 ? one : many}.`,
+      state !== "unknown" && ` ${waiting}.`,
+    ];
+  }
+  return `${count(bridges.length, "bridge is", "bridges are")} connected.`;
+}
+
+/**
+ * @param {Bridge} bridge
+ * @param {() => Promise<void>} refresh
+ */
+function orders(bridge, refresh) {
+  /** @type {(verb: string, result: string, question: Partial<Parameters<typeof ask>[0]>) => HTMLElement} */
+  const order = (verb, result, question) => {
+    const run = async (/** @type {Record<string, string>} */ values) => {
+      const { done, purged } = await post(`bridges/${segment(bridge.name)}/${verb.toLowerCase()}`, values);
+      await refresh();
+      const dropped = purged > 0 ? ` ${count(purged, "message was", "messages were")} dropped.` : "";
+      if (!done)
+        throw new Error(
+          `The order is not complete: a node does not answer, or a queue is between two nodes.${dropped}`,
+        );
+      return h("span", name(bridge.name), ` is ${result}.${dropped}`);
+    };
+    const title = [`${verb} `, name(bridge.name), "?"];
+    return action(`${verb}…`, () => ask({ ...question, title, verb, run }), question.danger ? "small danger" : "small");
+  };
+  const states = statesOf(bridge);
+  /** @type {[string, string][]} */
+  const options = (flock.status?.nodes ?? [])
+    .filter((node) => node.state === "live" && bridge.nodes.includes(node.name))
+    .filter((node) => bridge.workers.some((worker) => worker.node !== node.name))
+    .map((node) => [node.id, node.name]);
+  return [
+    (states.includes("connected") || states.includes("retrying")) &&
+      order("Pause", "paused", {
+        text: "Nothing passes until it is resumed. Its queue goes on filling, up to its limit.",
+      }),
+    states.includes("paused") && order("Resume", "resumed", { text: "It connects again, and sends its backlog." }),
+    options.length > 0 &&
+      order("Move", "moved", {
+        text: "Its workers take their queues along. Messages in flight may be sent twice.",
+        fields: [{ name: "node", label: "To the node", options }],
+      }),
+    order("Purge", "purged", {
+      text: `Its whole backlog, now ${count(backlog(bridge), "message")}, is dropped. This cannot be undone.`,
+      danger: true,
+    }),
+  ];
+}
+
+/** @param {Worker} worker */
+const workerRow = (worker) => [
+  number(worker.number),
+  marked(worker.state),
+  nodeLink(worker.node, worker.node),
+  number(worker.queued),
+  ...(worker.queued
+    ? [bytes(worker.queued_bytes), `${worker.fill_percent} %`, duration(worker.oldest_seconds)]
+    : ["–", "–", "–"]),
+];
+
+/**
+ * Shows each different error once. It is red only while a worker that had it is not connected again.
+ * @param {Worker[]} workers
+ */
+const errors = (workers) =>
+  [...new Set(workers.map((worker) => worker.last_error))].filter(Boolean).map((error) => {
+    const lasts = workers.some((worker) => worker.last_error === error && worker.state === "retrying");
+    return lasts ? note("down", "Last error: ", error) : hint("Last error: ", error);
+  });
+
+/**
+ * @param {Bridge} bridge
+ * @param {() => Promise<void>} refresh
+ */
+function section(bridge, refresh) {
+  const rows = [...bridge.workers.map(workerRow), ...absent(bridge).map((index) => [number(index), marked("unknown")])];
+  return h(
+    "section",
+    { class: "bridge", "data-key": bridge.name },
+    heading([name(bridge.name), " ", h("span", { class: "ink2" }, bridge.type)], orders(bridge, refresh)),
+    table(`Workers of ${bridge.name}`, COLUMNS, rows),
+    errors(bridge.workers),
+    bridge.differs.length > 0 && note("warn", "It is missing or configured otherwise at ", names(bridge.differs), "."),
+    bridge.type === "removed" && hint("No node runs this bridge. Configure it again to send its backlog, or purge it."),
+  );
+}
+
+const firstSteps = () =>
+  h(
+    "section",
+    { class: "bridge" },
+    heading("Add the first one"),
+    h("p", "This web-hook posts each sensor's messages to a service. Add it to the configuration of every node:"),
+    h("pre", { class: "payload" }, EXAMPLE),
+    h("p", prose("Try it with `flockmq bridges test app --config FILE`, and reload the configuration.")),
+    hint(prose("A `[[bridge]]` connects another MQTT broker, Kafka or a database. `docs/bridges.md` has examples.")),
+  );
+
+/** @type {import("../main.js").Page["mount"]} */
+export function mount(root, signal) {
+  const listed = watch(signal, 2000, load, render);
+
+  function render() {
+    const bridges = listed.value?.bridges;
+    const about = hint(
+      "Bridges and web-hooks connect other systems. A message waits until its target has acknowledged it.",
+    );
+    show(
+      root,
+      h(
+        "div",
+        { class: "sky stack" },
+        h("div", { class: "title" }, h("div", sentence(bridges ? verdict(bridges) : "Bridges"), about)),
+        problem(listed.failure),
+        missing(listed.value?.unreachable, "workers"),
+      ),
+      h(
+        "div",
+        { class: "paper stack" },
+        bridges?.length === 0 ? firstSteps() : bridges?.map((bridge) => section(bridge, listed.refresh)),
+      ),
+    );
+  }
+
+  onFlock(signal, render);
+  render();
+}

@@ -12,6 +12,7 @@ use crate::broker;
 use crate::check::{self, Terms};
 use crate::history::Node;
 use crate::nemesis::Spec;
+use crate::remotes;
 use crate::workload::Load;
 
 /// One file of `scenarios/` or `controls/`.
@@ -43,11 +44,12 @@ pub(crate) struct Cell {
     pub(crate) copies: Option<u8>,
     /// Memory limit per node. The kernel kills a node that exceeds it.
     pub(crate) memory_mib: Option<u64>,
-    /// Duration of the fault phase.
+    /// Duration of the fault phase. With bridges it is an estimate: the phase ends when the floor is reached.
     pub(crate) seconds: u64,
     /// Pause between two faults.
     pub(crate) pause_ms: [u64; 2],
     pub(crate) load: Load,
+    pub(crate) remotes: remotes::Settings,
     pub(crate) nemesis: Vec<Spec>,
     /// Number of faults from `nemesis` that are active at the same time.
     pub(crate) at_once: usize,
@@ -87,6 +89,7 @@ impl Default for Cell {
             seconds: 30,
             pause_ms: [500, 2_500],
             load: Load::default(),
+            remotes: remotes::Settings::default(),
             nemesis: Vec::new(),
             at_once: 1,
             rolling: false,
@@ -134,6 +137,7 @@ impl Cell {
             "strict needs sessions_outlive_nodes"
         );
         ensure!(!self.rolling || self.at_once == 1, "rolling faults come one at a time");
+        ensure!(self.rolling || !self.has_bridges(), "bridges need rolling faults");
         Ok(())
     }
 
@@ -141,6 +145,19 @@ impl Cell {
     pub(crate) fn all_cluster_lines(&self) -> String {
         let mode = if self.is_raft() { "consistency = \"raft\"\n" } else { "" };
         format!("{mode}{}", self.cluster_lines)
+    }
+
+    /// Changes the length of the fault phase. With bridges, the floor decides that length and changes in proportion.
+    pub(crate) fn set_seconds(&mut self, seconds: u64) {
+        if self.has_bridges() {
+            let scaled = |count: u64| count.saturating_mul(seconds).div_ceil(self.seconds.max(1));
+            self.floor = Floor { acked: scaled(self.floor.acked), faults: scaled(self.floor.faults) };
+        }
+        self.seconds = seconds;
+    }
+
+    pub(crate) fn has_bridges(&self) -> bool {
+        !self.terms.bridges.is_empty()
     }
 
     pub(crate) fn is_raft(&self) -> bool {

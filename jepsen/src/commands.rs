@@ -353,7 +353,7 @@ fn remove_data(directory: &Path) -> Result<()> {
 
 fn apart_here(mut cell: Cell, options: &Options) -> Result<bool> {
     if let Some(seconds) = options.seconds {
-        cell.seconds = seconds;
+        cell.set_seconds(seconds);
     }
     if !cell.load.is_exact {
         cell.load.rate *= options.rate;

@@ -110,6 +110,10 @@ pub(crate) enum What {
         retained: bool,
         sound: bool,
     },
+    /// The source of a bridge has acknowledged a message to its own client, since the last order to the remotes.
+    Sourced { bridge: Text, message: Message },
+    /// A message was read at the other end of a bridge, since the last order to the remotes.
+    Bridged { bridge: Text, message: Message, id: String },
     /// A client stops reading for the first time on this connection. Its queue may overflow.
     Lagging { client: Client, connection: Connection },
     /// The current and the target number of connected crowd clients.

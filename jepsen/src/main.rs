@@ -19,6 +19,7 @@ mod http;
 mod needs;
 mod nemesis;
 mod net;
+mod remotes;
 mod report;
 mod run;
 mod watch;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::broker::{self, Kind};
 use crate::cell::Cell;
 use crate::groups::HOME as GROUPS;
-use crate::nemesis;
+use crate::{nemesis, remotes};
 
 /// The first missing prerequisite of a cell, with the remedy.
 pub(crate) fn missing(cell: &Cell) -> Option<String> {
@@ -26,6 +26,9 @@ pub(crate) fn missing(cell: &Cell) -> Option<String> {
     }
     if has(nemesis::Kind::is_clock) && broker::faketime().is_none() {
         return Some(format!("there is no libfaketime: {installs}"));
+    }
+    if cell.has_bridges() && !remotes::python().exists() {
+        return Some("the servers for bridges are missing: `jepsen/setup bridges` installs them".to_owned());
     }
     let wants = [
         ("cpu", has(|kind| matches!(kind, nemesis::Kind::Cpu { .. }))),

@@ -18,6 +18,7 @@ use crate::check::{self, Verdict};
 use crate::history::{Client, Connection, History, Log, SECOND, What};
 use crate::nemesis::{Field, Nemesis};
 use crate::net::Network;
+use crate::remotes::Remotes;
 use crate::watch::Watchers;
 use crate::workload::crowd::Crowd;
 use crate::workload::{self, Phase, World};
@@ -36,6 +37,9 @@ const DRAIN_PATIENCE: Duration = Duration::from_secs(40);
 
 /// Limit of the wait for redeliveries, in multiples of a cell's `redelivery_s`.
 const REDELIVERY_ROUNDS: u32 = 3;
+
+/// Limit of the fault phase of a cell with bridges, in multiples of its `seconds`.
+const BRIDGE_ROUNDS: u64 = 6;
 
 /// Timeout for a crowd to connect.
 const CROWD_PATIENCE: Duration = Duration::from_secs(90);
@@ -95,6 +99,9 @@ pub(crate) fn run(cell: &Cell, seed: u64, directory: &Path) -> Result<Summary> {
 fn perform(cell: &Cell, seed: u64, directory: &Path) -> Result<Log> {
     take_descriptors()?;
     let network = Network::new(cell.nodes, cell.switch, seed)?;
+    let run = seed ^ 0x6a65_7073;
+    let (mut remotes, bridges) =
+        cell.has_bridges().then(|| Remotes::start(cell, run, directory)).transpose()?.unzip();
     let plan = Plan {
         kind: cell.broker,
         nodes: cell.nodes,
@@ -108,7 +115,7 @@ fn perform(cell: &Cell, seed: u64, directory: &Path) -> Result<Log> {
         memory_mib: cell.memory_mib,
         has_users: 0 < cell.load.strangers,
         cluster_lines: cell.all_cluster_lines(),
-        lines: cell.lines.clone(),
+        lines: cell.lines.clone() + bridges.as_deref().unwrap_or_default(),
     };
     let mut brokers = Brokers::start(plan, &network, directory)?;
     for node in 0..cell.nodes {
@@ -124,7 +131,7 @@ fn perform(cell: &Cell, seed: u64, directory: &Path) -> Result<Log> {
     let (phase, phases) = watch::channel(Phase::Work);
     let world = World {
         history: Arc::clone(&history),
-        run: seed ^ 0x6a65_7073,
+        run,
         seed,
         nodes: cell.nodes,
         phase: phases,
@@ -132,7 +139,7 @@ fn perform(cell: &Cell, seed: u64, directory: &Path) -> Result<Log> {
     };
     let clients = start_clients(cell, world)?;
     let crowd = Crowd::gather(&history, cell.nodes, cell.load.crowd)?;
-    let went = go_through(cell, seed, &history, &network, &mut brokers, &phase);
+    let went = go_through(cell, seed, &history, &network, &mut brokers, remotes.as_mut(), &phase);
     // Even after an error, close all clients and check the history so far.
     phase.send_replace(Phase::Over);
     join(clients)?;
@@ -150,6 +157,7 @@ fn go_through(
     history: &Arc<History>,
     network: &Network,
     brokers: &mut Brokers,
+    mut remotes: Option<&mut Remotes>,
     phase: &watch::Sender<Phase>,
 ) -> Result<()> {
     let is_cluster = cell.in_cluster();
@@ -159,8 +167,22 @@ fn go_through(
         wait_subscribed(history, brokers)?;
     }
     let mut nemesis = Nemesis::new(cell.nemesis.clone(), cell.at_once, cell.rolling, cell.pause_ms, seed);
-    let mut field = Field { history, network, brokers, nodes: cell.nodes, has_leader: cell.is_raft() };
-    nemesis.run(&mut field, Duration::from_secs(cell.seconds))?;
+    let mut field = Field {
+        history,
+        network,
+        brokers,
+        nodes: cell.nodes,
+        has_leader: cell.is_raft(),
+        remotes: remotes.as_deref_mut(),
+    };
+    let is_enough = |faults: u32| {
+        let owed = || history.read(|log| check::bridges::fewest_owed(log, &cell.terms));
+        cell.floor.faults <= u64::from(faults) && owed().is_some_and(|owed| cell.floor.acked <= owed)
+    };
+    let rounds = if cell.has_bridges() { BRIDGE_ROUNDS } else { 1 };
+    field.order("begin")?;
+    nemesis.run(&mut field, Duration::from_secs(cell.seconds * rounds), is_enough)?;
+    field.order("end")?;
     history.note(What::Calm);
     wait_crowd(history, brokers)?;
     // The result is not needed here: a check reads convergence from the history.
@@ -170,7 +192,10 @@ fn go_through(
     std::thread::sleep(Duration::from_millis(500));
     phase.send_replace(Phase::Drain);
     wait_quiet(history, brokers)?;
-    wait_redelivered(cell, history, brokers)?;
+    match remotes {
+        Some(remotes) => wait_bridged(cell, history, remotes)?,
+        None => wait_redelivered(cell, history, brokers)?,
+    }
     history.note(What::Drained);
     let looked_at = cell.load.looked_at();
     if 0 < looked_at {
@@ -308,6 +333,20 @@ fn wait_redelivered(cell: &Cell, history: &History, brokers: &mut Brokers) -> Re
     Ok(())
 }
 
+/// Reads the other ends of the bridges until nothing is missing, or nothing missing has arrived for `redelivery_s`.
+fn wait_bridged(cell: &Cell, history: &History, remotes: &mut Remotes) -> Result<()> {
+    let (mut fewest, mut since) = (u64::MAX, Instant::now());
+    while 0 < fewest && since.elapsed().as_secs() <= cell.redelivery_s {
+        std::thread::sleep(Duration::from_secs(5));
+        remotes.order("read", history)?;
+        let missing = history.read(|log| check::bridges::complete(log, &cell.terms).violations);
+        if missing < fewest {
+            (fewest, since) = (missing, Instant::now());
+        }
+    }
+    Ok(())
+}
+
 /// Whether every subscriber with a persistent session is connected, so that its queue can drain.
 fn all_connected(log: &Log) -> bool {
     let mut last: BTreeMap<Client, (Connection, bool)> = BTreeMap::new();
@@ -351,6 +390,7 @@ fn wait_looked(history: &History, wanted: usize, brokers: &mut Brokers) -> Resul
 fn summarize(cell: &Cell, seed: u64, log: &Log, verdicts: Vec<Verdict>) -> Summary {
     let count = |is: fn(&What) -> bool| log.events.iter().filter(|event| is(&event.what)).count() as u64;
     let acked = count(|what| matches!(what, What::Acked { reason, .. } if *reason < 0x80));
+    let acked = check::bridges::fewest_owed(log, &cell.terms).unwrap_or(acked);
     let faults = count(|what| matches!(what, What::Fault { .. }));
     let mut why = Vec::new();
     for verdict in verdicts.iter().filter(|verdict| verdict.violations > 0) {
@@ -387,7 +427,7 @@ fn summarize(cell: &Cell, seed: u64, log: &Log, verdicts: Vec<Verdict>) -> Summa
         why,
         published: count(|what| matches!(what, What::Publish { dup: false, .. })),
         acked,
-        delivered: count(|what| matches!(what, What::Delivered { .. })),
+        delivered: count(|what| matches!(what, What::Delivered { .. } | What::Bridged { .. })),
         faults,
         is_drained: 0 < count(|what| *what == What::Drained),
         verdicts,

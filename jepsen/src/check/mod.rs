@@ -2,6 +2,7 @@
 //! histories.
 
 mod availability;
+pub(crate) mod bridges;
 mod calm;
 mod crowd;
 mod damage;
@@ -34,6 +35,8 @@ use facts::Facts;
 pub(crate) struct Terms {
     /// The checks of the cell, by name.
     pub(crate) checks: Vec<String>,
+    /// The systems to which the nodes have a bridge: "webhook", "mosquitto", "kafka" or "postgres".
+    pub(crate) bridges: Vec<String>,
     /// Whether persistent sessions survive a crash of their node.
     pub(crate) sessions_outlive_nodes: bool,
     /// Whether C1, C3 and C4 exempt nothing, whatever the faults. Needs `sessions_outlive_nodes`.
@@ -68,6 +71,7 @@ impl Default for Terms {
     fn default() -> Self {
         Self {
             checks: Vec::new(),
+            bridges: Vec::new(),
             sessions_outlive_nodes: false,
             strict: false,
             give_up_ms: 1_800,
@@ -144,9 +148,9 @@ impl Verdict {
 }
 
 /// All checks by name.
-pub(crate) const NAMES: [&str; 20] = [
+pub(crate) const NAMES: [&str; 22] = [
     "C1", "C2", "C3", "C4", "C5", "C6", "C7", "C8", "C9", "C11", "C12", "C13", "C14", "C15", "C16", "C17",
-    "C18", "C19", "C20", "C21",
+    "C18", "C19", "C20", "C21", "C22", "C23",
 ];
 
 /// Runs the checks of a cell.
@@ -185,6 +189,8 @@ fn run(name: &'static str, facts: &Facts<'_>) -> Verdict {
         "C19" => devices::followed(facts),
         "C20" => strangers::kept_out(facts),
         "C21" => sessions::present(facts),
+        "C22" => bridges::complete(facts.log, facts.terms),
+        "C23" => bridges::identified(facts.log, facts.terms),
         other => unreachable!("{other} is not in the list"),
     }
 }

@@ -68,6 +68,8 @@ pub(super) fn begin(active: &mut Active, field: &mut Field<'_>, chance: &mut Cha
         Kind::ClockRate { times } => {
             machine::set_clock(&field.brokers.clock_file(active.nodes[0]), &format!("+0 x{times}"))?;
         }
+        Kind::RemoteRestart => field.order("stop")?,
+        Kind::RemoteSilence => field.order("mute")?,
         Kind::Flap { .. } | Kind::Reset { .. } | Kind::Garbage => repeat(active, field, chance)?,
     }
     Ok(())
@@ -147,6 +149,8 @@ pub(super) fn heal(mut active: Active, field: &mut Field<'_>) -> Result<()> {
         Kind::Clock { .. } | Kind::ClockRate { .. } => {
             machine::set_clock(&field.brokers.clock_file(active.nodes[0]), "+0")?;
         }
+        Kind::RemoteRestart => field.order("start")?,
+        Kind::RemoteSilence => field.order("unmute")?,
         Kind::Reset { .. } | Kind::Garbage => {}
     }
     field.history.note(What::Healed { id: active.id });

@@ -18,6 +18,7 @@ use crate::groups::Group;
 use crate::history::{History, Node, Severity, What};
 use crate::net::air::Air;
 use crate::net::{Network, Traffic};
+use crate::remotes::Remotes;
 use errors::{Calls, Errors};
 pub(crate) use shape::Shape;
 
@@ -103,6 +104,10 @@ pub(crate) enum Kind {
     ClockRate { times: u64 },
     /// Garbage at a node's mesh port, by UDP and TCP.
     Garbage,
+    /// The servers at the far end of the bridges stop, and start again at the end.
+    RemoteRestart,
+    /// Those servers still receive, but none of their packets reaches a node.
+    RemoteSilence,
 }
 
 impl Kind {
@@ -132,6 +137,8 @@ impl Kind {
             Self::Clock { .. } => "clock",
             Self::ClockRate { .. } => "clock_rate",
             Self::Garbage => "garbage",
+            Self::RemoteRestart => "remote_restart",
+            Self::RemoteSilence => "remote_silence",
         }
     }
 
@@ -160,6 +167,8 @@ impl Kind {
             | Self::Descriptors
             | Self::Clock { .. }
             | Self::ClockRate { .. }
+            | Self::RemoteRestart
+            | Self::RemoteSilence
             | Self::Garbage => Severity::Heard,
         }
     }
@@ -173,6 +182,29 @@ pub(crate) struct Field<'a> {
     pub(crate) nodes: Node,
     /// Whether the nodes form a Raft group. Half of the faults then hit its leader.
     pub(crate) has_leader: bool,
+    /// The systems at the far end of the cell's bridges.
+    pub(crate) remotes: Option<&'a mut Remotes>,
+}
+
+impl Field<'_> {
+    /// Gives an order to the remotes, if the cell has bridges.
+    pub(crate) fn order(&mut self, order: &str) -> Result<()> {
+        match &mut self.remotes {
+            Some(remotes) => remotes.order(order, self.history),
+            None => Ok(()),
+        }
+    }
+
+    /// Waits until the cluster can lose `node`, with the workers of all bridges busy there. Returns false on timeout.
+    fn prepare_victim(&mut self, node: Node) -> Result<bool> {
+        if self.remotes.is_some() {
+            if !self.brokers.wait_copies(node)? {
+                return Ok(false);
+            }
+            self.order(&format!("gather {}", broker::name(node)))?;
+        }
+        self.brokers.wait_copies(node)
+    }
 }
 
 /// An active fault.
@@ -225,8 +257,13 @@ impl Nemesis {
         }
     }
 
-    /// Injects faults for `time`, then heals them all.
-    pub(crate) fn run(&mut self, field: &mut Field<'_>, time: Duration) -> Result<()> {
+    /// Injects faults for `time`, or until `is_enough` holds for their number. Then heals them all.
+    pub(crate) fn run(
+        &mut self,
+        field: &mut Field<'_>,
+        time: Duration,
+        is_enough: impl Fn(u32) -> bool,
+    ) -> Result<()> {
         let end = Instant::now() + time;
         let mut next = Instant::now() + self.pause();
         while Instant::now() < end {
@@ -244,7 +281,11 @@ impl Nemesis {
             }
             let is_time = next <= Instant::now() && self.active.len() < self.at_once.max(1);
             if is_time && !self.specs.is_empty() {
-                if self.rolling && !field.brokers.wait_copies(self.turn(field.nodes))? {
+                if is_enough(self.count) {
+                    break;
+                }
+                let victim = self.turn(field.nodes);
+                if self.rolling && !field.prepare_victim(victim)? {
                     let why = "the cluster did not restore its copies".to_owned();
                     field.history.note(What::Broken { why });
                     break;

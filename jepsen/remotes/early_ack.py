@@ -8,8 +8,9 @@ import asyncio
 import time
 
 PUBLISH, PUBACK = 3, 4
-# The time from the acknowledgement until the message is passed on.
-EARLY_S = 0.1
+# The time from the acknowledgement until the message is passed on. It exceeds the standby's lag, because an
+# adopted worker repeats the messages of that time anyway.
+EARLY_S = 1.0
 # Few enough open messages for every Receive Maximum.
 WINDOW = 20
 HELD_MAX = 10_000

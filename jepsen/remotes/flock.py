@@ -8,6 +8,7 @@ import threading
 import time
 import urllib.request
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from itertools import cycle
 from typing import Any
 
@@ -48,7 +49,8 @@ def gather(bridges: list[str], node: str, counter: str) -> None:
         samples = dict(line.rsplit(" ", 1) for line in ask("/metrics").splitlines() if " " in line)
         return {it: float(samples.get(f'flockmq_bridge_{counter}_total{{bridge="{it}"}}', 0)) for it in bridges}
 
-    wait(f"all workers are at {node}", lambda: all(map(move, bridges)))
+    with ThreadPoolExecutor() as threads:
+        list(threads.map(lambda it: wait(f"{it} is at {node}", lambda: move(it)), bridges))
     before = counts()
     wait(f"all bridges pass messages at {node}", lambda: all(before[it] < now for it, now in counts().items()))
 
@@ -76,10 +78,10 @@ class Subscriber:
 
     def run(self) -> None:
         properties = Properties(PacketTypes.CONNECT)
-        properties.SessionExpiryInterval, properties.ReceiveMaximum = 3600, 1000
+        properties.SessionExpiryInterval, properties.ReceiveMaximum = 3600, 200
         for host in cycle(self.hosts):
             try:
-                self.client.connect(host, 1883, keepalive=10, clean_start=False, properties=properties)
+                self.client.connect(host, 1883, keepalive=20, clean_start=False, properties=properties)
                 while self.client.loop() == paho.MQTT_ERR_SUCCESS:
                     pass
             except OSError:

@@ -30,8 +30,9 @@ from paho.mqtt.properties import Properties
 HERE = Path(__file__).resolve().parent
 # The address of the clients' namespace, in which the servers run.
 HOST = "10.77.0.254"
-# Short waits let a silence outlast the timeout, and keep the faults close together.
-COMMON = 'timeout = "5s"\nmax_retry_delay = "1s"\n'
+# Short waits let a silence outlast the timeout, and keep the faults close together. A small window keeps a debug
+# build responsive while it works off a backlog.
+COMMON = 'timeout = "5s"\nmax_retry_delay = "1s"\nmax_inflight = 200\n'
 # A source gets no more messages while this many are unacknowledged.
 UNACKED_MAX = 1000
 
@@ -160,7 +161,7 @@ class Mosquitto(Source):
 
     def bridge(self) -> str:
         port = self.relay_port if self.options.early_ack else self.port
-        keys = 'client_id = "flock"\nkeep_alive = "5s"\n'
+        keys = 'client_id = "flock"\nkeep_alive = "10s"\n'
         return self.section("mqtt", f"mqtt://{HOST}:{port}") + keys + self.rule(self.topic)
 
     def wait_subscribed(self) -> None:

@@ -59,7 +59,11 @@ class Remotes:
         self.feeding.clear()
 
     def gather(self, node: str) -> None:
-        gather(self.options.systems, node, "received" if self.options.inward else "sent")
+        try:
+            gather(self.options.systems, node, "received" if self.options.inward else "sent")
+        except TimeoutError as error:
+            # The run goes on, so that it still tells whether messages were lost.
+            report.broken(str(error))
 
     def stop(self) -> None:
         for system in self.systems:

@@ -105,5 +105,5 @@ fn message(hex: &str, run: u64) -> Option<Message> {
 
 /// The interpreter that has the client libraries. `jepsen/setup bridges` installs it after the servers.
 pub(crate) fn python() -> PathBuf {
-    needs::home().join("target/remotes/bin/python")
+    needs::home().join("../target/servers/clients/bin/python")
 }

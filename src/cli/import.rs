@@ -15,7 +15,7 @@ use super::console::{Failure, complain, say, visible};
 use super::serve::environment;
 use crate::config::{self, Config, Machine, Overrides};
 use crate::mosquitto::{
-    Contents, Database, Program, Running, Tally, Target, ThisHost, Translation, Version, Weight,
+    Contents, Database, Import, Program, Running, Tally, Target, ThisHost, Translation, Version, Weight,
 };
 use crate::node;
 
@@ -79,26 +79,27 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
 
 fn run_mosquitto(arguments: &MosquittoArguments) -> Result<(), Failure> {
     let running = Running::find(&arguments.file);
-    let translation = translate(arguments, running.as_ref().ok())?;
+    let plan = translate(arguments, running.as_ref().ok())?;
+    let translation = &plan.translation;
     for note in &translation.notes {
         complain(&note.to_string());
     }
     let Some(directory) = &arguments.to else { return say(translation.config.trim_end()) };
     let config_file = directory.join("flockmq.toml");
     if !arguments.take_over {
-        import(&translation, &config_file)?;
+        import(&plan, &config_file)?;
         if running.is_ok() && translation.database.is_some() {
             complain("note: mosquitto is still running, so anything since its last save is not imported");
         }
         return say(format_args!("start the node: flockmq serve --config {}", shown(&config_file)));
     }
     if !arguments.force {
-        check_complete(&translation)?;
+        check_complete(translation)?;
     }
-    take_over::run(&translation, &config_file, &running.map_err(failed)?, arguments.force)
+    take_over::run(&plan, &config_file, &running.map_err(failed)?, arguments.force)
 }
 
-fn translate(arguments: &MosquittoArguments, running: Option<&Running>) -> Result<Translation, Failure> {
+fn translate(arguments: &MosquittoArguments, running: Option<&Running>) -> Result<Import, Failure> {
     let working_directory =
         running.and_then(Running::working_directory).map_or_else(std::env::current_dir, Ok);
     let directory = arguments.to.as_deref().map(std::path::absolute).transpose().map_err(failed)?;
@@ -117,7 +118,7 @@ fn translate(arguments: &MosquittoArguments, running: Option<&Running>) -> Resul
     if !arguments.flags.is_empty() {
         launch.arguments.clone_from(&arguments.flags);
     }
-    Translation::of_launch(&ThisHost, &arguments.file, &working_directory.map_err(failed)?, target, &launch)
+    Import::new(&ThisHost, &arguments.file, &working_directory.map_err(failed)?, target, &launch)
         .map_err(failed)
 }
 
@@ -134,7 +135,8 @@ fn check_complete(translation: &Translation) -> Result<(), Failure> {
 }
 
 /// Imports the files as they are on the disk.
-fn import(translation: &Translation, config_file: &Path) -> Result<(), Failure> {
+fn import(plan: &Import, config_file: &Path) -> Result<(), Failure> {
+    let translation = &plan.translation;
     let mut made = Made::default();
     write_files(translation, config_file, &mut made)?;
     let imported = match &translation.database {
@@ -142,7 +144,7 @@ fn import(translation: &Translation, config_file: &Path) -> Result<(), Failure> 
             complain(&format!("note: {} is not there, so the node starts empty", database.display()));
             None
         }
-        Some(_) | None => write_data(translation, &mut made)?,
+        Some(_) | None => write_data(plan, &mut made)?,
     };
     made.keep();
     if let Some((tally, is_final)) = imported {
@@ -176,7 +178,10 @@ fn write_files(translation: &Translation, config_file: &Path, made: &mut Made) -
 
 /// Creates the data directory from the persistence file. Returns its numbers, and whether mosquitto wrote it as
 /// it stopped; `None` without persistence.
-fn write_data(translation: &Translation, made: &mut Made) -> Result<Option<(Tally, bool)>, Failure> {
+fn write_data(
+    Import { translation, bridges }: &Import,
+    made: &mut Made,
+) -> Result<Option<(Tally, bool)>, Failure> {
     let (Some(file), Some(data_dir)) = (&translation.database, &translation.data_dir) else {
         return Ok(None);
     };
@@ -184,7 +189,7 @@ fn write_data(translation: &Translation, made: &mut Made) -> Result<Option<(Tall
     let bytes = fs::read(file).map_err(|error| cannot("read", file, &error))?;
     let database =
         Database::parse(&bytes).map_err(|error| Failure::new(format!("{}: {error}", file.display())))?;
-    let contents = Contents::new(&database, translation.session_expiry_seconds_max);
+    let contents = Contents::with_bridges(&database, translation.session_expiry_seconds_max, bridges);
     let imported = (contents.tally, database.is_final);
     store_whole(contents, data_dir, made)?;
     Ok(Some(imported))

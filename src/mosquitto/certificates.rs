@@ -45,7 +45,7 @@ pub(super) fn translate(draft: &mut Draft<'_>, listener: &Listener) -> Result<Ke
         keys.insert("min_version", quoted("1.3"));
     }
     report_differences(draft, listener, demand.is_some());
-    let authorities = Authorities::read(draft, options)?;
+    let authorities = Authorities::read(draft, options.get("cafile"), options.get("capath"))?;
     keys.extend(authorities.chain(draft, cert)?.map(|path| ("chain", path)));
     // mosquitto prefers the Common Name if both options are set.
     let by_name = options.on("use_identity_as_username")?.map(|line| (line, "cn"));
@@ -63,6 +63,31 @@ pub(super) fn translate(draft: &mut Draft<'_>, listener: &Listener) -> Result<Ke
             draft.missing(line, "a list is out of date: mosquitto refuses all clients of its issuer, and a node only those that it names");
         }
     }
+    Ok(keys)
+}
+
+/// The keys for the TLS of a bridge. Without `cafile`, a node trusts the authorities of the system.
+pub(super) fn of_bridge(draft: &mut Draft<'_>, options: &Options) -> Result<Keys, Obstacle> {
+    let mut keys = Keys::new();
+    for (key, option) in [("cafile", "bridge_cafile"), ("cert", "bridge_certfile"), ("key", "bridge_keyfile")]
+    {
+        let Some(line) = options.get(option) else { continue };
+        if draft.read(line).is_err() {
+            return left_out(line, "the file cannot be read");
+        }
+        keys.insert(key, draft.path(line)?);
+    }
+    let file = options.get("bridge_cafile");
+    let is_of_system = |line: &Line| file.is_none() && Path::new(&line.value) == Path::new("/etc/ssl/certs");
+    if let Some(line) = options.get("bridge_capath").filter(|line| !is_of_system(line)) {
+        let all = Authorities::read(draft, file, Some(line)).map(|it| it.all).unwrap_or_default();
+        if all.is_empty() {
+            return left_out(line, "no authority can be read there");
+        }
+        draft.remark(line, "the authorities are copied into one file");
+        keys.insert("cafile", draft.create(line, "bridge-ca.pem", pem(&all)));
+    }
+    keys.extend(options.get("bridge_alpn").map(|line| ("alpn", quoted(line.word()))));
     Ok(keys)
 }
 
@@ -99,8 +124,11 @@ struct Authorities<'a> {
 }
 
 impl<'a> Authorities<'a> {
-    fn read(draft: &Draft<'_>, options: &'a Options) -> Result<Self, ImportError> {
-        let (file, directory) = (options.get("cafile"), options.get("capath"));
+    fn read(
+        draft: &Draft<'_>,
+        file: Option<&'a Line>,
+        directory: Option<&'a Line>,
+    ) -> Result<Self, ImportError> {
         let in_file = file.map(|line| draft.read(line)).transpose()?.map_or_else(Vec::new, |it| parse(&it));
         let mut all = in_file.clone();
         if let Some(line) = directory {

@@ -6,13 +6,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_broker::WorkerAddress;
 use flockmq_mqtt::codec::{PacketId, PublishProperties, Qos, RetainHandling, SubscribeOptions};
 use flockmq_mqtt::message::{Message, Publication, Tag};
 use flockmq_mqtt::session::{Change, ClientId, Expiry, Queued, Snapshot, Subscription};
 use flockmq_mqtt::topic::{FilterIndex, SubscriptionFilter, TopicName, TopicRef};
 use flockmq_runtime::net::clock;
+use flockmq_runtime::workers::Event;
 use flockmq_storage::{self as storage, Away, Head, Moment, Stamp, Write};
 
+use super::bridge::BridgeSession;
 use super::database::{self, Database, Delivery, MessageKey, Stage};
 use super::lines::ImportError;
 
@@ -89,11 +92,25 @@ impl Contents {
     /// Takes the entries that are still valid now. No session is kept longer than `expiry_seconds_max`.
     #[must_use]
     pub fn new(database: &Database<'_>, expiry_seconds_max: Option<u32>) -> Self {
-        let (now, unix_ms) = clock::both();
-        Self::at(Moment { now, unix_ms }, database, expiry_seconds_max)
+        Self::with_bridges(database, expiry_seconds_max, &[])
     }
 
-    pub(super) fn at(moment: Moment, database: &Database<'_>, expiry_seconds_max: Option<u32>) -> Self {
+    /// Like [`Contents::new`], and gives the local sessions of these bridges to their workers.
+    pub(crate) fn with_bridges(
+        database: &Database<'_>,
+        expiry_seconds_max: Option<u32>,
+        bridges: &[BridgeSession],
+    ) -> Self {
+        let (now, unix_ms) = clock::both();
+        Self::at(Moment { now, unix_ms }, database, expiry_seconds_max, bridges)
+    }
+
+    pub(super) fn at(
+        moment: Moment,
+        database: &Database<'_>,
+        expiry_seconds_max: Option<u32>,
+        bridges: &[BridgeSession],
+    ) -> Self {
         let mut builder = Builder {
             moment,
             tally: Tally::default(),
@@ -104,7 +121,17 @@ impl Contents {
         database.messages.iter().for_each(|(key, message)| builder.add_message(*key, message));
         let retained = database.retained.iter().filter_map(|key| builder.messages.get(key));
         builder.retained = retained.map(|message| (message.topic().clone(), Arc::clone(message))).collect();
-        database.clients.iter().for_each(|client| builder.add_session(client, expiry_seconds_max));
+        let workers: BTreeMap<_, _> = bridges
+            .iter()
+            .filter_map(|it| Some((local_id(database, it)?, WorkerAddress::new(&it.name, 0)?)))
+            .collect();
+        for client in &database.clients {
+            match workers.contains_key(client.id) {
+                true => builder
+                    .add_session(&database::Client { user: &[], expiry_seconds: u32::MAX, ..*client }, None),
+                false => builder.add_session(client, expiry_seconds_max),
+            }
+        }
         database.subscriptions.iter().for_each(|subscription| builder.add_subscription(subscription));
         let (incoming, others): (Vec<_>, Vec<_>) =
             database.deliveries.iter().partition(|it| it.stage == Stage::Incoming);
@@ -113,6 +140,9 @@ impl Contents {
         if !incoming.is_empty() {
             let subscribers = builder.subscribers();
             incoming.into_iter().for_each(|delivery| builder.publish(delivery, &subscribers));
+        }
+        for (client, worker) in workers {
+            builder.sessions.entry(client).and_modify(|session| session.give_to(moment, &worker));
         }
         builder.finish()
     }
@@ -283,6 +313,24 @@ impl Session {
         self.sent.push((id, copy));
     }
 
+    /// Makes this the session of a bridge's worker. The Packet Identifiers stay, since the other broker knows them.
+    fn give_to(&mut self, moment: Moment, worker: &WorkerAddress) {
+        self.head.client = worker.client_id().clone();
+        self.subscriptions = worker.subscriptions().map(|it| (it.filter.clone(), it)).into();
+        let copies = self.sent.iter_mut().filter_map(|(_, copy)| copy.as_mut()).chain(&mut self.queue);
+        for (unix_ns, copy) in (moment.unix_ms * 1_000_000..).zip(copies) {
+            let message = Publication { qos: copy.qos, retain: copy.retain, ..copy.message.publication() };
+            let facts = Event {
+                id: format!("{unix_ns:016x}{:016x}", rand::random::<u64>()),
+                unix_ns,
+                node: "mosquitto".to_owned(),
+                client_id: message.publisher.map(str::to_owned),
+                ..Event::default()
+            };
+            *copy = worker.queued(moment.now, &message, facts, copy.qos == Qos::ExactlyOnce);
+        }
+    }
+
     fn into_writes(self, session: u64) -> [Write; 2] {
         let mut changes: Vec<_> = self.subscriptions.into_values().map(Change::Subscribed).collect();
         changes.extend(self.unreleased.into_iter().map(Change::Taken));
@@ -298,6 +346,17 @@ impl Session {
         }));
         [Write::Head { session, head: self.head }, Write::Changes { session, changes }]
     }
+}
+
+/// The Client Identifier under which the file has a bridge's queue.
+fn local_id<'a>(database: &Database<'a>, bridge: &BridgeSession) -> Option<&'a [u8]> {
+    let ids = || database.clients.iter().map(|client| client.id);
+    ids().find(|id| *id == bridge.local_id.as_bytes()).or_else(|| {
+        let suffix = bridge.suffix.as_ref()?.as_bytes();
+        let host = |id: &'a [u8]| id.strip_prefix(b"local.")?.strip_suffix(suffix);
+        // The file lists the sessions from the oldest to the newest.
+        ids().rfind(|id| host(id).is_some_and(|host| !host.contains(&b'.')))
+    })
 }
 
 /// A Client Identifier or User Name; `None` if it is empty or not a string of MQTT.

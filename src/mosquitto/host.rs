@@ -32,6 +32,12 @@ pub trait Host {
     fn interface(&self, _name: &str) -> Vec<IpAddr> {
         Vec::new()
     }
+
+    /// The machine's name, with which the Client Identifier of a bridge begins.
+    fn name(&self) -> String {
+        let name = self.read(Path::new("/proc/sys/kernel/hostname"));
+        name.map_or_else(|_| "localhost".to_owned(), |name| String::from_utf8_lossy(&name).trim().to_owned())
+    }
 }
 
 /// The real machine.

@@ -5,6 +5,8 @@
 
 mod access;
 mod addresses;
+mod bridge;
+mod bridge_topics;
 mod certificates;
 mod contents;
 pub(crate) mod database;
@@ -28,6 +30,7 @@ pub use host::{Host, ThisHost};
 pub use launch::{Launch, Version};
 pub use lines::{ImportError, Note, Weight};
 pub use process::{Program, Running};
+pub(crate) use translation::Import;
 pub use translation::{Target, Translation};
 
 #[cfg(test)]

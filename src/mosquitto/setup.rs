@@ -7,7 +7,7 @@ use super::launch::{Launch, Version};
 use super::lines::{ImportError, Line, Note, Options, Weight};
 use super::unsupported;
 
-/// Most listeners, and most plugins. Each listener is compared with all of both.
+/// Most listeners, most plugins and most bridges. Each is compared with the others.
 const PARTS_MAX: usize = 1_000;
 
 /// The options of the whole broker.
@@ -77,6 +77,24 @@ pub(super) struct Plugin {
     is_global: bool,
 }
 
+/// One bridge of mosquitto.
+pub(super) struct Connection {
+    pub(super) line: Line,
+    pub(super) options: Options,
+    pub(super) topics: Vec<Line>,
+}
+
+impl Connection {
+    fn take(&mut self, line: &Line) {
+        match line.option.as_str() {
+            "topic" => self.topics.push(line.clone()),
+            "addresses" => self.options.set("address", line),
+            old @ ("clientid" | "username" | "password") => self.options.set(&format!("remote_{old}"), line),
+            option => self.options.set(option, line),
+        }
+    }
+}
+
 /// A whole configuration of mosquitto.
 pub(super) struct Setup {
     pub(super) version: Version,
@@ -84,6 +102,7 @@ pub(super) struct Setup {
     pub(super) listeners: Vec<Listener>,
     pub(super) general: Options,
     pub(super) plugins: Vec<Plugin>,
+    pub(super) connections: Vec<Connection>,
     pub(super) notes: Vec<Note>,
 }
 
@@ -100,12 +119,12 @@ impl Setup {
         let version = launch.version.unwrap_or(Version::V2_0_21);
         let version = if is_new { version.max(Version::V2_1) } else { version };
         let listeners = vec![Listener::new(Line::implied(file, "listener", ""), 1883, None)];
-        let (general, plugins, notes) = Default::default();
-        let mut setup = Self { version, listeners, general, plugins, notes };
+        let (general, plugins, connections, notes) = Default::default();
+        let mut setup = Self { version, listeners, general, plugins, connections, notes };
         let mut cursors: BTreeMap<&Path, Cursor> = BTreeMap::new();
         for line in lines {
             setup.take(line, cursors.entry(&line.file).or_default())?;
-            if PARTS_MAX < (setup.listeners.len() - 1).max(setup.plugins.len()) {
+            if PARTS_MAX < (setup.listeners.len() - 1).max(setup.plugins.len()).max(setup.connections.len()) {
                 return Err(line.error(format!("an import takes at most {PARTS_MAX} of these")));
             }
         }
@@ -142,7 +161,21 @@ impl Setup {
             }
             return Ok(());
         }
+        if let Some(connection) = self.connections.last_mut().filter(|_| unsupported::is_of_bridge(option)) {
+            connection.take(line);
+            return Ok(());
+        }
         match option {
+            "connection" => self.connections.push(Connection {
+                line: line.clone(),
+                options: Options::default(),
+                topics: Vec::new(),
+            }),
+            "queue_qos0_messages" => {
+                // Bridges follow this option, and the sessions of clients do not.
+                self.general.set(option, line);
+                self.notes.extend(unsupported::explain(line)?);
+            }
             "listener" => {
                 let host = line.value.split_ascii_whitespace().nth(1).filter(|host| !host.starts_with('#'));
                 cursor.listener = self.listeners.len();

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_mqtt::visible::visible;
 
+use super::bridge::{self, BridgeSession};
 use super::draft::{CopiedFile, Draft, quoted, quoted_path};
 use super::host::Host;
 use super::launch::Launch;
@@ -65,6 +66,25 @@ impl Translation {
         target: Target<'_>,
         launch: &Launch,
     ) -> Result<Self, ImportError> {
+        Import::new(host, file, working_directory, target, launch).map(|import| import.translation)
+    }
+}
+
+/// A translation with the sessions whose messages its bridges take over.
+pub(crate) struct Import {
+    pub(crate) translation: Translation,
+    pub(crate) bridges: Vec<BridgeSession>,
+}
+
+impl Import {
+    /// See [`Translation::of_launch`].
+    pub(crate) fn new(
+        host: &dyn Host,
+        file: &Path,
+        working_directory: &Path,
+        target: Target<'_>,
+        launch: &Launch,
+    ) -> Result<Self, ImportError> {
         let mut setup = Setup::new(file, &lines::read(host, file, working_directory)?, launch)?;
         let mut draft = Draft {
             host,
@@ -81,6 +101,7 @@ impl Translation {
             None => database.with_file_name("flockmq"),
         });
         write(&mut draft, &setup, launch, target.http)?;
+        let bridges = bridge::write_all(&mut draft, &setup)?;
         let Draft { mut notes, files, text, .. } = draft;
         notes.sort_cold_by(|a, b| (&a.place, &a.text).cmp(&(&b.place, &b.text)));
         notes.dedup();
@@ -93,7 +114,9 @@ impl Translation {
         config.extend(data_dir.iter().map(|path| format!("\ndata_dir = {}\n", quoted_path(path))));
         config.push_str(&text);
         let session_expiry_seconds_max = general::session_expiry_seconds_max(&setup.general)?;
-        Ok(Self { config, notes, files, database, data_dir, session_expiry_seconds_max })
+        let translation =
+            Translation { config, notes, files, database, data_dir, session_expiry_seconds_max };
+        Ok(Self { translation, bridges })
     }
 }
 

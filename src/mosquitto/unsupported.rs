@@ -47,7 +47,6 @@ pub(super) const SWITCHES: &[(&str, bool, &str)] = &[
 
 /// The options of a bridge, besides those that begin with `bridge_`, `remote_` or `local_`.
 const BRIDGE: &[&str] = &[
-    "connection",
     "address",
     "addresses",
     "cleansession",
@@ -67,20 +66,20 @@ const BRIDGE: &[&str] = &[
     "username",
 ];
 
+pub(super) fn is_of_bridge(option: &str) -> bool {
+    BRIDGE.contains(&option) || ["bridge_", "remote_", "local_"].iter().any(|it| option.starts_with(it))
+}
+
 /// The note for an option without a counterpart; `None` if a node does what the line says.
 pub(super) fn explain(line: &Line) -> Result<Option<Note>, ImportError> {
     let option = line.option.as_str();
     if let Some((_, usual, text)) = SWITCHES.iter().find(|(name, ..)| *name == option) {
         return Ok((line.flag()? != *usual).then(|| line.note(Weight::Missing, text)));
     }
-    let is_bridge =
-        BRIDGE.contains(&option) || ["bridge_", "remote_", "local_"].iter().any(|it| option.starts_with(it));
     let text = match (option, REMARKS.iter().find(|(options, _)| options.contains(&option))) {
         ("log_dest", _) if line.word() == "topic" => "a node publishes no log below $SYS/broker/log",
         (_, Some((_, text))) => return Ok(Some(line.note(Weight::Remark, text))),
-        _ if is_bridge => {
-            "a node opens no bridges; a mosquitto that keeps the bridge can connect to the node"
-        }
+        _ if is_of_bridge(option) => "no connection stands before this line",
         ("http_dir", _) => "a listener serves no files",
         _ => "the option is unknown",
     };

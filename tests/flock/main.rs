@@ -63,6 +63,7 @@ mod managed_access;
 mod mapped_addresses;
 mod matrix;
 mod monitoring;
+mod mqtt_bridge;
 mod mutual_tls;
 mod narrowing;
 mod network;

@@ -44,6 +44,7 @@ pub(super) async fn connect(
                     settings.incoming.is_empty(),
                 )
             }
+            Err(failure) if !server.is_tls => (format!("{failure}; the port may need mqtts://"), false),
             Err(failure) => (failure.to_string(), false),
         };
         if !(std::mem::take(&mut connect.is_bridge) && may_be_ordinary) {

@@ -11,30 +11,30 @@ use super::{Made, adding, failed, shown, write_data, write_files};
 use crate::cli::console::{Failure, complain, say};
 use crate::cli::serve;
 use crate::config::{self, Config, Overrides};
-use crate::mosquitto::{Program, Running, Translation};
+use crate::mosquitto::{Import, Program, Running};
 use crate::node::Node;
 
 /// Runs as the node until it is stopped. With `is_forced`, probes that differ are only reported.
 pub(super) fn run(
-    translation: &Translation,
+    plan: &Import,
     config_file: &Path,
     running: &Running,
     is_forced: bool,
 ) -> Result<(), Failure> {
-    let mut made = Made::default();
+    let (translation, mut made) = (&plan.translation, Made::default());
     let mut rehearse = || {
         let config = write_files(translation, config_file, &mut made)?;
         check_ports(&config, running)?;
         let baseline = Baseline::take(config_file, is_forced)?;
         baseline.rehearse(config)?;
         translation.database.iter().try_for_each(|database| running.save(database)).map_err(failed)?;
-        write_data(translation, &mut Made::default()).map(|_| baseline)
+        write_data(plan, &mut Made::default()).map(|_| baseline)
     };
     let baseline = rehearse().map_err(|failure| adding(failure, "mosquitto is left running"))?;
     let program = running.program();
     say(format_args!("stopping mosquitto, process {}", running.id()))?;
     running.stop().map_err(failed)?;
-    match write_data(translation, &mut made) {
+    match write_data(plan, &mut made) {
         Ok(None) => {}
         // mosquitto has stopped, so the node must start even if nobody reads the output.
         Ok(Some((tally, true))) => _ = say(format_args!("imported {tally}")),
@@ -91,6 +91,8 @@ impl Baseline {
     fn rehearse(&self, mut config: Config) -> Result<(), Failure> {
         let spare = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         (config.data_dir, config.cluster, config.http.bind) = (None, None, spare);
+        // A bridge would take over the remote session of mosquitto's, and consume its messages.
+        config.bridges.clear();
         for listener in &mut config.server.listeners {
             (listener.carrier, listener.bind) = (Carrier::Tcp, spare);
         }

@@ -88,7 +88,7 @@ impl File {
     }
 
     fn contents(&self, expiry_seconds_max: Option<u32>) -> Contents {
-        Contents::at(moment(), &Database::parse(&self.bytes).unwrap(), expiry_seconds_max)
+        Contents::at(moment(), &Database::parse(&self.bytes).unwrap(), expiry_seconds_max, &[])
     }
 
     /// The numbers of the import, and the state that a node finds at its start.

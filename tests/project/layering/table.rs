@@ -144,6 +144,9 @@ pub(crate) const TABLE: &[Row] = &[
     row(
         "mosquitto",
         &[
+            all("bridges"),
+            all("workers"),
+            only("broker", &["WorkerAddress"]),
             all("tls"),
             all("auth"),
             all("storage"),

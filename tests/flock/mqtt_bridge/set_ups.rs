@@ -47,7 +47,7 @@ fn the_examples_work_as_printed() {
 #[test]
 fn the_test_names_the_step_of_each_wrong_set_up() {
     let (hub, [with_password, with_certificate]) = secured();
-    let strict = site("[[auth.rule]]\npermission = 'allow'\nuser = ['admin']".to_owned());
+    let strict = site("[[auth.rule]]\npermission = 'deny'".to_owned());
     let tls = |server: &str, ca: &str| format!("servers = ['mqtts://{server}']\ncafile = '{ca}/ca.crt'");
     for (keys, step, cause) in [
         (format!("servers = ['{}']", unused_address()), "TCP", "refused"),

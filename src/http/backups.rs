@@ -194,7 +194,7 @@ async fn ask(state: &State, node: NodeId, verb: &str, id: &str, body: &[u8]) -> 
     }
     let failed = |reason: &str| Refusal::new(StatusCode::BAD_GATEWAY, reason);
     let queries = state.cluster.as_ref().map(|cluster| cluster.queries()).filter(|it| it.can_ask(node));
-    let queries = queries.ok_or_else(|| failed("there is no link to it that carries sessions"))?;
+    let queries = queries.ok_or_else(|| failed("the link to it is down, or cluster.sessions is false"))?;
     if !queries.can_post(node) {
         return Err(failed(EARLIER));
     }

@@ -7,6 +7,7 @@ use flockmq_mqtt::codec::{PublishProperties, Qos};
 use flockmq_mqtt::message::{Message, MessageId, Publication, Tag};
 use flockmq_mqtt::session::{ClientId, Queued, Snapshot};
 use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
+use flockmq_runtime::workers::WORKER_PREFIX;
 use flockmq_storage::Moment;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -160,6 +161,12 @@ impl RecordStream {
 }
 
 impl SavedSession {
+    /// Whether this is the session of a bridge.
+    #[must_use]
+    pub fn is_worker(&self) -> bool {
+        self.client.starts_with(WORKER_PREFIX)
+    }
+
     /// The messages in flight.
     pub fn copies(&self) -> impl Iterator<Item = &SavedCopy> {
         self.inflight.iter().filter_map(|(_, copy)| copy.as_ref())

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use flockmq_cluster::{NodeId, Stamp};
 use flockmq_mqtt::session::{Copies, Delivery, QueueRoom, Will};
-use flockmq_runtime::workers::WORKER_PREFIX;
 use flockmq_storage::Moment;
 
 use super::parts::Parts;
@@ -40,7 +39,7 @@ impl SessionWriter {
         self.current = parts.clients.find(&id);
         match &self.current {
             // The worker has used Packet Identifiers of its own, so messages in flight go back into the queue.
-            Some(_) if saved.client.starts_with(WORKER_PREFIX) => {
+            Some(_) if saved.is_worker() => {
                 return saved.copies().try_for_each(|copy| self.append(at, copy, left_out));
             }
             Some(_) => {

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use flockmq_broker::backup::{Amount, BackupRecord, NodeCapacity};
+use flockmq_broker::backup::{Amount, BackupRecord, NodeCapacity, SavedSession};
 
 /// Places records. The same records always get the same nodes, so a dry run finds every lack of room.
 pub(super) struct Placement<'a> {
@@ -19,6 +19,8 @@ struct Load {
     /// The most messages, and the most bytes, of any client's queue.
     longest: Amount,
     queues: Amount,
+    /// The bytes of all queues, those of running workers included.
+    session_bytes: u64,
     retained: Amount,
     retained_payload: u64,
     delayed: Amount,
@@ -29,6 +31,7 @@ struct Load {
 /// The session whose records are passing.
 struct Current {
     node: usize,
+    is_worker: bool,
     /// The index among the node's workers, if the session is there already.
     worker: Option<usize>,
     queue: Amount,
@@ -55,14 +58,11 @@ impl<'a> Placement<'a> {
         let node = match (record, &mut self.current) {
             (BackupRecord::Queued(_), Some(current)) => {
                 add(&mut current.queue, bytes);
-                add(&mut self.loads[current.node].queues, bytes);
                 current.node
             }
             (BackupRecord::SessionEnd, _) => self.end_session()?,
             (BackupRecord::Queued(_) | BackupRecord::SessionLeft, _) | (_, Some(_)) => return None,
-            (BackupRecord::Session(session), None) => {
-                self.begin_session(&session.client, Amount { count: session.copies().count() as u64, bytes })
-            }
+            (BackupRecord::Session(session), None) => self.begin_session(session, bytes),
             // One node writes all rules, which keeps their order.
             (BackupRecord::Access(..) | BackupRecord::Shared(..), None) => 0,
             (BackupRecord::Ban(..), None) => return Some(all),
@@ -85,28 +85,37 @@ impl<'a> Placement<'a> {
         Some(node..node + 1)
     }
 
-    fn begin_session(&mut self, client: &str, inflight: Amount) -> usize {
+    fn begin_session(&mut self, session: &SavedSession, inflight_bytes: u64) -> usize {
+        let (client, is_worker) = (&session.client, session.is_worker());
+        let inflight = Amount { count: session.copies().count() as u64, bytes: inflight_bytes };
         let worker = self.capacities.iter().enumerate().find_map(|(node, capacity)| {
             let worker = capacity.workers.iter().position(|(name, _)| name == client)?;
-            Some(Current { node, worker: Some(worker), queue: inflight })
+            Some(Current { node, is_worker, worker: Some(worker), queue: inflight })
         });
         let current = worker.unwrap_or_else(|| {
             let node = self.sessions % self.loads.len();
             self.sessions += 1;
             self.loads[node].sessions += 1;
-            Current { node, worker: None, queue: Amount::default() }
+            Current { node, is_worker, worker: None, queue: Amount::default() }
         });
         self.current.insert(current).node
     }
 
     fn end_session(&mut self) -> Option<usize> {
-        let Current { node, worker, queue } = self.current.take()?;
+        let Current { node, is_worker, worker, queue } = self.current.take()?;
         let load = &mut self.loads[node];
-        let most = match worker {
-            Some(worker) => &mut load.workers[worker],
-            None => &mut load.longest,
-        };
-        *most = Amount { count: most.count.max(queue.count), bytes: most.bytes.max(queue.bytes) };
+        load.session_bytes += queue.bytes;
+        // A running worker has only limits of its own, and one without a bridge has only those of the node.
+        if let Some(worker) = worker {
+            load.workers[worker] = queue;
+            return Some(node);
+        }
+        let Load { queues, longest, .. } = load;
+        *queues = Amount { count: queues.count + queue.count, bytes: queues.bytes + queue.bytes };
+        if !is_worker {
+            *longest =
+                Amount { count: longest.count.max(queue.count), bytes: longest.bytes.max(queue.bytes) };
+        }
         Some(node)
     }
 
@@ -142,7 +151,7 @@ impl<'a> Placement<'a> {
     fn copy_bytes(&self, standby: usize) -> u64 {
         let owners =
             (0..self.loads.len()).filter(|node| *node != standby && 1 < self.capacities[*node].copies);
-        owners.map(|node| self.loads[node].queues.bytes + self.loads[node].delayed.bytes).max().unwrap_or(0)
+        owners.map(|node| self.loads[node].session_bytes + self.loads[node].delayed.bytes).max().unwrap_or(0)
     }
 }
 

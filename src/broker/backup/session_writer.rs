@@ -92,6 +92,8 @@ impl SessionWriter {
             out.set_queue_room(QueueRoom::Plenty);
             let before = session.pending();
             session.deliver(at.now, &mut Copies::of(&copy.message, at.now).named(copy.id), &delivery, out);
+            // Bridges have heard of this message when it was first queued.
+            drop(session.observations().map(std::mem::take));
             if before < session.pending() { Ok(()) } else { Err("has no room for its messages") }
         });
         client.flush();

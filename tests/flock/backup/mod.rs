@@ -1,5 +1,6 @@
 //! `flockmq backup`: a restored flock gives its clients everything that was acknowledged before the backup.
 
+mod bridges;
 mod contents;
 mod meanwhile;
 mod refusals;
@@ -68,14 +69,10 @@ fn run_in_steps(verb: &str, file: &Path, at: SocketAddr, mut before: impl FnMut(
     });
     loop {
         let mut stream = BufReader::new(listener.accept().unwrap().0);
-        let head: Vec<String> =
-            (&mut stream).lines().map(Result::unwrap).take_while(|it| !it.is_empty()).collect();
+        let (head, body) = read_request(&mut stream);
         if head.is_empty() {
             return running.join().unwrap();
         }
-        let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-        let mut body = vec![0; length.unwrap_or(0)];
-        stream.read_exact(&mut body).unwrap();
         if let Some(step) = serde_json::from_slice::<Value>(&body).unwrap_or_default()["step"].as_str() {
             before(&BackupStep::decode(&BASE64_STANDARD.decode(step).unwrap()).unwrap());
         }
@@ -84,6 +81,16 @@ fn run_in_steps(verb: &str, file: &Path, at: SocketAddr, mut before: impl FnMut(
             .unwrap();
         io::copy(&mut node, stream.get_mut()).unwrap();
     }
+}
+
+/// The lines of the head of an HTTP request, and its body.
+fn read_request(stream: &mut BufReader<TcpStream>) -> (Vec<String>, Vec<u8>) {
+    let head: Vec<String> =
+        (&mut *stream).lines().map(Result::unwrap).take_while(|it| !it.is_empty()).collect();
+    let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    let mut body = vec![0; length.unwrap_or(0)];
+    stream.read_exact(&mut body).unwrap();
+    (head, body)
 }
 
 #[track_caller]

@@ -13,6 +13,7 @@ use flockmq_storage::{self as storage, Store, Ticket, Turn};
 
 use crate::backup_watch::BackupWatch;
 use crate::counters::BrokerMetrics;
+use crate::event_queue::EventQueue;
 use crate::events::{content_of, is_of_worker};
 
 /// The node's metrics, cluster and store. Each feature has a clone.
@@ -20,6 +21,8 @@ use crate::events::{content_of, is_of_worker};
 pub(super) struct Context {
     pub(super) metrics: Arc<Metrics>,
     pub(super) counters: Arc<BrokerMetrics>,
+    /// The events that bridges want. Clients reach the queue through `metrics`, which saves each a pointer.
+    pub(super) events: Arc<EventQueue>,
     pub(super) backup_watch: Arc<BackupWatch>,
     /// `None` on a node that stands alone.
     pub(super) cluster: Option<Arc<Cluster>>,
@@ -35,6 +38,7 @@ impl Context {
     ) -> Self {
         Self {
             counters: Arc::new(BrokerMetrics::new(&metrics)),
+            events: Arc::clone(metrics.extension::<Arc<EventQueue>>()),
             backup_watch: Arc::default(),
             metrics,
             cluster,
@@ -114,7 +118,7 @@ impl Context {
         if publication.publisher.is_some_and(is_of_worker) {
             return;
         }
-        self.metrics.events.emit(EventKind::MessageDropped, Some(publication.topic.as_str()), || Event {
+        self.events.emit(EventKind::MessageDropped, Some(publication.topic.as_str()), || Event {
             client_id: publication.publisher.map(str::to_owned),
             message: Some(content_of(now, publication)),
             reason: Some(step.name().to_owned()),

@@ -19,6 +19,7 @@ pub mod compat;
 mod connect;
 mod context;
 mod counters;
+mod event_queue;
 mod events;
 mod grants;
 mod inbound;

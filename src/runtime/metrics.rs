@@ -13,8 +13,10 @@ mod level;
 mod spans;
 mod tls;
 
+use std::any::Any;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 
 pub use backlogs::BacklogMetrics;
@@ -36,7 +38,6 @@ pub use tls::{CertificateLabels, ServerLabel, TlsMetrics};
 
 use crate::black_box::BlackBox;
 use crate::incidents::Incidents;
-use crate::workers::EventQueue;
 
 /// `{reason="…"}`.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -84,8 +85,7 @@ pub struct Metrics {
     pub black_box: BlackBox,
     /// The messages that get OpenTelemetry spans.
     pub spans: Spans,
-    /// The events that bridges want.
-    pub events: EventQueue,
+    extension: OnceLock<Box<dyn Any + Send + Sync>>,
     /// The state of the certificates.
     pub tls: TlsMetrics,
     /// Slow subscribers.
@@ -169,7 +169,7 @@ impl Metrics {
             ledger: Ledger::new(&mut catalog.registry),
             spans: Spans::new(&mut catalog.registry),
             tls: TlsMetrics::new(&mut catalog.registry),
-            events: EventQueue::default(),
+            extension: OnceLock::new(),
             backlogs: BacklogMetrics::new(&mut catalog.registry),
             connections: catalog.register("connections", "Connected MQTT clients"),
             connects: catalog.register("connects", "CONNECTs that were accepted"),
@@ -283,6 +283,16 @@ impl Metrics {
             }
         }
         Ok(plain)
+    }
+
+    /// The one recorder of a higher crate, for code that has no other handle of its node. The first call creates it.
+    ///
+    /// # Panics
+    /// An earlier call has asked for another type.
+    #[doc(hidden)]
+    pub fn extension<T: Any + Default + Send + Sync>(&self) -> &T {
+        let extension = self.extension.get_or_init(|| Box::new(T::default()));
+        extension.downcast_ref().expect("a node's metrics have extensions of two types")
     }
 }
 

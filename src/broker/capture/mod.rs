@@ -115,13 +115,13 @@ impl Capture {
     pub(crate) fn set_bridges(&self, bridges: Vec<Arc<ConfiguredBridge>>) {
         let listeners = bridges.iter().map(|it| Arc::clone(&it.bridge)).collect();
         self.bridges.store(Arc::new(bridges));
-        self.context.metrics.events.set_bridges(listeners);
+        self.context.events.set_bridges(listeners);
     }
 
     /// Whether any bridge takes published messages.
     #[inline]
     pub(crate) fn is_on(&self) -> bool {
-        self.context.metrics.events.wants(EventKind::MessagePublish)
+        self.context.events.wants(EventKind::MessagePublish)
     }
 
     /// Copies an accepted message for the bridges that select it, in the caller's transaction.
@@ -157,11 +157,8 @@ impl Capture {
     /// Moves the emitted events into the queues of the bridges. No client may be locked.
     pub(crate) fn queue_events(&self, now: Instant, burst: &mut Burst) {
         let _transaction = self.context.transaction();
-        let dropped = self
-            .context
-            .metrics
-            .events
-            .drain(|event| self.copy_event(now, &self.bridges.load(), event, burst));
+        let dropped =
+            self.context.events.drain(|event| self.copy_event(now, &self.bridges.load(), event, burst));
         if 0 < dropped {
             self.context.metrics.dropped(DropReason::QueueFull).inc_by(dropped);
         }
@@ -200,7 +197,7 @@ impl Capture {
         };
         let event = Event {
             kind: EventKind::MessagePublish,
-            unix_ns: self.context.metrics.events.next_ns(),
+            unix_ns: self.context.events.next_ns(),
             client_id: publication.publisher.map(str::to_owned),
             user: user.map(|user| user.to_string()),
             address,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use flockmq_mqtt::session::{ClientId, QueueRoom, Session, Tally, Traffic};
 use flockmq_runtime::black_box::BlackBox;
 use flockmq_runtime::metrics::{Account, Arrival, Departure, DropReason, Fullness, Metrics, Place};
-use flockmq_runtime::workers::EventQueue;
+
+use crate::event_queue::EventQueue;
 
 /// One client's share of the gauges, subtracted on drop.
 pub(crate) struct QueueMetrics {
@@ -47,7 +48,7 @@ impl QueueMetrics {
     }
 
     pub(super) fn events(&self) -> &EventQueue {
-        &self.account.metrics().events
+        self.account.metrics().extension::<Arc<EventQueue>>()
     }
 
     /// Returns the ledger account, for copies that the broker adds or removes outside the session.

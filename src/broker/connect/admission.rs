@@ -344,7 +344,7 @@ impl Gatekeeper {
         user: Option<&str>,
         address: SocketAddr,
     ) {
-        self.context.metrics.events.emit(EventKind::ClientConnect, None, || Event {
+        self.context.events.emit(EventKind::ClientConnect, None, || Event {
             client_id: Some(
                 settings
                     .replaced_client_id(&Connect { user_name: user, ..connect.clone() })
@@ -361,7 +361,7 @@ impl Gatekeeper {
 
     /// Raises the event of a CONNECT that is refused.
     pub fn report_refusal(&self, who: Who<'_>, version: ProtocolVersion, reason: ReasonCode) {
-        self.context.metrics.events.emit(EventKind::ClientConnack, None, || Event {
+        self.context.events.emit(EventKind::ClientConnack, None, || Event {
             client_id: Some(who.client.to_owned()),
             user: who.user.map(str::to_owned),
             address: who.address,

@@ -79,7 +79,7 @@ impl FanOut {
         let (id, publication) = &self.accept(now, publication);
         // Retain before delivering: a replay must not send an older message after this one.
         let stamp = if publication.retain { self.retained.retain(now, publication) } else { None };
-        if self.context.metrics.events.wants(EventKind::MessagePublish) {
+        if self.context.events.wants(EventKind::MessagePublish) {
             return self.capture_and_send(now, *id, publication, publisher, stamp, burst);
         }
         self.send(now, *id, publication, stamp, burst)

@@ -388,7 +388,7 @@ impl SubscribeHandler {
     /// Raises the events of a SUBSCRIBE, before its filters are judged.
     pub(super) fn report_request(&self, client: &Client, filters: &[Result<Subscription, ReasonCode>]) {
         let kind = EventKind::ClientSubscribe;
-        if !self.context.metrics.events.wants(kind) {
+        if !self.context.events.wants(kind) {
             return;
         }
         for Subscription { filter, options, .. } in filters.iter().flatten() {

@@ -89,7 +89,7 @@ impl Wills {
     /// Queues the last events of a connection or session for the bridges. Like a Will, they then precede everything
     /// that the client does on another node.
     pub(super) fn publish_events(&self, now: Instant, client: &ClientId, burst: &mut Burst) {
-        if self.context.metrics.events.wants_any() {
+        if self.context.events.wants_any() {
             self.fan_out.capture.queue_events(now, burst);
             self.note_publish(client);
         }

@@ -145,7 +145,7 @@ impl Workers {
     }
 
     async fn pass_events_on(self: Arc<Self>, tasks: Tasks) {
-        while tasks.stopping().run_until_cancelled(self.context.metrics.events.emitted()).await.is_some() {
+        while tasks.stopping().run_until_cancelled(self.context.events.emitted()).await.is_some() {
             let mut burst = Burst::default();
             self.capture.queue_events(clock::now(), &mut burst);
             burst.flush(&self.context);

@@ -165,7 +165,7 @@ impl Supervisor {
                         witnesses.retain(|peer| *peer != known.id);
                         flock.is_first(&bridge.worker_for(None).address, &witnesses)
                     });
-                    let unix_ns = context.metrics.events.next_ns();
+                    let unix_ns = context.events.next_ns();
                     let event =
                         Event { kind: EventKind::NodeDown, unix_ns, node: known.name, ..Event::default() };
                     let (_transaction, mut burst) = (context.transaction(), Burst::default());

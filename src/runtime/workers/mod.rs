@@ -5,7 +5,6 @@
 //! selects the events, and talks to the other system.
 
 mod event;
-mod queue;
 mod session;
 
 use std::sync::Arc;
@@ -13,7 +12,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 pub use event::{Content, ContentProperties, Event, EventKind};
-pub use queue::EventQueue;
 pub use session::{FromBroker, SessionClosed, Settlement, ToBroker, WorkerSession};
 
 /// The first level of the Client Identifiers and topics of workers. Clients may not use it.

@@ -53,8 +53,9 @@ pub(crate) const BROKER: Folders = Folders {
         folder("context", &["backup_watch"]),
         folder("backup_watch", &[]),
         folder("counters", &[]),
+        folder("event_queue", &[]),
         folder("events", &[]),
         folder("settings", &[]),
     ],
-    open: &["clients", "clock_jump", "context", "counters", "events", "settings"],
+    open: &["clients", "clock_jump", "context", "counters", "event_queue", "events", "settings"],
 };

@@ -1,25 +1,23 @@
 //! The events of a node on their way to the queues of workers.
 //!
 //! Most events happen under a client's lock, where no other session may be locked. They wait here, in their order, until
-//! the broker takes them.
+//! `capture` takes them.
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
+use flockmq_runtime::net::clock;
+use flockmq_runtime::workers::{Bridge, Event, EventKind};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-
-use super::{Bridge, Event, EventKind};
-use crate::net::clock;
 
 /// The memory of waiting events from which further ones are dropped.
 const BYTES_MAX: usize = 64 << 20;
 
-/// The events that the broker has not taken yet.
+/// The events that have not been taken yet.
 #[derive(Default)]
-pub struct EventQueue {
+pub(crate) struct EventQueue {
     /// One bit for each kind that a bridge may select.
     kinds: AtomicU32,
     bridges: ArcSwap<Vec<Arc<dyn Bridge>>>,
@@ -41,7 +39,7 @@ struct Waiting {
 
 impl EventQueue {
     /// Sets the bridges for which events are collected.
-    pub fn set_bridges(&self, bridges: Vec<Arc<dyn Bridge>>) {
+    pub(crate) fn set_bridges(&self, bridges: Vec<Arc<dyn Bridge>>) {
         let wanted =
             EventKind::ALL.iter().filter(|kind| bridges.iter().any(|it| it.may_select(**kind, None)));
         let kinds = wanted.fold(0, |kinds, kind| kinds | (1 << *kind as u8));
@@ -51,21 +49,19 @@ impl EventQueue {
 
     /// Whether a bridge may select events of this kind. The check is one load.
     #[inline]
-    #[must_use]
-    pub fn wants(&self, kind: EventKind) -> bool {
+    pub(crate) fn wants(&self, kind: EventKind) -> bool {
         self.kinds.load(Ordering::Relaxed) & (1 << kind as u8) != 0
     }
 
     /// Whether a bridge may select any event.
     #[inline]
-    #[must_use]
-    pub fn wants_any(&self) -> bool {
+    pub(crate) fn wants_any(&self) -> bool {
         self.kinds.load(Ordering::Relaxed) != 0
     }
 
     /// Queues an event if a bridge may select it, and sets its kind and time. Never waits, so any lock may be held.
     #[inline]
-    pub fn emit(&self, kind: EventKind, topic: Option<&str>, describe: impl FnOnce() -> Event) {
+    pub(crate) fn emit(&self, kind: EventKind, topic: Option<&str>, describe: impl FnOnce() -> Event) {
         if self.wants(kind) && self.bridges.load().iter().any(|it| it.may_select(kind, topic)) {
             self.push(Event { kind, ..describe() });
         }
@@ -84,14 +80,14 @@ impl EventQueue {
     }
 
     /// Returns the time in nanoseconds since 1970. Each call returns a later time than the one before.
-    pub fn next_ns(&self) -> u64 {
+    pub(crate) fn next_ns(&self) -> u64 {
         self.last_ns.fetch_max(clock::unix_us().saturating_mul(1_000), Ordering::Relaxed);
         self.last_ns.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Hands the waiting events to `take`, and returns the number that were dropped for lack of room. Afterwards every
     /// event from before the call has been taken, by this thread or another.
-    pub fn drain(&self, take: impl FnMut(Event)) -> u64 {
+    pub(crate) fn drain(&self, take: impl FnMut(Event)) -> u64 {
         if self.unfinished.load(Ordering::Acquire) == 0 {
             return 0;
         }
@@ -104,14 +100,8 @@ impl EventQueue {
     }
 
     /// Waits until an event has been emitted since the last call.
-    pub async fn emitted(&self) {
+    pub(crate) async fn emitted(&self) {
         self.emitted.notified().await;
-    }
-}
-
-impl fmt::Debug for EventQueue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EventQueue").field("unfinished", &self.unfinished).finish_non_exhaustive()
     }
 }
 

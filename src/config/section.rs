@@ -211,7 +211,11 @@ impl Reader {
         {
             return Some(candidate.to_owned());
         }
-        let elsewhere = self.known.iter().find(|(_, keys)| keys.contains(&unknown.key.as_str()));
+        // Bridges repeat the names of many keys, so their sections are preferred only within a bridge.
+        let elsewhere = self.known.iter().filter(|(_, keys)| keys.contains(&unknown.key.as_str()));
+        let elsewhere = elsewhere.min_by_key(|(section, _)| {
+            section.starts_with("bridge") != unknown.section.starts_with("bridge")
+        });
         elsewhere.map(|(section, _)| join(section, &unknown.key))
     }
 }

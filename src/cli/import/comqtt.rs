@@ -14,7 +14,7 @@ use crate::node;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   flockmq import comqtt redis://127.0.0.1:6379/0 --to /var/lib/flockmq
-  flockmq import comqtt rediss://redis.example.org --password-file secret --prefix site7 --to /var/lib/flockmq
+  flockmq import comqtt rediss://redis.example.org --password-file secret --to data
 
 Stop comqtt first. Redis is only read. Everything that is not taken is counted on stderr.")]
 pub(super) struct Arguments {

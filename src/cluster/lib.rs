@@ -60,7 +60,7 @@ use self::access::driver::AccessDriver;
 pub use self::access::driver::{AccessEdit, AccessRegistry, Confirmation, Freshness};
 pub use self::access::{AccessEntry, TableFull};
 pub use self::admin::explain::{Hop, HopRoute};
-pub use self::admin::ports::PortProbe;
+pub use self::admin::ports::{PortProbe, PortProblem};
 use self::admin::remote_query::driver::QueryDriver;
 pub use self::admin::remote_query::{Answer, QueryHandler, QueryMethod, RemoteQuery};
 pub use self::admin::route_listing::{RouteCursor, RouteListing};

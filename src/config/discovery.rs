@@ -77,13 +77,21 @@ pub(super) fn seed(node: &Node) -> Fit<String> {
     let text = text(node)?;
     match Seed::parse(&text)? {
         Some(_) => Ok(text),
-        None if text.contains('/') => {
+        None if text.contains('/') || has_prefix(&text) => {
             Err("expected host:port, or a seed that begins with srv:, etcd:, k8s: or mcast:"
                 .to_owned()
                 .into())
         }
         None => peer_address(node),
     }
+}
+
+/// Whether something precedes `host:port` that is not part of an IPv6 address.
+fn has_prefix(seed: &str) -> bool {
+    let is_ipv6 = seed.starts_with('[')
+        || seed.contains("::")
+        || seed.chars().all(|c| c == ':' || c.is_ascii_hexdigit());
+    1 < seed.matches(':').count() && !is_ipv6
 }
 
 /// The value of `cluster.advertise`: `"auto"`, `host:port`, or a host, which gets `listen_port`.

@@ -1,4 +1,5 @@
-//! Hints for lines that are not valid TOML. No hint includes a value, which might be a secret.
+//! Hints for lines that are not valid TOML, and for keys of other brokers. No hint includes a value, which might be a
+//! secret.
 
 /// Quotation marks that word processors and phones write.
 const TYPOGRAPHIC: &[char] = &['“', '”', '„', '‟', '‘', '’', '‚', '«', '»', '″'];
@@ -94,6 +95,28 @@ pub(super) fn hint(line: &str) -> Option<&'static str> {
         }
         _ => None,
     }
+}
+
+/// The setting that takes the place of a discovery key of EMQ or EMQX.
+pub(super) fn counterpart(section: &str, key: &str) -> Option<&'static str> {
+    Some(match (section, key) {
+        ("cluster", "seeds" | "static") | ("cluster.dns", "name") => {
+            r#"cluster.node_address = ["HOST:PORT"]"#
+        }
+        ("cluster", "discovery" | "discovery_strategy") => {
+            "cluster.node_address, whose seeds are host:port or begin with srv:, etcd:, k8s: or mcast:"
+        }
+        ("cluster.dns", "record_type") => r#"cluster.node_address = ["NAME:PORT"] or ["srv:NAME"]"#,
+        ("cluster.etcd", "server" | "prefix") => r#"cluster.node_address = ["etcd:http://HOST:PORT/PREFIX"]"#,
+        ("cluster.etcd", "node_ttl") => "cluster.etcd.ttl",
+        ("cluster.k8s", "namespace" | "service_name") => {
+            r#"cluster.node_address = ["k8s:NAMESPACE/SERVICE"]"#
+        }
+        ("cluster.k8s", "apiserver") => "cluster.k8s.server",
+        ("cluster.mcast", "addr" | "ports") => r#"cluster.node_address = ["mcast:ADDRESS:PORT"]"#,
+        ("cluster.mcast", "iface") => "cluster.mcast.interface",
+        _ => return None,
+    })
 }
 
 /// Whether a backslash begins something that is no escape of TOML, as in a regular expression.

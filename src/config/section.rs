@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::error::{ConfigError, Origin};
+use super::hints::counterpart;
 use super::kind::{Fit, SIZE_MAX, capped_bytes, integer, or_auto, show_bytes, table, text};
 use super::tree::{Node, Table, Value, parse_value};
 
@@ -169,6 +170,9 @@ impl Reader {
     /// The text that follows "unknown key", if the likely mistake is known.
     fn remedy(&self, unknown: &Unknown) -> Option<String> {
         let Unknown { section, key, origin, .. } = unknown;
+        if let Some(setting) = counterpart(section, key) {
+            return Some(format!(", use {setting}"));
+        }
         let is_in_file = matches!(origin, Origin::File { .. });
         if let Some(nearest) = self.nearest(unknown) {
             let belongs_on_top = is_in_file && nearest == *key && self.known.get("")?.contains(&key.as_str());
@@ -340,8 +344,11 @@ impl Section {
 
     fn note_form(&mut self, key: &str, node: &Node, wanted: TypeId, fits: &dyn Fn(&Node) -> bool) {
         let quoted = |text: &str| Node { value: Value::String(text.to_owned()), origin: Origin::Default };
+        // Some keys yield the contents of their file instead of its path.
+        let is_path = key.ends_with("_file")
+            || [TypeId::of::<PathBuf>(), TypeId::of::<Option<PathBuf>>()].contains(&wanted);
         let form = match &node.value {
-            _ if wanted == TypeId::of::<PathBuf>() => KeyForm::Path,
+            _ if is_path => KeyForm::Path,
             Value::Text(text) if fits(&quoted(text)) => KeyForm::Scalar,
             Value::Text(_) => KeyForm::Compound,
             _ => return,

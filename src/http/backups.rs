@@ -23,6 +23,7 @@ use utoipa::ToSchema;
 
 use super::audit::Entry;
 use super::changes::{Body, Refusal, allow, permit};
+use super::node_labels::NodeLabels;
 use super::openapi::{Routes, serve};
 use super::settings::BODY_BYTES_MAX;
 use super::state::State;
@@ -70,7 +71,7 @@ struct BackupJob {
 struct BackupNode {
     /// The node's id.
     id: NodeId,
-    /// The node's name.
+    /// The node's name, with its short id if the name is shared.
     name: String,
 }
 
@@ -90,16 +91,19 @@ async fn open_job(
     if ![CREATE, RESTORE].contains(&action.as_str()) {
         return Err(Refusal::wrong("action is create or restore"));
     }
-    let own = BackupNode { id: state.identity.id, name: state.identity.name.clone() };
+    let labels = NodeLabels::new(state.cluster.as_deref());
+    let own = BackupNode { id: state.identity.id, name: labels.of(state.identity.id, &state.identity.name) };
     let mut job =
         BackupJob { id: format!("{:032x}", rand::random::<u128>()), nodes: vec![own], left: Vec::new() };
-    for NodeStatus { id, name, state, .. } in peers(&state) {
+    for NodeStatus { id, name: bare, state, .. } in peers(&state) {
+        let name = labels.of(id, &bare);
         match state {
             "live" => job.nodes.push(BackupNode { id, name }),
             "left" => job.left.push(BackupNode { id, name }),
             "down" => {
+                let word = if name == bare { bare } else { id.short() };
                 let error =
-                    format!("{name} is down: start it, or give it up with `flockmq cluster forget {name}`");
+                    format!("{name} is down: start it, or give it up with `flockmq cluster forget {word}`");
                 return Err(Refusal::new(StatusCode::BAD_GATEWAY, error));
             }
             _ => return Err(Refusal::new(StatusCode::CONFLICT, format!("{name} is {state}"))),

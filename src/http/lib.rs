@@ -32,6 +32,7 @@ mod logins;
 mod merge;
 mod messages;
 mod monitor;
+mod node_labels;
 mod openapi;
 mod origin;
 mod publish;

@@ -26,7 +26,7 @@ use super::doctor::NodeExaminer;
 use super::http_files::{self, HttpFiles};
 use super::identity_api::IdentityApi;
 use super::identity_sources::{self, ChainInForce};
-use super::invitation::NodeInviter;
+use super::invitation::{NodeInviter, keep_members};
 use super::managed_access::ManagedAccess;
 use super::reload::{self, ConfigInForce, Process, Reloader};
 use super::start_notes::{self, LOG_TARGET};
@@ -304,6 +304,9 @@ impl Running<'_> {
         cluster.set_http(http_address);
         cluster.access().set_registry(registry);
         cluster.start(Arc::clone(self.broker) as Arc<dyn Inbound>);
+        if let Some(data_dir) = &self.base.config.data_dir {
+            keep_members(data_dir, cluster, &self.base.tasks);
+        }
     }
 
     /// Starts the listeners, which accept until `closing` is cancelled, and the timers of traces and of the broker.

@@ -23,6 +23,22 @@ fn check_environment(text: &str, environment: &[(&str, &str)], expected: &str) {
 }
 
 #[test]
+fn discovery_settings_of_other_brokers_get_a_hint() {
+    for (line, hint) in [
+        ("node_address = ['dns:host:7946']", "begins with srv:, etcd:, k8s: or mcast:"),
+        ("node_address = ['fd00::1:7946']", "must be in brackets"),
+        ("seeds = []", "use cluster.node_address"),
+        ("discovery = 'etcd'", "use cluster.node_address"),
+        ("etcd.server = 'x'", "etcd:http://HOST:PORT/PREFIX"),
+        ("etcd.node_ttl = '1m'", "use cluster.etcd.ttl"),
+        ("mcast.iface = 'lo'", "use cluster.mcast.interface"),
+    ] {
+        let error = load_with(&format!("[cluster]\n{line}"), &[], &Overrides::default()).expect_err(line);
+        assert!(error.contains(hint), "{line}: {error}");
+    }
+}
+
+#[test]
 fn an_unknown_key_comes_with_the_nearest_name() {
     check(
         "[cluster]\nname = \"flock\"\nlisen = \"127.0.0.1:7946\"\n",

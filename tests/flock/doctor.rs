@@ -118,6 +118,37 @@ fn the_faults_of_another_node_are_found_from_the_first() {
 }
 
 #[test]
+fn another_secret_is_not_taken_for_a_closed_port() {
+    let (terminal, first, second) = (Terminal::new(), Ports::new(), Ports::new());
+    terminal.save("right", "the-secret-of-the-first-node");
+    terminal.save("wrong", "the-secret-of-the-second-node");
+    let _first = first.start(&terminal, &format!("flockmq serve --secret-file right {}", first.flags()));
+    let command = format!("flockmq serve --secret-file wrong --seed {} {}", first.cluster, second.flags());
+    let _second = second.start(&terminal, &command);
+    wait_findings(second.http, &[("critical tcp", "answers, but the handshake fails")]);
+    assert_has(
+        &terminal.fail(&format!("flockmq doctor --node {} >&2", second.http)),
+        "Give both nodes the same secret",
+    );
+}
+
+#[test]
+fn reports_tell_nodes_of_one_name_apart() {
+    let (terminal, first, second) = (Terminal::new(), Ports::new(), Ports::new());
+    let serve = format!("flockmq serve --name vm --seed {}", first.cluster);
+    let _nodes = [&first, &second].map(|ports| ports.start(&terminal, &format!("{serve} {}", ports.flags())));
+    terminal.run(&format!("flockmq cluster wait --converged --nodes 2 --node {}", first.http));
+    let backup = terminal.run(&format!("flockmq backup create flock.backup --node {}", first.http));
+    for ports in [&first, &second] {
+        let answer = crate::support::http::get(ports.http, "/api/v1/cluster").expect("an answer");
+        let status: Value = serde_json::from_str(&answer.body).expect("JSON");
+        let label = format!("vm ({:.8})", status["id"].as_str().expect("an id"));
+        assert_has(&backup, &label);
+        wait_findings(first.http, &[("note disk", label.as_str())]);
+    }
+}
+
+#[test]
 fn without_a_node_the_machine_and_the_file_are_checked() {
     let (terminal, Ports { mqtt, cluster, http }, seed) = (Terminal::new(), Ports::new(), free_port());
     let disk = rustix::fs::statvfs(terminal.path("")).expect("a disk");

@@ -262,3 +262,43 @@ fn a_client_key_is_named_and_not_copied() {
     terminal.fail("grep -r 'PRIVATE KEY' */invited");
     assert_has(&terminal.run("cat */invited/flockmq.toml"), "certs/server.key");
 }
+
+#[test]
+fn invited_nodes_find_each_other_again_without_their_only_seed() {
+    let (terminal, second, third) = (Terminal::new(), Ports::new(), Ports::new());
+    let (first, inviter) = first_node(&terminal, "", "--data-dir first");
+    let invited = [(&second, "second"), (&third, "third")];
+    let nodes = invited.map(|(ports, data)| {
+        let (line, _) = invite(&terminal, &format!("flockmq invite --node {}", first.http));
+        // Nodes that are invited at the same moment have only this seed.
+        ports.start(&terminal, &format!("{line} {} -d {data} --seed {}", ports.flags(), first.cluster))
+    });
+    let recorded = || std::fs::read_to_string(terminal.path("second/invited/members")).unwrap_or_default();
+    wait_until("both peers are recorded", PATIENCE, recorded, |text| text.lines().count() == 2);
+    drop((inviter, nodes));
+
+    let _nodes = invited.map(|(ports, data)| ports.start(&terminal, &format!("flockmq serve -d {data}")));
+    terminal.run(&format!("flockmq cluster wait --converged --nodes 2 --node {}", second.http));
+    let seeds = terminal.run(&format!("flockmq cluster seeds --node {}", second.http));
+    assert!(!seeds.contains(&third.cluster.to_string()), "{seeds}");
+}
+
+#[test]
+fn files_for_other_systems_travel_and_a_note_has_the_number_of_its_seed() {
+    let (terminal, elsewhere, second) = (Terminal::new(), Terminal::new(), Ports::new());
+    let closed = format!("http://127.0.0.1:{}", free_port());
+    terminal.save("signing", "whsec_c2lnbnMgZWFjaCByZXF1ZXN0");
+    terminal.save("headers", "x-key: value");
+    let config = format!(
+        "[[webhook]]\nname = 'hook'\nurl = '{closed}/hook'\nsource = 't'\nsecret_file = 'signing'\n\
+         [[auth.source]]\ntype = 'http'\nurl = '{closed}/login'\nheaders_file = 'headers'\n"
+    );
+    terminal.save("node.toml", &config);
+    let flags = format!("--config node.toml --data-dir first --seed etcd:{closed}/flock");
+    let (first, _first) = first_node(&terminal, "", &flags);
+    let (line, notes) = invite(&terminal, &format!("flockmq invite --node {}", first.http));
+    assert_has(&notes, "cluster.node_address.0 names a server on loopback");
+    let _second = second.start(&elsewhere, &format!("{line} {}", second.flags()));
+    assert_eq!(elsewhere.run("cat */invited/*secret_file"), terminal.read("signing"));
+    assert_eq!(elsewhere.run("cat */invited/*headers_file"), terminal.read("headers"));
+}

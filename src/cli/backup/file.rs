@@ -55,9 +55,7 @@ enum Mark {
 
 impl BackupWriter {
     pub(super) fn create(path: &Path, created_ms: u64) -> Result<Self, String> {
-        if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
-            return Err(format!("cannot write {}: it is not a regular file", path.display()));
-        }
+        check_replaceable(path).map_err(|error| unwritable(path, &error))?;
         let draft = path.with_added_extension(format!("{:08x}.partial", rand::random::<u32>()));
         let mut options = File::options();
         #[cfg(unix)]
@@ -144,6 +142,20 @@ impl Drop for BackupWriter {
     fn drop(&mut self) {
         _ = fs::remove_file(&self.draft); // A complete draft has been renamed.
     }
+}
+
+/// Only an empty file or an earlier backup may be replaced.
+fn check_replaceable(path: &Path) -> io::Result<()> {
+    let Ok(found) = fs::metadata(path) else { return Ok(()) };
+    if !found.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    let mut head = Vec::new();
+    File::open(path)?.take(MAGIC.len() as u64).read_to_end(&mut head)?;
+    if head.is_empty() || head.starts_with(MAGIC) {
+        return Ok(());
+    }
+    Err(io::Error::other("it exists and is not a backup: give another name, or remove it"))
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> String {

@@ -42,7 +42,7 @@ enum Command {
 
 The file has everything that was acknowledged before the command began. It holds payloads and password hashes.")]
     Create {
-        /// The file to write; an existing one is replaced once the backup is complete
+        /// The file to write; an earlier backup there is replaced once the new one is complete
         file: PathBuf,
     },
     /// Restore a backup into a running, empty flock of any size
@@ -57,13 +57,19 @@ The whole file and the limits of the nodes are checked first. The nodes then ref
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let (Command::Create { file } | Command::Restore { file }) = &arguments.command;
+    if file.as_os_str() == "-" {
+        return Err(Failure::new(
+            "a backup cannot go through stdin or stdout: give the name of a file instead of -",
+        ));
+    }
     let (address, runtime) = (arguments.target.address()?, runtime()?);
-    let (file, verb, summary) = match &arguments.command {
+    let (verb, summary) = match &arguments.command {
         Command::Create { file } => {
-            (file, "backed up", runtime.block_on(create::run(&address, file, arguments.timeout)))
+            ("backed up", runtime.block_on(create::run(&address, file, arguments.timeout)))
         }
         Command::Restore { file } => {
-            (file, "restored", runtime.block_on(restore::run(&address, file, arguments.timeout)))
+            ("restored", runtime.block_on(restore::run(&address, file, arguments.timeout)))
         }
     };
     show(&summary.map_err(Failure::new)?, file, verb, arguments.json)

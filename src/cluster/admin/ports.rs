@@ -6,11 +6,22 @@ use flockmq_runtime::net::clock::now;
 use tokio::time::timeout;
 
 use crate::context::Context;
+use crate::link::endpoint::DialError;
+use crate::link::handshake::HandshakeError;
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
 
 /// Shorter than the time for which a node waits for the answer of a peer that probes.
 const PROBE_MAX: Duration = Duration::from_secs(2);
+
+/// The reason why no node of this cluster answers at an address.
+#[derive(Debug)]
+pub enum PortProblem {
+    /// The connection fails, breaks or stays silent.
+    Unreachable(String),
+    /// A program takes the connection, and the handshake with it fails.
+    Handshake(String),
+}
 
 /// Tests ports, and changes nothing at the other end.
 pub struct PortProbe<'a> {
@@ -23,10 +34,15 @@ impl PortProbe<'_> {
     ///
     /// # Errors
     /// The reason why the connection or the handshake has failed.
-    pub async fn identify(&self, address: &str) -> Result<NodeId, String> {
+    pub async fn identify(&self, address: &str) -> Result<NodeId, PortProblem> {
         let asked = timeout(PROBE_MAX, self.context.endpoint.ask(address)).await;
-        let hello = asked.map_err(|_| format!("no answer within {PROBE_MAX:?}"))?;
-        hello.map(|hello| hello.node).map_err(|error| error.to_string())
+        let hello = asked.map_err(|_| PortProblem::Unreachable(format!("no answer within {PROBE_MAX:?}")))?;
+        hello.map(|hello| hello.node).map_err(|error| match &error {
+            DialError::Handshake(cause) if !matches!(cause, HandshakeError::Io(_)) => {
+                PortProblem::Handshake(error.to_string())
+            }
+            _ => PortProblem::Unreachable(error.to_string()),
+        })
     }
 
     /// The time since the peer's last gossip heartbeat, if that is overdue.

@@ -108,7 +108,7 @@ impl Inheritance {
         Self { settings, needed: self.needed.clone(), ..Self::default() }
     }
 
-    fn take_cluster(&mut self, config: &Config, mut seeds: Vec<String>) -> Result<(), String> {
+    fn take_cluster(&mut self, config: &Config, members: Vec<String>) -> Result<(), String> {
         let cluster = config.cluster.as_ref().filter(|it| it.tls.is_none()).ok_or(
             "this flock admits nodes by [cluster.tls], and private keys do not travel: issue a certificate for the \
              new node, and start it with a copy of this node's configuration file",
@@ -122,9 +122,12 @@ impl Inheritance {
             }
         }
         let configured = get(&self.settings, "cluster.node_address").and_then(toml::Value::as_array);
-        for seed in configured.into_iter().flatten().filter_map(toml::Value::as_str) {
-            if seeds.iter().all(|known| known != seed) {
-                seeds.push(seed.to_owned());
+        // The configured seeds come first, so that a note names them by their numbers in this node's file.
+        let mut seeds: Vec<String> =
+            configured.into_iter().flatten().filter_map(toml::Value::as_str).map(str::to_owned).collect();
+        for member in members {
+            if !seeds.contains(&member) {
+                seeds.push(member);
             }
         }
         set(&mut self.settings, "cluster.node_address", seeds.into());

@@ -19,6 +19,7 @@ use utoipa::ToSchema;
 pub use self::finding::{Finding, Severity};
 use super::changes::Refusal;
 use super::flock::{Audience, NODE, SCOPE, Unreachable};
+use super::node_labels::NodeLabels;
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
 use super::state::State;
@@ -116,42 +117,51 @@ async fn examine_self(state: &State) -> (ExaminedNode, Vec<Finding>) {
     findings.extend(of_machine.flatten().unwrap_or_default());
     let (node_id, version) = (state.identity.id, VERSION.to_owned());
     let node = ExaminedNode { node: name.clone(), node_id, version, began_ms, ended_ms: clock::unix_ms() };
-    (node, findings.into_iter().map(|it| it.at(name)).collect())
+    let label = NodeLabels::new(state.cluster.as_deref()).of(node_id, name);
+    (node, findings.into_iter().map(|it| it.at(&label)).collect())
 }
 
 async fn examine_peers(state: &State, audience: &Audience) -> (Vec<ExaminedNode>, Vec<Finding>) {
-    let (own, asked_ms) = (&state.identity.name, clock::unix_ms());
+    let labels = NodeLabels::new(state.cluster.as_deref());
+    let (own, asked_ms) = (labels.of(state.identity.id, &state.identity.name), clock::unix_ms());
     let (replies, mut unreachable) = audience.ask_timed(&QueryMethod::Get, "/api/v1/doctor").await;
     let (mut nodes, mut findings) = (Vec::new(), Vec::new());
     for (reply, at) in replies {
+        let label = labels.of(reply.id, &reply.name);
         match Diagnosis::deserialize(&reply.value) {
             Ok(theirs) => {
                 let answered_ms = monitor::unix_ms_of(at, clock::both());
                 for node in theirs.nodes {
-                    findings.push(compare_clocks(own, &node, asked_ms, answered_ms).at(&node.node));
-                    findings.push(compare_versions(own, &node.version).at(&node.node));
+                    findings.push(compare_clocks(&own, &node, asked_ms, answered_ms).at(&label));
+                    findings.push(compare_versions(&own, &node.version).at(&label));
                     nodes.push(node);
                 }
                 findings.extend(theirs.findings.into_iter().chain(theirs.passed));
             }
             Err(_) if reply.status == StatusCode::NOT_FOUND => {
-                findings
-                    .push(compare_versions(own, "an earlier release without these checks").at(&reply.name));
+                findings.push(compare_versions(&own, "an earlier release without these checks").at(&label));
             }
             Err(_) => unreachable.push(Unreachable::refused(&reply)),
         }
     }
-    for Unreachable { name, reason, .. } in unreachable {
+    for Unreachable { id, name, reason, .. } in unreachable {
         let text = format!("The node has not checked itself: {reason}.");
         let remedy = "Run `flockmq doctor --config FILE` on its machine.";
-        findings.push(Finding::new("node", Severity::Critical, text, remedy).at(&name));
+        findings.push(Finding::new("node", Severity::Critical, text, remedy).at(&labels.of(id, &name)));
     }
     (nodes, findings)
 }
 
 async fn examine_flock(state: &State, audience: &Audience) -> Vec<Finding> {
-    let ((nodes, _), mut findings) =
+    let ((mut nodes, _), mut findings) =
         tokio::join!(configuration::gather(state, audience), monitor::as_findings(state));
+    let labels = NodeLabels::new(state.cluster.as_deref());
+    for node in &mut nodes {
+        if let Ok(id) = NodeId::deserialize(&node["node_id"]) {
+            let label = labels.of(id, node["node"].as_str().unwrap_or_default());
+            node["node"] = Value::String(label);
+        }
+    }
     // Certificates have a check of their own.
     findings.retain(|it| it.subject != "certificate");
     findings.extend(state.examiner.as_ref().map(|it| it.compare(nodes)).unwrap_or_default());

@@ -2,15 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use flockmq_cluster::{Cluster, NodeStatus};
+use flockmq_cluster::{Cluster, NodeStatus, PortProblem};
 use futures_util::future::join_all;
 
 use super::finding::{Finding, Severity};
+use crate::node_labels::NodeLabels;
 
 /// Most addresses of seeds that are tried besides those of the peers.
 const SEEDS_MAX: usize = 64;
-const OPEN_TCP: &str = "Start that node, or let TCP through to that port. It needs the same `cluster.name` and \
-                        secret, and a `cluster.advertise` that its peers reach.";
+const OPEN_TCP: &str = "Start that node, or let TCP through to that port. It needs a `cluster.advertise` that its \
+                        peers reach.";
+const MATCH_PROOF: &str = "Give both nodes the same secret and `cluster.name`, or certificates that the other trusts, \
+                           and check that the address is a cluster port.";
 const OPEN_UDP: &str = "Let UDP through between the cluster ports, both ways.";
 
 pub(super) async fn examine(cluster: Option<&Cluster>) -> Vec<Finding> {
@@ -19,8 +22,9 @@ pub(super) async fn examine(cluster: Option<&Cluster>) -> Vec<Finding> {
     let peers: Vec<&NodeStatus> = nodes.iter().filter(|it| !it.is_self && it.state != "left").collect();
     let mut seeds: BTreeSet<String> = cluster.seeds().into_iter().flat_map(|seed| seed.addresses).collect();
     seeds.retain(|seed| nodes.iter().all(|node| node.address != *seed));
+    let labels = NodeLabels::new(Some(cluster));
     let (of_peers, of_seeds) = tokio::join!(
-        join_all(peers.iter().map(|peer| of_peer(cluster, peer))),
+        join_all(peers.iter().map(|peer| of_peer(cluster, peer, &labels))),
         join_all(seeds.iter().take(SEEDS_MAX).map(|seed| of_seed(cluster, seed, &nodes))),
     );
     let mut findings: Vec<Finding> = of_peers.into_iter().chain(of_seeds).flatten().collect();
@@ -31,19 +35,26 @@ pub(super) async fn examine(cluster: Option<&Cluster>) -> Vec<Finding> {
     findings
 }
 
-async fn of_peer(cluster: &Cluster, peer: &NodeStatus) -> Option<Finding> {
-    let (NodeStatus { name, address, .. }, ports) = (peer, cluster.ports());
+async fn of_peer(cluster: &Cluster, peer: &NodeStatus, labels: &NodeLabels) -> Option<Finding> {
+    let (name, address, ports) = (labels.of(peer.id, &peer.name), &peer.address, cluster.ports());
     let problem = match ports.identify(address).await {
         Ok(id) if id == peer.id => {
             let seconds = ports.gossip_overdue(peer.id)?.as_secs();
             let text = format!("{name} answers TCP at {address}, but has sent no gossip for {seconds} s.");
-            return Some(no_gossip(cluster, text).about(name));
+            return Some(no_gossip(cluster, text).about(&name));
         }
-        Ok(_) => "another node answers there".to_owned(),
+        Ok(_) => PortProblem::Unreachable("another node answers there".to_owned()),
         Err(problem) => problem,
     };
-    let text = format!("{name} cannot be reached by TCP at {address}: {problem}.");
-    Some(Finding::new("tcp", Severity::Critical, text, OPEN_TCP).about(name))
+    let (text, remedy) = match problem {
+        PortProblem::Unreachable(why) => {
+            (format!("{name} cannot be reached by TCP at {address}: {why}."), OPEN_TCP)
+        }
+        PortProblem::Handshake(why) => {
+            (format!("{name} answers at {address}, but the handshake fails: {why}."), MATCH_PROOF)
+        }
+    };
+    Some(Finding::new("tcp", Severity::Critical, text, remedy).about(&name))
 }
 
 async fn of_seed(cluster: &Cluster, seed: &str, nodes: &[NodeStatus]) -> Option<Finding> {
@@ -53,8 +64,16 @@ async fn of_seed(cluster: &Cluster, seed: &str, nodes: &[NodeStatus]) -> Option<
         Err(problem) => {
             let has_joined = nodes.iter().any(|node| !node.is_self && node.state == "live");
             let severity = if has_joined { Severity::Warning } else { Severity::Critical };
-            let text = format!("The seed {seed} cannot be reached by TCP: {problem}.");
-            let remedy = format!("{OPEN_TCP} If it is gone for good, remove it from `cluster.node_address`.");
+            let (text, remedy) = match problem {
+                PortProblem::Unreachable(why) => (
+                    format!("The seed {seed} cannot be reached by TCP: {why}."),
+                    format!("{OPEN_TCP} If it is gone for good, remove it from `cluster.node_address`."),
+                ),
+                PortProblem::Handshake(why) => (
+                    format!("The seed {seed} answers, but the handshake fails: {why}."),
+                    MATCH_PROOF.to_owned(),
+                ),
+            };
             Finding::new("tcp", severity, text, &remedy)
         }
     };

@@ -16,6 +16,7 @@ use super::reports::refresh;
 use crate::changes::Refusal;
 use crate::doctor::{Finding, Severity};
 use crate::flock::Unreachable;
+use crate::node_labels::NodeLabels;
 use crate::openapi::{Routes, serve};
 use crate::query::Query;
 use crate::state::State;
@@ -53,9 +54,12 @@ async fn list(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result
 
 /// The alarms of all nodes, as findings of the doctor.
 pub(crate) async fn as_findings(state: &State) -> Vec<Finding> {
+    let labels = NodeLabels::new(state.cluster.as_deref());
     let finding = |alarm: Alarm| {
         let severity = if alarm.severity == "critical" { Severity::Critical } else { Severity::Warning };
-        Finding::new("alarm", severity, alarm.text, &alarm.remedy).at(&alarm.node).about(&alarm.name)
+        Finding::new("alarm", severity, alarm.text, &alarm.remedy)
+            .at(&labels.of(alarm.node_id, &alarm.node))
+            .about(&alarm.name)
     };
     AlarmList::new(state, refresh(state, PATIENCE).await).alarms.into_iter().map(finding).collect()
 }

@@ -1,6 +1,7 @@
 //! Invitations at the node that makes them. `invited` is the other end.
 
 mod invited;
+mod members;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,6 +15,7 @@ use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::invited::Invited;
+pub(super) use self::members::keep_members;
 use super::reload::ConfigInForce;
 use crate::config::{Config, Inheritance};
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use flockmq_broker::backup::{BackupStep, ExportStep, ImportStep};
 
@@ -113,7 +113,8 @@ fn death_of_a_node_fails_a_backup_and_keeps_the_earlier_file() {
     let mut flock = Flock::start(2);
     let directory = tempfile::tempdir().unwrap();
     let (file, at) = (directory.path().join("flock.backup"), flock.nodes[0].http());
-    fs::write(&file, "earlier").unwrap();
+    run("create", &file, &flock.nodes[0]);
+    let earlier = fs::read(&file).unwrap();
     let output = run_in_steps("create", &file, at, |step| {
         if matches!(step, BackupStep::Export(ExportStep::ReadAccess)) {
             flock.nodes[1].kill();
@@ -122,7 +123,7 @@ fn death_of_a_node_fails_a_backup_and_keeps_the_earlier_file() {
     assert_failed(&output, &["node2", "no backup was written"]);
     flock.wait_state(0, "node2", &["down"]);
     assert_failed(&command("create", &file, at, &[]), &["node2 is down"]);
-    assert_eq!(fs::read(&file).unwrap(), b"earlier");
+    assert_eq!(fs::read(&file).unwrap(), earlier);
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
 }
 
@@ -142,4 +143,19 @@ fn restore_refuses_clients_and_says_when_it_is_interrupted() {
     });
     assert_failed(&output, &["has restarted", "only a part of the backup"]);
     assert_failed(&command("restore", &file, node.http(), &[]), &["not empty"]);
+}
+
+#[test]
+fn only_an_empty_file_or_a_backup_is_replaced() {
+    let flock = start(1, "");
+    let (node, file) = (&flock.nodes[0], flock.directory().join("notes"));
+    fs::write(&file, "FlockMQ").unwrap();
+    assert_failed(&command("create", &file, node.http(), &[]), &["is not a backup"]);
+    assert_eq!(fs::read(&file).unwrap(), b"FlockMQ");
+    fs::write(&file, "").unwrap();
+    run("create", &file, node);
+    run("create", &file, node);
+    for verb in ["create", "restore"] {
+        assert_failed(&command(verb, Path::new("-"), node.http(), &[]), &["give the name of a file"]);
+    }
 }

@@ -26,6 +26,10 @@ fn next_request(listener: &TcpListener) -> String {
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut stream = BufReader::new(stream);
     let (head, _) = super::read_request(&mut stream);
+    if head.is_empty() {
+        // An idle web-hook checks its target with a connection that carries no request.
+        return next_request(listener);
+    }
     stream.get_mut().write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").unwrap();
     head[0].split(' ').nth(1).unwrap().replace("%2F", "/").rsplit('/').next().unwrap().to_owned()
 }

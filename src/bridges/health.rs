@@ -104,7 +104,10 @@ impl Health {
 
     pub(crate) fn on_rejection(&self, rejection: &Rejection) {
         let mut state = self.state.lock();
-        state.last_error = Some(format!("a message was rejected: {}", rejection.cause));
+        // The cause of a continuing outage matters more.
+        if !state.outcomes.contains(&Some(false)) {
+            state.last_error = Some(format!("a message was rejected: {}", rejection.cause));
+        }
         if let Some(messages) = state.rejections.count(clock::now()) {
             drop(state);
             warn!(bridge = self.bridge, error = rejection.cause, messages, "a bridge has rejected a message");
@@ -125,5 +128,21 @@ impl Health {
     pub(crate) fn status(&self) -> WorkerStatus {
         let state = self.state.lock();
         WorkerStatus { is_connected: state.is_connected(), last_error: state.last_error.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejection_does_not_hide_the_cause_of_an_outage() {
+        let health = Health::new("graphs".to_owned(), 0);
+        health.on_failure(Direction::Out, "no database");
+        health.on_rejection(&Rejection::new("no field"));
+        assert_eq!(health.status().last_error.as_deref(), Some("no database"));
+        health.on_success(Direction::Out);
+        health.on_rejection(&Rejection::new("no field"));
+        assert_eq!(health.status().last_error.as_deref(), Some("a message was rejected: no field"));
     }
 }

@@ -60,6 +60,8 @@ struct Answer {
     id: String,
     name: String,
     forgotten: bool,
+    #[serde(default)]
+    bridges: Vec<String>,
     published_as: Option<String>,
     rewritten: bool,
     refused: Option<String>,
@@ -260,9 +262,11 @@ impl Flock {
         let clients = count(rows.iter().filter(|row| row.is_got()).map(|row| (&row.node, &row.client)));
         let nodes = count(rows.iter().filter(|row| row.is_got()).map(|row| &row.node));
         let everywhere = if self.unknown().is_empty() { "on any node" } else { "on the nodes that answer" };
+        let bridges = &self.first.bridges;
+        let nobody = if bridges.is_empty() { "nobody" } else { "no client" };
         let mut text = match clients {
-            0 if rows.is_empty() => format!("nobody {everywhere} would get it: no subscription matches"),
-            0 => format!("nobody {everywhere} would get it"),
+            0 if rows.is_empty() => format!("{nobody} {everywhere} would get it: no subscription matches"),
+            0 => format!("{nobody} {everywhere} would get it"),
             _ => format!("{} on {} would get it", many(clients, "client"), many(nodes, "node")),
         };
         let failed: Vec<&Row> = rows.iter().filter(|row| row.is_failed()).collect();
@@ -272,6 +276,10 @@ impl Flock {
             reasons.dedup();
             let failures = count(failed.iter().map(|row| (&row.node, &row.client)));
             text += &format!("; {failures} would not: {}", reasons.join(", "));
+        }
+        if !bridges.is_empty() {
+            text +=
+                &format!("; bridges that would get it unless their `when` is false: {}", bridges.join(", "));
         }
         text
     }

@@ -29,6 +29,9 @@ struct Answer {
     name: String,
     /// Whether the cluster has forgotten this node, so that no peer receives its messages.
     forgotten: bool,
+    /// This node's bridges whose `source` matches. Their `when` is not evaluated. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    bridges: Vec<String>,
     #[serde(flatten)]
     explanation: Explanation,
 }
@@ -69,7 +72,9 @@ async fn explain(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Res
     let explanation = state.broker.admin().explainer.explain(clock::now(), &question);
     let (id, name) = (state.identity.id, state.identity.name.clone());
     let forgotten = state.cluster.as_ref().is_some_and(|cluster| cluster.membership().is_forgotten());
-    Json(Answer { id, name, forgotten, explanation }).into_response()
+    let topic = explanation.published_as.as_deref();
+    let bridges = topic.map(|topic| state.broker.workers().bridges_for(topic)).unwrap_or_default();
+    Json(Answer { id, name, forgotten, bridges, explanation }).into_response()
 }
 
 fn question(query: &str) -> Result<Question, Refusal> {

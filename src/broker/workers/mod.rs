@@ -22,7 +22,7 @@ use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::error;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::tasks::Tasks;
-use flockmq_runtime::workers::Bridge;
+use flockmq_runtime::workers::{Bridge, EventKind};
 use report::Readouts;
 pub use report::{BridgeReport, WorkerReport, WorkerState};
 use supervisor::Supervisor;
@@ -151,6 +151,15 @@ impl Workers {
             burst.flush(&self.context);
             tokio::task::yield_now().await;
         }
+    }
+
+    /// The names of the bridges with a `source` that matches this topic.
+    #[must_use]
+    pub fn bridges_for(&self, topic: &str) -> Vec<String> {
+        let bridges = self.capture.bridges();
+        let matching =
+            bridges.iter().filter(|it| it.may_select(EventKind::MessagePublish, Some(topic), None));
+        matching.map(|it| it.name().to_owned()).collect()
     }
 
     /// The reason for which a starting node is not ready: a worker has no known session yet.

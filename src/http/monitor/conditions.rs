@@ -378,7 +378,12 @@ fn of_bridge(
 /// The alarm for a drop reason; `None` where a publisher, a subscriber or a rule has asked for the drop.
 fn of_loss(own: &NodeStatus, reason: &str, count: u32) -> Option<Condition> {
     let (is_broken, advice) = match reason {
-        "queue_full" | "outbox_full" | "packet_too_large" => (false, remedy(reason)),
+        "queue_full" => (
+            false,
+            "a client or a bridge's target is too slow or away for too long: raise mqtt.max_queue or \
+             mqtt.max_queue_bytes, or the same keys of the bridge",
+        ),
+        "outbox_full" | "packet_too_large" => (false, remedy(reason)),
         "retained_full" => (false, "raise the limits in [retained], or remove retained messages"),
         "delayed_full" => (false, "raise the limits in [delayed]"),
         "rewrite_refused" => (false, "correct the [[rewrite]] rule that makes an invalid topic"),

@@ -21,6 +21,8 @@ fn a_message_arrives_once_whichever_node_and_worker_has_it() {
     let queued = || flock.nodes.iter().map(|it| it.metric("flockmq_bridge_queued_messages")).sum::<f64>();
     wait_until("the queues are empty", PATIENCE, queued, |queued| *queued == 0.0);
     assert_eq!(target.all().len(), 120);
+    let explained = command(&flock.nodes[0], &["explain", texts(&events, "topic")[0], "--json"]);
+    assert!(explained.contains("unless their `when` is false: hook"), "{explained}");
     for number in 0..12 {
         let own: Vec<Value> =
             events.iter().filter(|it| it["clientid"] == format!("c{number}")).cloned().collect();

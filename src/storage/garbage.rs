@@ -24,7 +24,7 @@ const PIECE_BYTES_MAX: u64 = 4 << 20;
 pub(super) struct Garbage {
     /// Space is short, so new messages are refused.
     is_short: bool,
-    /// Bytes deleted since the last compaction; `None` if unknown.
+    /// Bytes deleted since the last compaction began; `None` if unknown.
     bytes: Option<u64>,
 }
 
@@ -94,7 +94,8 @@ impl Disk {
         // Each piece is written before the old one is deleted, in a journal and in a table.
         let piece_bytes = PIECE_BYTES_MAX.min((room.free - room.file) / 4);
         let moved = keys.compact(database, piece_bytes as usize)?;
-        if moved.is_none() {
+        // A compaction misses what is deleted behind it, so the count begins anew at its start and not at its end.
+        if !is_compacting {
             self.garbage.bytes = Some(0);
         }
         Ok(moved != Some(0))

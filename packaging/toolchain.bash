@@ -85,9 +85,12 @@ build_static() {
     esac
     mkdir -p "$target/$triple"
     "$gnu-gcc" -O2 -fPIC -c "$root/packaging/resolver.c" -o "$target/$triple/resolver.o"
+    local link=(-C "link-arg=$target/$triple/resolver.o") lld
+    # GNU ld takes minutes for a large Arm program, and the linker that comes with rustup takes seconds.
+    lld="$(rustc --print target-libdir)/../bin/gcc-ld"
+    [ ! -x "$lld/ld.lld" ] || link+=(-C "link-arg=-B$lld" -C link-arg=-fuse-ld=lld)
     RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" cargo rustc --locked --package "$name" --bin "$name" \
-        --target "$triple" --target-dir "$target" --profile "$profile" "${cargo_options[@]}" \
-        -- -C "link-arg=$target/$triple/resolver.o"
+        --target "$triple" --target-dir "$target" --profile "$profile" "${cargo_options[@]}" -- "${link[@]}"
     program="$target/$triple/$profile/$name"
     [ "$profile" != dev ] || program="$target/$triple/debug/$name"
 }

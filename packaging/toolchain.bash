@@ -83,6 +83,9 @@ build_static() {
     aarch64) export JEMALLOC_SYS_WITH_LG_PAGE=16 ;;
     armv7) export JEMALLOC_SYS_WITH_LG_PAGE=14 ;;
     esac
+    # byteview 0.10, which fjall uses, reads 8 bytes at addresses that are multiples of 4. ARMv7 can, but a build with
+    # debug assertions aborts there.
+    [ "$arch" != armv7 ] || cargo_options+=(--config profile.dev.package.byteview.debug-assertions=false)
     mkdir -p "$target/$triple"
     "$gnu-gcc" -O2 -fPIC -c "$root/packaging/resolver.c" -o "$target/$triple/resolver.o"
     local link=(-C "link-arg=$target/$triple/resolver.o") lld

@@ -35,6 +35,8 @@ fn retained_messages_far_larger_than_memory_are_kept_whole_while_it_stays_small(
     const PICTURE_BYTES: usize = 100_000;
     let mut flock = Flock::empty();
     let mut at = start_with(&mut flock, "[retained]\nmax_memory = \"1MiB\"\n");
+    // Most of an empty node is the code of the debug build, of which the page cache maps a varying part.
+    let empty = flock.nodes[at].memory("VmHWM:");
     let mut camera = Client::connect(flock.nodes[at].mqtt(), &Options::new(Version::V5, "camera"));
     for number in 0..PICTURES {
         let mut picture = number.to_be_bytes().to_vec();
@@ -51,8 +53,9 @@ fn retained_messages_far_larger_than_memory_are_kept_whole_while_it_stays_small(
                 (PICTURE_BYTES, &number.to_be_bytes()[..])
             );
         }
-        let most = node.memory("VmHWM:");
-        assert!(most < 100 * MIB, "{most} bytes of memory for {} of messages", PICTURES * PICTURE_BYTES);
+        let growth = node.memory("VmHWM:").saturating_sub(empty);
+        eprintln!("{} MiB more than the {} MiB of an empty node", growth / MIB, empty / MIB);
+        assert!(growth < 56 * MIB, "{growth} more bytes for {} of messages", PICTURES * PICTURE_BYTES);
     };
     check(&flock.nodes[at]);
     for limits in ["", "max_bytes = \"1MiB\"\n"] {

@@ -30,6 +30,8 @@ fn spilled_queue_is_delivered_completely_within_the_memory_limit() {
     flock.nodes[at].wait_ready();
     let options = Options::new(Version::V5, "sleeper").persistent();
     leave_session(&flock.nodes[at], &options);
+    // Most of an empty node is the code of the debug build, of which the page cache maps a varying part.
+    let empty = flock.nodes[at].memory("VmHWM:");
     let publishers: Vec<_> = (0..4)
         .map(|publisher| {
             let mqtt = flock.nodes[at].mqtt();
@@ -69,8 +71,8 @@ fn spilled_queue_is_delivered_completely_within_the_memory_limit() {
     }
     most.push(node.memory("VmHWM:"));
     assert!(
-        most.iter().all(|most| *most < 100 * MIB),
-        "at most {most:?} bytes of memory for {queued} of messages"
+        most.iter().all(|most| *most < empty + 56 * MIB),
+        "at most {most:?} bytes of memory for {queued} of messages, and {empty} without any"
     );
 }
 

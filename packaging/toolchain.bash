@@ -89,9 +89,12 @@ build_static() {
     mkdir -p "$target/$triple"
     "$gnu-gcc" -O2 -fPIC -c "$root/packaging/resolver.c" -o "$target/$triple/resolver.o"
     local link=(-C "link-arg=$target/$triple/resolver.o") lld
-    # GNU ld takes minutes for a large Arm program, and the linker that comes with rustup takes seconds.
+    # A large static program for armv7 crashes at its start if GNU ld 2.40 has linked it. rustup brings lld.
     lld="$(rustc --print target-libdir)/../bin/gcc-ld"
-    [ ! -x "$lld/ld.lld" ] || link+=(-C "link-arg=-B$lld" -C link-arg=-fuse-ld=lld)
+    if [ "$arch" = armv7 ]; then
+        [ -x "$lld/ld.lld" ] || { need /usr/bin/ld.lld lld && lld="$(dirname "$(realpath /usr/bin/ld.lld)")"; }
+        link+=(-C "link-arg=-B$lld" -C link-arg=-fuse-ld=lld)
+    fi
     RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" cargo rustc --locked --package "$name" --bin "$name" \
         --target "$triple" --target-dir "$target" --profile "$profile" "${cargo_options[@]}" -- "${link[@]}"
     program="$target/$triple/$profile/$name"

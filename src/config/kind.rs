@@ -178,7 +178,7 @@ where
 /// The largest size that a setting holds, so that the sum of two cannot overflow. With 32 bits it is 2 GiB.
 pub(super) const SIZE_MAX: usize = usize::MAX / 2;
 
-/// Like [`bytes`], but lowers the value to [`SIZE_MAX`], so that 32-bit and 64-bit machines accept the same files.
+/// Like [`bytes()`], but lowers the value to [`SIZE_MAX`], so that 32-bit and 64-bit machines accept the same files.
 pub(super) fn capped_bytes(range: RangeInclusive<u64>) -> impl Fn(&Node) -> Fit<usize> {
     let bytes = bytes(range);
     move |node| bytes(node).map(capped)

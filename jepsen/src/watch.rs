@@ -193,7 +193,8 @@ impl Watcher {
         let Ok(descriptors) = descriptors(pid) else { return };
         self.history.note(What::Resources {
             node: self.node,
-            resident_bytes: number("VmRSS:") * 1_024,
+            // The mapped code of a debug build is larger than its data, and varies with the page cache.
+            resident_bytes: number("RssAnon:") * 1_024,
             descriptors,
             threads: number("Threads:"),
         });

@@ -55,7 +55,7 @@ fn retained_messages_far_larger_than_memory_are_kept_whole_while_it_stays_small(
         }
         let growth = node.memory("VmHWM:").saturating_sub(empty);
         eprintln!("{} MiB more than the {} MiB of an empty node", growth / MIB, empty / MIB);
-        assert!(growth < 56 * MIB, "{growth} more bytes for {} of messages", PICTURES * PICTURE_BYTES);
+        assert!(growth < 52 * MIB, "{growth} more bytes for {} of messages", PICTURES * PICTURE_BYTES);
     };
     check(&flock.nodes[at]);
     for limits in ["", "max_bytes = \"1MiB\"\n"] {

@@ -71,7 +71,7 @@ fn spilled_queue_is_delivered_completely_within_the_memory_limit() {
     }
     most.push(node.memory("VmHWM:"));
     assert!(
-        most.iter().all(|most| *most < empty + 56 * MIB),
+        most.iter().all(|most| *most < empty + 52 * MIB),
         "at most {most:?} bytes of memory for {queued} of messages, and {empty} without any"
     );
 }

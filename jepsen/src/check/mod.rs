@@ -59,7 +59,7 @@ pub(crate) struct Terms {
     pub(crate) settle_ms: u64,
     /// Whether the wall clocks of the nodes are right.
     pub(crate) clocks_agree: bool,
-    /// Memory limit per node. Most cells need only a small part of it.
+    /// Memory limit per node, without the program's code. Most cells need only a small part of it.
     pub(crate) resident_mib: u64,
     /// Time limit for a crowd of clients to connect initially.
     pub(crate) crowd_ms: u64,
@@ -83,7 +83,7 @@ impl Default for Terms {
             visible_ms: 2_000,
             settle_ms: 3_000,
             clocks_agree: true,
-            resident_mib: 400,
+            resident_mib: 350,
             crowd_ms: 10_000,
             back_ms: 60_000,
         }

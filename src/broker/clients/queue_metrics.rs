@@ -61,16 +61,21 @@ impl QueueMetrics {
     }
 
     /// Updates the gauges from the session; `None` once it has ended. Cheap if nothing has changed.
+    #[inline]
     pub(crate) fn set(&mut self, session: Option<&Session>) {
         self.account.settle(session.map_or(0, Session::pending));
-        let old = self.told.as_deref().copied().unwrap_or_default();
-        let new = session.map_or(Told { messages: 0, bytes: 0, bytes_here: 0, ..old }, |session| {
-            let (messages, bytes) = session.queued();
-            Told { messages, bytes, bytes_here: session.queued_here(), ..old }
-        });
-        if new == old {
-            return;
+        let ((messages, bytes), bytes_here) =
+            session.map_or(((0, 0), 0), |it| (it.queued(), it.queued_here()));
+        let told = self.told.as_ref().map_or((0, 0, 0), |it| (it.messages, it.bytes, it.bytes_here));
+        if told != (messages, bytes, bytes_here) {
+            self.on_queue_changed(messages, bytes, bytes_here);
         }
+    }
+
+    #[inline(never)]
+    fn on_queue_changed(&mut self, messages: usize, bytes: usize, bytes_here: usize) {
+        let old = self.told.as_deref().copied().unwrap_or_default();
+        let new = Told { messages, bytes, bytes_here, ..old };
         let (longest, has_emptied) = (old.longest.max(new.messages), old.has_emptied || new.messages == 0);
         **self.told.get_or_insert_default() =
             Told { longest, has_emptied, news: old.news.max(News::Changed), ..new };

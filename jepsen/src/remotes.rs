@@ -1,6 +1,6 @@
 //! The systems at the far end of bridges. The program in `remotes/` runs their servers and their own client libraries.
 //!
-//! It reads one order from each line, and answers with its observations since the last order and the line `done`.
+//! That program reads one order from each line, and answers with its observations since the last order and the line `done`.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};

@@ -145,7 +145,7 @@ fn has_topic(kind: EventKind) -> bool {
 /// Checks a configured Topic Filter.
 ///
 /// # Errors
-/// It is invalid, or belongs to the workers.
+/// The filter is invalid, or belongs to the workers.
 pub fn parse_filter(text: &str) -> Result<String, String> {
     TopicFilter::parse(text).map_err(|error| error.to_string())?;
     fixed_topic(text)
@@ -154,7 +154,7 @@ pub fn parse_filter(text: &str) -> Result<String, String> {
 /// Checks a configured Topic Name.
 ///
 /// # Errors
-/// It is invalid, or belongs to the workers.
+/// The topic is invalid, or belongs to the workers.
 pub fn parse_topic(text: &str) -> Result<String, String> {
     TopicRef::parse(text).map_err(|error| error.to_string())?;
     fixed_topic(text)

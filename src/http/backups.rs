@@ -109,7 +109,7 @@ async fn open_job(
             _ => return Err(Refusal::new(StatusCode::CONFLICT, format!("{name} is {state}"))),
         }
     }
-    // Of two jobs that are opened at once, the one that gets the first node gets all.
+    // All jobs open the nodes in one order, so the job that gets the first node gets them all.
     job.nodes.sort_cold_by_key(|node| (node.name.clone(), node.id));
     for (opened, node) in job.nodes.iter().enumerate() {
         if let Err(refusal) = ask(&state, node.id, &action, &job.id, &[]).await {

@@ -1,6 +1,6 @@
 //! The archive of `flockmq doctor --bundle`.
 //!
-//! It is made of chosen answers of the API, and copies no file. Logs, clients, topics and messages are never asked for.
+//! The archive holds chosen answers of the API, and copies no file. Logs, clients, topics and messages are never asked for.
 
 use std::io;
 use std::path::Path;

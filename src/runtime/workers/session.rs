@@ -41,7 +41,7 @@ pub struct SessionClosed;
 pub enum FromBroker {
     /// The next event of the queue (PUBLISH).
     Deliver {
-        /// The same in every repeat, until the event has left the queue.
+        /// The Packet Identifier, which every repeat keeps until the event has left the queue.
         id: PacketId,
         /// Whether it was queued at QoS 2, so that a [`FromBroker::Release`] follows the acknowledgement.
         is_exactly_once: bool,
@@ -78,7 +78,7 @@ pub enum Settlement {
     Delivered,
     /// The target or a template has rejected it, which is counted as `bridge_rejected`.
     Rejected,
-    /// It has QoS 0 and the target is away, which is counted as `offline`.
+    /// The message has QoS 0 and the target is away, which is counted as `offline`.
     Offline,
     /// Its Message Expiry Interval has passed, which is counted as `expired`.
     Expired,

@@ -46,6 +46,8 @@ pub struct States {
 #[derive(Debug, Default)]
 struct Group {
     nodes: BTreeMap<NodeId, GroupState>,
+    /// The states that peers had before a refusal lowered them.
+    before_refusal: BTreeMap<NodeId, GroupState>,
     tickets: [u32; LANES],
     /// The key of the local state in `changes`; 0 if it has none.
     version: u64,
@@ -161,12 +163,37 @@ impl States {
                 }
                 continue;
             }
-            let before = self.groups.entry(share.clone()).or_default().nodes.insert(peer, state);
+            let group = self.groups.entry(share.clone()).or_default();
+            group.before_refusal.remove(&peer);
+            let before = group.nodes.insert(peer, state);
             if 0 < state.ready && before.is_none_or(|before| before.ready == 0) {
                 opened.push(share);
             }
         }
         opened
+    }
+
+    /// Ends the effect of refusals, and returns the groups with an offline member here and a ready one at a peer.
+    ///
+    /// Reports alone would leave such a member's messages waiting. A report can overtake the refusal that it
+    /// corrects, and a member that leaves and returns between two samples causes none.
+    pub fn review(&mut self) -> Vec<SubscriptionFilter> {
+        let mut open = Vec::new();
+        for (share, group) in &mut self.groups {
+            for (node, before) in std::mem::take(&mut group.before_refusal) {
+                group
+                    .nodes
+                    .entry(node)
+                    .and_modify(|state| *state = GroupState { load: state.load, ..before });
+            }
+            let may_have_messages = group.nodes.get(&self.me).is_some_and(|own| 0 < own.away || 0 < own.full);
+            if may_have_messages
+                && group.nodes.iter().any(|(node, state)| *node != self.me && 0 < state.ready)
+            {
+                open.push(share.clone());
+            }
+        }
+        open
     }
 
     /// Forgets a peer's states because it is gone or is starting a full report.
@@ -217,11 +244,16 @@ impl States {
         self.change(share, node, |state| state.load = state.load.saturating_sub(1));
     }
 
-    /// Lowers the node's assumed availability to `best` after a refusal, until the node reports its real
-    /// state.
+    /// Lowers the node's assumed availability to `best` after a refusal, until its next report or the next
+    /// [`Self::review`].
     pub fn on_refused(&mut self, share: &SubscriptionFilter, node: NodeId, best: Room, qos: Qos) {
         if qos == Qos::AtMostOnce {
             return; // A QoS 0 refusal says little about other messages.
+        }
+        if let Some(group) = self.groups.get_mut(share)
+            && let Some(state) = group.nodes.get(&node)
+        {
+            group.before_refusal.entry(node).or_insert(*state);
         }
         self.change(share, node, |state| {
             if best < Room::Now {

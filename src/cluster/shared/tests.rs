@@ -140,6 +140,23 @@ fn refused_shared_delivery_lowers_assumed_availability() {
 }
 
 #[test]
+fn review_finds_a_ready_member_whose_report_overtook_a_refusal() {
+    let a = share("$share/g/a");
+    let offline = GroupState { away: 1, ..GroupState::default() };
+    let mut states = States::new(node(1));
+    states.set_own(1, vec![(a.clone(), offline)]);
+    states.on_states(node(2), vec![(a.clone(), ready(1))]);
+    states.on_refused(&a, node(2), Room::Away, Qos::AtLeastOnce);
+    assert!(!states.has_connected(&group([2])));
+    assert_eq!(states.review(), std::slice::from_ref(&a));
+    assert!(states.has_connected(&group([2])));
+    // A later report stands.
+    states.on_refused(&a, node(2), Room::Away, Qos::AtLeastOnce);
+    states.on_states(node(2), vec![(a, offline)]);
+    assert_eq!(states.review(), []);
+}
+
+#[test]
 fn node_availability_is_that_of_its_best_member() {
     let check = |ready, busy, away, full, expected: [Room; 2]| {
         let state = GroupState { ready, busy, away, full, load: 0, since: 0 };

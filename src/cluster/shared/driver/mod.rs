@@ -39,6 +39,8 @@ use crate::routing::driver::RoutingDriver;
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 /// The pause is at least this many times the duration of a sample, which bounds the CPU share.
 const LOOK_SHARE: u32 = 20;
+/// Number of samples between searches for messages that wait for an offline member in vain.
+const LOOKS_PER_REVIEW: u32 = 20;
 /// Number of samples between sweeps of unused groups.
 const LOOKS_PER_SWEEP: u32 = 200;
 /// Number of deliveries to redispatch before yielding to other tasks.
@@ -368,6 +370,10 @@ impl SharedDriver {
                 self.context.links.wake_control();
             }
             looks = looks.wrapping_add(1);
+            if looks.is_multiple_of(LOOKS_PER_REVIEW) {
+                let open = self.groups.lock().review();
+                members.on_open(now(), &open);
+            }
             if looks.is_multiple_of(LOOKS_PER_SWEEP) {
                 self.groups.lock().sweep();
             }

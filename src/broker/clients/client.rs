@@ -310,6 +310,9 @@ impl Client {
         if has_queued {
             state.note_queued();
         }
+        if copies.publication().qos == Qos::ExactlyOnce && self.is_worker() {
+            self.hold_until_confirmed(&mut state);
+        }
         self.on_copy(state, has_queued)
     }
 

@@ -44,6 +44,8 @@ pub(crate) struct Kept {
     has_other_head: bool,
     /// The ticket of the latest change.
     latest: Ticket,
+    /// The ticket that all further output waits for. See [`Client::hold_until_confirmed`].
+    barrier: Ticket,
     /// The latest ticket whose commit wakes the connection.
     awaited: Ticket,
     /// The durability wait of the client's latest message that had copies on peers.
@@ -81,6 +83,7 @@ impl Kept {
             is_pinned: false,
             has_other_head: false,
             latest,
+            barrier: Ticket::default(),
             awaited,
             durability_wait: DurabilityWait::default(),
             awaits_peers: Arc::default(),
@@ -320,7 +323,21 @@ impl Client {
         if is_binding {
             let latest = kept.latest;
             self.hold(state, latest, DurabilityWait::default());
+        } else if !kept.store.has_written(kept.barrier) && !kept.store.is_failing() {
+            // A full disk does not stop a worker, whose deliveries make room on it.
+            let barrier = kept.barrier;
+            self.hold(state, barrier, DurabilityWait::default());
         }
+    }
+
+    /// Holds a worker's present and future output until its latest copy is stored. Otherwise a bridge could pass on a
+    /// QoS 2 message that the adopter does not know, and the publisher's resend would follow it with another id.
+    pub(super) fn hold_until_confirmed(&self, state: &mut ClientState) {
+        self.keep(state);
+        if let Some(kept) = &mut state.kept {
+            kept.barrier = kept.latest;
+        }
+        self.keep(state);
     }
 
     /// Holds the client's output until this ticket is committed and the copies for peers are durable, on the

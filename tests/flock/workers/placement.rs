@@ -1,6 +1,7 @@
 //! A worker runs once in the flock, and goes on without a loss when its node is gone.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -8,7 +9,7 @@ use super::{Target, client, command, flock_with, publish, reconfigure, texts, wa
 use crate::network::{Network, Traffic};
 use crate::standbys::{destroy, wait_copies};
 use crate::support::flock::Flock;
-use crate::support::{PATIENCE, wait_until};
+use crate::support::{PATIENCE, wait_until, wire};
 
 #[test]
 fn a_message_arrives_once_whichever_node_and_worker_has_it() {
@@ -71,6 +72,25 @@ fn the_adopter_goes_on_in_raft_mode() {
         wait_copies(&flock, 0..3, 2);
         flock
     });
+}
+
+/// An adopter that lacks the message would give the publisher's resend another id.
+#[test]
+fn a_message_of_qos_2_leaves_only_when_the_standby_has_it() {
+    let target = Target::start();
+    let flock = Flock::start_with(2, |_, spec| {
+        spec.cluster_lines.push_str("dead_after = '60s'\nforward_timeout = '30s'\n");
+        spec.auth_lines = target.hook("hook", "source = 't/#'");
+    });
+    wait_copies(&flock, 0..2, 2);
+    let owner = wait_worker(&flock.nodes[0], |it| it["state"] == "connected");
+    let mut publisher = client(&flock.nodes[owner], "publisher");
+    flock.nodes[1 - owner].pause();
+    publisher.send(&wire::packet(wire::PUBLISH | 4, b"\0\x03t/1\0\x01\x007"));
+    assert!(publisher.next_packet(Duration::from_secs(1)).is_err(), "the PUBREC waits for the standby");
+    assert!(target.all().is_empty(), "{:?}", target.all());
+    flock.nodes[1 - owner].resume();
+    target.expect_numbers([7]);
 }
 
 #[test]

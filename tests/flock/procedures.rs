@@ -29,8 +29,7 @@ fn start_home(terminal: &mut Terminal) -> (Process, SocketAddr) {
     let (mqtt, api) = (free_address(), free_address());
     terminal.replace("0.0.0.0:1883", mqtt);
     terminal.export("FLOCKMQ__HTTP__BIND", api);
-    terminal.save("flockmq.toml", &documented_toml("password_file = \"passwords\""));
-    terminal.run("flockmq passwd passwords phone");
+    terminal.save("flockmq.toml", &documented_toml("data_dir = \"data/home\""));
     let node = terminal.start("flockmq serve --config flockmq.toml", "node.log");
     wait_for("the node is ready", PATIENCE, || {
         http::get(api, "/health/ready").ok().filter(|it| it.status == 200)
@@ -179,7 +178,7 @@ fn bans_and_http_publish_work_as_printed() {
 fn home_assistant_gets_its_users_and_the_retained_messages_of_mosquitto() {
     let mut terminal = Terminal::new();
     let (_node, new) = start_home(&mut terminal);
-    terminal.follow("flockmq passwd passwords homeassistant");
+    terminal.follow("flockmq users add homeassistant");
 
     terminal.run(&format!("mosquitto_passwd -b -c old-passwords homeassistant {PASSWORD}"));
     let (_mosquitto, old) = start_mosquitto(&terminal, "password_file old-passwords");

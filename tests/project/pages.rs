@@ -22,7 +22,7 @@ fn one_node_for_a_home_and_three_nodes_work_as_printed() {
     let (_, sections) = page.split_once("\n## ").unwrap();
     let file = sections.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
     let commands: Vec<&str> = sections.lines().filter_map(|line| line.strip_prefix("    ")).collect();
-    assert_eq!((file.lines().count(), commands.len()), (6, 18), "the quick start stays short: {commands:?}");
+    assert_eq!((file.lines().count(), commands.len()), (5, 18), "the quick start stays short: {commands:?}");
     fs::write(path("flockmq.toml"), file).unwrap();
     fs::write(path("keyboard"), "secret\n").unwrap();
     std::os::unix::fs::symlink(Path::new(ROOT).join("config"), path("config")).unwrap();

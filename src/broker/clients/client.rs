@@ -450,7 +450,8 @@ impl Client {
                     was_last || was_full
                 }
                 Err(error) => {
-                    if error.kind() == io::ErrorKind::WouldBlock {
+                    // A node without a lease does not wait for room to write the rest.
+                    if error.kind() == io::ErrorKind::WouldBlock && !state.is_isolated {
                         state.output = Output::Blocked;
                         state.outbox.restore(packets, written);
                     } else {

@@ -96,6 +96,10 @@ impl Client {
             if state.generation != generation || state.closing {
                 return;
             }
+            if state.wire.as_ref().is_some_and(|wire| wire.is_forbidden()) {
+                drop(state);
+                return self.close_isolated();
+            }
             let wire = state.say_goodbye(reason, server_reference);
             self.note(&state);
             wire
@@ -109,16 +113,11 @@ impl Client {
     /// Closes the connection with 0x9C, and discards the output that waits. Another node may have the client by now.
     pub(crate) fn close_isolated(&self) {
         let wire = self.with_state(|state| {
-            if state.wire.is_none() || std::mem::replace(&mut state.is_isolated, true) {
+            if state.wire.is_none() || state.is_isolated {
                 return None;
             }
-            state.discard_output();
-            let wire = state.say_goodbye(ReasonCode::UseAnotherServer, None);
-            // A DISCONNECT behind a part of a packet would be read as the rest of that packet.
-            if state.is_mid_packet || state.output != Output::Idle {
-                state.outbox.clear();
-            }
-            wire
+            state.isolate();
+            state.say_goodbye(ReasonCode::UseAnotherServer, None)
         });
         let Some(wire) = wire else { return };
         self.tell(Kind::CutOff, "no_lease", &"");
@@ -188,6 +187,18 @@ impl ClientState {
         self.goodbye.get_or_insert(reason);
         drop(self.take_newcomers());
         self.wire.clone().inspect(|wire| wire.on_goodbye(reason))
+    }
+
+    /// Replaces the output that waits by a DISCONNECT with 0x9C. A thread that is writing sends it afterwards, if its
+    /// write is complete.
+    pub(super) fn isolate(&mut self) {
+        self.is_isolated = true;
+        self.discard_output();
+        self.session.say_goodbye(ReasonCode::UseAnotherServer, &mut self.outbox);
+        // A DISCONNECT behind a part of a packet would be read as the rest of that packet.
+        if self.is_mid_packet || matches!(self.output, Output::Blocked | Output::Broken) {
+            self.outbox.clear();
+        }
     }
 
     /// Leaves the final packets of the ending connection to the thread that is writing to it.

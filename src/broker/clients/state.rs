@@ -193,6 +193,9 @@ impl ClientState {
         journal.on_disconnected(now, self.session.client_id().as_str(), cause);
         let is_kept = seeded_bugs::has(Bug::ConnectionKept) && reason == Some(ReasonCode::SessionTakenOver);
         if let Some(reason) = reason.filter(|_| !is_kept) {
+            if !self.is_isolated && wire.is_forbidden() {
+                self.isolate();
+            }
             wire.on_goodbye(reason);
             self.session.say_goodbye(reason, &mut self.outbox);
         }

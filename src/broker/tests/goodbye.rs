@@ -1,6 +1,7 @@
 //! The server's DISCONNECT is always written, and is the last packet.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use flockmq_mqtt::codec::{Packet, Publish, Qos, peek};
 use flockmq_mqtt::session::Negotiated;
@@ -15,6 +16,7 @@ struct Interrupted {
     written: Mutex<Vec<u8>>,
     interruption: Mutex<Option<Box<dyn FnOnce() + Send>>>,
     has_attentive_owner: bool,
+    has_lost_lease: AtomicBool,
 }
 
 impl Wire for Interrupted {
@@ -28,6 +30,10 @@ impl Wire for Interrupted {
     }
 
     fn wake(&self) {}
+
+    fn is_forbidden(&self) -> bool {
+        self.has_lost_lease.load(Ordering::Relaxed)
+    }
 
     fn takes_last_packets(&self) -> bool {
         self.has_attentive_owner
@@ -161,6 +167,7 @@ fn disconnect_appended_during_a_write_is_sent() {
     check(|node, it| node.broker.clients().refuse(&it.client, it.generation, ReasonCode::MalformedPacket));
     check(|node, _| drop(node.durable("reader"))); // Takes over.
     check(|node, _| drop(node.broker.shutdown(node.clock.now())));
+    check(|_, it| it.client.close_isolated());
 }
 
 /// A redirected client's last packets are processed first.
@@ -221,4 +228,29 @@ fn takeover_asks_for_the_last_packets_of_a_connection_that_was_faster() {
         .expect("it may have something to say");
     assert_eq!(faster.client.duty(faster.generation), Duty::TakeLastPackets);
     assert!(connect(Some(&last)).is_ok(), "it was heard, or had its time");
+}
+
+/// A node that resumes from a pause may learn that its client has moved before it notices the end of its lease.
+#[test]
+fn node_without_a_lease_writes_only_a_disconnect_whatever_closes_the_connection() {
+    let acts: [fn(&Node, &Attached); 3] = [
+        |_, attached| attached.client.flush(),
+        |_, attached| attached.client.close(attached.generation, ReasonCode::SessionTakenOver),
+        |node, _| drop(node.client("reader")),
+    ];
+    for act in acts {
+        let node = Node::new();
+        let wire = Arc::new(Interrupted::default());
+        let attached = wire.attach(&node);
+        let Attached { client, generation } = &attached;
+        let mut burst = Burst::default();
+        node.broker.on_packet(node.clock.now(), client, *generation, Packet::PingReq, &mut burst).unwrap();
+        wire.has_lost_lease.store(true, Ordering::Relaxed);
+        act(&node, &attached);
+        node.broker.flush(&mut burst);
+        assert_eq!(wire.packets(), [CONNACK, DISCONNECT]);
+        let written = wire.written.lock();
+        let disconnect = &written[peek(&written, u32::MAX).unwrap().unwrap().total_len..];
+        assert_eq!(disconnect[2], ReasonCode::UseAnotherServer as u8);
+    }
 }

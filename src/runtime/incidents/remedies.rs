@@ -7,7 +7,7 @@ pub fn remedy(reason: &str) -> &'static str {
     match reason {
         // Reason codes of MQTT.
         "BadUserNameOrPassword" => {
-            "check the name and the password; `flockmq passwd FILE USER` sets a new one"
+            "check the name and the password; `flockmq users passwd USER` sets a new one, or `flockmq passwd FILE USER` in a file"
         }
         "ClientIdentifierNotValid" => {
             "give the client an identifier that is not empty and no longer than mqtt.max_client_id_len"
@@ -15,7 +15,7 @@ pub fn remedy(reason: &str) -> &'static str {
         "UnsupportedProtocolVersion" => "set the client to MQTT 3.1, 3.1.1 or 5.0",
         "BadAuthenticationMethod" => "use a user name and a password, or SCRAM-SHA-256",
         "NotAuthorized" => {
-            "the user or the request is not allowed: `flockmq passwd` sets users, `flockmq explain` names rules; a filter that covers a denied topic needs auth.subscribe = filter"
+            "the user or the request is not allowed: `flockmq users` lists users, `flockmq explain` names rules; a filter that covers a denied topic needs auth.subscribe = filter"
         }
         "shared_name" => "give each device a client identifier of its own",
         "Banned" => "`flockmq bans` lists and lifts bans",
@@ -38,7 +38,7 @@ pub fn remedy(reason: &str) -> &'static str {
             "the client's software breaks the rules of MQTT: look for a newer version"
         }
         // Reasons for refusing a connection or message that are not MQTT reason codes.
-        "anonymous" => "add a user by `flockmq passwd`, or set auth.allow_anonymous = true",
+        "anonymous" => "add a user by `flockmq users add`, or set auth.allow_anonymous = true",
         "enhanced_authentication" => {
             "check the name and the password of the SCRAM login; if they are right, the Will is not allowed or the client identifier is another user's"
         }

@@ -99,7 +99,7 @@ pub(crate) const TABLE: &[Row] = &[
         &[
             all("node"),
             all("mosquitto"),
-            only("broker", &["backup"]),
+            only("broker", &["backup", "StreamOffset"]),
             all("comqtt"),
             only("server", SETTINGS),
             all("config"),
@@ -166,6 +166,7 @@ pub(crate) const TABLE: &[Row] = &[
             all("bridges"),
             all("discovery"),
             all("workers"),
+            only("topic", &["TopicFilter"]),
             only("redis_store", SETTINGS),
             only("http", SETTINGS),
             only("server", SETTINGS),

@@ -18,6 +18,7 @@ mod reload;
 mod start;
 mod start_notes;
 mod stopped_store;
+mod streams;
 
 use std::io::{BufRead, Write};
 use std::net::SocketAddr;

@@ -228,11 +228,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
 
     /// Subscribes and waits for the SUBACK; every filter must be granted.
     pub(super) async fn subscribe(&mut self, filters: &[SubscribeFilter<'_>]) -> Result<(), ClientError> {
+        self.subscribe_with(filters, &[]).await
+    }
+
+    /// Like `subscribe`, with User Properties.
+    pub(super) async fn subscribe_with(
+        &mut self,
+        filters: &[SubscribeFilter<'_>],
+        user: &[(&str, &str)],
+    ) -> Result<(), ClientError> {
         let wanted_id = self.take_id();
         let subscribe = Subscribe {
             packet_id: wanted_id,
             subscription_id: None,
-            user: Default::default(),
+            user: user.into(),
             filters: filters.to_vec(),
         };
         self.send(&Packet::Subscribe(subscribe)).await?;

@@ -44,6 +44,7 @@ mod service_manager;
 mod signal;
 mod status;
 mod store;
+mod streams;
 mod subscribe;
 mod subscriptions;
 mod table;
@@ -129,6 +130,8 @@ enum Command {
     Bans(bans::Arguments),
     /// Show the bridges and web-hooks of all nodes, or pause, resume, purge or move one
     Bridges(bridges::Arguments),
+    /// Show the streams, which keep messages for later subscribers, or purge one
+    Streams(streams::Arguments),
     /// Show which clients would receive a message on a topic, and why the others would not
     Explain(explain::Arguments),
     /// Show for each subscriber whether a past message was delivered, waits or was dropped, and why
@@ -193,6 +196,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Auth(arguments) => auth::run(&arguments),
         Command::Bans(arguments) => bans::run(&arguments),
         Command::Bridges(arguments) => bridges::run(&arguments),
+        Command::Streams(arguments) => streams::run(&arguments),
         Command::Explain(arguments) => explain::run(&arguments),
         Command::Why(arguments) => why::run(&arguments),
         Command::Trace(arguments) => trace::run(&arguments),

@@ -3,6 +3,7 @@
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
+use flockmq_broker::StreamOffset;
 use flockmq_mqtt::codec::{Qos, RetainHandling, SubscribeFilter, SubscribeOptions};
 use flockmq_mqtt::topic::SubscriptionFilter;
 
@@ -19,6 +20,7 @@ use super::signal;
   flockmq sub -t 'sensors/#' -v
   flockmq sub -t a/b -t c/d -q 1 -C 10 -W 30
   flockmq sub -t '$share/workers/jobs/+' --json | jq .payload
+  flockmq sub -t '$stream/climate' --since 15m
 
 With -C the exit code is 0 only when that many messages have come.")]
 pub(super) struct Arguments {
@@ -30,6 +32,9 @@ pub(super) struct Arguments {
     /// Quality of Service to request
     #[arg(short, long, value_name = "0|1|2", default_value = "0", value_parser = parse_qos)]
     qos: Qos,
+    /// Begin with the messages that a stream has kept: an age such as 15m, a time, earliest or latest (MQTT 5)
+    #[arg(long, value_name = "WHEN", value_parser = parse_since)]
+    since: Option<String>,
     /// Exit after this many messages
     #[arg(short = 'C', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
@@ -62,6 +67,10 @@ pub(super) struct Arguments {
     retain_handling: RetainHandling,
 }
 
+fn parse_since(text: &str) -> Result<String, String> {
+    StreamOffset::parse(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
+}
+
 fn parse_retain_handling(text: &str) -> Result<RetainHandling, String> {
     match text {
         "0" => Ok(RetainHandling::SendAlways),
@@ -75,6 +84,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     for filter in &arguments.topic {
         SubscriptionFilter::parse(filter)
             .map_err(|error| Failure::new(format!("--topic {filter:?}: {error}")))?;
+    }
+    if arguments.since.is_some() && !arguments.connection.mqtt_version.has_properties() {
+        return Err(Failure::new(
+            "--since needs MQTT 5; an MQTT 3 client reads a stream from its earliest message",
+        ));
     }
     runtime()?.block_on(async {
         tokio::select! {
@@ -105,7 +119,8 @@ async fn listen(arguments: &Arguments) -> Result<(), Failure> {
     };
     let filters: Vec<SubscribeFilter<'_>> =
         arguments.topic.iter().map(|filter| SubscribeFilter { filter, options }).collect();
-    client.subscribe(&filters).await.map_err(refused)?;
+    let offset = arguments.since.as_deref().map(|since| ("stream-offset", since));
+    client.subscribe_with(&filters, offset.as_slice()).await.map_err(refused)?;
     if arguments.announce {
         // A closed stderr is harmless.
         let _ = writeln!(std::io::stderr(), "subscribed");

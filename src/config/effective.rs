@@ -55,6 +55,11 @@ impl Config {
         for (key, value) in self.bridges.iter().flat_map(|bridge| bridge.shared_values()) {
             values.set(key, &value, DEFAULT);
         }
+        for number in 0..self.streams.len() {
+            for (key, value) in super::streams::DEFAULTS {
+                values.set(format!("stream.{number}.{key}"), value, DEFAULT);
+            }
+        }
         for (key, value) in self.chosen_limits.iter().filter_map(|limit| limit.split_once('=')) {
             values.set(key.to_owned(), value, CHOSEN);
         }

@@ -10,8 +10,16 @@ const PREFIX: &str = "FLOCKMQ__";
 /// Variables that are not keys of the configuration.
 const OTHERS: &[&str] = &["FLOCKMQ_PASSWORD", "FLOCKMQ_TOKEN_FILE"];
 /// Sections in double brackets. Their variables carry the number of the entry.
-const LISTS: &[&str] =
-    &["listener.", "auth.rule.", "auth.source.", "rewrite.", "auto_subscribe.", "bridge.", "webhook."];
+const LISTS: &[&str] = &[
+    "listener.",
+    "auth.rule.",
+    "auth.source.",
+    "rewrite.",
+    "auto_subscribe.",
+    "bridge.",
+    "webhook.",
+    "stream.",
+];
 
 /// Returns a warning for a variable that would name a key if it had `__` where it has `_`.
 pub(super) fn misnamed(name: &str, keys: &[String]) -> Option<String> {

@@ -33,6 +33,7 @@ mod rules;
 mod secrets;
 mod section;
 pub(crate) mod store;
+mod streams;
 mod text_file;
 mod tls;
 mod transport;
@@ -92,6 +93,8 @@ pub struct Config {
     pub identity: flockmq_identity::Settings,
     /// The bridges, and behind them the web-hooks.
     pub bridges: Vec<ConfiguredBridge>,
+    /// The streams.
+    pub streams: Vec<flockmq_broker::StreamSettings>,
     /// Health, metrics and API.
     pub http: flockmq_http::Settings,
     /// Logging.
@@ -366,6 +369,7 @@ struct Draft {
     listeners: listener::Listeners,
     auth: listener::AuthDraft,
     bridges: bridges::Draft,
+    streams: streams::Draft,
     http: http::Draft,
     log: (log::Settings, section::Place),
     opentelemetry: (flockmq_spans::Settings, section::Place),
@@ -398,6 +402,7 @@ impl Draft {
         let listeners = listener::read(reader, &session)?;
         let auth = listener::read_auth(reader)?;
         let bridges = bridges::read(reader)?;
+        let streams = streams::read(reader)?;
         let http = http::read(reader)?;
         http::read_cli(reader)?;
         let log = log::read(reader)?;
@@ -416,6 +421,7 @@ impl Draft {
             listeners,
             auth,
             bridges,
+            streams,
             http,
             log,
             opentelemetry,
@@ -456,6 +462,7 @@ impl Draft {
         places.extend(self.cluster.as_ref().map(cluster::Draft::node_address));
         places.extend(self.listeners.places());
         places.extend(&self.bridges.places);
+        places.extend(&self.streams.places);
         places.extend(self.auth.sources.iter().map(|source| &source.place));
         let places = Places::new(places);
         let identity = self.listeners.settle_sources(&self.auth)?;
@@ -500,6 +507,7 @@ impl Draft {
             auth,
             identity,
             bridges: self.bridges.settle(&values),
+            streams: self.streams.streams,
             http,
             log: self.log.0,
             opentelemetry: self.opentelemetry.0,

@@ -27,6 +27,7 @@ const RELOADABLE: &[&str] = &[
     "sessions.max_queued_bytes",
     "sessions.max_sessions",
     "sessions.max_will_bytes",
+    "stream.",
     "webhook.",
 ];
 
@@ -50,6 +51,7 @@ impl Config {
         self.log.level.clone_from(&new.log.level);
         self.log.connections = new.log.connections;
         self.black_box.clone_from(&new.black_box);
+        self.streams.clone_from(&new.streams);
         adopt_broker(&mut self.broker, &new.broker);
         let waiting_workers = super::bridges::adopt(&mut self.bridges, &new.bridges);
         let is_applied = |key: &str| match key.split('.').next() {

@@ -33,6 +33,7 @@ fn register(routes: &mut Routes) {
     super::backups::register(routes);
     super::bans::register(routes);
     super::bridges::register(routes);
+    super::message_streams::register(routes);
     super::changes::register(routes);
     super::client_history::register(routes);
     super::clients::register(routes);
@@ -128,6 +129,7 @@ async fn ready(Shared(state): Shared<State>) -> Response {
 async fn metrics(Shared(state): Shared<State>, headers: HeaderMap) -> Response {
     let (broker, metrics) = (&state.broker, &state.metrics);
     broker.workers().update_gauges();
+    broker.streams().update_gauges();
     let (encoded, kind) = match wants_plain_metrics(&headers) {
         true => (metrics.encode_plain(), PLAIN_METRICS_TYPE),
         false => (metrics.encode(), METRICS_TYPE),

@@ -12,18 +12,18 @@ use flockmq_cluster::NodeId;
 use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::ask::{Method, encode_segment};
 use flockmq_runtime::net::clock;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;
 
 use super::changes::{Body, Refusal, permit};
-use super::flock::{Audience, NODE, Reply, SCOPE, Unreachable, names};
+use super::flock::{Audience, Unreachable, names, parse_replies};
 use super::openapi::{Routes, Scope, serve};
-use super::query::Query;
 use super::state::State;
 
 const PATH: &str = "/api/v1/bridges";
+/// The ability that a peer without these routes lacks.
+const ABILITY: &str = "run bridges";
 /// The time for which an order waits for sessions that are between two nodes, and the pause between its looks.
 const ORDER_TIME_MAX: Duration = Duration::from_secs(3);
 const ORDER_PAUSE: Duration = Duration::from_millis(100);
@@ -88,7 +88,7 @@ struct BridgeOutcome {
 #[utoipa::path(get, path = "/api/v1/bridges", params(Scope),
     responses((status = 200, description = "All bridges.", body = BridgeList)))]
 async fn list(Shared(state): Shared<State>, query: RawQuery) -> Result<Json<BridgeList>, Refusal> {
-    Ok(Json(gather(&state, &audience(&state, &query)?).await))
+    Ok(Json(gather(&state, &Audience::of_raw(&state, &query)?).await))
 }
 
 /// Show one bridge or web-hook.
@@ -103,7 +103,7 @@ async fn show(
     query: RawQuery,
 ) -> Result<Json<BridgeList>, Refusal> {
     let Path(name) = name?;
-    let (bridge, unreachable) = find(&state, &audience(&state, &query)?, &name).await?;
+    let (bridge, unreachable) = find(&state, &Audience::of_raw(&state, &query)?, &name).await?;
     Ok(Json(BridgeList { bridges: vec![bridge], unreachable }))
 }
 
@@ -123,7 +123,7 @@ async fn order(
     body: Body<BridgeOrder>,
 ) -> Result<Json<BridgeOutcome>, Refusal> {
     let BridgeOrder { node } = permit(&state, &headers, body)?;
-    let (Path((name, action)), mut audience) = (path?, audience(&state, &query)?);
+    let (Path((name, action)), mut audience) = (path?, Audience::of_raw(&state, &query)?);
     if node.is_some() != (action == BridgeAction::Move) {
         return Err(Refusal::wrong("node: move needs it, and no other order takes it"));
     }
@@ -146,7 +146,7 @@ async fn order(
     loop {
         if !wanted.is_subset(&outcome.workers) {
             let (mut parts, unreachable) =
-                read::<BridgeOutcome>(audience.post(&path, &json!({ "node": to })).await);
+                parse_replies::<BridgeOutcome>(audience.post(&path, &json!({ "node": to })).await, ABILITY);
             if audience.is_here {
                 parts.push(carry_out(&state, &name, action, to).await?);
             }
@@ -192,13 +192,6 @@ async fn carry_out(
         .map_err(|_| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the order was broken off".to_owned()))
 }
 
-fn audience(state: &State, RawQuery(query): &RawQuery) -> Result<Audience, Refusal> {
-    Audience::of(
-        state,
-        &Query::parse(query.as_deref().unwrap_or_default(), &[NODE, SCOPE]).map_err(Refusal::wrong)?,
-    )
-}
-
 /// Finds the id and name of the one node that `text` names among those that take sessions.
 fn live_node(state: &State, text: &str) -> Result<(NodeId, String), Refusal> {
     let mut nodes = vec![(state.identity.id, state.identity.name.clone())];
@@ -230,7 +223,7 @@ async fn find(
 
 /// Joins the reports of the nodes. The first node that has a bridge in its configuration describes it.
 async fn gather(state: &State, audience: &Audience) -> BridgeList {
-    let (lists, unreachable) = read::<BridgeList>(audience.ask(&Method::GET, PATH).await);
+    let (lists, unreachable) = parse_replies::<BridgeList>(audience.ask(&Method::GET, PATH).await, ABILITY);
     let mut reports = if audience.is_here { state.broker.workers().report() } else { Vec::new() };
     reports.extend(lists.into_iter().flat_map(|list| list.bridges));
     reports.sort_cold_by(|a, b| (a.nodes.is_empty(), &a.nodes).cmp(&(b.nodes.is_empty(), &b.nodes)));
@@ -243,18 +236,4 @@ async fn gather(state: &State, audience: &Audience) -> BridgeList {
         bridge.workers.sort_cold_by_key(|it| it.number);
     }
     BridgeList { bridges: bridges.into_values().collect(), unreachable }
-}
-
-/// Reads the peers' answers, and adds those that have refused to the unreachable ones.
-fn read<T: DeserializeOwned>(
-    (replies, mut unreachable): (Vec<Reply>, Vec<Unreachable>),
-) -> (Vec<T>, Vec<Unreachable>) {
-    let mut answers = Vec::new();
-    for reply in replies {
-        match T::deserialize(&reply.value) {
-            Ok(answer) => answers.push(answer),
-            Err(_) => unreachable.push(Unreachable::lacking(&reply, "run bridges")),
-        }
-    }
-    (answers, unreachable)
 }

@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use axum::Json;
+use axum::extract::RawQuery;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use flockmq_cluster::{Cluster, NodeId, NodeStatus, QueryMethod, RemoteQuery};
@@ -15,6 +16,7 @@ use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::ask::{Answer, AskError, Method, ask};
 use flockmq_runtime::net::clock;
 use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -119,6 +121,12 @@ impl Audience {
         Ok(audience)
     }
 
+    /// Like [`Audience::of`], for a request that has no other parameters.
+    pub(super) fn of_raw(state: &State, RawQuery(query): &RawQuery) -> Result<Self, Refusal> {
+        let query = Query::parse(query.as_deref().unwrap_or_default(), &[NODE, SCOPE]);
+        Self::of(state, &query.map_err(Refusal::wrong)?)
+    }
+
     /// Stops asking these nodes. Later queries list them as unreachable for the same reasons.
     pub(super) fn leave_out(&mut self, unreachable: &[Unreachable]) {
         self.peers.retain(|peer| unreachable.iter().all(|it| it.id != peer.id));
@@ -168,6 +176,22 @@ fn without_times(
     (replies, unreachable): (Vec<(Reply, Instant)>, Vec<Unreachable>),
 ) -> (Vec<Reply>, Vec<Unreachable>) {
     (replies.into_iter().map(|(reply, _)| reply).collect(), unreachable)
+}
+
+/// Parses the peers' answers, and adds those that have refused to the unreachable ones. A peer without the route
+/// cannot `act`.
+pub(super) fn parse_replies<T: DeserializeOwned>(
+    (replies, mut unreachable): (Vec<Reply>, Vec<Unreachable>),
+    act: &str,
+) -> (Vec<T>, Vec<Unreachable>) {
+    let mut answers = Vec::new();
+    for reply in replies {
+        match T::deserialize(&reply.value) {
+            Ok(answer) => answers.push(answer),
+            Err(_) => unreachable.push(Unreachable::lacking(&reply, act)),
+        }
+    }
+    (answers, unreachable)
 }
 
 /// Joins this node's row and the `nodes` of the peers, sorted by name. A peer without the route cannot `act`.

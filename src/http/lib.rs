@@ -30,6 +30,7 @@ mod live;
 mod log;
 mod logins;
 mod merge;
+mod message_streams;
 mod messages;
 mod monitor;
 mod node_labels;

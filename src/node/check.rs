@@ -20,6 +20,7 @@ pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
     let users = authenticator(config)?.users();
     identity_sources::open(config)?;
     super::bridges::open(config)?;
+    super::streams::check(config)?;
     if let Some(path) = &config.data_dir {
         check_data_dir(path).map_err(|problem| config.places.error("data_dir", problem))?;
     }

@@ -83,6 +83,7 @@ impl Prepared {
         }
         let changed = config.adopt(&new);
         config.places = new.places;
+        super::streams::check(&config)?;
         let (listeners, session) =
             offered(config.server.clone(), config.session.clone(), config.cluster.is_none());
         Ok(Self {
@@ -137,6 +138,7 @@ impl Parts {
         self.metrics.black_box.configure(&config.black_box);
         self.broker.renew(config.broker.clone());
         self.broker.workers().configure(self.bridges.replace(bridges));
+        self.broker.streams().configure(config.streams.clone());
         self.chain.replace(sources, &self.metrics, &mut authenticator);
         let changed_users =
             self.broker.admin().access_reload.renew_access(authenticator, config.auth.rules.clone());

@@ -54,6 +54,7 @@ impl Node {
         renewal: Option<Renewal>,
         process: Option<Arc<dyn Process>>,
     ) -> Result<Self, ConfigError> {
+        super::streams::check(&config)?;
         let Inputs { mut authenticator, sources, bridges, http_files, exporter, cluster_certificates } =
             Inputs::read(&config)?;
         let (base, access) = Base::open(config, renewal).await?;
@@ -73,6 +74,7 @@ impl Node {
         registry.inherit(process.as_ref().map(|it| it.take_inherited_access()).unwrap_or_default());
         access.start(&broker, &accounts, tasks).await;
         broker.workers().configure(base.bridges.replace(bridges));
+        broker.streams().configure(config.streams.clone());
         broker.recovery().settle_ownership(&mut recovered).await;
         broker.recovery().recover(clock::now(), recovered);
         broker.start_workers(&identity.name, tasks);

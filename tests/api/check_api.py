@@ -39,6 +39,7 @@ GENERATED_CHANGES = {
     "/api/v1/retained",
     "/api/v1/rules",
     "/api/v1/rules/preview",
+    "/api/v1/streams/{name}/purge",
     "/api/v1/traces",
     "/api/v1/traces/{id}",
     "/api/v1/users",
@@ -240,6 +241,10 @@ def use_the_flock(api: Api) -> None:
     assert api.ask("GET /api/v1/bridges/cloud")["bridges"][0]["workers"]
     assert api.ask("POST /api/v1/bridges/cloud/pause", {})["done"]
     api.ask("POST /api/v1/bridges/cloud/move", {"node": "node2"})
+    api.ask("POST /api/v1/publish", {"topic": "sensors/hall", "payload": "21", "qos": 1})
+    api.until("GET /api/v1/stream-messages?topic=sensors/hall", lambda page: page["messages"])
+    assert api.ask("GET /api/v1/streams/climate")["streams"][0]["source"] == "sensors/#"
+    api.ask("POST /api/v1/streams/climate/purge", {})
 
 
 def watch_the_flock(api: Api) -> None:

@@ -140,6 +140,7 @@ async function subscribe(job) {
     options.rap = job.retain_as_published ?? false
     options.rh = job.retain_handling ?? 0
     if (job.subscription_id !== undefined) options.properties = { subscriptionIdentifier: job.subscription_id }
+    if (job.property) options.properties = { ...options.properties, userProperties: Object.fromEntries([job.property]) }
   }
   await withTimeout(client.subscribeAsync(job.filter, options), 'no SUBACK')
   return { code: acknowledged.suback.granted[0] }

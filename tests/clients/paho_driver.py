@@ -6,7 +6,7 @@ Every job has "id", "do" and "client", the name by which tests know the client, 
     connect      host, port, version ("3.1", "3.1.1", "5"); client_id (the name), clean (true), keep_alive (60),
                  user, password, session_expiry, topic_aliases, will {topic, payload, qos, retain, delay},
                  transport ("tls", "ws", "wss") with ca, the file of the authority
-    subscribe    filter, qos; no_local, retain_as_published, retain_handling, subscription_id
+    subscribe    filter, qos; no_local, retain_as_published, retain_handling, subscription_id, property
     unsubscribe  filter
     publish      topic, payload, qos, retain, properties
     disconnect   code (0)
@@ -201,6 +201,8 @@ class Client:
         properties = Properties(PacketTypes.SUBSCRIBE)
         if "subscription_id" in job:
             properties.SubscriptionIdentifier = job["subscription_id"]
+        if job.get("property"):
+            properties.UserProperty = tuple(job["property"])
         return self.wait_acknowledged(*self.mqtt.subscribe(job["filter"], options=options, properties=properties))
 
     def unsubscribe(self, job):

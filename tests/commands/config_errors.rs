@@ -687,3 +687,50 @@ fn raft_mode_needs_sessions_and_the_suback_barrier() {
         "node.toml:2: cluster.consistency: a SUBACK waits for all nodes in Raft mode: remove cluster.suback",
     );
 }
+
+const STREAM: &str = "[[stream]]\nname = 'climate'\nsource = 'sensors/#'\n";
+
+#[test]
+fn invalid_stream_is_reported_with_key_and_reason() {
+    let many: String = (0..257).map(|number| STREAM.replace("climate", &number.to_string())).collect();
+    for (text, expected) in [
+        ("[[stream]]\nsource = '#'".to_owned(), "1: stream.0.name: has to be set"),
+        ("[[stream]]\nname = 'a'".to_owned(), "1: stream.0.source: has to be set"),
+        ("[stream]\nname = 'a'".to_owned(), "1: stream: expected sections [[stream]] in double brackets"),
+        (STREAM.replace("source", "sorce"), "3: stream.0.sorce: unknown key, did you mean \"source\"?"),
+        (STREAM.replace("climate", "a/b"), "2: stream.0.name: \"a/b\" is not a name"),
+        (STREAM.replace("sensors/#", "#/a"), "3: stream.0.source: "),
+        (STREAM.replace("sensors", "$share/g"), "3: stream.0.source: no message has a topic in $share/"),
+        (STREAM.repeat(2), "5: stream.1.name: another stream is named \"climate\" too"),
+        (format!("{STREAM}max_age = '0s'"), "4: stream.0.max_age: 0s is out of range: from 1s to 100years"),
+        (
+            format!("{STREAM}max_bytes = 100"),
+            "4: stream.0.max_bytes: 100 is out of range: from 1048576 bytes",
+        ),
+        (many, "770: stream.256.name: there are 256 streams already"),
+    ] {
+        let error = load_with(&text, &[], &Overrides::default()).expect_err(&text);
+        assert!(error.starts_with(&format!("node.toml:{expected}")), "{error}");
+    }
+    let config =
+        load_with(&format!("{STREAM}[cluster]\nsessions = false"), &[], &Overrides::default()).unwrap();
+    let error = flockmq::node::check(&config).unwrap_err().to_string();
+    assert!(
+        error.contains(":2: stream.0.name: a stream in a flock needs cluster.sessions = true"),
+        "{error}"
+    );
+}
+
+#[test]
+fn stream_from_the_environment_is_shown_with_its_defaults() {
+    let variables = [("FLOCKMQ__STREAM__0__NAME", "climate"), ("FLOCKMQ__STREAM__0__SOURCE", "sensors/#")];
+    let config = load_with("", &variables, &Overrides::default()).unwrap();
+    let effective = config.effective();
+    let line =
+        |(key, value, _): (&str, &str, _)| Some(format!("{} = {value}", key.strip_prefix("stream.0.")?));
+    let shown: Vec<String> = effective.iter().filter_map(line).collect();
+    assert_eq!(shown.len(), 5, "{shown:?}");
+    for text in [STREAM.to_owned(), format!("[[stream]]\n{}", shown.join("\n"))] {
+        assert_eq!(load_with(&text, &[], &Overrides::default()).unwrap().streams, config.streams);
+    }
+}

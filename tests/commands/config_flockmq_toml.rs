@@ -122,8 +122,8 @@ fn the_described_defaults_are_those_of_the_code() {
 }
 
 /// Optional sections whose keys depend on each other, so they are tested as a whole.
-const WHOLE_SECTIONS: [&str; 5] =
-    ["[cluster.tls]", "[http.tls]", "[[rewrite]]", "[[auto_subscribe]]", AUTH_RULE];
+const WHOLE_SECTIONS: [&str; 6] =
+    ["[cluster.tls]", "[http.tls]", "[[rewrite]]", "[[auto_subscribe]]", "[[stream]]", AUTH_RULE];
 const AUTH_RULE: &str = "[[auth.rule]]";
 
 #[test]
@@ -152,6 +152,7 @@ fn is_needed(header: &str, line: &str) -> bool {
         "[cluster.tls]" => &["cert", "key", "ca"],
         "[http.tls]" => &["cert", "key"],
         "[[rewrite]]" => &["source", "pattern", "target"],
+        "[[stream]]" => &["name", "source"],
         AUTH_RULE => return true, // What is left out fits everything: no value says that.
         _ => &["filter"],
     };

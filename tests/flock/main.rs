@@ -105,6 +105,7 @@ mod standbys_loaded;
 mod starting;
 mod storm;
 mod strangers;
+mod streams;
 mod takeover;
 mod tasks;
 mod tenants;

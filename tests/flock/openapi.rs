@@ -43,7 +43,7 @@ fn the_document_describes_every_answer() {
     // A busy machine must not make a node look dead.
     let mut flock = Flock::start_with(2, |_, spec| {
         spec.cluster_lines = "dead_after = \"30s\"".to_owned();
-        spec.auth_lines.clone_from(&hook);
+        spec.auth_lines = format!("{hook}\n[[stream]]\nname = 'climate'\nsource = 'sensors/#'");
     });
     let token = flock.directory().join("token");
     std::fs::write(&token, "t".repeat(32)).expect("the directory is writable");

@@ -12,7 +12,20 @@ pub(crate) trait Family {
     fn name(&self) -> &'static str;
 
     /// Connects a client under `name`, subscribes and returns after the SUBACK.
-    fn subscribe(&mut self, name: &str, at: SocketAddr, version: Version, filter: &str, qos: u8);
+    fn subscribe(&mut self, name: &str, at: SocketAddr, version: Version, filter: &str, qos: u8) {
+        self.subscribe_with(name, at, version, filter, qos, None);
+    }
+
+    /// As `subscribe`, with a User Property in the SUBSCRIBE.
+    fn subscribe_with(
+        &mut self,
+        name: &str,
+        at: SocketAddr,
+        version: Version,
+        filter: &str,
+        qos: u8,
+        user: Option<(&str, &str)>,
+    );
 
     /// Publishes the payloads in order over one connection.
     fn publish(

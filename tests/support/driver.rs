@@ -164,9 +164,17 @@ impl Family for Driver {
         self.name
     }
 
-    fn subscribe(&mut self, name: &str, at: SocketAddr, version: Version, filter: &str, qos: u8) {
+    fn subscribe_with(
+        &mut self,
+        name: &str,
+        at: SocketAddr,
+        version: Version,
+        filter: &str,
+        qos: u8,
+        user: Option<(&str, &str)>,
+    ) {
         self.connect(name, at, version);
-        self.run(json!({"do": "subscribe", "client": name, "filter": filter, "qos": qos}));
+        self.run(json!({"do": "subscribe", "client": name, "filter": filter, "qos": qos, "property": user}));
     }
 
     fn publish(

@@ -97,9 +97,18 @@ impl Family for Mosquitto {
         "mosquitto"
     }
 
-    fn subscribe(&mut self, name: &str, at: SocketAddr, version: Version, filter: &str, qos: u8) {
+    fn subscribe_with(
+        &mut self,
+        name: &str,
+        at: SocketAddr,
+        version: Version,
+        filter: &str,
+        qos: u8,
+        user: Option<(&str, &str)>,
+    ) {
         let mut child = command("mosquitto_sub", at, version)
             .args(["-i", name, "-t", filter, "-q", &qos.to_string(), "-d", "-F", "%j"])
+            .args(user.into_iter().flat_map(|(key, value)| ["-D", "subscribe", "user-property", key, value]))
             .stdout(Stdio::piped())
             .stderr(Stdio::inherit())
             .spawn()

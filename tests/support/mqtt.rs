@@ -222,14 +222,21 @@ impl Client {
     /// Subscribes to one filter and returns the code in its SUBACK.
     #[track_caller]
     pub(crate) fn try_subscribe(&mut self, filter: &str, qos: u8) -> u8 {
+        self.subscribe_with(filter, qos, &[]).body.last().copied().expect("SUBACK has a code for each filter")
+    }
+
+    /// Subscribes to one filter with these User Properties, and returns the SUBACK.
+    #[track_caller]
+    pub(crate) fn subscribe_with(&mut self, filter: &str, qos: u8, user: &[(&str, &str)]) -> Packet {
         let packet_id = self.next_packet_id();
         let mut body = packet_id.to_be_bytes().to_vec();
-        wire::properties(&mut body, self.version, &[]);
+        let user = user.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let properties = wire::publish_properties(&Properties { user, ..Properties::default() });
+        wire::properties(&mut body, self.version, &properties);
         wire::string(&mut body, filter);
         body.push(qos);
         self.send(&wire::packet(wire::SUBSCRIBE, &body));
-        let answer = self.answer(wire::SUBACK, packet_id);
-        answer.body.last().copied().expect("SUBACK has a code for each filter")
+        self.answer(wire::SUBACK, packet_id)
     }
 
     /// Unsubscribes from one filter and returns after its UNSUBACK.

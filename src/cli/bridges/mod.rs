@@ -180,6 +180,6 @@ fn order(
     if arguments.json { Ok(()) } else { say(visible(&format!("{name} {}", result(purged)))) }
 }
 
-fn no_answer(node: &Unreachable) -> String {
+pub(super) fn no_answer(node: &Unreachable) -> String {
     visible(&format!("no answer from {} ({})", node.name, node.reason))
 }

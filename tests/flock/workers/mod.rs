@@ -82,7 +82,7 @@ fn texts<'a>(events: &'a [Value], field: &str) -> Vec<&'a str> {
 }
 
 /// Starts a standalone node whose configuration ends with these lines.
-fn alone(lines: &str) -> Flock {
+pub(crate) fn alone(lines: &str) -> Flock {
     let mut flock = Flock::empty();
     start_alone(&mut flock, lines);
     flock
@@ -100,14 +100,14 @@ fn flock_with(nodes: usize, lines: &str) -> Flock {
 }
 
 /// Replaces the last lines of a node's configuration, and reloads it.
-fn reconfigure(flock: &Flock, node: usize, lines: &str) {
+pub(crate) fn reconfigure(flock: &Flock, node: usize, lines: &str) {
     let spec = Spec { auth_lines: lines.to_owned(), ..flock.nodes[node].spec.clone() };
     let data_dir = flock.directory().join(&spec.name);
     std::fs::write(data_dir.with_extension("toml"), spec.config(&data_dir)).expect("the file is ours");
     command(&flock.nodes[node], &["reload"]);
 }
 
-fn client(node: &Node, name: &str) -> Client {
+pub(crate) fn client(node: &Node, name: &str) -> Client {
     Client::connect(node.mqtt(), &Options::new(Version::V5, name))
 }
 
@@ -131,13 +131,13 @@ fn code_of(client: &mut Client, topic: &str, payload: &str) -> u8 {
 
 /// Runs a command that must succeed, and returns its output.
 #[track_caller]
-fn command(node: &Node, arguments: &[&str]) -> String {
+pub(crate) fn command(node: &Node, arguments: &[&str]) -> String {
     let output = flockmq(&[arguments, &["--node", &node.http().to_string()]].concat());
     assert!(output.status.success(), "{arguments:?}: {output:?}");
     String::from_utf8(output.stdout).expect("text")
 }
 
-fn json(node: &Node, path: &str) -> Value {
+pub(crate) fn json(node: &Node, path: &str) -> Value {
     serde_json::from_str(&http::get(node.http(), path).expect("an answer").body).expect("JSON")
 }
 

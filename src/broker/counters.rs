@@ -4,6 +4,8 @@ use flockmq_runtime::metrics::{Counter, Family, FromLabel, Gauge, ReasonLabel};
 
 /// A gauge with the label `bridge`.
 type BridgeGauge = Family<[(&'static str, String); 1], Gauge>;
+/// A metric with the label `stream`.
+type OfStream<M> = Family<[(&'static str, String); 1], M>;
 
 flockmq_runtime::metrics! {
     /// The metrics of sessions, subscriptions and retained messages.
@@ -30,5 +32,14 @@ flockmq_runtime::metrics! {
         bridge_queued_bytes: BridgeGauge = "bridge_queued_bytes", "Bytes in the queues of a bridge on this node";
         bridge_oldest_seconds: BridgeGauge = "bridge_oldest_seconds",
             "Age of the oldest message or event in the queues of a bridge on this node";
+        stream_messages: OfStream<Gauge> = "stream_messages", "Messages of a stream that this node keeps";
+        stream_bytes: OfStream<Gauge> = "stream_bytes", "Bytes of a stream that this node keeps";
+        stream_oldest_seconds: OfStream<Gauge> = "stream_oldest_seconds",
+            "Age of the oldest message of a stream that this node keeps";
+        stream_readers: OfStream<Gauge> = "stream_readers", "Subscriptions of connected clients that read a stream";
+        stream_stored: OfStream<Counter> = "stream_stored", "Messages that got a position in a stream";
+        stream_removed: OfStream<Counter> = "stream_removed", "Messages that a limit or a purge removed from a stream";
+        stream_replayed: OfStream<Counter> = "stream_replayed", "Messages sent to the readers of a stream";
+        stream_missed: OfStream<Counter> = "stream_missed", "Messages of a stream that ended ahead of a reader";
     }
 }

@@ -12,6 +12,14 @@ pub(crate) fn is_of_worker(name: &str) -> bool {
     name.starts_with(WORKER_PREFIX)
 }
 
+/// The beginning of a stream's name as a bridge. No configured bridge has such a name.
+pub(crate) const STREAM_MARK: &str = "$stream:";
+
+/// The name of the stream that the session with this Client Identifier stores.
+pub(crate) fn stream_of(id: &str) -> Option<&str> {
+    id.strip_prefix(WORKER_PREFIX)?.strip_prefix(STREAM_MARK)?.strip_suffix("/0")
+}
+
 /// Copies a message for an event.
 pub(crate) fn content_of(now: Instant, publication: &Publication<'_>) -> Content {
     // The properties were checked when the message arrived.

@@ -32,6 +32,7 @@ mod settings;
 mod shared;
 mod standby;
 mod strategy;
+mod streams;
 mod subscribe;
 mod subscriptions;
 mod takeover;
@@ -87,7 +88,10 @@ pub use settings::{
 };
 use shared::Dispatcher;
 use standby::Standby;
-use subscribe::{AutoSubscriber, Fetcher, Replayer, SubscribeHandler};
+pub use streams::{
+    StreamHistory, StreamMessage, StreamOffset, StreamOffsetError, StreamReport, StreamSettings, Streams,
+};
+use subscribe::{AutoSubscriber, Fetcher, Replayer, SubackTerms, SubscribeHandler};
 pub use takeover::{Claim, Claims, Takeover};
 use takeover::{DedupWindow, LateMessages};
 use topics::TopicRules;
@@ -130,6 +134,7 @@ pub struct Broker {
     admin: Admin,
     sys: SysTopics,
     workers: Arc<Workers>,
+    streams: Arc<Streams>,
     /// The ledger imbalance at the last check, in copies.
     ledger_told: AtomicI64,
 }
@@ -150,9 +155,11 @@ impl Broker {
     ) -> Result<(), Gone> {
         let _transaction = self.context.transaction();
         let is_publish = matches!(packet, Packet::Publish(_));
-        let asked: Vec<&str> = match &packet {
-            Packet::Subscribe(subscribe) => subscribe.filters.iter().map(|it| it.filter).collect(),
-            _ => Vec::new(),
+        let (asked, offset): (Vec<&str>, _) = match &packet {
+            Packet::Subscribe(subscribe) => {
+                (subscribe.filters.iter().map(|it| it.filter).collect(), streams::offset_of(subscribe))
+            }
+            _ => (Vec::new(), None),
         };
         // Take the rights under the same lock, so that a concurrent takeover cannot replace them.
         let taken = client.with_connected(generation, |state| {
@@ -178,8 +185,12 @@ impl Broker {
             Ok(Request::Subscribe { packet_id, mut filters }) => {
                 self.subscribe.report_request(client, &filters);
                 self.topics.rewrite_filters(client, &mut filters, |subscription| &mut subscription.filter);
+                let mut terms = SubackTerms { asked, ..SubackTerms::default() };
+                let wanted = self.streams.subscriber.resolve(client, offset, &mut filters, &mut terms);
                 self.access.authorize_filters(client, rights.as_deref(), &mut filters);
-                self.subscribe.on_subscribe(now, client, generation, packet_id, filters, &asked);
+                self.streams.subscriber.add_readers(now, client, wanted, &filters, &mut terms);
+                self.subscribe.on_subscribe(now, client, generation, packet_id, filters, terms);
+                clients::readers::prune(client, now);
                 // Rights that were set meanwhile have not seen these subscriptions.
                 if client.rights().as_ref().map(Arc::as_ptr) != rights.as_ref().map(Arc::as_ptr) {
                     self.grants.enforce(
@@ -193,6 +204,7 @@ impl Broker {
             }
             Ok(Request::Unsubscribe { packet_id, mut filters }) => {
                 self.topics.rewrite_filters(client, &mut filters, |filter| filter);
+                filters.iter_mut().flatten().for_each(|it| self.topics.streams.resolve_known(client, it));
                 self.subscribe.on_unsubscribe(now, client, generation, packet_id, filters, burst);
                 Ok(())
             }
@@ -348,6 +360,7 @@ impl Broker {
     #[must_use]
     pub fn on_turn(&self, now: Instant, client: &Arc<Client>, generation: Generation) -> bool {
         self.clients.send_read(now, client, generation);
+        self.streams.subscriber.on_turn(client, generation);
         self.replayer.on_turn(now, client, generation)
     }
 
@@ -435,8 +448,15 @@ impl Broker {
         &self.workers
     }
 
+    /// The streams, which keep messages for subscribers that come late.
+    #[must_use]
+    pub fn streams(&self) -> &Streams {
+        &self.streams
+    }
+
     /// Starts the tasks that place and run workers. Call after recovery. `node` is the name that events carry.
     pub fn start_workers(self: &Arc<Self>, node: &str, tasks: &Tasks) {
+        self.streams.start(tasks);
         self.workers.start(Arc::clone(self) as Arc<dyn WorkerHost>, node, tasks);
     }
 }

@@ -32,6 +32,7 @@ use super::settings::Settings;
 use super::shared::Dispatcher;
 use super::standby::Standby;
 use super::strategy::Chooser;
+use super::streams::Streams;
 use super::subscribe::{AutoSubscriber, Fetcher, Replayer, SubscribeHandler};
 use super::subscriptions::Subscriptions;
 use super::takeover::{Claims, DedupWindow, LateMessages, Takeover};
@@ -70,16 +71,12 @@ impl Broker {
         let Tables { context, retained, clients, bans, topics, access, .. } = &tables;
         let Delivery { subscribe, auto_subscriber, fan_out, delayed, .. } = &delivery;
         let grants = Arc::new(Grants::new(clients, topics, access, subscribe, auto_subscriber));
+        let workers =
+            Arc::new(Workers::new(context, clients, retained, topics, &fan_out.capture, &sessions.lifecycle));
         Self {
             standby: Standby::new(context, clients, delayed, &sessions.takeover),
-            workers: Arc::new(Workers::new(
-                context,
-                clients,
-                retained,
-                topics,
-                &fan_out.capture,
-                &sessions.lifecycle,
-            )),
+            streams: Arc::new(Streams::new(context, clients, topics, &fan_out.capture, &workers)),
+            workers,
             claims: Claims::new(context, clients, access),
             gatekeeper: Gatekeeper::new(context, clients, bans, topics, access, &sessions.wills),
             connector: connector(&tables, &delivery, &sessions),

@@ -66,10 +66,14 @@ pub enum Bug {
     LeaseIgnored,
     /// A voter that has lost its log votes under its old Raft id.
     ForgetfulVoter,
+    /// The position of a stream's reader is not stored when it advances.
+    StreamPositionStale,
+    /// Readers get a stream's messages before the disk and the standbys have their positions.
+    StreamReadEarly,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 29] = [
+pub const BUGS: [(Bug, &str); 31] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -99,6 +103,8 @@ pub const BUGS: [(Bug, &str); 29] = [
     (Bug::EarlyClaim, "early_claim"),
     (Bug::LeaseIgnored, "lease_ignored"),
     (Bug::ForgetfulVoter, "forgetful_voter"),
+    (Bug::StreamPositionStale, "stream_position_stale"),
+    (Bug::StreamReadEarly, "stream_read_early"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

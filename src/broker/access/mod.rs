@@ -20,6 +20,7 @@ use flockmq_runtime::debug;
 use flockmq_runtime::metrics::{Arrival, DropReason, ReasonLabel};
 use parking_lot::Mutex;
 
+use super::clients::readers::{ReaderName, topics_of};
 use super::clients::{Client, Clients};
 use super::context::Context;
 use super::events::is_of_worker;
@@ -301,12 +302,16 @@ pub(super) fn may_have(rights: Option<&Rights>, subscription: &Subscription) -> 
 
 /// The verdict on a new subscription.
 pub(super) fn to_add(rights: &Rights, Subscription { filter, options, .. }: &Subscription) -> Verdict {
-    rights.to_add_subscription(&filter.filter, options.qos as u8, filter.share().is_some())
+    let (topics, qos) = (topics_of(filter), options.qos as u8);
+    let verdict = rights.to_add_subscription(&topics, qos, filter.share().is_some());
+    // The reader of a stream gets the part that it may have, whatever `auth.subscribe` says.
+    let may_be_partial = !verdict.is_asked() && ReaderName::of_subscription(filter).is_some();
+    if may_be_partial { rights.to_keep_subscription(&topics, qos) } else { verdict }
 }
 
 /// The verdict on a subscription that the session has already.
 pub(super) fn to_keep(rights: &Rights, Subscription { filter, options, .. }: &Subscription) -> Verdict {
-    rights.to_keep_subscription(&filter.filter, options.qos as u8)
+    rights.to_keep_subscription(&topics_of(filter), options.qos as u8)
 }
 
 /// Whether a source has yet to decide on one of a session's subscriptions.

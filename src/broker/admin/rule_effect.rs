@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 
 use crate::access::{Access, to_keep};
 use crate::clients::Clients;
+use crate::clients::readers::{shown, topics_of};
 
 /// Most subscriptions that are named.
 const EXAMPLES_MAX: usize = 10;
@@ -56,7 +57,7 @@ impl RuleEffect {
             });
             let Some((alone, among_all)) = rights else { continue };
             for subscription in client.subscriptions() {
-                let (filter, qos) = (&subscription.filter.filter, subscription.options.qos as u8);
+                let (filter, qos) = (&topics_of(&subscription.filter), subscription.options.qos as u8);
                 if alone.to_subscribe(filter, qos).is_allowed
                     || among_all.to_subscribe(filter, qos).is_allowed
                 {
@@ -65,7 +66,7 @@ impl RuleEffect {
                 let stays = to_keep(&among_all, &subscription).is_allowed;
                 let one = AffectedSubscription {
                     client: client.id().to_string(),
-                    filter: subscription.filter.to_string(),
+                    filter: shown(&subscription.filter),
                 };
                 if stays { &mut effect.narrowed } else { &mut effect.ended }.add(1, [one]);
             }

@@ -9,6 +9,7 @@ use flockmq_storage::Moment;
 use super::parts::{Parts, await_store};
 use super::record::{BackupRecord, Blob, SavedCopy, SavedSession, unix_ms};
 use super::step::MessageCut;
+use crate::capture::envelope;
 use crate::clients::{Client, ClientState};
 
 /// Bytes of the messages that are read at a time.
@@ -42,6 +43,16 @@ struct QueueReader {
     /// The last position that has been read, and the last one that the queue had at the start.
     through: u64,
     last: u64,
+    stream: Option<StreamPasses>,
+}
+
+/// The reading of a running stream, of which only segments are saved. A message moves to the end of the queue when it is
+/// sealed, and again when its segment is joined, so two further passes find all that the queue had at the start.
+#[derive(Clone, Copy)]
+struct StreamPasses {
+    left: u8,
+    /// The end of the first pass, which waits for its messages to be sealed.
+    first_end: u64,
 }
 
 impl SessionReader {
@@ -142,9 +153,26 @@ impl QueueReader {
         // Only the messages of a stored session have positions.
         match (state.stored().filter(|_| is_long), places.first().zip(places.last())) {
             (Some((_, number)), Some((first, &last))) => {
-                Self { client, ready: VecDeque::new(), number, through: first.saturating_sub(1), last }
+                // The session of a stream that this node's configuration lacks has ordinary limits.
+                let is_running = client.is_stream() && state.session.settings().inflight_max == 0;
+                let stream = is_running.then_some(StreamPasses { left: 2, first_end: last });
+                Self {
+                    client,
+                    ready: VecDeque::new(),
+                    number,
+                    through: first.saturating_sub(1),
+                    last,
+                    stream,
+                }
             }
-            _ => Self { client, ready: state.session.snapshot().queue, number: 0, through: 0, last: 0 },
+            _ => Self {
+                client,
+                ready: state.session.snapshot().queue,
+                number: 0,
+                through: 0,
+                last: 0,
+                stream: None,
+            },
         }
     }
 
@@ -169,6 +197,12 @@ impl QueueReader {
         let copies = here.into_iter().map(|(place, copy)| (place, Ok(copy))).chain(stored);
         for (place, copy) in copies.filter(|(place, _)| *place <= last) {
             match copy {
+                Ok(copy) if self.stream.is_some() && envelope::time_of(copy.message.payload()).is_some() => {
+                    if self.stream.is_some_and(|it| place <= it.first_end) {
+                        self.through = place - 1;
+                        return Ok(Some(Effort::Stalled));
+                    }
+                }
                 Ok(copy) => self.ready.push_back(copy),
                 // The message was sent or has moved during the read. The next page tells which.
                 Err(Absent::Gone) => {
@@ -179,6 +213,11 @@ impl QueueReader {
                     return Err(format!("its store cannot read a message of the session {:?}", id.as_str()));
                 }
             }
+        }
+        if let Some(passes) = self.stream.as_mut().filter(|it| 0 < it.left && last <= self.through) {
+            passes.left -= 1;
+            let (_, places) = self.client.state.lock().session.restate();
+            (self.through, self.last) = (last, places.last().copied().unwrap_or(last));
         }
         Ok(Some(effort))
     }

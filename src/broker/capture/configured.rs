@@ -8,6 +8,7 @@ use flockmq_runtime::workers::{Bridge, EventKind, QueueDrop};
 
 use super::address::{ExactTopic, WorkerAddress, bridge_of};
 use crate::clients::Clients;
+use crate::events::STREAM_MARK;
 
 /// The most that an envelope and its packet add to a message.
 pub(super) const OVERHEAD_BYTES_MAX: usize = 1 << 20;
@@ -62,7 +63,8 @@ impl ConfiguredBridge {
             queue_len_max: queue_len_max.saturating_add(reserve(auto_len)),
             queue_bytes_max: queue_bytes_max.saturating_add(reserve(auto_bytes)),
             queue_drops_oldest: settings.queue_drop == QueueDrop::Oldest,
-            inflight_max: settings.inflight_max.max(1),
+            // The queue of a stream is never sent.
+            inflight_max: if name.starts_with(STREAM_MARK) { 0 } else { settings.inflight_max.max(1) },
             inflight_bytes_max: of_clients.inflight_bytes_max.min(queue_bytes_max),
             receive_maximum: u16::MAX,
             packet_size_max: of_clients.packet_size_max,
@@ -83,6 +85,10 @@ impl ConfiguredBridge {
 
     pub(crate) fn name(&self) -> &str {
         &self.bridge.settings().name
+    }
+
+    pub(crate) fn is_stream(&self) -> bool {
+        self.name().starts_with(STREAM_MARK)
     }
 
     pub(crate) fn never_drops(&self) -> bool {

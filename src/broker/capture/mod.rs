@@ -18,7 +18,7 @@ use arc_swap::ArcSwap;
 use configured::OVERHEAD_BYTES_MAX;
 pub(super) use configured::{ConfiguredBridge, ConfiguredWorker};
 use flockmq_mqtt::codec::{Qos, REMAINING_LENGTH_MAX};
-use flockmq_mqtt::message::{Publication, Step, Summary, Tag};
+use flockmq_mqtt::message::{MessageId, Publication, Step, Summary, Tag};
 use flockmq_mqtt::topic::TopicRef;
 use flockmq_runtime::metrics::DropReason;
 use flockmq_runtime::net::clock;
@@ -122,6 +122,16 @@ impl Capture {
     #[inline]
     pub(crate) fn is_on(&self) -> bool {
         self.context.events.wants(EventKind::MessagePublish)
+    }
+
+    /// Gives a message a tag even without a black box, if there are streams. A new subscription knows by it that a stored
+    /// message and a live one are the same.
+    pub(crate) fn tagged<'a>(&self, id: Option<MessageId>, publication: &Publication<'a>) -> Publication<'a> {
+        if !publication.tag.is_none() || !self.bridges.load().iter().any(|it| it.is_stream()) {
+            return *publication;
+        }
+        let next = || Tag::from_bits(self.next_id.fetch_add(1, Ordering::Relaxed));
+        Publication { tag: id.map_or_else(next, MessageId::tag), ..*publication }
     }
 
     /// Copies an accepted message for the bridges that select it, in the caller's transaction.

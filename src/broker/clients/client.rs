@@ -17,12 +17,14 @@ use flockmq_mqtt::session::{
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::metrics::{Arrival as Came, DropReason};
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
 
 use super::client_events;
 use super::member_load::{LoadCell, MemberLoad};
 use super::persistence::Kept;
+use super::readers;
 use super::state::{ClientState, Output, is_withheld};
-use crate::events::is_of_worker;
+use crate::events::{is_of_worker, stream_of};
 
 /// Pending output that triggers a write before the burst ends. A larger write is hardly cheaper, and its
 /// bytes would have left the CPU cache.
@@ -61,6 +63,12 @@ pub trait Wire: Send + Sync + 'static {
 
     /// Wakes the connection task, because output is blocked or the connection must close.
     fn wake(&self);
+
+    /// The signal of [`Wire::wake`], if further tasks can wait for it.
+    #[doc(hidden)]
+    fn wake_ups(&self) -> Option<&Notify> {
+        None
+    }
 
     /// Whether the connection task supports [`Duty::TakeLastPackets`].
     fn takes_last_packets(&self) -> bool {
@@ -221,6 +229,11 @@ impl Client {
         is_of_worker(self.id.as_str())
     }
 
+    /// Whether this is the worker that stores a stream.
+    pub(crate) fn is_stream(&self) -> bool {
+        stream_of(self.id.as_str()).is_some()
+    }
+
     /// Runs `act` on the session if `generation` is still its connection; appended bytes wait for a flush.
     pub(crate) fn with_connection<T>(
         &self,
@@ -303,6 +316,9 @@ impl Client {
             return false;
         }
         state.look_at_room();
+        if state.replays.is_some() && readers::intercepts(&mut state, now, copies, delivery) {
+            return false;
+        }
         let ClientState { session, outbox, .. } = &mut *state;
         let enqueued = session.enqueued();
         session.deliver(now, copies, delivery, outbox);
@@ -310,7 +326,9 @@ impl Client {
         if has_queued {
             state.note_queued();
         }
-        if copies.publication().qos == Qos::ExactlyOnce && self.is_worker() {
+        if has_queued && self.is_stream() {
+            state.wake();
+        } else if copies.publication().qos == Qos::ExactlyOnce && self.is_worker() {
             self.hold_until_confirmed(&mut state);
         }
         self.on_copy(state, has_queued)

@@ -7,6 +7,7 @@ use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::workers::{Event, EventKind};
 
+use super::readers::shown;
 use super::state::ClientState;
 use crate::events::{content_of, is_of_worker};
 
@@ -58,7 +59,7 @@ pub(crate) fn on_ended(state: &ClientState, kind: EventKind, reason: &str) {
 
 /// Raises one of the four events about a subscription.
 pub(crate) fn on_subscription(state: &ClientState, kind: EventKind, filter: &SubscriptionFilter, qos: Qos) {
-    emit(state, kind, None, |event| event.subscription = Some((filter.to_string(), qos)));
+    emit(state, kind, None, |event| event.subscription = Some((shown(filter), qos)));
 }
 
 /// Observes the session's copies if a bridge wants their events, and stops otherwise.

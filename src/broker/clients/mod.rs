@@ -10,6 +10,7 @@ mod member_load;
 mod moving;
 mod persistence;
 mod queue_metrics;
+pub(super) mod readers;
 mod replays;
 mod roster;
 mod state;

@@ -1,7 +1,7 @@
 //! The replay of retained messages to new subscriptions: at the client's own pace, in turns of bounded work.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as Slot;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -10,9 +10,10 @@ use flockmq_cluster::{NodeId, Stamp};
 use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::message::{Body, ReadAhead, StoredMessage};
 use flockmq_mqtt::session::{Change, Outbox, Outstanding, Session, Subscription};
-use flockmq_mqtt::topic::{Step, SubscriptionFilter, TopicFilter, TopicName};
+use flockmq_mqtt::topic::{Step, SubscriptionFilter, TopicFilter, TopicName, TopicRef};
 
 use super::client::Wire;
+use super::readers::Readers;
 use super::state::is_withheld;
 use crate::retained::{RetainedEntry, RetainedTable, SharedFetch};
 
@@ -22,6 +23,9 @@ pub(crate) const TURN_VISITS_MAX: usize = 1_024;
 
 /// Maximum messages sent per turn. Sending one costs about as much as scanning a few dozen topics.
 const TURN_MESSAGES_MAX: usize = 128;
+
+/// Most topics that one replay leaves out because a stream has sent their retained messages.
+const STREAMED_MAX: usize = 100_000;
 
 /// The replay that one subscription still has to get.
 #[derive(Clone, Debug)]
@@ -44,6 +48,8 @@ pub(crate) struct Replay {
     fetch: Option<SharedFetch>,
     /// The cursor in the fetched messages, set once the local ones are done.
     fetched: Option<Fetching>,
+    /// The topics whose retained messages have come from a stream.
+    streamed: BTreeSet<TopicName>,
 }
 
 /// The last fetched topic that was processed.
@@ -53,8 +59,10 @@ type Fetching = Option<TopicName>;
 #[derive(Debug)]
 pub(crate) struct Replays {
     pending: BTreeMap<SubscriptionFilter, Replay>,
+    /// The subscriptions that read streams.
+    pub(crate) readers: Readers,
     /// The replays that advanced or ended since the changes were last taken.
-    pub(super) touched: Vec<SubscriptionFilter>,
+    touched: Vec<SubscriptionFilter>,
     pause: Pause,
     pub(super) allowance: Allowance,
     /// Messages read ahead from disk.
@@ -109,6 +117,7 @@ impl Replay {
             next: None,
             fetch,
             fetched: None,
+            streamed: BTreeSet::new(),
         }
     }
 
@@ -158,7 +167,8 @@ impl Replay {
             // On equal timestamps the local copy was already sent; a message deleted locally must not be
             // sent.
             let is_newest = store.stamp(topic).is_none_or(|here| here < stamp);
-            let is_wanted = is_newest && !is_withheld(rights, topic.as_ref());
+            let is_wanted =
+                is_newest && !self.streamed.contains(topic) && !is_withheld(rights, topic.as_ref());
             if is_wanted {
                 let ids = self.subscription_id.as_slice();
                 if !session.deliver_retained(now, message, self.qos_max, ids, out) {
@@ -176,6 +186,7 @@ impl Default for Replays {
     fn default() -> Self {
         Self {
             pending: BTreeMap::new(),
+            readers: Readers::default(),
             touched: Vec::new(),
             pause: Pause::Turn,
             allowance: WHOLE,
@@ -207,7 +218,14 @@ impl Replays {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.pending.is_empty()
+        self.pending.is_empty() && self.readers.is_empty()
+    }
+
+    /// Leaves a topic out of a subscription's replay, because a stream has sent its retained message.
+    pub(crate) fn leave_out(&mut self, filter: &SubscriptionFilter, topic: TopicRef<'_>) {
+        if let Some(replay) = self.pending.get_mut(filter).filter(|it| it.streamed.len() < STREAMED_MAX) {
+            replay.streamed.insert(topic.into());
+        }
     }
 
     /// Cancels a subscription's replay.
@@ -225,7 +243,7 @@ impl Replays {
 
     /// Returns the progress of the pending replays, so that they can be resumed with the session.
     pub(crate) fn outstanding(&self) -> Vec<Outstanding> {
-        self.pending.values().map(|replay| self.left_of(replay)).collect()
+        self.pending.values().map(|replay| self.left_of(replay)).chain(self.readers.outstanding()).collect()
     }
 
     fn left_of(&self, replay: &Replay) -> Outstanding {
@@ -240,6 +258,12 @@ impl Replays {
     /// Makes the next call of [`Replays::take_changes`] return all replays.
     pub(super) fn touch_all(&mut self) {
         self.touched = self.pending.keys().cloned().collect();
+        self.readers.touch_all();
+    }
+
+    pub(super) fn forget_changes(&mut self) {
+        self.touched.clear();
+        self.readers.forget_changes();
     }
 
     pub(super) fn is_as_new(&self) -> bool {
@@ -249,12 +273,12 @@ impl Replays {
 
     /// Returns the changes since the last call, for persistence.
     pub(super) fn take_changes(&mut self) -> Vec<Change> {
-        let touched = std::mem::take(&mut self.touched);
+        let (touched, of_readers) = (std::mem::take(&mut self.touched), self.readers.take_changes());
         let change = |filter: SubscriptionFilter| match self.pending.get(&filter) {
             Some(replay) => Change::Outstanding(self.left_of(replay)),
             None => Change::Replayed(filter),
         };
-        touched.into_iter().map(change).collect()
+        touched.into_iter().map(change).chain(of_readers).collect()
     }
 
     /// Clears the pause after a reconnect, since the old connection's room no longer applies.
@@ -269,7 +293,7 @@ impl Replays {
             Pause::Room(qos) => session.takes_retained(qos, out),
             Pause::Disk => !self.ahead.is_waiting(),
         };
-        has_room && self.pending.values().any(Replay::may_begin)
+        has_room && self.pending.values().any(Replay::may_begin) && !self.readers.go_first()
     }
 
     /// Clears the pause after a fetch has completed.
@@ -332,7 +356,7 @@ impl Replays {
                     Step::End => break None,
                 };
                 is_first = false;
-                if is_withheld(self.rights.as_deref(), topic.as_ref()) {
+                if is_withheld(self.rights.as_deref(), topic.as_ref()) || replay.streamed.contains(topic) {
                     continue;
                 }
                 if replay.had_live(stored, || store.stamp(topic), self.lost_version) {
@@ -392,7 +416,7 @@ impl Replays {
                 }
             }
         }
-        if self.is_empty() || matches!(self.pause, Pause::Room(_)) {
+        if self.pending.is_empty() || matches!(self.pause, Pause::Room(_)) {
             self.ahead.clear(); // Others may need the memory meanwhile.
         }
         #[cfg(test)]
@@ -403,6 +427,7 @@ impl Replays {
 
     /// Lets the replays of these filters begin. Returns the fetches that have to be sent to other nodes.
     pub(crate) fn open(&mut self, filters: &[SubscriptionFilter]) -> Vec<(TopicFilter, SharedFetch)> {
+        self.readers.open(filters);
         let mut questions = Vec::new();
         for filter in filters {
             let Some(replay) = self.pending.get_mut(filter) else { continue };

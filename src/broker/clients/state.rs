@@ -21,6 +21,7 @@ use super::member_load::MemberLoad;
 use super::moving::{EXPECTED_MAX, Expected, Moving};
 use super::persistence::Kept;
 use super::queue_metrics::QueueMetrics;
+use super::readers;
 use super::replays::{Replays, WHOLE};
 use crate::events::is_of_worker;
 
@@ -203,6 +204,7 @@ impl ClientState {
         let ends_at = farewell.as_ref().and_then(|farewell| farewell.ends_at);
         self.away = Some(Box::new(Absence { since: now, ends_at }));
         self.replays.iter_mut().for_each(|replays| replays.on_gone());
+        readers::on_gone(self, now);
         self.on_other_head();
         // Output that is held for the disk is discarded, with everything after it.
         let packets = self.take_free();
@@ -568,7 +570,7 @@ impl ClientState {
     /// Clears the change list, which has been persisted or is not needed, and frees the state if it equals
     /// the default.
     pub(super) fn rest_replays(&mut self) {
-        self.replays.iter_mut().for_each(|replays| replays.touched.clear());
+        self.replays.iter_mut().for_each(|replays| replays.forget_changes());
         self.replays.take_if(|replays| replays.is_as_new());
     }
 

@@ -12,6 +12,7 @@ use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::session::{Negotiated, Subscription};
 
 use super::access::{Access, grant_of, subject_of, to_keep};
+use super::clients::readers::topics_of;
 use super::clients::{Attached, Burst, ClientState, Clients};
 use super::subscribe::{AutoSubscriber, SubscribeHandler};
 use super::topics::TopicRules;
@@ -181,7 +182,7 @@ fn acquaint(
     subscriptions: impl Iterator<Item = Subscription>,
 ) {
     for subscription in subscriptions.filter(|it| to_keep(rights, it).is_unanswered()) {
-        let (filter, qos) = (&subscription.filter.filter, subscription.options.qos as u8);
+        let (filter, qos) = (&topics_of(&subscription.filter), subscription.options.qos as u8);
         let was_allowed = earlier.is_none_or(|earlier| earlier.to_subscribe(filter, qos).is_allowed);
         let permission = if was_allowed { Permission::Allow } else { Permission::Deny };
         rights

@@ -13,6 +13,7 @@ use flockmq_mqtt::topic::{TopicName, TopicRef};
 use super::Grants;
 use crate::access::{final_topic, to_add, to_keep};
 use crate::clients::Attached;
+use crate::clients::readers::topics_of;
 
 impl Grants {
     /// Whether the node has had a source that is asked about single actions.
@@ -120,6 +121,7 @@ impl Grants {
             if let Some(rewritten) = self.topics.rewrite_filter(&attached.client, filter).ok()? {
                 *filter = rewritten;
             }
+            self.topics.streams.resolve(&attached.client, &mut subscription.filter).ok()?;
             to_add(rights, &subscription).is_asked().then(|| question(&subscription))
         });
         // Further filters are refused as unanswered. The session would have no room for them.
@@ -128,5 +130,5 @@ impl Grants {
 }
 
 fn question(subscription: &Subscription) -> AccessQuestion {
-    AccessQuestion::subscription(&subscription.filter.filter, subscription.options.qos as u8)
+    AccessQuestion::subscription(&topics_of(&subscription.filter), subscription.options.qos as u8)
 }

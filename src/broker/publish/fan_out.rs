@@ -109,6 +109,7 @@ impl FanOut {
         stamp: Option<Stamp>,
         burst: &mut Burst,
     ) -> Reached {
+        let publication = &self.capture.tagged(id, publication);
         let captured = self.capture.on_published(now, publication, publisher, burst);
         let Reached { here, peers } = self.send(now, id, publication, stamp, burst);
         burst.links().durability_wait().extend(&captured.durability_wait);

@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 pub(super) use replay::Replayer;
 
 use super::access::to_keep;
+use super::clients::readers::ReaderName;
 use super::clients::{Burst, Client, ClientState, Clients, Generation, client_events};
 use super::context::Context;
 use super::events::is_of_worker;
@@ -30,6 +31,20 @@ use super::subscriptions::{Held, Subscriptions};
 
 /// The user property on a SUBACK that came before every live peer knew the route.
 const REACH_PROPERTY: &str = "flockmq-reached";
+
+/// The sending of a SUBACK.
+pub(super) type SendSuback = Box<dyn FnOnce() + Send>;
+
+/// The facts that a SUBACK needs beside its codes.
+#[derive(Default)]
+pub(super) struct SubackTerms<'a> {
+    /// The filters as the client has sent them.
+    pub(super) asked: Vec<&'a str>,
+    /// The Reason String.
+    pub(super) cause: Option<String>,
+    /// A last step, which sends the SUBACK when it is done.
+    pub(super) last_step: Option<Box<dyn FnOnce(SendSuback) + Send>>,
+}
 
 /// Adds and removes subscriptions, and advertises their routes.
 pub(super) struct SubscribeHandler {
@@ -68,7 +83,7 @@ impl SubscribeHandler {
         generation: Generation,
         packet_id: PacketId,
         filters: Vec<Result<Subscription, ReasonCode>>,
-        asked: &[&str],
+        SubackTerms { asked, cause, last_step }: SubackTerms<'_>,
     ) {
         let mut codes = Vec::with_capacity(filters.len());
         let mut known_at: Option<LogPosition> = None;
@@ -104,7 +119,7 @@ impl SubscribeHandler {
                 Err(code) => code,
             });
         }
-        for (code, filter) in codes.iter().zip(asked).filter(|(code, _)| code.is_error()) {
+        for (code, filter) in codes.iter().zip(&asked).filter(|(code, _)| code.is_error()) {
             client.tell(Kind::SubscriptionRefused, code.name(), filter);
         }
         let this = Arc::clone(self);
@@ -115,13 +130,17 @@ impl SubscribeHandler {
             if spread != Spread::Prompt {
                 this.on_delayed(now, &subscriber, generation, spread, tentative, &mut codes);
             }
-            this.on_reached(&subscriber, generation, packet_id, &codes, reach);
+            this.on_reached(&subscriber, generation, packet_id, &codes, reach, cause.as_deref());
             this.clients.hold(&subscriber, generation, written);
             this.replayer.start(now, &subscriber, generation, &made);
             let mut burst = Burst::default();
             joined.iter().for_each(|share| this.dispatcher.on_joined(now, share, &mut burst));
             burst.flush(&this.context);
             subscriber.flush();
+        };
+        let acknowledge = move |reach: Reach, spread: Spread| match last_step {
+            Some(step) => step(Box::new(move || acknowledge(reach, spread))),
+            None => acknowledge(reach, spread),
         };
         match (&self.context.cluster, strict, known_at) {
             (_, Some(raft), Some(position)) => {
@@ -171,6 +190,7 @@ impl SubscribeHandler {
         packet_id: PacketId,
         codes: &[ReasonCode],
         reach: Reach,
+        cause: Option<&str>,
     ) {
         let everybody = reach.acknowledged >= reach.peers;
         let note = (!everybody).then(|| format!("{} of {} peers", reach.acknowledged, reach.peers));
@@ -181,7 +201,7 @@ impl SubscribeHandler {
             if session.version() == Some(ProtocolVersion::V31) && codes.contains(&failure) {
                 return Err(failure);
             }
-            session.on_subscribed(packet_id, codes, note, out)
+            session.on_subscribed_because(packet_id, codes, note, cause, out)
         });
         if let Some(Err(reason)) = answered {
             self.clients.refuse(client, generation, reason);
@@ -209,7 +229,9 @@ impl SubscribeHandler {
         let filter = &subscription.filter;
         let retain_handling = subscription.options.retain_handling;
         // No retained messages for a shared subscription [MQTT5-4.8.2].
-        let may_replay = filter.share().is_none() && retain_handling != RetainHandling::DoNotSend;
+        let may_replay = filter.share().is_none()
+            && retain_handling != RetainHandling::DoNotSend
+            && ReaderName::of_subscription(filter).is_none();
         let replay = may_replay.then(|| self.replayer.new_replay(subscription));
         // The session may have ended meanwhile, having listed its subscriptions without this one.
         let is_new = client.with_state(|state| {
@@ -399,7 +421,9 @@ impl SubscribeHandler {
 
 /// Whether a client would get the events of a worker.
 fn is_foreign(client: &Client, subscription: &Subscription) -> bool {
-    is_of_worker(subscription.filter.filter.as_str()) && !client.is_worker()
+    is_of_worker(subscription.filter.filter.as_str())
+        && !client.is_worker()
+        && ReaderName::of_subscription(&subscription.filter).is_none()
 }
 
 /// Removes a subscription from the session, and returns its options if there was one.

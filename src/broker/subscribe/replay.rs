@@ -6,9 +6,10 @@ use std::time::Instant;
 
 use flockmq_mqtt::session::{Outstanding, Subscription};
 use flockmq_mqtt::topic::SubscriptionFilter;
+use flockmq_runtime::net::clock;
 
 use super::fetches::Fetcher;
-use crate::clients::{Client, ClientState, Clients, Generation, Replay};
+use crate::clients::{Client, ClientState, Clients, Generation, Replay, readers};
 use crate::context::Context;
 use crate::retained::{CatchUp, Retained};
 
@@ -49,7 +50,8 @@ impl Replayer {
     }
 
     /// Resumes the unfinished replays of a moved or recovered session.
-    pub(crate) fn resume(&self, now: Instant, client: &Arc<Client>, outstanding: Vec<Outstanding>) {
+    pub(crate) fn resume(&self, now: Instant, client: &Arc<Client>, mut outstanding: Vec<Outstanding>) {
+        readers::resume(client, now, &mut outstanding);
         let mut filters = Vec::with_capacity(outstanding.len());
         for outstanding in outstanding {
             let subscription = client.with_state(|state| state.session.subscription(&outstanding.filter));
@@ -107,6 +109,7 @@ impl Replayer {
     pub(super) fn stop(&self, client: &Client, filter: &SubscriptionFilter) {
         if client.has_replays.load(Ordering::Relaxed) {
             client.with_state(|state| state.replays.iter_mut().for_each(|replays| replays.stop(filter)));
+            readers::prune(client, clock::now());
         }
     }
 

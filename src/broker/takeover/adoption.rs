@@ -142,7 +142,8 @@ impl Takeover {
     ) -> Option<(Stamp, Snapshot)> {
         let (epoch, snapshot, generation) = client.with_state(|state| {
             is_meant(state).then(|| {
-                let snapshot = state.session.snapshot();
+                let mut snapshot = state.session.snapshot();
+                snapshot.outstanding.extend(state.replays.iter().flat_map(|it| it.readers.outstanding()));
                 state.hand_over(0);
                 self.wills.take_pending(state);
                 (state.epoch, snapshot, state.generation)

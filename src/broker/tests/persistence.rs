@@ -8,6 +8,7 @@ mod redis;
 mod retained;
 mod shortage;
 mod spilling;
+mod streams;
 mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

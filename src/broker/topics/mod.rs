@@ -2,6 +2,7 @@
 
 mod delay;
 mod rewriting;
+mod streams;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,6 +13,7 @@ use delay::NoDelay;
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::topic::{Rewrites, TopicRef};
 use flockmq_runtime::metrics::DropReason;
+use streams::StreamFilters;
 
 use super::clients::Clients;
 use super::context::Context;
@@ -32,6 +34,7 @@ pub(super) struct TopicRules {
     has_client_topics: bool,
     /// The first levels with `$` that clients may use because a bridge names them.
     opened_levels: ArcSwap<Vec<String>>,
+    pub(super) streams: StreamFilters,
 }
 
 /// The destination of a client's message. A value proves that clients may publish to the topic.
@@ -59,6 +62,7 @@ impl TopicRules {
             delay_limits: ArcSwap::from_pointee(delay_limits),
             has_client_topics,
             opened_levels: ArcSwap::default(),
+            streams: StreamFilters::default(),
         }
     }
 

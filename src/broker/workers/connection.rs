@@ -45,6 +45,10 @@ impl Wire for WorkerWire {
     fn wake(&self) {
         self.changed.notify_waiters();
     }
+
+    fn wake_ups(&self) -> Option<&Notify> {
+        Some(&self.changed)
+    }
 }
 
 impl WorkerWire {

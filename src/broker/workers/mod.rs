@@ -100,7 +100,26 @@ impl Workers {
     /// Sets the bridges, before recovery and at each reload. The same `Arc` leaves a bridge running, and a new one
     /// restarts its workers. The queue of a bridge that is left out stays until it is purged.
     pub fn configure(&self, bridges: Vec<Arc<dyn Bridge>>) {
+        self.replace(bridges, |it| !it.is_stream());
+    }
+
+    /// Sets the workers that store streams, in the same way.
+    pub(crate) fn configure_streams(&self, streams: Vec<Arc<dyn Bridge>>) {
+        self.replace(streams, ConfiguredBridge::is_stream);
+    }
+
+    /// The names of the live peers that lack this bridge or have another configuration of it.
+    pub(crate) fn differing(&self, name: &str) -> Vec<String> {
+        let (bridges, flock) = (self.capture.bridges(), FlockView::new(&self.context, &self.capture));
+        bridges.iter().filter(|it| it.name() == name).flat_map(|it| flock.differing(it)).collect()
+    }
+
+    fn replace(&self, mut bridges: Vec<Arc<dyn Bridge>>, is_replaced: fn(&ConfiguredBridge) -> bool) {
         let before = self.capture.bridges();
+        if bridges.is_empty() && !before.iter().any(|it| is_replaced(it)) {
+            return;
+        }
+        bridges.extend(before.iter().filter(|it| !is_replaced(it)).map(|it| Arc::clone(&it.bridge)));
         let configured = |bridge: Arc<dyn Bridge>| {
             let known = before.iter().find(|it| Arc::ptr_eq(&it.bridge, &bridge)).cloned();
             let made =
@@ -114,9 +133,6 @@ impl Workers {
             made
         };
         let bridges: Vec<Arc<ConfiguredBridge>> = bridges.into_iter().filter_map(configured).collect();
-        if bridges.is_empty() && before.is_empty() {
-            return;
-        }
         let signals = || bridges.iter().flat_map(|it| [&it.presence, &it.version]);
         for topic in signals().chain(before.iter().flat_map(|it| [&it.presence, &it.version])) {
             signal(&self.context, topic, signals().any(|it| it.name == topic.name));
@@ -157,8 +173,9 @@ impl Workers {
     #[must_use]
     pub fn bridges_for(&self, topic: &str) -> Vec<String> {
         let bridges = self.capture.bridges();
-        let matching =
-            bridges.iter().filter(|it| it.may_select(EventKind::MessagePublish, Some(topic), None));
+        let matching = bridges
+            .iter()
+            .filter(|it| !it.is_stream() && it.may_select(EventKind::MessagePublish, Some(topic), None));
         matching.map(|it| it.name().to_owned()).collect()
     }
 

@@ -87,7 +87,7 @@ impl Workers {
     pub fn report(&self) -> Vec<BridgeReport> {
         let (bridges, sessions) = (self.capture.bridges(), self.clients.workers());
         let mut reports = BTreeMap::new();
-        for bridge in bridges.iter() {
+        for bridge in bridges.iter().filter(|it| !it.is_stream()) {
             let report = BridgeReport {
                 name: bridge.name().to_owned(),
                 kind: bridge.bridge.settings().kind.to_owned(),
@@ -98,7 +98,7 @@ impl Workers {
             };
             reports.insert(bridge.name(), report);
         }
-        for client in &sessions {
+        for client in sessions.iter().filter(|it| !it.is_stream()) {
             let id = client.id().as_str();
             let Some((name, address)) = bridge_of(id).zip(WorkerAddress::parse(id)) else { continue };
             let bridge =

@@ -111,6 +111,18 @@ impl History {
         place.map_or(Name::default(), |place| Name((place as u64 + 1) << SEQ_BITS | seq))
     }
 
+    /// Whether the table of origins has no room for another.
+    pub(super) fn is_full(&self) -> bool {
+        self.0.as_ref().is_some_and(|memory| memory.origins.len() == ORIGINS_MAX)
+    }
+
+    /// Keeps only the origins of the remembered acknowledgements. No compact id may be in use.
+    pub(super) fn forget_unused_origins(&mut self) {
+        let remembered: Vec<MessageId> = self.acknowledged().collect();
+        self.0 = Some(Box::new(Memory { is_widened: self.is_widened(), ..Memory::default() }));
+        self.note_all(remembered);
+    }
+
     /// Expands a compact id.
     pub(super) fn id(&self, name: Name) -> Option<MessageId> {
         let origin = self.0.as_ref()?.origins.get(name.origin()?)?;

@@ -40,7 +40,7 @@ pub use history::History;
 pub use inbound::Incoming;
 use inbound::{Arrival, Inbound};
 pub use mountpoint::{Mountpoint, MountpointError};
-pub use outbound::{Delivery, Observation, queued_bytes};
+pub use outbound::{Delivery, Observation, QueueLog, queued_bytes};
 use outbound::{LazyOutbound, Window, release};
 pub use outbox::{Contents, Outbox, Packets, QueueRoom, Slices, Tally, Traffic};
 pub use outlook::{Ahead, Backlog, Outlook, Wait};
@@ -395,14 +395,30 @@ impl Session {
         note: Option<(&str, &str)>,
         out: &mut Outbox,
     ) -> Result<(), ReasonCode> {
+        self.on_subscribed_because(packet_id, codes, note, None, out)
+    }
+
+    /// Sends the SUBACK of [`Session::on_subscribed`] with the `cause` of a refusal as its Reason String.
+    ///
+    /// # Errors
+    /// 0x95 as in [`Session::on_subscribed`].
+    pub fn on_subscribed_because(
+        &mut self,
+        packet_id: PacketId,
+        codes: &[ReasonCode],
+        note: Option<(&str, &str)>,
+        cause: Option<&str>,
+        out: &mut Outbox,
+    ) -> Result<(), ReasonCode> {
+        let reason_string = cause.filter(|_| self.shows_problems());
         let notes = note.map(|note| [note]);
         let notes: &[(&str, &str)] = match &notes {
             Some(notes) if self.shows_problems() => notes,
             _ => &[],
         };
         let with_note =
-            SubAck { packet_id, reason_string: None, user: UserProperties::from(notes), codes: codes.into() };
-        let plain = SubAck { user: UserProperties::default(), ..with_note.clone() };
+            SubAck { packet_id, reason_string, user: UserProperties::from(notes), codes: codes.into() };
+        let plain = SubAck { reason_string: None, user: UserProperties::default(), ..with_note.clone() };
         // [MQTT5-3.9.2-2]
         self.push_if_it_fits(out, &Packet::SubAck(with_note))
             .or_else(|_| self.push_if_it_fits(out, &Packet::SubAck(plain)))

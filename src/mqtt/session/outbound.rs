@@ -2,6 +2,7 @@
 
 mod joining;
 mod lazy;
+mod log;
 mod moving;
 mod observing;
 mod pending;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub(super) use lazy::LazyOutbound;
+pub use log::QueueLog;
 use observing::Extras;
 pub use observing::Observation;
 use pending::Pending;
@@ -97,6 +99,8 @@ pub(super) struct Outbound {
     collects: bool,
     /// Whether QoS 1 and 2 messages stay in the queue, because older ones are about to be merged into it.
     pub(super) is_held: bool,
+    /// Whether QoS 1 and 2 messages stay in the queue, because older ones from a stream go first.
+    pub(super) awaits_replay: bool,
     /// Total number of messages ever queued.
     enqueued: u64,
     aliases: Aliases,
@@ -235,6 +239,43 @@ impl Outbound {
             self.enqueue(copies, qos, &own, settings, out);
             return;
         };
+        self.send_new(now, copies, qos, delivery, window, out);
+    }
+
+    /// Sends a copy from a stream, which is never queued. Returns false if there is no room for it now.
+    pub(super) fn replay(
+        &mut self,
+        copies: &mut Copies<'_>,
+        delivery: &Delivery<'_>,
+        window: &Window,
+        settings: &Settings,
+        out: &mut Outbox,
+    ) -> bool {
+        let (now, qos) = (copies.now(), copies.publication().qos.min(delivery.qos_max));
+        let is_next = self.sent == self.inflight.len() && (self.awaits_replay || self.queued().0 == 0);
+        let fits = qos == Qos::AtMostOnce || (self.has_room(window) && !self.is_heavy(settings));
+        if self.is_held || !is_next || !fits || !out.has_room(settings.outbox_bytes_max) {
+            return false;
+        }
+        out.traffic.published += 1;
+        match qos {
+            Qos::AtMostOnce => self.deliver_at_most_once(now, copies, delivery, Some(window), settings, out),
+            Qos::AtLeastOnce | Qos::ExactlyOnce => self.send_new(now, copies, qos, delivery, window, out),
+        }
+        true
+    }
+
+    /// Sends a QoS 1 or 2 copy for which the window has room.
+    #[inline]
+    fn send_new(
+        &mut self,
+        now: Instant,
+        copies: &mut Copies<'_>,
+        qos: Qos,
+        delivery: &Delivery<'_>,
+        window: &Window,
+        out: &mut Outbox,
+    ) {
         if is_expired(copies.publication(), now) {
             out.tally.expired += 1;
             return self.note_new(copies, qos, Step::Expired);
@@ -384,6 +425,7 @@ impl Outbound {
             self.resend(now, window, settings, out);
         }
         while !self.is_held
+            && !self.awaits_replay
             && self.has_room(window)
             && !self.is_heavy(settings)
             && self.sent == self.inflight.len()
@@ -619,6 +661,7 @@ impl Outbound {
     /// Whether a new QoS 1 or 2 message is sent at once.
     fn is_open(&self, window: &Window, settings: &Settings, out: &Outbox) -> bool {
         !self.is_held
+            && !self.awaits_replay
             && self.has_sent_all()
             && self.has_room(window)
             && !self.is_heavy(settings)

@@ -1,8 +1,9 @@
-//! A session as operators and bridges use it: its summary, the steps of its copies, and the removal of messages.
+//! A session as operators, bridges and streams use it: its summary, the steps of its copies, and the ways around its queue.
 
 use std::sync::Arc;
+use std::time::Instant;
 
-use super::{Backlog, Expiry, Observation, Outbox, Session};
+use super::{Backlog, Copies, Delivery, Expiry, Observation, Outbox, QueueLog, QueueRoom, Session, open};
 use crate::codec::{PacketId, ProtocolVersion};
 use crate::message::{Message, Step};
 
@@ -44,6 +45,34 @@ impl Session {
     #[must_use]
     pub fn oldest(&self) -> Option<Result<Arc<Message>, u64>> {
         self.outbound.oldest()
+    }
+
+    /// The queue as the store of a stream.
+    pub fn queue_log<'a>(&'a mut self, out: &'a mut Outbox) -> QueueLog<'a> {
+        QueueLog { outbound: &mut self.outbound, out }
+    }
+
+    /// Sends a copy from a stream. Returns false if there is no room for it now.
+    pub fn replay(&mut self, copies: &mut Copies<'_>, delivery: &Delivery<'_>, out: &mut Outbox) -> bool {
+        open(&self.connected)
+            .is_some_and(|it| self.outbound.replay(copies, delivery, &it.window, &self.settings, out))
+    }
+
+    /// Lets [`Session::replay`] go before the queue, or sends the queue again.
+    pub fn set_awaits_replay(&mut self, now: Instant, awaits_replay: bool, out: &mut Outbox) {
+        if self.outbound.awaits_replay != awaits_replay {
+            self.outbound.awaits_replay = awaits_replay;
+            self.pump(now, out);
+        }
+    }
+
+    /// Whether the queue would be at most half full with so many more bytes, and the node is not short of room.
+    #[must_use]
+    pub fn has_ample_room(&self, more_bytes: usize, out: &Outbox) -> bool {
+        let (len, bytes) = self.queued();
+        len < self.settings.queue_len_max / 2
+            && bytes + more_bytes <= self.settings.queue_bytes_max / 2
+            && matches!(out.queue_room(), QueueRoom::Plenty)
     }
 
     /// Starts or stops collecting [`Session::observations`].

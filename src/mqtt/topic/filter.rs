@@ -89,6 +89,23 @@ impl TopicFilter {
         levels_match(Some(&self.0), Some(name.as_str()))
     }
 
+    /// Whether some Topic Name belongs to both filters.
+    #[must_use]
+    pub fn overlaps(&self, other: &Self) -> bool {
+        // [MQTT5-4.7.2-1]
+        if self.0.starts_with('$') != other.0.starts_with('$') {
+            return false;
+        }
+        let (mut own, mut others) = (self.0.split('/'), other.0.split('/'));
+        loop {
+            match (own.next(), others.next()) {
+                (Some("#"), _) | (_, Some("#")) | (None, None) => return true,
+                (Some(one), Some(other)) if one == other || one == "+" || other == "+" => {}
+                _ => return false,
+            }
+        }
+    }
+
     /// Why a message published to `name` does not belong to this filter; `None` when it does.
     #[must_use]
     pub fn mismatch<'a>(&'a self, name: TopicRef<'a>) -> Option<Mismatch<'a>> {

@@ -6,6 +6,7 @@ use super::folders::{Folders, folder};
 pub(crate) const BROKER: Folders = Folders {
     module: "broker",
     rows: &[
+        folder("streams", &["workers", "capture", "subscribe", "topics"]),
         folder("workers", &["connect", "takeover", "sessions", "publish", "capture", "topics", "retained"]),
         folder(
             "admin",
@@ -23,7 +24,10 @@ pub(crate) const BROKER: Folders = Folders {
                 "retained",
             ],
         ),
-        folder("backup", &["takeover", "wills", "publish", "shared", "bans", "retained", "backup_watch"]),
+        folder(
+            "backup",
+            &["takeover", "wills", "publish", "capture", "shared", "bans", "retained", "backup_watch"],
+        ),
         folder("recovery", &["takeover", "wills", "publish", "subscribe", "bans", "persistence", "retained"]),
         folder("standby", &["takeover", "publish"]),
         folder(

@@ -9,6 +9,7 @@ use super::Listings;
 use super::page::{Listed, Page, Sheet};
 use super::pattern::Pattern;
 use crate::clients::Client;
+use crate::clients::readers::shown;
 
 /// Separates the parts of a key. Neither part can contain it, and it sorts before every other character.
 const BETWEEN: char = '\0';
@@ -113,7 +114,7 @@ fn wanted(
 ) -> Vec<(String, Subscription)> {
     let subscriptions = client.subscriptions();
     sheet.look(1 + subscriptions.len());
-    let texts = subscriptions.into_iter().map(|subscription| (subscription.filter.to_string(), subscription));
+    let texts = subscriptions.into_iter().map(|subscription| (shown(&subscription.filter), subscription));
     let mut wanted: Vec<_> = texts.filter(|(text, subscription)| query.wants(text, subscription)).collect();
     wanted.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
     wanted

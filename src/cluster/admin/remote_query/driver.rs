@@ -5,7 +5,10 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 
 use super::frame::{FEATURE_POST, QueryFrame};
-use super::{Answer, OpenQueries, QueryHandler, QueryMethod, RemoteQuery};
+use super::{
+    ANSWER_BYTES_MAX, Answer, BROKER_ANSWER_BYTES_MAX, BROKER_PATH, OpenQueries, QueryHandler, QueryMethod,
+    RemoteQuery,
+};
 use crate::context::Context;
 use crate::feature::Feature;
 use crate::frame::{ControlFrame, Kinds};
@@ -20,6 +23,8 @@ pub struct QueryDriver {
     queries: Mutex<OpenQueries>,
     /// Handles remote queries from peers.
     handler: OnceLock<Arc<dyn QueryHandler>>,
+    /// Handles those of [`QueryDriver::ask_broker`].
+    broker: OnceLock<Arc<dyn QueryHandler>>,
 }
 
 impl QueryDriver {
@@ -28,12 +33,27 @@ impl QueryDriver {
             context: Arc::clone(context),
             queries: Mutex::new(OpenQueries::new(first_number(context.identity.incarnation))),
             handler: OnceLock::default(),
+            broker: OnceLock::default(),
         })
     }
 
     /// Sets the handler for remote queries. Only the first call has an effect.
     pub fn set_handler(&self, handler: Arc<dyn QueryHandler>) {
         let _: Result<(), Arc<dyn QueryHandler>> = self.handler.set(handler);
+    }
+
+    /// Sets the handler for the queries of other brokers. Only the first call has an effect.
+    pub fn set_broker(&self, handler: Arc<dyn QueryHandler>) {
+        self.broker.get_or_init(|| handler);
+    }
+
+    /// Posts a body to a peer's broker, and returns that of an answer with the status 200. The caller must apply a
+    /// timeout.
+    pub async fn ask_broker(&self, to: NodeId, body: Vec<u8>) -> Option<Vec<u8>> {
+        let query =
+            RemoteQuery { method: QueryMethod::Post(body), may_change: false, path: BROKER_PATH.to_owned() };
+        let answer = self.ask_within(to, query, BROKER_ANSWER_BYTES_MAX).await?;
+        (answer.status == 200).then_some(answer.body)
     }
 
     /// Whether a peer answers remote queries. A node without session takeover does not.
@@ -51,13 +71,17 @@ impl QueryDriver {
     /// Sends a remote query to a peer. The caller must apply a timeout. Returns `None` if no answer can
     /// arrive.
     pub async fn ask(&self, to: NodeId, query: RemoteQuery) -> Option<Answer> {
+        self.ask_within(to, query, ANSWER_BYTES_MAX).await
+    }
+
+    async fn ask_within(&self, to: NodeId, query: RemoteQuery, bytes_max: usize) -> Option<Answer> {
         let link = self.context.links.get(to)?;
         // A frame that cannot be encoded, or that the peer does not know, would end the link.
         query.check().ok()?;
         if matches!(query.method, QueryMethod::Post(_)) && !link.has(FEATURE_POST) {
             return None;
         }
-        let (number, answer) = self.queries.lock().open(to)?;
+        let (number, answer) = self.queries.lock().open(to, bytes_max)?;
         let _waiting = Waiting { driver: self, number };
         if !link.session_sender.send(QueryFrame::Ask { number, query }) {
             return None;
@@ -71,7 +95,8 @@ impl QueryDriver {
             QueryFrame::Ask { number, query } => {
                 let context = Arc::clone(&self.context);
                 let reply = move |answer| send_answer(&context, from, number, answer);
-                match self.handler.get() {
+                let handler = if query.path == BROKER_PATH { &self.broker } else { &self.handler };
+                match handler.get() {
                     Some(handler) => handler.answer(query, Box::new(reply)),
                     None => reply(Answer { status: 503, body: b"null".to_vec() }),
                 }

@@ -15,6 +15,11 @@ const OPEN_MAX: usize = 1_024;
 /// Size limit of a peer's answer; far above a page with the longest names, escaped.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 
+/// The path of the queries that brokers make of each other. Every path of the HTTP API begins with `/`.
+const BROKER_PATH: &str = "broker";
+/// Size limit of the answer to such a query, which may contain the largest MQTT packet.
+const BROKER_ANSWER_BYTES_MAX: usize = 260 << 20;
+
 /// A remote query, equivalent to an HTTP request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteQuery {
@@ -77,6 +82,7 @@ pub(crate) struct OpenQueries {
 struct Open {
     to: NodeId,
     body: Vec<u8>,
+    bytes_max: usize,
     done: oneshot::Sender<Answer>,
 }
 
@@ -87,13 +93,13 @@ impl OpenQueries {
     }
 
     /// `None` when too many are open. The receiver fails when there will be no answer.
-    pub(crate) fn open(&mut self, to: NodeId) -> Option<(u64, oneshot::Receiver<Answer>)> {
+    pub(crate) fn open(&mut self, to: NodeId, bytes_max: usize) -> Option<(u64, oneshot::Receiver<Answer>)> {
         if OPEN_MAX <= self.open.len() {
             return None;
         }
         self.last += 1;
         let (done, answer) = oneshot::channel();
-        self.open.insert(self.last, Open { to, body: Vec::new(), done });
+        self.open.insert(self.last, Open { to, body: Vec::new(), bytes_max, done });
         Some((self.last, answer))
     }
 
@@ -110,7 +116,7 @@ impl OpenQueries {
     /// Handles a chunk of an answer. Ignores it unless the query is pending and was sent to this peer.
     pub(crate) fn on_piece(&mut self, from: NodeId, number: u64, status: u16, is_last: bool, bytes: &[u8]) {
         let Some(open) = self.open.get_mut(&number).filter(|open| open.to == from) else { return };
-        if ANSWER_BYTES_MAX < open.body.len() + bytes.len() {
+        if open.bytes_max < open.body.len() + bytes.len() {
             self.open.remove(&number);
             return;
         }
@@ -130,7 +136,7 @@ mod tests {
     fn remote_query_accepts_only_a_complete_answer_from_its_peer() {
         let (asked, other) = (NodeId::new(1), NodeId::new(2));
         let mut queries = OpenQueries::new(100);
-        let (number, mut answer) = queries.open(asked).unwrap();
+        let (number, mut answer) = queries.open(asked, ANSWER_BYTES_MAX).unwrap();
         queries.on_piece(other, number, 200, true, b"no");
         queries.on_piece(asked, number + 1, 200, true, b"no");
         queries.on_piece(asked, number, 200, false, b"ye");
@@ -144,19 +150,19 @@ mod tests {
     fn remote_query_fails_on_link_loss_and_at_its_limits() {
         let asked = NodeId::new(1);
         let mut queries = OpenQueries::new(0);
-        let (_, mut answer) = queries.open(asked).unwrap();
+        let (_, mut answer) = queries.open(asked, ANSWER_BYTES_MAX).unwrap();
         queries.on_gone(NodeId::new(2));
         assert_eq!(answer.try_recv(), Err(oneshot::error::TryRecvError::Empty));
         queries.on_gone(asked);
         assert_eq!(answer.try_recv(), Err(oneshot::error::TryRecvError::Closed));
-        let (number, mut answer) = queries.open(asked).unwrap();
+        let (number, mut answer) = queries.open(asked, ANSWER_BYTES_MAX).unwrap();
         for _ in 0..=ANSWER_BYTES_MAX / (1 << 20) {
             queries.on_piece(asked, number, 200, false, &vec![0; 1 << 20]);
         }
         assert_eq!(answer.try_recv(), Err(oneshot::error::TryRecvError::Closed));
-        let open: Vec<_> = std::iter::from_fn(|| queries.open(asked)).collect();
+        let open: Vec<_> = std::iter::from_fn(|| queries.open(asked, ANSWER_BYTES_MAX)).collect();
         assert_eq!(open.len(), OPEN_MAX);
         open.iter().for_each(|(number, _)| queries.close(*number));
-        assert!(queries.open(asked).is_some());
+        assert!(queries.open(asked, ANSWER_BYTES_MAX).is_some());
     }
 }

@@ -140,6 +140,15 @@ impl Rest {
         })
     }
 
+    /// Removes the stubs at these ascending positions.
+    pub(super) fn extract(&mut self, places: &[u64]) -> Vec<Spilled> {
+        let Some(entries) = &mut self.entries else { return Vec::new() };
+        let removed = super::log::extract(entries, places, |it| it.place);
+        self.bytes -= removed.iter().map(Spilled::bytes).sum::<usize>();
+        self.entries.take_if(|entries| entries.is_empty());
+        removed
+    }
+
     /// Keeps only the stubs of shared subscriptions and returns their number.
     pub(super) fn keep_shared(&mut self) -> usize {
         let mut entries = std::mem::take(self).entries.map_or_else(VecDeque::new, |entries| *entries);

@@ -1,0 +1,207 @@
+//! The task that feeds one reader for the time of one connection, at the client's pace.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use flockmq_runtime::metrics::Gauge;
+use flockmq_runtime::net::clock;
+use tokio::time::{sleep, timeout};
+
+use super::configured::{ConfiguredStream, StreamTable};
+use super::feed::{Feed, RETRY_PAUSE};
+use super::index::Seek;
+use super::sending::{Sending, Stop};
+use crate::clients::readers::{self, Reader, ReaderHandle, ReaderKind};
+use crate::clients::{Attached, ClientState};
+use crate::context::Context;
+
+/// The interval at which a reader looks for room without a wake-up. A write by another task gives none.
+const ROOM_POLL: Duration = Duration::from_millis(100);
+/// The interval at which a reader looks for a stream that this node's configuration lacks.
+const CONFIGURATION_POLL: Duration = Duration::from_secs(1);
+/// The longest time for which live messages wait for a stream that does not answer.
+const AWAY_MAX: Duration = Duration::from_secs(3);
+/// The time after the end of the past in which the live copy of a stored message is recognised.
+const SEAM_TIME: Duration = Duration::from_secs(10);
+
+/// One reader of a connected client. Its methods return `None` once either has ended.
+pub(super) struct Reading {
+    pub(super) context: Context,
+    pub(super) table: Arc<StreamTable>,
+    pub(super) attached: Attached,
+    pub(super) handle: ReaderHandle,
+}
+
+/// A reader's part in the gauge of its stream.
+struct Counted<'a>(&'a Gauge);
+
+impl Reading {
+    pub(super) async fn run(self) {
+        let ended = &self.handle.ended;
+        match self.handle.name.kind {
+            ReaderKind::Follow => ended.run_until_cancelled(self.follow()).await,
+            ReaderKind::OnSubscribe | ReaderKind::Since => ended.run_until_cancelled(self.catch_up()).await,
+        };
+    }
+
+    fn configured(&self) -> Option<Arc<ConfiguredStream>> {
+        self.table.get(&self.handle.name.stream)
+    }
+
+    /// Sends the stored messages, and each later one when it is stored.
+    async fn follow(&self) -> Option<()> {
+        let feed = loop {
+            match self.configured() {
+                Some(configured) => break Arc::clone(&configured.feed),
+                None => sleep(CONFIGURATION_POLL).await,
+            }
+        };
+        let (_counted, mut outlines) = (Counted::new(&feed), feed.outlines(self.table.tasks.get()?));
+        let mut sending = Sending::new(&self.handle.name, self.context.cluster.is_some());
+        loop {
+            let outline = outlines.wait_for(Option::is_some).await.ok()?.clone()?;
+            match self.look(|it| outline.next(&it.cursor))? {
+                Some(seek) => _ = self.send_next(&feed, seek, &mut sending).await?,
+                None => {
+                    self.on_end(&feed, outline.end)?;
+                    outlines.changed().await.ok()?;
+                }
+            }
+        }
+    }
+
+    /// Sends the past of an ordinary subscription, and then lets its live messages pass.
+    async fn catch_up(&self) -> Option<()> {
+        if let Some(configured) = self.configured() {
+            self.send_past(&configured.feed).await?;
+        }
+        self.change(|it| (it.is_done, it.goes_first) = (true, false))?;
+        sleep(SEAM_TIME).await;
+        self.with_state(|state| state.replays.as_mut().map(|it| it.readers.remove(&self.handle.name.key)))
+    }
+
+    async fn send_past(&self, feed: &Arc<Feed>) -> Option<()> {
+        let (_counted, outlines) = (Counted::new(feed), feed.outlines(self.table.tasks.get()?));
+        let name = &self.handle.name;
+        let past = self.patiently(feed.settled()).await?;
+        let mut sending = Sending::new(name, self.context.cluster.is_some());
+        sending.ends_by_time = self.look(|it| it.seam.is_incomplete)?;
+        let streams = self.table.all.load_full();
+        sending.others = streams
+            .iter()
+            .take_while(|it| it.settings.name != name.stream)
+            .filter(|it| it.settings.on_subscribe || name.kind == ReaderKind::Since)
+            .map(|it| it.settings.source.clone())
+            .collect();
+        let mut read_at = clock::now();
+        while let Some(seek) = self.look(|it| past.next(&it.cursor))?.filter(|_| self.configured().is_some())
+        {
+            sending.end = past.end_of(seek.run);
+            if self.send_next(feed, seek, &mut sending).await? {
+                read_at = clock::now();
+                continue;
+            }
+            let has_ended = outlines
+                .borrow()
+                .as_ref()
+                .is_some_and(|it| past.end <= it.end && it.end_of(seek.run) <= seek.position);
+            if has_ended {
+                self.change(|it| it.cursor.advance(seek.run, sending.end))?;
+                feed.on_missed(&self.attached.client, sending.end - seek.position);
+            } else if read_at + AWAY_MAX < clock::now() {
+                self.step_aside()?;
+            }
+        }
+        Some(())
+    }
+
+    /// Sends the segment with the sought message. Returns false, after a pause, if it cannot be read.
+    async fn send_next(&self, feed: &Feed, seek: Seek, sending: &mut Sending<'_>) -> Option<bool> {
+        let Some((mut segment, configured)) = self.patiently(feed.read(seek)).await?.zip(self.configured())
+        else {
+            sleep(RETRY_PAUSE).await;
+            return Some(false);
+        };
+        loop {
+            let sent = self.with_state(|state| {
+                sending.send(state, &mut segment, configured.retention, clock::both_us())
+            })?;
+            feed.stream.counters.replayed.inc_by(sent.messages);
+            feed.on_missed(&self.attached.client, sent.missed);
+            self.attached.client.flush();
+            match sent.stop {
+                Stop::End => break,
+                Stop::Outbox if 0 < sent.messages => tokio::task::yield_now().await,
+                Stop::Outbox | Stop::Window => _ = timeout(ROOM_POLL, self.handle.room.notified()).await,
+            }
+        }
+        tokio::task::yield_now().await;
+        Some(true)
+    }
+
+    /// Counts the messages that have ended between the reader and the end of the stream.
+    fn on_end(&self, feed: &Feed, end: u64) -> Option<()> {
+        let (is_first, missed) = self.look(|Reader { cursor, .. }| {
+            // A reader that starts in the future misses nothing before that.
+            let is_first = !cursor.has_begun() && cursor.since_us <= cursor.began_us;
+            (is_first, if is_first || cursor.has_begun() { cursor.reach(end) } else { 0 })
+        })?;
+        feed.on_missed(&self.attached.client, missed);
+        if is_first || 0 < missed { self.change(|_| ()) } else { Some(()) }
+    }
+
+    /// Waits for the stream, and lets the live messages pass if that takes long.
+    async fn patiently<T>(&self, answer: impl Future<Output = T>) -> Option<T> {
+        let mut answer = pin!(answer);
+        if let Ok(answer) = timeout(AWAY_MAX, &mut answer).await {
+            return Some(answer);
+        }
+        self.step_aside()?;
+        Some(answer.await)
+    }
+
+    fn step_aside(&self) -> Option<()> {
+        if self.look(|it| it.goes_first)? { self.change(|it| it.goes_first = false) } else { Some(()) }
+    }
+
+    /// Accesses the reader without storing it.
+    fn look<T>(&self, look: impl FnOnce(&mut Reader) -> T) -> Option<T> {
+        let mut state = self.attached.client.state.lock();
+        let reader = state.replays.as_mut()?.readers.get_mut(&self.handle.name.key);
+        reader.filter(|_| !self.handle.ended.is_cancelled()).map(look)
+    }
+
+    /// Changes and stores the reader.
+    fn change(&self, change: impl FnOnce(&mut Reader)) -> Option<()> {
+        self.with_state(|state| {
+            let (all, key) = (&mut state.replays.as_mut()?.readers, &self.handle.name.key);
+            change(all.get_mut(key)?);
+            all.touch(key);
+            readers::align(state, clock::now());
+            Some(())
+        })?;
+        self.attached.client.flush();
+        Some(())
+    }
+
+    fn with_state<T>(&self, act: impl FnOnce(&mut ClientState) -> Option<T>) -> Option<T> {
+        let (_transaction, Attached { client, generation }) = (self.context.transaction(), &self.attached);
+        client.with_connected(*generation, |state| {
+            if self.handle.ended.is_cancelled() { None } else { act(state) }
+        })?
+    }
+}
+
+impl<'a> Counted<'a> {
+    fn new(feed: &'a Feed) -> Self {
+        feed.stream.counters.readers.inc();
+        Self(&feed.stream.counters.readers)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}

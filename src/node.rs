@@ -33,6 +33,7 @@ use flockmq_broker::{Broker, DrainOrder, DrainReport, LAST_PACKETS_WAIT_MAX, Rem
 pub(crate) use flockmq_cluster::AccessEntry;
 pub use flockmq_cluster::Renewal;
 use flockmq_cluster::{Cluster, NodeId, Sessions as _, VoteHandover};
+pub(crate) use flockmq_http::{ArchiveKind, Archiver, LocalApi};
 use flockmq_mqtt::session::{self, ClientId};
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::clock;

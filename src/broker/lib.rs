@@ -58,6 +58,9 @@ pub use admin::{
     SessionQuery, SessionReport, SubscriptionListing, SubscriptionQuery, TreeChild, TreeLevel, TreeRest,
 };
 pub use admin::{AffectedSubscription, AffectedSubscriptions, RuleEffect};
+pub use admin::{
+    MessageListing, SessionDetails, TopicBrowser, TopicContents, TopicPage, TopicReport, TopicSelection,
+};
 use backup::Backups;
 pub use bans::{BanListing, Banned, BannedError, Bans, TooManyBans};
 pub use capture::WorkerAddress;
@@ -92,6 +95,7 @@ pub use streams::{
     StreamHistory, StreamMessage, StreamOffset, StreamOffsetError, StreamReport, StreamSettings, Streams,
 };
 use subscribe::{AutoSubscriber, Fetcher, Replayer, SubackTerms, SubscribeHandler};
+pub use subscribe::{SubscriptionEdit, SubscriptionEditError, SubscriptionEditor};
 pub use takeover::{Claim, Claims, Takeover};
 use takeover::{DedupWindow, LateMessages};
 use topics::TopicRules;
@@ -154,7 +158,7 @@ impl Broker {
         burst: &mut Burst,
     ) -> Result<(), Gone> {
         let _transaction = self.context.transaction();
-        let is_publish = matches!(packet, Packet::Publish(_));
+        let published_bytes = if let Packet::Publish(it) = &packet { Some(it.payload.len()) } else { None };
         let (asked, offset): (Vec<&str>, _) = match &packet {
             Packet::Subscribe(subscribe) => {
                 (subscribe.filters.iter().map(|it| it.filter).collect(), streams::offset_of(subscribe))
@@ -165,13 +169,16 @@ impl Broker {
         let taken = client.with_connected(generation, |state| {
             let (session, out) = state.session_and_outbox();
             let request = session.on_packet(now, packet, out);
+            if let Some(payload_bytes) = published_bytes {
+                state.queue_metrics.on_received(payload_bytes);
+            }
             let needs_rights = matches!(request, Ok(Request::Publish(_) | Request::Subscribe { .. }));
             (request, if needs_rights { state.rights.clone() } else { None })
         });
         let (request, rights) = taken.ok_or(Gone)?;
         match request {
             Ok(Request::None) => {
-                if is_publish {
+                if published_bytes.is_some() {
                     self.clients.hold_again(client, generation);
                 }
                 // The packet may have been an acknowledgement, which frees room.

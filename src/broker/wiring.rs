@@ -15,6 +15,7 @@ use super::Broker;
 use super::access::Access;
 use super::admin::{
     AccessReload, Admin, AdminPublisher, Backlogs, Explainer, Listings, RetainedAdmin, SysTopics,
+    TopicBrowser,
 };
 use super::backup::{Backups, Parts};
 use super::bans::Bans;
@@ -33,7 +34,7 @@ use super::shared::Dispatcher;
 use super::standby::Standby;
 use super::strategy::Chooser;
 use super::streams::Streams;
-use super::subscribe::{AutoSubscriber, Fetcher, Replayer, SubscribeHandler};
+use super::subscribe::{AutoSubscriber, Fetcher, Replayer, SubscribeHandler, SubscriptionEditor};
 use super::subscriptions::Subscriptions;
 use super::takeover::{Claims, DedupWindow, LateMessages, Takeover};
 use super::topics::TopicRules;
@@ -351,6 +352,8 @@ fn admin(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping, grants
         listings: Listings::new(context, clients, &backlogs),
         backlogs,
         tap: Arc::clone(&fan_out.tap),
+        topics: TopicBrowser::new(retained, &fan_out.tap),
+        subscriptions: SubscriptionEditor::new(&delivery.subscribe),
         retained: RetainedAdmin::new(retained),
         access_reload: AccessReload::new(access, grants),
     }

@@ -18,6 +18,7 @@ use super::login::Login;
 use super::probe_tls::ChainCounter;
 use super::serve::environment;
 use crate::config::{self, CliSettings};
+use crate::node::LocalApi;
 
 /// Request timeout. A healthy node on the same network answers in milliseconds.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -52,6 +53,16 @@ struct NodeAddress {
 static ACCESS: OnceLock<Access> = OnceLock::new();
 /// Whether a node has refused those credentials.
 static IS_TURNED_AWAY: AtomicBool = AtomicBool::new(false);
+
+tokio::task_local! {
+    /// The node that gets all requests of a command that runs inside it.
+    pub(super) static OWN_NODE: LocalApi;
+}
+
+/// Whether the command runs inside a node, to which the terminal and the signals belong.
+pub(super) fn is_inside_node() -> bool {
+    OWN_NODE.try_with(|_| ()).is_ok()
+}
 
 impl Target {
     /// The file of `--config`.
@@ -275,6 +286,9 @@ pub(super) async fn send(
     path: &str,
     body: String,
 ) -> Result<Answer, AskError> {
+    if let Ok(node) = OWN_NODE.try_with(LocalApi::clone) {
+        return Ok(node.ask(method, path, body).await);
+    }
     let anonymous = Access::default();
     let answer =
         ask_with(ACCESS.get().unwrap_or(&anonymous), address, method, path, body, ANSWER_BYTES_MAX).await?;

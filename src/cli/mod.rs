@@ -3,6 +3,7 @@
 mod access;
 mod alarms;
 mod api;
+mod archives;
 mod auth;
 mod backup;
 mod bans;

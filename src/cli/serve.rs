@@ -15,7 +15,7 @@ use super::logging;
 use super::service_manager::ServiceManager;
 use super::signal::{HangUp, HangUps, StopSignals};
 use crate::config::{self, Basis, Config, ConfigError, Machine, Overrides};
-use crate::node::{AccessEntry, Invited, Node, Process, Renewal};
+use crate::node::{AccessEntry, Archiver, Invited, Node, Process, Renewal};
 
 const FAILED: &str = "the node failed: its log says why";
 /// The name that the documentation gives a configuration file.
@@ -197,6 +197,10 @@ impl Process for Sources {
 
     fn set_log_level(&self, level: &str) {
         logging::set_level(level);
+    }
+
+    fn archiver(&self) -> Option<Archiver> {
+        Some(super::archives::write)
     }
 
     fn take_inherited_access(&self) -> Vec<AccessEntry> {

@@ -30,12 +30,14 @@ pub(super) fn routes() -> Routes {
 fn register(routes: &mut Routes) {
     serve!(routes, live, ready, metrics, cluster);
     super::access::register(routes);
+    super::archives::register(routes);
     super::backups::register(routes);
     super::bans::register(routes);
     super::bridges::register(routes);
     super::message_streams::register(routes);
     super::changes::register(routes);
     super::client_history::register(routes);
+    super::client_subscriptions::register(routes);
     super::clients::register(routes);
     super::configuration::register(routes);
     super::dashboard::register(routes);
@@ -49,6 +51,7 @@ fn register(routes: &mut Routes) {
     super::log::register(routes);
     super::messages::register(routes);
     super::monitor::register(routes);
+    super::nodes::register(routes);
     super::openapi::register(routes);
     super::publish::register(routes);
     super::raft::register(routes);
@@ -60,6 +63,7 @@ fn register(routes: &mut Routes) {
     super::routes::register(routes);
     super::search::register(routes);
     super::traces::register(routes);
+    super::topics::register(routes);
 }
 
 pub(super) fn router(state: State) -> Router {

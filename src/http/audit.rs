@@ -10,8 +10,10 @@ use serde_json::Value;
 use super::logins::Caller;
 
 /// The fields of a request's body that name the object of a change. Payloads and properties are not among them.
-const SUBJECTS: &[&str] =
-    &["who", "seconds", "topic", "retain", "node", "force", "address", "client", "level", "module"];
+const SUBJECTS: &[&str] = &[
+    "who", "seconds", "topic", "retain", "node", "force", "address", "client", "level", "module", "filter",
+    "kind",
+];
 /// The fields that name a user, a rule or a key. Passwords and hashes are not among them.
 const ACCESS_SUBJECTS: &[&str] =
     &["name", "role", "permission", "action", "priority", "user", "client_id", "topic_eq"];

@@ -2,19 +2,23 @@
 
 use std::time::Duration;
 
+use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State as Shared};
 use axum::http::HeaderMap;
 use axum::response::Response;
-use flockmq_broker::Kick;
+use flockmq_broker::{Kick, SessionDetails};
+use flockmq_cluster::NodeId;
 use flockmq_runtime::incidents::{Trouble, remedy};
 use flockmq_runtime::net::ask::{Method, encode_segment};
 use flockmq_runtime::net::clock;
+use serde::Serialize;
 use serde_json::{Value, json};
+use utoipa::ToSchema;
 
 use super::changes::{Refusal, allow};
-use super::flock::{Audience, NODE, SCOPE};
-use super::listings::session_row;
+use super::flock::{Audience, NODE, SCOPE, Unreachable, rows_by_node};
+use super::listings::{payload_bytes, session_row};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
 use super::shapes::{ClientFound, ClientKicked};
@@ -23,7 +27,7 @@ use super::state::State;
 type Id = Result<Path<String>, PathRejection>;
 
 pub(super) fn register(routes: &mut Routes) {
-    serve!(routes, find, kick);
+    serve!(routes, find, details, kick);
 }
 
 /// Find one client's session, with or without a connection.
@@ -52,6 +56,60 @@ async fn find(Shared(state): Shared<State>, id: Id, RawQuery(query): RawQuery) -
     let mut found = audience.gather(&Method::GET, &path(&id, ""), "clients", own).await;
     found.troubles.extend(audience.is_here.then(|| trouble(&state, &id, has_session)).flatten());
     Ok(found.answer(&state, "clients", &format!("client {id:?}")))
+}
+
+/// The counters and the Will of one client.
+#[derive(Serialize, ToSchema)]
+struct ClientDetails {
+    /// One row for each node that has a session of the client.
+    #[schema(value_type = Vec<ClientDetailsRow>)]
+    nodes: Vec<Value>,
+    /// The nodes that did not answer.
+    unreachable: Vec<Unreachable>,
+}
+
+/// The counters and the Will of one session.
+#[derive(Serialize, ToSchema)]
+struct ClientDetailsRow {
+    /// The name of the node that has the session.
+    node: String,
+    /// The id of that node.
+    node_id: NodeId,
+    #[serde(flatten)]
+    details: SessionDetails,
+}
+
+/// Get a client's counters, dropped messages and Will.
+#[utoipa::path(get, path = "/api/v1/clients/{id}/details",
+    params(("id" = String, Path, description = "The Client Identifier.", example = "meter-7"), Scope,
+        ("payload" = Option<u32>, Query, maximum = 65536,
+            description = "Bytes of the Will's payload to include. The caller needs the right to make changes.")),
+    responses((status = 200, description = "The details; no row for an unknown client.", body = ClientDetails)))]
+async fn details(
+    Shared(state): Shared<State>,
+    headers: HeaderMap,
+    id: Id,
+    RawQuery(query): RawQuery,
+) -> Result<Json<ClientDetails>, Refusal> {
+    let id = self::id(id)?;
+    let query = Query::parse(query.as_deref().unwrap_or_default(), &["payload", NODE, SCOPE])
+        .map_err(Refusal::wrong)?;
+    let payload = query.get("payload").map(payload_bytes).transpose()?;
+    if payload.is_some() {
+        allow(&state, &headers)?;
+    }
+    let (audience, node, node_id) =
+        (Audience::of(&state, &query)?, state.identity.name.clone(), state.identity.id);
+    let own = state
+        .broker
+        .admin()
+        .listings
+        .session_details(clock::now(), &id, payload)
+        .filter(|_| audience.is_here);
+    let own = own.map(|details| json!(ClientDetailsRow { node, node_id, details }));
+    let path = format!("{}/details?{}", path(&id, ""), query.without(&[NODE, SCOPE]));
+    let (nodes, unreachable) = rows_by_node(own, audience.ask(&Method::GET, &path).await, "count by client");
+    Ok(Json(ClientDetails { nodes, unreachable }))
 }
 
 /// Disconnect a client.

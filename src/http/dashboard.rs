@@ -2,7 +2,7 @@
 
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State as Shared};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use serde::Serialize;
@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 use super::changes::{Refusal, allow};
 use super::dashboard_files;
-use super::logins::Caller;
+use super::logins::{Caller, Denial, is_logged_out};
 use super::openapi::{Routes, serve};
 use super::state::State;
 
@@ -27,7 +27,7 @@ const MEDIA_TYPES: [(&str, &str); 4] = [
 ];
 
 pub(super) fn register(routes: &mut Routes) {
-    serve!(routes, page, asset, whoami);
+    serve!(routes, page, login, logout, asset, whoami);
 }
 
 /// Open the dashboard.
@@ -35,6 +35,39 @@ pub(super) fn register(routes: &mut Routes) {
     responses((status = 200, description = "The dashboard's page.", content_type = "text/html", body = String)))]
 async fn page() -> Result<Response, Refusal> {
     file("index.html", "text/html; charset=utf-8")
+}
+
+/// Open the dashboard with a form for the login.
+#[utoipa::path(get, path = "/login",
+    responses((status = 200, description = "The dashboard's page.", content_type = "text/html", body = String)))]
+async fn login() -> Result<Response, Refusal> {
+    page().await
+}
+
+/// Make a browser forget the password of its own login dialog.
+///
+/// Only the name `logged-out` with the password `-` is accepted, and the browser keeps those instead.
+#[utoipa::path(get, path = "/logout",
+    responses((status = 200, description = "The words `logged out`.", content_type = "text/plain", body = String)))]
+async fn logout(headers: HeaderMap) -> Result<&'static str, Denial> {
+    if is_logged_out(&headers) { Ok("logged out") } else { Err(Denial::Missing) }
+}
+
+/// Whether a path needs no login, because the form for the login needs it. None of these has data of the node.
+pub(super) fn is_public(path: &str) -> bool {
+    ["/login", "/logout"].contains(&path) || path.starts_with("/assets/")
+}
+
+/// Refuses a request. A browser whose user cancels its own login dialog is led to the form.
+pub(super) fn deny(denial: Denial, path: &str, headers: &HeaderMap) -> Response {
+    const TO_FORM: &str =
+        r#"<!doctype html><meta http-equiv="refresh" content="0; url=login"><title>FlockMQ</title>"#;
+    let mut response = denial.into_response();
+    if path == "/" && headers.get(header::ACCEPT).is_some_and(|it| it.as_bytes().starts_with(b"text/html")) {
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/html"));
+        *response.body_mut() = TO_FORM.into();
+    }
+    response
 }
 
 /// Get a file of the dashboard.
@@ -70,6 +103,8 @@ fn missing() -> Refusal {
 struct CallerRights {
     /// The name of the user who is logged in; null for an anonymous caller and for the token of `http.token_file`.
     user: Option<String>,
+    /// Whether the caller has given credentials.
+    logged_in: bool,
     /// Whether the caller may make changes and read payloads.
     may_change: bool,
     /// The reason why the caller may not; otherwise null.
@@ -84,10 +119,11 @@ async fn whoami(
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
 ) -> Json<CallerRights> {
+    let logged_in = caller.as_ref().is_some_and(|caller| caller.0 != Caller::Anonymous);
     let user = match caller {
         Some(Extension(Caller::User(user))) => Some(user.name.to_string()),
         _ => None,
     };
     let reason = allow(&state, &headers).err().map(Refusal::into_reason);
-    Json(CallerRights { user, may_change: reason.is_none(), reason })
+    Json(CallerRights { user, logged_in, may_change: reason.is_none(), reason })
 }

@@ -222,8 +222,18 @@ pub(super) struct Found {
 impl Audience {
     /// This node's `own` row, if it has one, and those that the peers answer under `name`.
     pub(super) async fn gather(&self, method: &Method, path: &str, name: &str, own: Option<Value>) -> Found {
+        Found::new(own, self.ask(method, path).await, name)
+    }
+}
+
+impl Found {
+    /// Joins this node's row and those that the peers have answered under `name`.
+    pub(super) fn new(
+        own: Option<Value>,
+        (replies, mut unreachable): (Vec<Reply>, Vec<Unreachable>),
+        name: &str,
+    ) -> Self {
         let mut rows: Vec<Value> = own.into_iter().collect();
-        let (replies, mut unreachable) = self.ask(method, path).await;
         let mut troubles = Vec::new();
         for reply in replies {
             troubles.extend(reply.value[TROUBLES].as_array().into_iter().flatten().cloned());
@@ -235,11 +245,9 @@ impl Audience {
                 _ => unreachable.push(Unreachable::refused(&reply)),
             }
         }
-        Found { rows, troubles, unreachable }
+        Self { rows, troubles, unreachable }
     }
-}
 
-impl Found {
     /// Responds with the rows, or with an error if no reachable node has the `thing`.
     pub(super) fn answer(self, state: &State, name: &str, thing: &str) -> Response {
         let Self { rows, troubles, unreachable } = self;

@@ -19,6 +19,7 @@ use super::answer::{refuse, router};
 use super::audit::Entry;
 use super::backups::STEP_BODY_BYTES_MAX;
 use super::changes::Changes;
+use super::dashboard;
 use super::hosts::HostNames;
 use super::logins::{Caller, Logins};
 use super::recheck::Login;
@@ -85,10 +86,13 @@ impl Gate {
             let error = "this port speaks HTTPS: use https:// in the address, and --cafile for a private CA";
             return refuse(StatusCode::BAD_REQUEST, error);
         }
+        if dashboard::is_public(request.uri().path()) {
+            return route(&self.reader, request.map(Body::new)).await;
+        }
         let renewal = self.logins.next_renewal();
         let caller = match self.logins.identify(sender.address.ip(), request.headers()).await {
             Ok(caller) => caller,
-            Err(denial) => return denial.into_response(),
+            Err(denial) => return dashboard::deny(denial, request.uri().path(), request.headers()),
         };
         request.extensions_mut().insert(caller.clone());
         if caller != Caller::Anonymous {

@@ -3,12 +3,14 @@
 
 mod access;
 mod answer;
+mod archives;
 mod audit;
 mod backups;
 mod bans;
 mod bridges;
 mod changes;
 mod client_history;
+mod client_subscriptions;
 mod clients;
 mod configuration;
 mod connection;
@@ -34,6 +36,7 @@ mod message_streams;
 mod messages;
 mod monitor;
 mod node_labels;
+mod nodes;
 mod openapi;
 mod origin;
 mod publish;
@@ -53,12 +56,14 @@ mod shapes;
 mod state;
 mod stream;
 mod token;
+mod topics;
 mod traces;
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+pub use archives::{ArchiveKind, Archiver, LocalApi};
 pub use changes::{Changes, Reload, Reloaded};
 pub use configuration::{Configuration, Setting};
 pub use counters::HttpMetrics;
@@ -71,6 +76,7 @@ use hosts::HostNames;
 pub use identity_sources::{IdentitySources, SourceReport, TrialAccess, TrialClient, TrialOutcome};
 pub use invitations::{Inviter, IssuedInvitation};
 pub use logins::Accounts;
+pub use nodes::{ListenerVitals, Vitals};
 use readers::Readers;
 use remote_query::HttpQueryHandler;
 pub use settings::Settings;

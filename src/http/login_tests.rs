@@ -104,3 +104,48 @@ async fn a_renewal_ends_a_password_that_was_recalled() {
     assert_eq!(ask(&server, &basic("fin:x"), "GET /metrics", "").await.0, 401);
     assert_eq!(ask(&server, &basic("fin:y"), "GET /metrics", "").await.0, 200);
 }
+
+#[tokio::test]
+async fn the_form_needs_no_login_and_a_browser_that_logged_out_is_not_locked_out() {
+    let (server, _) = with_users().await;
+    for (path, status) in
+        [("/login", 200), ("/assets/main.js", 200), ("/assets/../metrics", 404), ("/logout", 401)]
+    {
+        assert_eq!(ask(&server, "", &format!("GET {path}"), "").await.0, status, "{path}");
+    }
+    assert_eq!(ask(&server, &basic("fin:x"), "GET /logout", "").await.0, 401);
+    assert_eq!(ask(&server, &basic("logged-out:-"), "GET /logout", "").await.0, 200);
+    for _ in 0..2 * FAILURES_MAX {
+        assert_eq!(ask(&server, &basic("logged-out:-"), "GET /metrics", "").await.0, 401);
+    }
+    let (status, head, body) = server.exchange("GET / HTTP/1.0\r\nAccept: text/html\r\n\r\n").await;
+    assert!(
+        status == 401 && head.contains("www-authenticate: basic") && body.contains("url=login"),
+        "{head}"
+    );
+    server.accounts.renew(Token::new(NODE_TOKEN).ok(), None);
+    assert_eq!(ask(&server, &basic("logged-out:-"), "GET /metrics", "").await.0, 200);
+}
+
+#[tokio::test]
+async fn a_viewer_browses_without_payloads_changes_or_archives() {
+    let (server, viewer) = with_users().await;
+    for path in ["topics?", "topics/history?topic=a", "clients/a/details?"] {
+        assert_eq!(ask(&server, &viewer, &format!("GET /api/v1/{path}"), "").await.0, 200, "{path}");
+        assert_eq!(
+            ask(&server, &viewer, &format!("GET /api/v1/{path}&payload=0"), "").await.0,
+            403,
+            "{path}"
+        );
+    }
+    for (request, body) in [
+        ("DELETE /api/v1/retained/tree?under=a", ""),
+        ("POST /api/v1/clients/a/subscriptions", r#"{"filter":"a"}"#),
+        ("DELETE /api/v1/clients/a/subscriptions?filter=a", ""),
+        ("POST /api/v1/archives", r#"{"kind":"backup"}"#),
+        ("GET /api/v1/archives/1", ""),
+        ("GET /api/v1/archives/1/file", ""),
+    ] {
+        assert_eq!(ask(&server, &viewer, request, body).await.0, 403, "{request}");
+    }
+}

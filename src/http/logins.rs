@@ -136,7 +136,8 @@ impl Logins {
     pub(super) async fn identify(&self, address: IpAddr, headers: &HeaderMap) -> Result<Caller, Denial> {
         let source = Source::of(address);
         let known = self.accounts.known.load_full();
-        let claim = token::claim(known.token.as_ref(), headers);
+        let is_anonymous = !headers.contains_key(header::AUTHORIZATION) || is_logged_out(headers);
+        let claim = if is_anonymous { Claim::None } else { token::claim(known.token.as_ref(), headers) };
         let key = credentials(headers, "Bearer").filter(|token| token.starts_with(KEY_PREFIX.as_bytes()));
         if let Some(key) = key.filter(|_| claim != Claim::Proven) {
             let holder = self.accounts.keys.load().check(key, clock::unix_ms()).cloned();
@@ -148,7 +149,7 @@ impl Logins {
             (Claim::Wrong, None) => return Err(self.on_failure(source, Denial::WrongToken)),
             (Claim::None | Claim::Wrong, Some(users)) => users,
         };
-        if !headers.contains_key(header::AUTHORIZATION) {
+        if is_anonymous {
             return Err(self.count("missing", Denial::Missing));
         }
         if let Some((name, password)) = basic(headers) {
@@ -213,6 +214,11 @@ impl Logins {
         self.counters.http_logins_refused.get_or_create(&ReasonLabel { reason }).inc();
         denial
     }
+}
+
+/// Whether the request has the placeholder that replaces a browser's password when its user logs out.
+pub(super) fn is_logged_out(headers: &HeaderMap) -> bool {
+    basic(headers).is_some_and(|(name, password)| name == "logged-out" && password == b"-")
 }
 
 /// The name and password of Basic authentication (RFC 7617).

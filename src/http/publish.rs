@@ -138,7 +138,7 @@ async fn publish(
 }
 
 /// Waits for the same durability as a client's PUBACK.
-async fn until_safe(durability: &PublishDurability) -> Result<(), Refusal> {
+pub(super) async fn until_safe(durability: &PublishDurability) -> Result<(), Refusal> {
     loop {
         match durability.safety() {
             Safety::Safe => return Ok(()),

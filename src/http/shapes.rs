@@ -116,6 +116,19 @@ pub(super) struct ClientFound {
     unreachable: Vec<Unreachable>,
 }
 
+/// The outcome of adding or removing a subscription.
+#[derive(ToSchema)]
+pub(super) struct SubscriptionChanged {
+    /// The id of the node that answers.
+    id: NodeId,
+    /// The name of the node that answers.
+    name: String,
+    /// The names of the nodes at which a session was changed.
+    changed: Vec<String>,
+    /// The nodes that did not answer.
+    unreachable: Vec<Unreachable>,
+}
+
 /// The outcome of disconnecting a client.
 #[derive(ToSchema)]
 pub(super) struct ClientKicked {

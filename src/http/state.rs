@@ -13,6 +13,7 @@ use flockmq_runtime::tls::Watcher;
 use flockmq_runtime::trace::Tracer;
 use tokio::sync::Semaphore;
 
+use super::archives::{Archiver, Archives};
 use super::changes::Changes;
 use super::doctor::Examiner;
 use super::invitations::Inviter;
@@ -42,6 +43,7 @@ pub struct State {
     pub(super) questions: Arc<Semaphore>,
     pub(super) readers: Readers,
     pub(super) examiner: Option<Arc<dyn Examiner>>,
+    pub(super) archives: Archives,
     pub(super) examinations: Arc<Semaphore>,
     pub(super) inviter: Option<Arc<dyn Inviter>>,
     /// The source of alarms about TLS files.
@@ -75,6 +77,7 @@ impl State {
             readiness: Arc::new(readiness),
             changes: Changes::default(),
             examiner: None,
+            archives: Archives::default(),
             examinations: Arc::new(Semaphore::new(EXAMINATIONS_MAX)),
             inviter: None,
             questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
@@ -98,6 +101,13 @@ impl State {
     #[must_use]
     pub fn with_examiner(self, examiner: Arc<dyn Examiner>) -> Self {
         Self { examiner: Some(examiner), ..self }
+    }
+
+    /// Lets operators download a backup and the doctor's bundle, if there is an archiver.
+    #[must_use]
+    pub fn with_archiver(mut self, archiver: Option<Archiver>) -> Self {
+        self.archives.archiver = archiver;
+        self
     }
 
     /// Lets operators invite further nodes.

@@ -55,6 +55,12 @@ pub trait Process: Send + Sync + 'static {
     fn take_inherited_access(&self) -> Vec<AccessEntry> {
         Vec::new()
     }
+
+    /// The function that writes a backup or the doctor's bundle for the dashboard.
+    #[doc(hidden)]
+    fn archiver(&self) -> Option<flockmq_http::Archiver> {
+        None
+    }
 }
 
 /// Returns the configuration of the start, with the changes of all reloads since.

@@ -96,12 +96,14 @@ impl Node {
             .for_each(|certificates| watcher.add(certificates));
         accounts.renew(config.http.token.clone(), http_files.users);
         let mut changes = base.changes(accounts, registry, &listeners);
-        let reloader =
-            process.map(|process| running.reloader(process, listeners, &changes, http_certificates.clone()));
+        let archiver = process.as_ref().and_then(|process| process.archiver());
+        let reloader = process
+            .map(|process| running.reloader(process, listeners.clone(), &changes, http_certificates.clone()));
         changes.reload = reloader.clone().map(|reloader| Arc::new(reloader) as Arc<dyn http::Reload>);
         running.start_drainer(&changes, closing);
         let (leave, drain) = (changes.leave.clone(), Arc::clone(&changes.drain));
-        let state = running.http_state(reloader.clone(), &changes).with_changes(changes).with_tracer(tracer);
+        let state = running.http_state(reloader.clone(), &changes, listeners);
+        let state = state.with_archiver(archiver).with_changes(changes).with_tracer(tracer);
         let readiness = state.readiness();
         http.with_tls(http_certificates).start(state.with_certificates(watcher.clone()), tasks);
         watcher.start(tasks);
@@ -352,7 +354,12 @@ impl Running<'_> {
         tasks.spawn_essential("drain", drained.run(closing, changes.leave.clone(), tasks.clone()));
     }
 
-    fn http_state(&self, reloader: Option<Reloader>, changes: &http::Changes) -> http::State {
+    fn http_state(
+        &self,
+        reloader: Option<Reloader>,
+        changes: &http::Changes,
+        listeners: Listeners,
+    ) -> http::State {
         let Base { identity, metrics, .. } = self.base;
         let at_start = self.base.config.clone();
         let config: ConfigInForce =
@@ -363,7 +370,8 @@ impl Running<'_> {
             self.cluster.cloned(),
             Arc::clone(metrics),
         );
-        let state = state.with_examiner(Arc::new(NodeExaminer(Arc::clone(&config))));
+        let examiner = NodeExaminer { config: Arc::clone(&config), listeners, started: clock::now() };
+        let state = state.with_examiner(Arc::new(examiner));
         match self.cluster.cloned().zip(changes.access.clone()) {
             Some((cluster, registry)) => {
                 state.with_inviter(Arc::new(NodeInviter { config, cluster, registry }))

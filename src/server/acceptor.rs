@@ -94,6 +94,10 @@ impl Acceptor {
         }
     }
 
+    pub(super) fn connections(&self) -> usize {
+        self.counters.own.load(Ordering::Relaxed)
+    }
+
     pub(super) fn listener(&self) -> Arc<Listener> {
         Arc::clone(&self.in_force.load().settings)
     }

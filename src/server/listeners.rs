@@ -25,6 +25,11 @@ pub struct Prepared {
 }
 
 impl Listeners {
+    /// The open connections of each listener, in the order of the configuration.
+    pub fn connections(&self) -> impl Iterator<Item = usize> {
+        self.acceptors.iter().map(Acceptor::connections)
+    }
+
     /// The tracer to which the connections report their packets.
     #[must_use]
     pub fn tracer(&self) -> Arc<Tracer> {

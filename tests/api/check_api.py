@@ -5,6 +5,7 @@ schemathesis sends generated requests, valid and invalid. A field that the docum
 """
 
 import argparse
+import base64
 import http.client
 import json
 import re
@@ -30,6 +31,7 @@ GENERATED_CHANGES = {
     "/api/v1/bans",
     "/api/v1/bridges/{name}/{action}",
     "/api/v1/clients/{id}",
+    "/api/v1/clients/{id}/subscriptions",
     "/api/v1/cluster/invitations",
     "/api/v1/cluster/raft/{command}",
     "/api/v1/keys",
@@ -37,6 +39,7 @@ GENERATED_CHANGES = {
     "/api/v1/publish",
     "/api/v1/reload",
     "/api/v1/retained",
+    "/api/v1/retained/tree",
     "/api/v1/rules",
     "/api/v1/rules/preview",
     "/api/v1/streams/{name}/purge",
@@ -48,6 +51,7 @@ GENERATED_CHANGES = {
 }
 # Paths that get written requests only, as event streams do: they contact, remove or stop a node.
 WRITTEN_ONLY = {
+    "/api/v1/archives",
     "/api/v1/at/{node}/{path}",
     "/api/v1/backups",
     "/api/v1/backups/{id}",
@@ -260,6 +264,24 @@ def watch_the_flock(api: Api) -> None:
     api.events("/api/v1/live", {"rate", "message"}, lambda: api.ask("POST /api/v1/publish", {"topic": "live"}))
 
 
+def browse_the_flock(api: Api) -> None:
+    """Sends the requests of the dashboard's pages Topics, Clients and Nodes."""
+    api.ask("GET /api/v1/topics")
+    properties = {"user": [["a", "b"]], "correlation_data": "7"}
+    api.ask("POST /api/v1/publish", {"topic": "shed/door", "payload": "x", "retain": True, "properties": properties})
+    api.ask("POST /api/v1/publish", {"topic": "shed/bell"})
+    assert api.ask("GET /api/v1/topics?under=shed&payload=99&limit=1&scope=node")["rest"]
+    assert api.ask("GET /api/v1/topics/history?topic=shed/door&payload=99")["messages"]
+    assert api.ask("DELETE /api/v1/retained/tree?under=shed")["removed"]
+    assert api.ask("GET /api/v1/clients/meter-7/details?payload=9")["nodes"]
+    api.ask("POST /api/v1/clients/meter-7/subscriptions", {"filter": "shed/#", "qos": 1})
+    api.ask("DELETE /api/v1/clients/meter-7/subscriptions?filter=shed/%23")
+    archive = "/api/v1/archives/" + api.ask("POST /api/v1/archives", {"kind": "backup"}, 202)["id"]
+    api.until(f"GET {archive}", lambda state: state["bytes"])
+    assert api.ask(f"GET {archive}/file?offset=8").startswith("backup")
+    api.ask("GET /logout", headers={"Authorization": "Basic " + base64.b64encode(b"logged-out:-").decode()})
+
+
 def manage_access(api: Api) -> None:
     api.ask("POST /api/v1/users", {"name": "fin", "password": "a first password"})
     api.ask("POST /api/v1/users/password", {"name": "fin", "password": "a second password"})
@@ -373,6 +395,7 @@ def main() -> None:
     assert not undescribed, f"these have no description: {undescribed}"
     use_the_flock(api)
     watch_the_flock(api)
+    browse_the_flock(api)
     manage_access(api)
     open_a_backup(api)
     trace_and_log(api)

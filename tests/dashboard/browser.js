@@ -53,7 +53,8 @@ export async function openTab(browser, url, options) {
       complaints.push(`${response.url()}: ${response.status()}`);
   });
   page.on("request", (request) => {
-    if (!/^(blob:)?http:\/\/127\.0\.0\.1:/.test(request.url())) complaints.push(`a request to ${request.url()}`);
+    if (!/^(blob:)?http:\/\/([\w:-]+@)?127\.0\.0\.1:/.test(request.url()))
+      complaints.push(`a request to ${request.url()}`);
   });
   await page.goto(url);
   return page;

@@ -7,6 +7,8 @@ import { checkBridges } from "./bridges.js";
 import { DESKTOP, PHONE, audit, confirm, openTab, sees, visit } from "./browser.js";
 import { CLIMATE, HOSTILE, HOSTILE_TOPIC, SCENE } from "./greenhouse.js";
 import { until } from "./nodes.js";
+import { OPERATION_CHECKS } from "./operations.js";
+import { TOPIC_CHECKS } from "./topics.js";
 
 /** @import { Stage } from "./drive.js" */
 
@@ -17,12 +19,13 @@ export const VIEWS = [
   ["clients", { find: "lamp-3", client: "lamp-3-07" }, "td", "glass/3/lamp/07/set"],
   ["topics", { topic: CLIMATE, live: "glass/3/#" }, "[aria-selected=true]", "temperature"],
   ["why", { topic: SCENE, from: "panel-hall", client: "lamp-2-07" }, ".below:has(.levels) td", /ha(s|ve) it/],
-  ["sharing", { client: "l" }, "td", "$share/log/glass/+/lamp/all/#"],
+  ["subscriptions", { client: "l" }, "td", "$share/log/glass/+/lamp/all/#"],
   ["bridges", {}, "h1", "No bridge is set up."],
   ["alarms", {}, "td", "heron"],
   ["traces", {}, "h1", /trace runs/],
   ["access", { tab: "bans" }, "h1", /Nobody is banned/],
   ["settings", { show: "set" }, "td", "mqtt.max_queue"],
+  ["nodes", {}, ".node-rows", /CPU[\d.]+ %/],
 ];
 
 /** @type {Record<string, (stage: Stage) => Promise<void>>} */
@@ -110,7 +113,7 @@ export const CHECKS = {
   async "the tree opens by keys and in ranges, and shows bytes and broken JSON as they are"({ page, topics }) {
     await visit(page, "topics");
     await sees(page, "h1", /have a retained message/);
-    const counted = Number((await page.locator("h1").innerText()).replace(/\D/g, ""));
+    const counted = Number((await page.locator("h1").innerText()).split(".")[1].replace(/\D/g, ""));
     assert(counted >= topics, `${counted} topics are shown`);
     await page.getByRole("treeitem", { name: "boiler" }).focus();
     await page.keyboard.press("ArrowRight");
@@ -141,6 +144,9 @@ export const CHECKS = {
     await confirm(page, "Remove…");
     await sees(page, ".hint", "This topic has no retained message.");
   },
+
+  ...TOPIC_CHECKS,
+  ...OPERATION_CHECKS,
 
   async "Why not? tells each fate, now and from the black box"({ page, cast }) {
     await visit(page, "why", { topic: SCENE, from: "panel-hall", client: "lamp-2-07" });
@@ -317,6 +323,8 @@ export const CHECKS = {
     await sees(page, "dialog", "token is wrong");
     await page.getByLabel("Token", { exact: true }).fill(token);
     await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
+    // The message is not retained, so the node must be counting topics before it comes.
+    await sees(page, "h1", "a retained message");
     await confirm(page, "Publish…");
     await sees(page, "[role=treeitem]", "hello");
     await page.context().close();

@@ -44,22 +44,27 @@ export class Client {
   /**
    * @param {string} id
    * @param {() => number} nextPort Chooses the node for the next connection.
-   * @param {{filters?: string[], acknowledges?: boolean, pauseMs?: number}} [options]
+   * @param {{filters?: string[], acknowledges?: boolean, pauseMs?: number, will?: string[], from?: string}} [options] `will` is a topic and a payload, and `from` an address of loopback.
    */
-  constructor(id, nextPort, { filters = [], acknowledges = true, pauseMs = 200 } = {}) {
+  constructor(id, nextPort, { filters = [], acknowledges = true, pauseMs = 200, will = [], from } = {}) {
     this.id = id;
     this.nextPort = nextPort;
     this.filters = filters;
     this.acknowledges = acknowledges;
     this.pauseMs = pauseMs;
+    this.will = will;
+    this.from = from;
     this.reconnects = true;
     this.#connect();
   }
 
   #connect() {
-    const socket = (this.socket = connect(this.nextPort(), "127.0.0.1"));
+    const socket = (this.socket = connect({ port: this.nextPort(), host: "127.0.0.1", localAddress: this.from }));
     // The session is persistent, and there is no keep alive.
-    socket.write(packet(CONNECT, 0, [text("MQTT"), Buffer.from([4, 0]), word(0), text(this.id)]));
+    const flags = this.will.length ? 4 : 0;
+    socket.write(
+      packet(CONNECT, 0, [text("MQTT"), Buffer.from([4, flags]), word(0), text(this.id), ...this.will.map(text)]),
+    );
     let buffered = Buffer.alloc(0);
     socket.on("data", (bytes) => {
       buffered = Buffer.concat([buffered, bytes]);

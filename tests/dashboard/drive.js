@@ -9,6 +9,7 @@ import { parseArgs } from "node:util";
 import { DESKTOP, PHONE, complaints, launch, openTab, sees, visit } from "./browser.js";
 import { CHECKS, VIEWS } from "./checks.js";
 import { QUEUE_MAX, populate } from "./greenhouse.js";
+import { LARGE_CHECKS } from "./large.js";
 import { Nodes, freePorts, until } from "./nodes.js";
 
 const SIZES = {
@@ -30,11 +31,13 @@ const { values: options } = parseArgs({
     images: { type: "string" },
     // Seconds for which the flock runs without any check, for a person to look at.
     look: { type: "string" },
+    // The driver is root in a network namespace of its own, and may cut the links between nodes.
+    "own-network": { type: "boolean", default: false },
   },
 });
 const size = new Map(Object.entries(SIZES)).get(options.size) ?? assert.fail("the size is small, medium or large");
-const ports = options.ports?.split(",").map(Number) ?? (await freePorts(3 * (size.names.length + 3)));
-const all = new Nodes(resolve(options.program), ports);
+const ports = options.ports?.split(",").map(Number) ?? (await freePorts(3 * (size.names.length + 6)));
+const all = new Nodes(resolve(options.program), ports, options["own-network"]);
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
 setTimeout(() => process.exit(1), RUN_MS_MAX);
 
@@ -63,16 +66,17 @@ async function setStage() {
    * Saves the present view in light and dark and on a phone, if screenshots are wanted.
    * @param {string} name
    * @param {number} [seconds] The time for which the charts run on before.
+   * @param {import("playwright-core").Page} [tab]
    */
-  async function photograph(name, seconds = 0) {
+  async function photograph(name, seconds = 0, tab = page) {
     if (!options.images) return;
     await sleep(1000 * seconds);
     mkdirSync(options.images, { recursive: true });
     for (const look of ["phone", "dark", "light"]) {
-      await page.setViewportSize(look === "phone" ? PHONE : DESKTOP);
-      await page.emulateMedia({ colorScheme: look === "light" ? "light" : "dark" });
+      await tab.setViewportSize(look === "phone" ? PHONE : DESKTOP);
+      await tab.emulateMedia({ colorScheme: look === "light" ? "light" : "dark" });
       await sleep(1500);
-      await page.screenshot({ path: join(options.images, `${name}-${look}.png`) });
+      await tab.screenshot({ path: join(options.images, `${name}-${look}.png`) });
     }
   }
   return { all, browser, page, nodes, cast, photograph, topics: size.topics, isThorough: size === SIZES.large };
@@ -116,7 +120,7 @@ try {
     process.exit(0);
   }
   if (options.images && !options.only) await step("screenshots", () => photographViews(ready));
-  for (const [name, check] of Object.entries(CHECKS)) {
+  for (const [name, check] of Object.entries({ ...(ready.isThorough && LARGE_CHECKS), ...CHECKS })) {
     if (new RegExp(options.only).test(name)) await step(name, () => check(ready));
   }
   await ready.browser.close();

@@ -22,19 +22,34 @@ const BATCH = 500;
 const twoDigits = (value) => String(value).padStart(2, "0");
 
 /**
- * Publishes retained values, 125 in each bed and 160 beds in each glasshouse.
+ * The topic of a probe. There are 125 in each bed, and 160 beds in each glasshouse.
+ * @param {number} index
+ */
+export function bedTopic(index) {
+  const [house, bed, probe] = [1 + Math.floor(index / 20_000), Math.floor(index / 125) % 160, index % 125];
+  return `glass/${house}/bed/${twoDigits(bed)}/${String(probe).padStart(3, "0")}`;
+}
+
+/**
+ * @param {Client} publisher
+ * @param {string[]} topics
+ */
+export async function retainAll(publisher, topics) {
+  for (let first = 0; first < topics.length; first += BATCH) {
+    for (const topic of topics.slice(first, first + BATCH)) publisher.publish(topic, "on", { qos: 1, retain: true });
+    await until("a batch is retained", () => publisher.unacknowledged === 0);
+  }
+}
+
+/**
+ * Publishes the retained values.
  * @param {Client} publisher
  * @param {number} topics
  */
 async function retainValues(publisher, topics) {
   const retain = /** @type {const} */ ({ qos: 1, retain: true });
   for (let index = 0; index < topics; index++) {
-    const [house, bed, probe] = [1 + Math.floor(index / 20_000), Math.floor(index / 125) % 160, index % 125];
-    publisher.publish(
-      `glass/${house}/bed/${twoDigits(bed)}/${String(probe).padStart(3, "0")}`,
-      `{"moisture":${30 + (index % 17)}}`,
-      retain,
-    );
+    publisher.publish(bedTopic(index), `{"moisture":${30 + (index % 17)}}`, retain);
     if (index % BATCH === 0) await until("a batch is retained", () => publisher.unacknowledged <= BATCH);
   }
   const named = {

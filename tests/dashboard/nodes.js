@@ -55,8 +55,10 @@ export class Nodes {
   /**
    * @param {string} program
    * @param {number[]} ports Three for each node.
+   * @param {boolean} hasOwnNetwork Whether the driver is root in a network namespace of its own.
    */
-  constructor(program, ports) {
+  constructor(program, ports, hasOwnNetwork) {
+    this.hasOwnNetwork = hasOwnNetwork;
     this.program = program;
     this.ports = ports;
     this.directory = mkdtempSync(join(tmpdir(), "flockmq-dashboard-"));
@@ -70,14 +72,15 @@ export class Nodes {
 
   /**
    * @param {string} name
-   * @param {{cluster?: string, http?: string, rest?: string}} lines Further configuration. Without `cluster`, the node stands alone.
+   * @param {{top?: string, cluster?: string, http?: string, rest?: string}} lines Further configuration. Without `cluster`, the node stands alone.
    */
-  start(name, { cluster, http = "", rest = "" }) {
+  start(name, { top = "", cluster, http = "", rest = "" }) {
     const [mqttPort, meshPort, httpPort] = this.ports.splice(0, 3);
     const mesh = `127.0.0.1:${meshPort}`;
     const file = join(this.directory, `${name}.toml`);
     const membership = `[cluster]\nname = "greenhouse"\nlisten = "${mesh}"\nsecret = "a-secret-for-this-test-only"\n${cluster}`;
     const sections = [
+      top,
       `[node]\nname = "${name}"`,
       `[[listener]]\ntype = "tcp"\nbind = "127.0.0.1:${mqttPort}"`,
       "[auth]\nallow_anonymous = true",
@@ -89,13 +92,14 @@ export class Nodes {
     const log = openSync(join(this.directory, `${name}.log`), "w");
     const child = spawn(this.program, ["serve", "--config", file], {
       cwd: this.directory,
+      gid: this.hasOwnNetwork ? meshPort : undefined,
       stdio: ["ignore", log, log],
     });
     const url = `http://127.0.0.1:${httpPort}/`;
     /** @type {(path: string) => Promise<any>} */
     const get = async (path) => (await fetch(`${url}api/v1/${path}`)).json();
     const ready = () => until(`${name} is ready`, async () => (await fetch(`${url}health/ready`)).ok);
-    const node = { name, process: child, mqttPort, mesh, url, get, ready };
+    const node = { name, process: child, mqttPort, meshPort, mesh, url, get, ready };
     this.started.push(node);
     return node;
   }

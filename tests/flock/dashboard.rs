@@ -7,8 +7,8 @@ use std::process::Command;
 use crate::support::flock::Flock;
 use crate::support::ports::free_port;
 
-/// The ports that the driver needs: MQTT, cluster and HTTP for each of six nodes.
-const PORTS: usize = 18;
+/// The ports that the driver needs: MQTT, cluster and HTTP for each of nine nodes.
+const PORTS: usize = 27;
 
 #[test]
 fn every_page_works_in_a_browser_while_a_node_dies() {

@@ -1,6 +1,8 @@
 //! The data behind the dashboard: history, events, alarms, clients' pasts, slow subscribers, the retained tree and live
 //! messages.
 
+mod browsing;
+
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;

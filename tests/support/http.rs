@@ -21,6 +21,10 @@ pub(crate) fn post(address: SocketAddr, path: &str, json: &str) -> io::Result<An
     ask(address, "POST", path, json)
 }
 
+pub(crate) fn delete(address: SocketAddr, path: &str) -> io::Result<Answer> {
+    ask(address, "DELETE", path, "")
+}
+
 /// Sends an HTTP/1.0 request, so that the body ends when the connection closes.
 fn ask(address: SocketAddr, method: &str, path: &str, json: &str) -> io::Result<Answer> {
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;

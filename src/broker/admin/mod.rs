@@ -21,14 +21,16 @@ pub use explain::{
     Outcome, Question, QuestionError, RetainedReport, SessionReport,
 };
 pub use listing::{
-    ConnectionListing, Listed, Listings, Page, PageError, Pattern, PatternError, PayloadListing,
-    RetainedAdmin, RetainedListing, RetainedQuery, SessionCounts, SessionListing, SessionQuery,
-    SubscriptionListing, SubscriptionQuery, TreeChild, TreeLevel, TreeRest,
+    ConnectionListing, Listed, Listings, MessageListing, Page, PageError, Pattern, PatternError,
+    PayloadListing, RetainedAdmin, RetainedListing, RetainedQuery, SessionCounts, SessionDetails,
+    SessionListing, SessionQuery, SubscriptionListing, SubscriptionQuery, TopicBrowser, TopicContents,
+    TopicPage, TopicReport, TopicSelection, TreeChild, TreeLevel, TreeRest,
 };
 pub use rule_effect::{AffectedSubscription, AffectedSubscriptions, RuleEffect};
 pub(super) use sys::SysTopics;
 
 use super::publish::Tap;
+use super::subscribe::SubscriptionEditor;
 
 /// The features that operators call.
 pub struct Admin {
@@ -42,6 +44,10 @@ pub struct Admin {
     pub backlogs: Arc<Backlogs>,
     /// Shows the messages that are published at this node.
     pub tap: Arc<Tap>,
+    /// Lists all topics, with their rates and latest messages.
+    pub topics: TopicBrowser,
+    /// Adds and removes the subscriptions of clients.
+    pub subscriptions: SubscriptionEditor,
     /// Lists and removes retained messages for operators.
     pub retained: RetainedAdmin,
     /// Applies new credentials and rules to connected clients.

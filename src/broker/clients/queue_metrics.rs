@@ -11,7 +11,7 @@ use crate::event_queue::EventQueue;
 /// One client's share of the gauges, subtracted on drop.
 pub(crate) struct QueueMetrics {
     account: Account,
-    /// The values last reported; `None` until something has been queued.
+    /// The values last reported; `None` until the client has sent or been given a message.
     told: Option<Box<Told>>,
 }
 
@@ -29,6 +29,42 @@ struct Told {
     news: News,
     /// Whether the queue has only limits of its own, and is no part of the node's totals.
     is_apart: bool,
+    counts: MessageCounts,
+}
+
+/// The messages of one session since it came to this node.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct MessageCounts {
+    pub(crate) received: u64,
+    pub(crate) received_bytes: u64,
+    pub(crate) delivered: u64,
+    /// The dropped copies for each of [`DROP_REASONS`].
+    dropped: [u32; DROP_REASONS.len()],
+}
+
+/// The reasons for which a session drops a copy.
+const DROP_REASONS: [DropReason; 7] = [
+    DropReason::Expired,
+    DropReason::PacketTooLarge,
+    DropReason::OutboxFull,
+    DropReason::Offline,
+    DropReason::QueueFull,
+    DropReason::NotAuthorized,
+    DropReason::Unreadable,
+];
+
+impl MessageCounts {
+    /// The reasons for which copies were dropped, with their numbers.
+    pub(crate) fn drops(self) -> impl Iterator<Item = (&'static str, u32)> {
+        let drops = DROP_REASONS.into_iter().zip(self.dropped).filter(|(_, copies)| 0 < *copies);
+        drops.map(|(reason, copies)| (reason.step().name(), copies))
+    }
+
+    fn on_dropped(&mut self, reason: DropReason, copies: u32) {
+        if let Some(place) = DROP_REASONS.iter().position(|known| *known == reason) {
+            self.dropped[place] = self.dropped[place].saturating_add(copies);
+        }
+    }
 }
 
 /// The progress of a change of the backlog towards the sweep for slow subscribers.
@@ -138,6 +174,18 @@ impl QueueMetrics {
         usize::try_from(self.account.metrics().queued_memory_bytes.get()).unwrap_or_default()
     }
 
+    /// Counts a PUBLISH of the client.
+    #[inline]
+    pub(crate) fn on_received(&mut self, payload_bytes: usize) {
+        let counts = &mut self.told.get_or_insert_default().counts;
+        counts.received += 1;
+        counts.received_bytes += payload_bytes as u64;
+    }
+
+    pub(crate) fn counts(&self) -> MessageCounts {
+        self.told.as_ref().map(|told| told.counts).unwrap_or_default()
+    }
+
     /// Counts what the session did with copies.
     pub(crate) fn count(&mut self, client: &ClientId, tally: &Tally, traffic: &Traffic) {
         let Traffic { published, replayed, done } = *traffic;
@@ -147,6 +195,7 @@ impl QueueMetrics {
         let metrics = self.account.metrics();
         if 0 < tally.delivered {
             metrics.messages_delivered.inc_by(u64::from(tally.delivered));
+            self.told.get_or_insert_default().counts.delivered += u64::from(tally.delivered);
         }
         let dropped = tally.dropped();
         if dropped == 0 {
@@ -163,6 +212,7 @@ impl QueueMetrics {
         ];
         for (reason, copies) in drops {
             metrics.dropped(reason).inc_by(u64::from(copies));
+            self.told.get_or_insert_default().counts.on_dropped(reason, copies);
         }
         // The other drop reasons are not incidents: publishers, subscribers or the rules asked for them.
         for (reason, copies) in [

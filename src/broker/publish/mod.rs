@@ -1,6 +1,7 @@
 //! The path of a client's PUBLISH: topic rules, authorization and limits, then fan-out or delay.
 
 mod backpressure;
+mod census;
 mod delayed;
 mod fan_out;
 mod tap;
@@ -10,6 +11,7 @@ use std::time::Instant;
 
 pub use backpressure::Backpressure;
 pub(super) use backpressure::Bottleneck;
+pub(super) use census::{Excerpt, TopicCount, topic_hash};
 pub(super) use delayed::{DelayedMessages, DueKey};
 pub(super) use fan_out::{FanOut, Reached};
 use flockmq_auth::Rights;

@@ -12,6 +12,8 @@ use flockmq_mqtt::message::Publication;
 use flockmq_mqtt::topic::{FilterError, TopicFilter};
 use parking_lot::Mutex;
 
+use super::census::Census;
+
 /// Most watches, for the watchers of all nodes together.
 const WATCHES_MAX: usize = 64;
 /// Most messages that a watch keeps between two reads.
@@ -27,6 +29,7 @@ pub struct Tap {
     watches: ArcSwap<Vec<Arc<Watch>>>,
     /// Held while `watches` is replaced.
     changing: Mutex<()>,
+    pub(crate) census: Census,
 }
 
 /// The messages that a watcher wants to see.
@@ -80,12 +83,13 @@ impl TapQuery {
 }
 
 impl Tap {
-    /// Shows a message to the watches that match it.
+    /// Shows a message to the watches that match it, and to the census.
     #[inline]
     pub(crate) fn on_published(&self, now: Instant, publication: &Publication<'_>) {
         if self.is_on.load(Ordering::Relaxed) {
             self.show(now, publication);
         }
+        self.census.on_published(now, publication);
     }
 
     #[cold]

@@ -1,6 +1,7 @@
 //! SUBSCRIBE and UNSUBSCRIBE: the client's session, this node's index and the cluster's route table in step.
 
 mod automatic;
+mod editor;
 mod fetches;
 mod replay;
 
@@ -8,6 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 pub(super) use automatic::AutoSubscriber;
+pub use editor::{SubscriptionEdit, SubscriptionEditError, SubscriptionEditor};
 pub(super) use fetches::Fetcher;
 use flockmq_auth::Rights;
 use flockmq_cluster::{Reach, RouteKey, Spread};

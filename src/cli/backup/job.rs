@@ -69,7 +69,7 @@ impl Job {
         };
         let outcome = tokio::select! {
             biased;
-            () = stop_requested() => Err("interrupted".to_owned()),
+            () = async { stop_requested().await }, if !api::is_inside_node() => Err("interrupted".to_owned()),
             outcome = working => outcome,
         };
         if let Some(job) = job {
@@ -88,7 +88,7 @@ impl Job {
             let error = || text(api::error_of(address, answer.status, PATH, &answer.body));
             match answer.status {
                 StatusCode::OK => break serde_json::from_slice(&answer.body).map_err(|_| error())?,
-                StatusCode::CONFLICT if now() - began < patience => {
+                StatusCode::CONFLICT if now() - began < patience && !api::is_inside_node() => {
                     progress.show(&format!("waiting: {}", error()))
                 }
                 StatusCode::NOT_FOUND => {
@@ -172,9 +172,10 @@ impl Job {
             return Ok(());
         }
         self.beats += 1;
-        if io::stderr().is_terminal() {
+        let is_shown = !api::is_inside_node();
+        if is_shown && io::stderr().is_terminal() {
             self.progress.show(&line());
-        } else if self.beats.is_multiple_of(BEATS_PER_LOG_LINE) {
+        } else if is_shown && self.beats.is_multiple_of(BEATS_PER_LOG_LINE) {
             complain(&line());
         }
         for node in self.nodes() {

@@ -75,6 +75,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     show(&summary.map_err(Failure::new)?, file, verb, arguments.json)
 }
 
+/// Writes a backup with the default timeout, and returns its warnings.
+pub(super) async fn write(address: &str, file: &Path) -> Result<Vec<String>, String> {
+    create::run(address, file, Duration::from_secs(60)).await.map(|summary| summary.warnings)
+}
+
 fn show(summary: &Summary, file: &Path, verb: &str, as_json: bool) -> Result<(), Failure> {
     /// The last time that RFC 3339 can express, in the year 9999.
     const TIME_MS_MAX: u64 = 253_402_300_799_000;

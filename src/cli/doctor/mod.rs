@@ -2,7 +2,7 @@
 
 mod bundle;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use flockmq_runtime::net::clock;
 use serde_json::json;
@@ -48,6 +48,15 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
         1 => Err(Failure::new("1 problem")),
         count => Err(Failure::new(format!("{count} problems"))),
     }
+}
+
+/// Writes the bundle of a flock whose node answers.
+pub(super) async fn write_bundle(address: &str, path: &Path) -> Result<(), String> {
+    let diagnosis =
+        get(address, "/api/v1/doctor").await.and_then(|it| parse(address, it)).map_err(reason_of)?;
+    let mut bundle = Bundle::default();
+    bundle.fetch(address, &diagnosis).await;
+    bundle.write(&diagnosis, path).map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
 async fn diagnose(target: &Target, bundle: Option<&mut Bundle>) -> Diagnosis {

@@ -8,7 +8,8 @@ addEventListener("hashchange", announce);
 
 function parse() {
   const [, page = "", query = ""] = /^#\/([^?]*)\??(.*)$/s.exec(location.hash) ?? [];
-  return { page: page || "flock", query: new URLSearchParams(query) };
+  // Links of earlier releases name the page Subscriptions `sharing`.
+  return { page: page === "sharing" ? "subscriptions" : page || "flock", query: new URLSearchParams(query) };
 }
 
 /** The name of the page that is shown. */

@@ -2,10 +2,13 @@
 
 /** @typedef {Record<string, string | number | boolean | null | undefined>} Query */
 
-const TOKEN_KEY = "flockmq-token";
+const LOGIN_KEY = "flockmq-authorization";
 /** A node answers within 10 s, so a longer silence means that it is gone. */
 const ANSWER_MS_MAX = 15_000;
 const RECONNECT_MS = 1000;
+
+/** Whether the user is logging out. A further request would open the browser's login dialog. */
+let isLeaving = false;
 
 /** A request that failed. The status is 0 if the node did not answer. */
 export class Failure extends Error {
@@ -23,20 +26,40 @@ export class Failure extends Error {
 export const failureOf = (error) =>
   error instanceof Failure ? error : new Failure(0, error instanceof Error ? error.message : String(error));
 
-/** Whether this tab sends a token. */
-export const hasToken = () => sessionStorage.getItem(TOKEN_KEY) !== null;
+/** Whether this tab has credentials of its own. */
+export const hasLogin = () => sessionStorage.getItem(LOGIN_KEY) !== null;
 
 /**
- * Sends this token from now on, if the node accepts it. The token is kept for this tab only.
- * @param {string} token The empty string ends the use of a token.
+ * Sends this header from now on, if the node accepts it. It is kept for this tab only.
+ * @param {string} authorization
  */
-export async function useToken(token) {
-  if (!token) return sessionStorage.removeItem(TOKEN_KEY);
-  if (!/^[!-~]+$/.test(token)) throw new Failure(400, "a token has only letters, digits and signs");
-  // Without credentials, a wrong token does not open the browser's login dialog.
-  await send("whoami", {}, { headers: { Authorization: `Bearer ${token}` }, credentials: "omit" });
-  sessionStorage.setItem(TOKEN_KEY, token);
+async function useLogin(authorization) {
+  // Without the browser's credentials, a wrong login does not open the browser's own dialog.
+  const rights = await get("whoami", {}, { headers: { Authorization: authorization }, credentials: "omit" });
+  if (rights.logged_in === false)
+    throw new Failure(401, "this node has neither `http.users_file` nor `http.token_file`");
+  sessionStorage.setItem(LOGIN_KEY, authorization);
 }
+
+/** @param {string} token The empty string ends this tab's login. */
+export async function useToken(token) {
+  if (!token) return sessionStorage.removeItem(LOGIN_KEY);
+  if (!/^[!-~]+$/.test(token)) throw new Failure(400, "a token has only letters, digits and signs");
+  await useLogin(`Bearer ${token}`);
+}
+
+/** @type {(name: string, password: string) => Promise<void>} */
+export const usePassword = (name, password) =>
+  useLogin(`Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${name}:${password}`)))}`);
+
+/** Replaces the password of the browser's own dialog by a placeholder. Only `XMLHttpRequest` can do that. */
+export const forgetBrowserLogin = () =>
+  new Promise((onloadend) => {
+    isLeaving = true;
+    const request = Object.assign(new XMLHttpRequest(), { onloadend, timeout: ANSWER_MS_MAX });
+    request.open("GET", new URL("logout", location.origin + location.pathname), true, "logged-out", "-");
+    request.send();
+  });
 
 /**
  * Encodes a name as one segment of a path.
@@ -53,12 +76,13 @@ export function segment(name) {
  * @param {RequestInit} options
  */
 async function send(path, query, options) {
+  if (isLeaving) throw new Failure(0, "you are logged out");
   // URLSearchParams would write a space as a plus sign, which a node takes literally.
   const pairs = Object.entries(query)
     .filter(([, value]) => value !== null && value !== undefined)
     .map(([name, value]) => `${name}=${encodeURIComponent(String(value))}`);
-  const token = sessionStorage.getItem(TOKEN_KEY);
-  const headers = { ...(token && { Authorization: `Bearer ${token}` }), ...options.headers };
+  const login = sessionStorage.getItem(LOGIN_KEY);
+  const headers = { ...(login && { Authorization: login }), ...options.headers };
   // `fetch` refuses a relative address if the page's own has a name and password in it.
   const url = new URL(
     `api/v1/${path}${pairs.length ? "?" : ""}${pairs.join("&")}`,
@@ -69,7 +93,7 @@ async function send(path, query, options) {
   });
   if (response.ok) return response;
   // Repeating a revoked token each second would lock this address out.
-  if (response.status === 401 && headers.Authorization === `Bearer ${token}`) sessionStorage.removeItem(TOKEN_KEY);
+  if (response.status === 401 && headers.Authorization === login) sessionStorage.removeItem(LOGIN_KEY);
   const body = await response.json().catch(() => null);
   throw new Failure(response.status, body?.error ?? `the node answered with status ${response.status}`);
 }
@@ -86,8 +110,12 @@ const exchange = async (path, query, options) =>
 /**
  * @param {string} path The path below `/api/v1/`.
  * @param {Query} [query]
+ * @param {RequestInit} [options]
  */
-export const get = (path, query = {}) => exchange(path, query, {});
+export const get = (path, query = {}, options = {}) => exchange(path, query, options);
+
+/** @type {(path: string, query: Query) => Promise<Blob>} */
+export const getBytes = async (path, query) => (await send(path, query, {})).blob();
 
 /**
  * @param {string} path

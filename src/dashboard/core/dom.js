@@ -1,4 +1,7 @@
 // Builds and updates elements. Strings become text nodes, so nothing that a user named is ever parsed as markup.
+// Their line ends and direction marks are escaped. Text that must keep them is passed as a `Text` node.
+
+import { visible } from "./visible.js";
 
 /** @typedef {Node | string | number | null | undefined | false | Children} Child */
 /** @typedef {Child[]} Children */
@@ -14,7 +17,7 @@ const handlers = new WeakMap();
 function nodesOf(child) {
   if (Array.isArray(child)) return child.flatMap(nodesOf);
   if (child === null || child === undefined || child === false || child === "") return [];
-  return [child instanceof Node ? child : document.createTextNode(String(child))];
+  return [child instanceof Node ? child : document.createTextNode(visible(String(child)))];
 }
 
 /**
@@ -31,6 +34,7 @@ function fill(element, rest) {
     if (value === null || value === undefined) continue;
     if (typeof value === "function") own[key] = value;
     else if (typeof value === "object") Object.assign(element.style, value);
+    else if (["title", "aria-label"].includes(key)) element.setAttribute(key, visible(String(value)));
     else if (typeof value !== "boolean" || key.startsWith("aria-")) element.setAttribute(key, String(value));
     else if (value) element.setAttribute(key, "");
   }

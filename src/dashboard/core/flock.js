@@ -25,7 +25,7 @@ export const flock = {
   history: null,
   /** @type {{alarms: Alarm[], unreachable: Unreachable[]} | null} */
   alarms: null,
-  /** @type {{user: string | null, may_change: boolean, reason: string | null}} */
+  /** @type {{user: string | null, logged_in?: boolean, may_change: boolean, reason: string | null}} */
   rights: { user: null, may_change: false, reason: "the node has not answered yet" },
   /** The milliseconds by which the reader's clock is ahead of the node's. */
   skewMs: 0,

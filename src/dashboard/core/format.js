@@ -38,8 +38,8 @@ export const rate = (perSecond) => `${short(perSecond)}/s`;
  * @param {number} size
  */
 export function bytes(size) {
-  const power = Math.min(3, Math.floor(Math.log10(Math.max(1, size)) / 3));
-  return power ? `${(size / 1000 ** power).toFixed(1)} ${" kMG"[power]}B` : `${size} B`;
+  const power = Math.min(4, Math.floor(Math.log10(Math.max(1, size)) / 3));
+  return power ? `${(size / 1000 ** power).toFixed(1)} ${" kMGT"[power]}B` : `${size} B`;
 }
 
 /** @type {[number, string][]} */

@@ -57,7 +57,9 @@
 
 /** @typedef {{client: string, node: string, node_id: string, filter: string, qos: number, share: string | null, no_local: boolean, retain_as_published: boolean, exclusive: boolean}} Subscription */
 
-/** @typedef {{qos: number, publisher: string | null, payload_bytes: number, payload?: string, payload_base64?: string, payload_truncated?: boolean, expires_in_seconds?: number | null}} Payload */
+/** @typedef {Record<"payload_format" | "content_type" | "response_topic" | "correlation_data" | "correlation_data_base64", string | null> & {user: [string, string][]}} Properties */
+
+/** @typedef {{qos: number, retain?: boolean, properties?: Properties, publisher: string | null, payload_bytes: number, payload?: string, payload_base64?: string, payload_truncated?: boolean, expires_in_seconds?: number | null}} Payload */
 
 /** @typedef {{node: string, node_id: string, state: string, reason: string | null, at_ms: number | null, text: string}} Fate */
 

@@ -161,7 +161,7 @@ const firstSteps = () =>
     { class: "bridge" },
     heading("Add the first one"),
     h("p", "This web-hook posts each sensor's messages to a service. Add it to the configuration of every node:"),
-    h("pre", { class: "payload" }, EXAMPLE),
+    h("pre", { class: "payload" }, new Text(EXAMPLE)),
     h("p", prose("Try it with `flockmq bridges test app --config FILE`, and reload the configuration.")),
     hint(prose("A `[[bridge]]` connects another MQTT broker, Kafka or a database. `docs/bridges.md` has examples.")),
   );

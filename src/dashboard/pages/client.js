@@ -3,14 +3,15 @@
 import { onAddress, parameter, to } from "../core/address.js";
 import { failureOf, get, nullIfMissing, segment } from "../core/api.js";
 import { h, onResize, show } from "../core/dom.js";
-import { local } from "../core/flock.js";
+import { flock, local } from "../core/flock.js";
 import { capital, clock, count, duration, figure, number, words } from "../core/format.js";
 import { watch } from "../core/watch.js";
-import { ban, kick, liftBan, startTrace } from "../parts/changes.js";
+import { ban, kick, liftBan, startTrace, subscribe, unsubscribe } from "../parts/changes.js";
 import { action, facts, heading, table } from "../parts/controls.js";
 import { toast } from "../parts/dialogs.js";
 import { marked } from "../parts/marks.js";
 import { hint, name, names, nodeLink, note, problem, prose, sentence } from "../parts/text.js";
+import { detailsOf } from "./client_details.js";
 import { life } from "./client_life.js";
 
 /** @import { Child } from "../core/dom.js" */
@@ -31,8 +32,9 @@ async function load(client) {
     );
   // A pattern without a wildcard would also match all longer names.
   const pattern = `${[...client].slice(0, -1).join("")}?`;
-  const [found, history, listed, banned, received, sent] = await Promise.all([
+  const [found, details, history, listed, banned, received, sent] = await Promise.all([
     get(path).catch(orNothing),
+    get(`${path}/details`, { payload: flock.rights.may_change ? 256 : null }),
     get(`${path}/history`),
     get("subscriptions", {
       client: pattern.length > 60 ? `${[...client].slice(0, 60).join("")}*` : pattern,
@@ -47,6 +49,7 @@ async function load(client) {
     sessions: /** @type {Session[]} */ (found?.clients ?? []).toSorted(
       (a, b) => Number(b.connected) - Number(a.connected),
     ),
+    details: /** @type {import("./client_details.js").Details[]} */ (details.nodes),
     history: /** @type {ClientHistory} */ (history),
     subscriptions: /** @type {Subscription[]} */ (listed.subscriptions).filter((row) => row.client === client),
     ban: /** @type {{who: string, seconds_left: number | null, reason: string}[]} */ (banned.bans).find(
@@ -150,12 +153,16 @@ function perMinute(sample, counts, nowMs) {
   return (recent.length > 0 && coveredMs < 60_000 ? "~" : "") + figure((recent.length * 60_000) / coveredMs);
 }
 
-/** @param {Client} client */
-function traffic({ client, subscriptions, received, sent, history: { now_ms: nowMs } }) {
+/**
+ * @param {Client} client
+ * @param {() => void} changed
+ */
+function traffic({ client, sessions, subscriptions, received, sent, history: { now_ms: nowMs } }, changed) {
   const wants = subscriptions.slice(0, 100).map(({ filter, qos }) => {
     const last = received.find(({ topic }) => topic !== null && matches(filter, topic))?.at_ms;
     const ago = last ? `${duration((nowMs - last) / 1000)} ago` : "–";
-    return [name(filter), qos, ago, perMinute(received, (topic) => matches(filter, topic), nowMs)];
+    const removal = action("Remove…", () => unsubscribe({ client, filter }, changed), "small");
+    return [name(filter), qos, ago, perMinute(received, (topic) => matches(filter, topic), nowMs), removal];
   });
   const topics = [...new Set(sent.flatMap(({ topic }) => topic ?? []))].sort().slice(0, 8);
   const sends = topics.map((topic) => [
@@ -175,16 +182,22 @@ function traffic({ client, subscriptions, received, sent, history: { now_ms: now
   return [
     h(
       "div",
-      { class: "halves" },
+      { class: "halves traffic" },
       h(
         "section",
-        heading(
-          "Wants",
-          subscriptions.length > 100 && h("a", { href: to("sharing", { client }) }, "All subscriptions"),
-        ),
+        heading("Subscriptions", [
+          subscriptions.length > 100 && [h("a", { href: to("subscriptions", { client }) }, "Show all"), " "],
+          sessions[0]?.connected && action("Subscribe…", () => subscribe(client, changed), "small"),
+        ]),
         table(
           "Subscriptions",
-          [["Subscription"], ["QoS", "w1 right"], ["Last match", "w2 wide-only"], ["Per min", "w1 right"]],
+          [
+            ["Subscription"],
+            ["QoS", "w1 right"],
+            ["Last match", "w2 wide-only"],
+            ["Per min", "w1 right wide-only"],
+            ["Change", "change right"],
+          ],
           wants,
           "No subscriptions.",
         ),
@@ -243,6 +256,7 @@ function top(loaded, changed) {
         ". They merge when those nodes reach each other.",
       ),
     session && factsOf(session),
+    loaded.details.filter(({ node_id: id }) => id === session?.node_id).map(detailsOf),
   ];
 }
 
@@ -275,7 +289,11 @@ export function clientView(signal, listChanged) {
     const changed = () => (loaded.refresh(), listChanged());
     show(above, value ? top(value, changed) : sentence(name(parameter("client"))), problem(failure));
     timeline.update(value?.history ?? null, value?.sessions[0]);
-    show(below, value?.history.last_refusal && refusalNote(value.history.last_refusal), value && traffic(value));
+    show(
+      below,
+      value?.history.last_refusal && refusalNote(value.history.last_refusal),
+      value && traffic(value, changed),
+    );
   }
 
   onResize(above, signal, render);

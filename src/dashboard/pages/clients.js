@@ -1,4 +1,4 @@
-// The page Clients: type a part of a name, and choose the client.
+// The page Clients: type a part of a name, user or address, and choose the client.
 
 import { here, onAddress, parameter } from "../core/address.js";
 import { get } from "../core/api.js";
@@ -7,10 +7,10 @@ import { count, figure, number, words } from "../core/format.js";
 import { watch } from "../core/watch.js";
 import { field, meter, pager, tabs } from "../parts/controls.js";
 import { mark } from "../parts/marks.js";
-import { hint, missing, name, problem, sentence } from "../parts/text.js";
+import { highlighted, hint, missing, name, problem, sentence } from "../parts/text.js";
 import { clientView } from "./client.js";
 
-/** @typedef {{client: string, node: string, state: string, queued: number, queued_max: number, reason: string | null}} Row */
+/** @typedef {{client: string, user?: string | null, address?: string | null, node: string, state: string, queued: number, queued_max: number, reason: string | null}} Row */
 /** @typedef {{total: number, counts: Record<string, number>, clients: Row[], next: string | null, unreachable: import("../core/types.js").Unreachable[]}} Found */
 
 const STATES = ["Connected", "Away", "Slow", "Refused"];
@@ -18,24 +18,28 @@ const STATES = ["Connected", "Away", "Slow", "Refused"];
 /** @returns {Promise<Found>} */
 const search = () =>
   get("search/clients", {
-    client: parameter("find") || null,
+    find: parameter("find") || null,
     state: parameter("state") || null,
     after: parameter("after") || null,
   });
 
 /**
- * Shows a name with the searched part in bold.
- * @param {string} client
+ * Shows a client's name above its user and address.
+ * @param {Pick<Row, "client" | "user" | "address">} row
  */
-function highlighted(client) {
-  const part = parameter("find");
-  const start = part ? client.indexOf(part) : -1;
-  const pieces = start < 0 ? [client] : [client.slice(0, start), h("strong", part), client.slice(start + part.length)];
-  return h("code", { class: "cut grow", title: client }, pieces);
+function identity({ client, user, address }) {
+  const part = (/** @type {string} */ text) => h("code", { title: text }, highlighted(text, parameter("find")));
+  const origin = [user ? part(user) : user === null && "anonymous", address && [" · ", part(address)]];
+  return h(
+    "span",
+    { class: "identity grow" },
+    h("span", { class: "cut" }, part(client)),
+    h("small", { class: "cut" }, origin),
+  );
 }
 
 /** @param {Row} row */
-function rowOf({ client, node, state, queued, queued_max: queuedMax, reason }) {
+function rowOf({ client, user, address, node, state, queued, queued_max: queuedMax, reason }) {
   const fill = queued / Math.max(1, queuedMax);
   return h(
     "li",
@@ -44,7 +48,7 @@ function rowOf({ client, node, state, queued, queued_max: queuedMax, reason }) {
       "a",
       { class: "row", href: here({ client }), "aria-current": client === parameter("client"), "data-item": true },
       mark(state),
-      highlighted(client),
+      identity({ client, user, address }),
       h("span", { class: "sr" }, state),
       h("code", { class: classes("at-node cut", state === "away" && "ink2") }, state === "away" ? "away" : node),
       reason
@@ -87,7 +91,7 @@ export function mount(root, signal) {
   const input = field(
     signal,
     "find",
-    { "aria-label": "Find a client", placeholder: "A part of a client's name", "data-item": true },
+    { "aria-label": "Find a client", placeholder: "Client, user or address", "data-item": true },
     ["after"],
   );
   const tally = h("span");
@@ -101,7 +105,7 @@ export function mount(root, signal) {
   const head = h(
     "div",
     { class: "row head", "aria-hidden": true },
-    h("span", { class: "grow" }, "Client"),
+    h("span", { class: "grow" }, "Client, user and address"),
     h("span", { class: "at-node" }, "Node"),
     h("span", { class: "waiting" }, "Waiting"),
   );

@@ -60,6 +60,7 @@ function lossStory(nodes, silent, facts) {
   const isDown = silent.some((node) => node.state === "down");
   const kept = sum(silent.map((node) => node.status.unacked));
   const silence = duration(Math.min(...silent.map((node) => node.status.seen_ms_ago)) / 1000);
+  const mayServe = isDown && silent.some((node) => node.clients) && movedFrom(nodes, silent) === 0;
   const who = names(silent.map((node) => node.name));
   return [
     isDown
@@ -73,6 +74,7 @@ function lossStory(nodes, silent, facts) {
       isDown ? "down" : "warn",
       isDown && h("strong", who, isOne ? " has" : " have", ` been silent for ${silence}. `),
       isOne ? "It has stopped, or the network to it is cut. " : "They have stopped, or the network is partitioned. ",
+      mayServe && "No client has come over, so they may still be served on the other side. ",
       kept > 0 && `${count(kept, "message waits", "messages wait")} for ${isOne ? "it" : "them"}. `,
       isDown && (isOne ? "Restart it; if it will not return, forget it." : "Check the network first."),
     ),

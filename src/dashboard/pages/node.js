@@ -10,6 +10,7 @@ import { action, facts, meter } from "../parts/controls.js";
 import { lanes } from "../parts/lanes.js";
 import { marked } from "../parts/marks.js";
 import { hint, name, note, prose, sentence } from "../parts/text.js";
+import { listenerTable, vitalFacts, watchVitals } from "../parts/vitals.js";
 import { drainProgress, whoIsBack } from "./flock_story.js";
 
 /** @import { Child } from "../core/dom.js" */
@@ -99,13 +100,16 @@ function describe(node, nodes) {
 /** @type {import("../main.js").Page["mount"]} */
 export function mount(root, signal) {
   const top = h("div", { class: "sky stack" });
+  const vitals = watchVitals(signal, () => render());
   const render = () => {
     const nodes = summaries();
     const node = chosen(nodes);
+    const own = vitals.value?.nodes.find(({ node_id: id }) => id === node?.id);
     show(
       top,
-      h("a", { class: "back", href: to("flock") }, "‹ Flock"),
+      h("a", { class: "back", href: to("nodes") }, "‹ Nodes"),
       node ? describe(node, nodes) : sentence("The flock has no node ", name(parameter("node")), "."),
+      own && h("div", { class: "vitals" }, facts(vitalFacts(own)), listenerTable([own])),
     );
   };
   root.append(top, ...lanes(signal, () => chosen(summaries())?.id ?? parameter("node")));

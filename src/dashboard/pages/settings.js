@@ -56,7 +56,7 @@ const settingRow = ({ key, values, sources, differs }) => [
     h("div", name(value), values.size > 1 && h("span", { class: "ink2" }, " at ", names(nodes))),
   ),
   differs ? marked("warning", "differs") : values.size > 1 && h("span", { class: "ink2" }, "each its own"),
-  h("span", { title: sources.join("\n") }, [...new Set(sources.map((from) => from.replace(/^.*\//, "")))].join(", ")),
+  h("span", { title: sources.join(", ") }, [...new Set(sources.map((from) => from.replace(/^.*\//, "")))].join(", ")),
 ];
 
 /**

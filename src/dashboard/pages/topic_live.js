@@ -5,6 +5,7 @@ import { follow } from "../core/api.js";
 import { h, show } from "../core/dom.js";
 import { flock, local } from "../core/flock.js";
 import { capital, clock, number, rate } from "../core/format.js";
+import { visible } from "../core/visible.js";
 import { button, field, table } from "../parts/controls.js";
 import { brief } from "../parts/payload.js";
 import { clientLink, hint, missing, problem, prose } from "../parts/text.js";
@@ -41,11 +42,8 @@ function flowText(flow) {
   return `${rate((flow.matched * 1000) / Math.max(1, flow.ms))} match${share >= 1.5 ? `, 1 in ${number(share)} is shown` : ""}`;
 }
 
-/**
- * @param {AbortSignal} signal
- * @param {(message: LiveMessage) => void} seen
- */
-export function liveMessages(signal, seen) {
+/** @param {AbortSignal} signal */
+export function liveMessages(signal) {
   /** @type {LiveMessage[]} */
   let messages = [];
   /** @type {LiveRate | null} */
@@ -60,7 +58,7 @@ export function liveMessages(signal, seen) {
 
   function render() {
     timer = 0;
-    input.placeholder = filter();
+    input.placeholder = visible(filter());
     show(status, isPaused ? "Paused" : flowText(flow));
     if (!flock.rights.may_change) return show(body, hint(prose(capital(flock.rights.reason ?? ""))));
     show(
@@ -91,7 +89,6 @@ export function liveMessages(signal, seen) {
       if (name === "rate") flow = data;
       if (name === "message") {
         messages = [data, ...messages].sort((a, b) => b.at_ms - a.at_ms).slice(0, ROWS_MAX);
-        seen(data);
       }
       timer ||= window.setTimeout(render, DRAW_PAUSE_MS);
     };

@@ -1,65 +1,55 @@
-// Shows the retained messages as a tree that opens branch by branch, or as a list for a filter.
+// Shows all topics as a tree that opens branch by branch, or as a list for a search.
 
 import { amend, go, here, onAddress, parameter } from "../core/address.js";
 import { get } from "../core/api.js";
 import { classes, h, isPhone, show } from "../core/dom.js";
 import { flock } from "../core/flock.js";
-import { bytes, count, number } from "../core/format.js";
+import { count, rate } from "../core/format.js";
 import { watch } from "../core/watch.js";
-import { meter } from "../parts/controls.js";
 import { mark } from "../parts/marks.js";
 import { brief } from "../parts/payload.js";
-import { missing, problem } from "../parts/text.js";
+import { highlighted, missing, note, problem } from "../parts/text.js";
 
 /** @import { Payload, Unreachable } from "../core/types.js" */
-/** @typedef {{level: string, topic: string, below: number, message: Payload | null}} Twig */
-/** @typedef {{topics: number, bytes: number, children: Twig[], next: string | null, rest: {first: string, last: string, topics: number} | null, unreachable: Unreachable[]}} Branch */
-/** A visible row. A row with `after` stands for the children of `parent` that follow that level. @typedef {Twig & {depth: number, parent: string | null, after?: string}} Row */
+/** @typedef {{retained: number, unretained: number, messages: number, per_second: number}} Sums */
+/** @typedef {{topic: string, total: Sums, has_children: boolean, retained: boolean, message: Payload | null, age_ms: number | null}} Twig */
+/** @typedef {{total: Sums, children: Twig[], next: string | null, rest: [string, string] | null, watched_seconds: number, uncounted: number, truncated: boolean, unreachable: Unreachable[]}} Branch */
+/** A visible row. A row with `after` stands for the children of `parent` that follow that topic. @typedef {Partial<Twig> & {topic: string, level: string, depth: number, parent: string | null, after?: string}} Row */
 
 const VALUE_BYTES = 80;
-const REFRESH_MS = 5000;
+const REFRESH_MS = 2000;
 
 /** @param {string} topic */
 const ancestors = (topic) => [...topic.matchAll(/\//g)].map(({ index }) => topic.slice(0, index));
 
-/**
- * Lists the retained messages that match a filter, or whose topics begin with its levels, as one flat branch.
- * @param {string} text
- * @param {string | null} after
- * @returns {Promise<Branch>}
- */
-async function listMatches(text, after) {
-  const filter = /[+#]/.test(text) ? text : `${text.replace(/\/$/, "")}/#`;
-  /** @type {{retained: (Payload & {topic: string})[], next: string | null, unreachable: Unreachable[]}} */
-  const { retained, next, unreachable } = await get("retained", {
-    filter,
-    after,
-    payload: flock.rights.may_change ? VALUE_BYTES : null,
-  });
-  const children = retained.map((message) => ({ level: message.topic, topic: message.topic, below: 0, message }));
-  return { topics: retained.length, bytes: 0, children, next, rest: null, unreachable };
-}
+/** @param {Sums} sums */
+export const topicsIn = ({ retained, unretained }) => retained + unretained;
+
+/** @param {number} perSecond */
+export const topicRate = (perSecond) => rate(perSecond && Math.max(0.1, perSecond));
 
 /**
  * @param {AbortSignal} signal
  * @param {() => void} changed
  */
 export function topicTree(signal, changed) {
-  /** The open branches, each with the levels after which its further pages begin. @type {Map<string | null, string[]>} */
+  /** The open branches, each with the topics after which its further pages begin. @type {Map<string | null, string[]>} */
   const open = new Map([[null, []]]);
   /** The key of the row that Tab reaches. */
   let focused = "";
+  /** The chosen topic, once its row has been scrolled into view. */
+  let revealed = "";
   /** @type {Row[]} */
   let rows = [];
   const head = h("div");
-  const tree = h("div", { class: "tree", role: "tree", "aria-label": "Retained topics", onkeydown });
+  const tree = h("div", { class: "tree", role: "tree", "aria-label": "Topics", onkeydown });
   const remark = h("p", { class: "hint" });
 
   /** @param {string | null} under */
   async function loadBranch(under) {
     const payload = flock.rights.may_change ? VALUE_BYTES : null;
     const page = (/** @type {string | null} */ after) =>
-      parameter("find") ? listMatches(parameter("find"), after) : get("retained/tree", { under, after, payload });
+      get("topics", { ...(parameter("find") ? { find: parameter("find") } : { under }), after, payload });
     /** @type {Branch[]} */
     const pages = await Promise.all([null, ...(open.get(under) ?? [])].map(page));
     const children = new Map(pages.flatMap((each) => each.children).map((twig) => [twig.topic, twig]));
@@ -85,8 +75,9 @@ export function topicTree(signal, changed) {
   async function expand(under) {
     if (!open.has(under)) open.set(under, []);
     render();
+    const loaded = branches.value;
     await loadBranch(under).then(
-      (branch) => branches.value?.set(under, branch),
+      (branch) => loaded?.set(under, branch),
       () => null,
     );
     render();
@@ -97,31 +88,32 @@ export function topicTree(signal, changed) {
   function flatten(parent, depth) {
     const branch = open.has(parent) ? branches.value?.get(parent) : undefined;
     if (!branch) return [];
-    const own = branch.children.flatMap((twig) => [{ ...twig, depth, parent }, ...flatten(twig.topic, depth + 1)]);
+    const levelOf = (/** @type {string} */ topic) => topic.slice(parent === null ? 0 : parent.length + 1);
+    const own = branch.children.flatMap((twig) => [
+      { ...twig, level: levelOf(twig.topic), depth, parent },
+      ...flatten(twig.topic, depth + 1),
+    ]);
     if (branch.next === null) return own;
-    const { rest, next } = branch;
-    const level = rest ? `${rest.first} to ${rest.last}` : "more";
-    return [
-      ...own,
-      { level, topic: `${parent}/#`, below: rest?.topics ?? 0, message: null, depth, parent, after: next },
-    ];
+    const level = branch.rest?.map(levelOf).join(" to ") ?? "more";
+    return [...own, { level, topic: `${parent}/#`, depth, parent, after: branch.next }];
   }
 
   /** @param {Row} row */
-  function toggle({ topic, below, parent, after }) {
+  function toggle({ topic, has_children: hasChildren, parent, after }) {
     if (after !== undefined) {
       open.set(parent, [...new Set([...(open.get(parent) ?? []), after])]);
       void expand(parent);
     } else if (open.delete(topic)) render();
-    else if (below > 0) void expand(topic);
+    else if (hasChildren) void expand(topic);
   }
 
   /** @param {Row} row */
   function choose(row) {
     focused = row.topic;
-    toggle(row);
-    // On a phone the value would cover the tree, so a branch only opens.
-    if (row.after !== undefined || (isPhone() && !row.message)) return;
+    const wasOpen = open.has(row.topic);
+    if (!wasOpen || row.topic === parameter("topic")) toggle(row);
+    // On a phone the value would cover the tree, so a closed branch only opens.
+    if (row.after !== undefined || (isPhone() && row.has_children && !wasOpen)) return;
     if (isPhone()) go(here({ topic: row.topic, plot: null }));
     else amend({ topic: row.topic, plot: null });
   }
@@ -149,10 +141,10 @@ export function topicTree(signal, changed) {
     effects[event.key]();
   }
 
-  /** @type {(row: Row, largest: number, isTabStop: boolean) => HTMLElement} */
-  function item(row, largest, isTabStop) {
-    const { level, topic, below, message, depth, after } = row;
-    const opens = below > 0 || after !== undefined;
+  /** @type {(row: Row, isTabStop: boolean) => HTMLElement} */
+  function item(row, isTabStop) {
+    const { level, topic, total, message, depth, after } = row;
+    const opens = row.has_children || after !== undefined;
     const attributes = {
       class: "row",
       role: "treeitem",
@@ -168,39 +160,66 @@ export function topicTree(signal, changed) {
       "div",
       attributes,
       Array.from({ length: Math.min(depth, 12) }, () => h("span", { class: "guide" })),
-      h("span", { class: "twist" }, opens && mark("chevron")),
-      h("code", { class: classes("level cut", !level && "ink2"), title: topic }, level || "(empty)"),
       h(
         "span",
-        { class: classes("value cut", below > 0 ? "ink2" : "mono") },
-        below > 0 ? number(below) : message && brief(message),
+        { class: "twist", onclick: opens ? (event) => (event.stopPropagation(), toggle(row)) : null },
+        opens && mark("chevron"),
       ),
-      below > 0 ? meter(below / largest, "") : h("span", { class: "meter" }),
+      h(
+        "code",
+        { class: classes("level cut", (!level || !total) && "ink2"), title: topic },
+        highlighted(level, parameter("find")),
+        !level && "(empty)",
+      ),
+      h(
+        "span",
+        { class: "value cut" },
+        total && row.has_children && h("span", { class: "ink2" }, count(topicsIn(total), "topic"), message && " · "),
+        message && h("code", { class: classes((row.age_ms ?? Infinity) < REFRESH_MS && "fresh") }, brief(message)),
+      ),
+      h("span", { class: "kept" }, row.retained && h("abbr", { title: "retained" }, "R")),
+      h("span", { class: "rate" }, total && total.per_second > 0 && topicRate(total.per_second)),
     );
   }
 
   function render() {
     const top = branches.value?.get(null);
     rows = flatten(null, 0);
-    const largest = Math.max(1, ...(top?.children ?? []).map(({ below }) => below));
     const tabStop = Math.max(
       0,
       rows.findIndex(({ topic }) => topic === focused),
     );
-    const matching = `${count(top?.children.length ?? 0, "topic")}${top?.next ? " and more" : ""}`;
-    const total = top && (parameter("find") ? matching : `${count(top.topics, "topic")}, ${bytes(top.bytes)}`);
+    const total =
+      top &&
+      `${top.truncated ? "More than " : ""}${count(topicsIn(top.total), "topic")}${parameter("find") && " found"}`;
     show(
       head,
-      h("div", { class: "tree-head" }, h("span", "Retained"), h("span", total)),
+      h(
+        "div",
+        { class: "tree-head" },
+        h("span", total ?? "Asking the nodes…"),
+        h("span", top && topicRate(top.total.per_second)),
+      ),
       problem(branches.failure),
-      missing(top?.unreachable, "own topics"),
+      missing(top?.unreachable, "live topics"),
+      top &&
+        top.uncounted > 0 &&
+        note(
+          "warn",
+          `A node has no room for further live topics: ${count(top.uncounted, "message is", "messages are")} not counted.`,
+        ),
     );
     show(
       tree,
-      rows.map((row, index) => item(row, largest, index === tabStop)),
+      rows.map((row, index) => item(row, index === tabStop)),
     );
     tree.hidden = rows.length === 0;
-    show(remark, top && tree.hidden && "No retained message matches.");
+    const chosen = revealed !== parameter("topic") && tree.querySelector("[aria-selected=true]");
+    if (chosen) {
+      revealed = parameter("topic");
+      chosen.scrollIntoView({ block: "nearest" });
+    }
+    show(remark, top && tree.hidden && "No topic matches.");
   }
 
   /** Opens the branches above the chosen topic. */
@@ -214,7 +233,7 @@ export function topicTree(signal, changed) {
   }
 
   onAddress(signal, ["topic"], reveal);
-  onAddress(signal, ["find"], () => (open.set(null, []), branches.refresh()));
+  onAddress(signal, ["find"], () => (open.set(null, []), branches.reset()));
   reveal();
   return { head, rows: [tree, remark], refresh: branches.refresh, top: () => branches.value?.get(null) };
 }

@@ -1,36 +1,21 @@
-// The page Topics: the retained tree, one value with a line for a number in it, and live messages.
+// The page Topics: the tree of all topics, one topic's value, history and charts, and live messages.
 
 import { here, onAddress, parameter, to } from "../core/address.js";
-import { get, remove } from "../core/api.js";
+import { failureOf, get, remove } from "../core/api.js";
 import { h, show } from "../core/dom.js";
-import { flock } from "../core/flock.js";
-import { bytes, count, duration } from "../core/format.js";
+import { bytes, capital, count, duration, number } from "../core/format.js";
 import { watch } from "../core/watch.js";
 import { publish } from "../parts/changes.js";
-import { chart } from "../parts/chart.js";
 import { action, field } from "../parts/controls.js";
-import { ask } from "../parts/dialogs.js";
-import { numbersOf, readable } from "../parts/payload.js";
-import { clientLink, hint, name, problem, sentence } from "../parts/text.js";
+import { ask, toast } from "../parts/dialogs.js";
+import { hint, name, names, problem, sentence } from "../parts/text.js";
+import { TopicHistory } from "./topic_history.js";
 import { liveMessages } from "./topic_live.js";
-import { topicTree } from "./topic_tree.js";
+import { topicRate, topicTree, topicsIn } from "./topic_tree.js";
+import { topicValue } from "./topic_value.js";
 
-/** @import { Payload } from "../core/types.js" */
-
-const PAYLOAD_BYTES = 65_536;
-const SAMPLES_MAX = 1200;
-
-/** @returns {Promise<Payload | null>} */
-async function loadRetained() {
-  const topic = parameter("topic");
-  if (!topic) return null;
-  const { retained } = await get("retained", {
-    filter: topic,
-    limit: 1,
-    payload: flock.rights.may_change ? PAYLOAD_BYTES : null,
-  });
-  return retained[0]?.topic === topic ? retained[0] : null;
-}
+/** @import { Unreachable } from "../core/types.js" */
+/** @import { Branch, Sums } from "./topic_tree.js" */
 
 /**
  * @param {string} topic
@@ -50,23 +35,64 @@ const removeRetained = (topic, done) =>
   });
 
 /**
+ * Counts the retained messages at and below a topic, and asks whether to remove them.
  * @param {string} topic
- * @param {Payload | null} retained
+ * @param {() => void} done
+ */
+async function removeBranch(topic, done) {
+  const [below, own] = await Promise.all([
+    get("retained/tree", { under: topic, limit: 1 }),
+    get("retained", { filter: topic }),
+  ]);
+  const total = below.topics + Math.min(1, own.retained.length);
+  const size = bytes(below.bytes + (own.retained[0]?.payload_bytes ?? 0));
+  ask({
+    title: `Remove ${count(total, "retained message")}?`,
+    text: [
+      "All nodes delete the retained messages of ",
+      name(`${topic}/#`),
+      `, with ${size}. Subscribers are not told. This cannot be undone.`,
+    ],
+    verb: `Remove ${number(total)}`,
+    danger: true,
+    async run(_values, progress) {
+      /** @type {{removed: number, more: boolean, unreachable: Unreachable[]}} */
+      let step;
+      let removed = 0;
+      // Publishers that fill the branch again must not keep the removal going.
+      do {
+        progress(`${number(removed)} of ${number(total)} are removed…`);
+        step = await remove("retained/tree", { under: topic });
+        removed += step.removed;
+      } while (step.more && removed < 2 * total);
+      done();
+      const silent = step.unreachable.map((node) => node.name);
+      return [
+        `${count(removed, "retained message is", "retained messages are")} removed.`,
+        step.more && " New ones keep coming.",
+        silent.length > 0 && [" Not confirmed by ", names(silent), "."],
+      ];
+    },
+  });
+}
+
+/**
+ * @param {TopicHistory} history
+ * @param {Sums | null} below
  * @param {() => void} changed
  */
-function topicTitle(topic, retained, changed) {
-  const last = topic.lastIndexOf("/") + 1;
-  const expiry = retained?.expires_in_seconds
-    ? `expires in ${duration(retained.expires_in_seconds)}`
-    : "does not expire";
-  const about = retained
-    ? [
-        `${bytes(retained.payload_bytes)}, QoS ${retained.qos}, `,
-        retained.publisher && ["from ", clientLink(retained.publisher), ", "],
-        expiry,
-      ]
-    : "This topic has no retained message.";
-  const preset = { payload: retained?.payload_truncated ? "" : retained?.payload, retain: retained !== null };
+function topicTitle({ topic, state, messages }, below, changed) {
+  const [last, latest, retained] = [topic.lastIndexOf("/") + 1, messages.at(-1), state?.retained];
+  const about = state && [
+    state.count > 0 && `${count(state.count, "message")} seen, ${topicRate(state.per_second)}. `,
+    latest && `The last came ${duration((state.now_ms - latest.at_ms) / 1000)} ago. `,
+    retained ? "It has a retained message." : "This topic has no retained message.",
+    below &&
+      topicsIn(below) > 0 &&
+      ` Below it: ${count(topicsIn(below), "topic")}, ${number(below.retained)} retained, ${topicRate(below.per_second)}.`,
+  ];
+  const sample = latest ?? retained;
+  const prune = () => removeBranch(topic, changed).catch((error) => toast(capital(failureOf(error).message)));
   return [
     h(
       "div",
@@ -76,46 +102,61 @@ function topicTitle(topic, retained, changed) {
     h(
       "div",
       { class: "actions" },
-      action("Publish…", () => publish(topic, preset, changed)),
+      action("Publish…", () => publish({ topic, payload: sample?.payload_truncated ? "" : sample?.payload }, changed)),
       h("a", { class: "button", href: to("why", { topic }) }, "Who gets it?"),
-      retained && action("Remove…", () => removeRetained(topic, changed), "danger"),
+      retained &&
+        h(
+          "span",
+          { "data-key": "one" },
+          action("Remove…", () => removeRetained(topic, changed), "danger"),
+        ),
+      below && below.retained > 0 && action("Remove branch…", prune, "danger"),
     ),
   ];
 }
 
 /**
- * @param {{topics: number} | undefined} top
+ * @param {Branch | undefined} top
  * @param {() => void} changed
  */
 function overallTitle(top, changed) {
-  const advice = "Choose a topic to read its value. A message that you publish with “Retain it” appears in the tree.";
-  const said =
-    top && !parameter("find") ? `${count(top.topics, "topic has", "topics have")} a retained message.` : "Topics";
-  const example = () => publish("hello/world", { payload: '{"c": 22.4}', retain: true }, changed);
-  return [h("div", sentence(said), hint(advice)), h("div", { class: "actions" }, action("Publish…", example))];
+  const which = parameter("find") && [" with ", name(parameter("find"))];
+  const said = top
+    ? [count(topicsIn(top.total), "topic"), which, `. ${count(top.total.retained, "has", "have")} a retained message.`]
+    : "Topics";
+  const since =
+    top && `Other topics appear as they are published, and have been counted for ${duration(top.watched_seconds)}.`;
+  const example = () => publish({ topic: "hello/world", payload: '{"c": 22.4}' }, changed);
+  return [h("div", sentence(said), hint(since)), h("div", { class: "actions" }, action("Publish…", example))];
 }
+
+/** @returns {Promise<Sums | null>} */
+const loadBelow = async () =>
+  parameter("topic") ? (await get("topics", { under: parameter("topic"), limit: 1 })).total : null;
 
 /** @type {import("../main.js").Page["mount"]} */
 export function mount(root, signal) {
-  /** The numbers of the chosen topic since it was chosen. @type {{time: number, numbers: Map<string, number>}[]} */
-  let samples = [];
-  /** The newest live message of the chosen topic, shown if none is retained. @type {Payload | null} */
-  let newest = null;
+  const begin = () => (parameter("topic") ? new TopicHistory(parameter("topic")) : null);
+  let history = begin();
   const [back, title, trouble] = [h("div", { class: "phone-only" }), h("div", { class: "title" }), h("div")];
-  const [text, caption] = [h("pre", { class: "payload", tabindex: 0 }), h("p", { class: "hint" })];
-  const line = chart(signal, { hasTimeAxis: true, floats: true });
-  const trend = h("div", caption, line.element);
-  const value = h("div", { class: "halves" }, text, trend);
-  const tree = topicTree(signal, () => render());
-  const retained = watch(signal, 1000, loadRetained, () => (sample(retained.value ?? newest), render()));
-  const live = liveMessages(signal, (message) => message.topic === parameter("topic") && (newest = message));
+  const [tree, value] = [topicTree(signal, () => render()), topicValue(signal)];
+  const loaded = watch(signal, 1000, async () => history?.load(), render);
+  const below = watch(signal, 5000, loadBelow, render);
   const search = field(signal, "find", {
     "aria-label": "Topic or filter",
-    placeholder: "Topic or filter, such as sensors/+/state",
+    placeholder: "Any part of a topic, or a filter with + and #",
   });
   const toLive = h("a", { class: "phone-only pager", href: to("topics", { live: "#" }) }, "Live messages ›");
   const top = h("div", { class: "top" }, h("div", { class: "search" }, search), toLive, tree.head);
-  const detail = h("div", { class: "detail stack", tabindex: 0 }, back, title, trouble, value, live);
+  const detail = h(
+    "div",
+    { class: "detail stack", tabindex: 0 },
+    back,
+    title,
+    trouble,
+    value.element,
+    liveMessages(signal),
+  );
   const split = h(
     "div",
     { class: "split topics" },
@@ -123,43 +164,17 @@ export function mount(root, signal) {
     detail,
   );
 
-  /** @param {Payload | null} message */
-  function sample(message) {
-    if (message) samples = [...samples.slice(-SAMPLES_MAX), { time: Date.now() / 1000, numbers: numbersOf(message) }];
-  }
-
-  /** @param {string} path */
-  function drawLine(path) {
-    show(caption, h("strong", { class: "ink" }, name(path)), " since this topic was opened");
-    const end = samples[samples.length - 1].time;
-    line.update({
-      summary: `The number ${path} over time.`,
-      times: samples.map(({ time }) => time),
-      series: [{ shape: "line", tone: "live", values: samples.map(({ numbers }) => numbers.get(path) ?? null) }],
-      span: [Math.min(samples[0].time, end - 20), end],
-      format: (number) => String(Number(number.toPrecision(5))),
-    });
-  }
-
   function render() {
-    const topic = parameter("topic");
-    const message = retained.value ?? newest;
-    const changed = () => (retained.refresh(), tree.refresh());
-    split.classList.toggle("chosen", topic !== "" || parameter("live") !== "");
+    const changed = () => [loaded, below, tree].forEach((each) => each.refresh());
+    split.classList.toggle("chosen", history !== null || parameter("live") !== "");
     show(back, h("a", { class: "back", href: here({ topic: null, live: null, plot: null }) }, "‹ Topics"));
-    show(title, topic ? topicTitle(topic, retained.value, changed) : overallTitle(tree.top(), changed));
-    show(trouble, problem(retained.failure));
-    value.hidden = message?.payload === undefined && message?.payload_base64 === undefined;
-    if (!message || value.hidden) return;
-    const paths = [...(samples.at(-1)?.numbers.keys() ?? [])];
-    const path = paths.includes(parameter("plot")) ? parameter("plot") : paths[0];
-    show(text, readable(message, path));
-    trend.hidden = path === undefined;
-    if (path !== undefined) drawLine(path);
+    show(title, history ? topicTitle(history, below.value, changed) : overallTitle(tree.top(), changed));
+    show(trouble, problem(loaded.failure ?? history?.streamFailure ?? null));
+    value.update(history);
   }
 
   root.append(split);
-  onAddress(signal, ["topic"], () => (([samples, newest] = [[], null]), retained.reset()));
+  onAddress(signal, ["topic"], () => ((history = begin()), below.reset(), loaded.reset()));
   onAddress(signal, [], render);
   render();
 }

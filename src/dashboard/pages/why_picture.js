@@ -41,6 +41,18 @@ export const isLost = ({ outcome }) => outcome === "dropped" || outcome === "not
 /** @param {{outcome: string}} copy */
 export const isGot = ({ outcome }) => outcome === "sent" || outcome === "delivered";
 
+/** @param {{outcome: string}} copy */
+const lacks = ({ outcome }) => ORDER.indexOf(outcome) < ORDER.indexOf("sent");
+
+/**
+ * The place in `ORDER` of the worst outcome at a node. All nodes without trouble have the same.
+ * @param {Stop} stop
+ */
+const urgency = ({ way, copies }) =>
+  ORDER.findIndex(
+    (outcome) => outcome === "sent" || outcome === way || copies.some((copy) => copy.outcome === outcome),
+  );
+
 /**
  * @param {Copy} copy
  * @returns {Row}
@@ -70,9 +82,10 @@ function copyRow(copy) {
 /**
  * @param {Stop} stop
  * @param {string} wanted A client that must be among the rows.
+ * @param {boolean} onlyLacking Whether the clients that get the message are only counted.
  * @returns {Row[]}
  */
-function rowsOf({ way, why, copies, unlisted }, wanted) {
+function rowsOf({ way, why, copies, unlisted }, wanted, onlyLacking) {
   const remark = (/** @type {Child} */ text) => h("span", { class: "reason" }, text);
   if (copies.length === 0) {
     return [
@@ -84,8 +97,9 @@ function rowsOf({ way, why, copies, unlisted }, wanted) {
   }
   const rank = (/** @type {Copy} */ copy) => (copy.client === wanted ? -2 : ORDER.indexOf(copy.outcome));
   const sorted = copies.toSorted((a, b) => rank(a) - rank(b) || a.client.localeCompare(b.client));
-  const rows = sorted.slice(0, CLIENTS_PER_NODE).map(copyRow);
-  const rest = sorted.slice(CLIENTS_PER_NODE);
+  const listed = sorted.filter((copy) => !onlyLacking || lacks(copy) || copy.client === wanted);
+  const rows = listed.slice(0, CLIENTS_PER_NODE).map(copyRow);
+  const rest = sorted.slice(rows.length);
   if (rest.length + unlisted === 0) return rows;
   const [got, lost] = [rest.filter(isGot).length, rest.filter(isLost).length];
   const others = rest.length - got - lost + unlisted;
@@ -94,7 +108,10 @@ function rowsOf({ way, why, copies, unlisted }, wanted) {
     lost && `${number(lost)} that lose it`,
     others && count(others, "other"),
   ];
-  return [...rows, { line: "ink2 thin", cells: remark(`and ${parts.filter(Boolean).join(", ")}`) }];
+  return [
+    ...rows,
+    { line: "ink2 thin", cells: remark(`${rows.length ? "and " : ""}${parts.filter(Boolean).join(", ")}`) },
+  ];
 }
 
 /** @type {(style: string, d: string) => SVGElement} */
@@ -144,7 +161,11 @@ function lineTo({ line, breaks }, x, y, endX, endY) {
  * @param {string} wanted
  */
 export function picture({ publisher, refused, stops }, width, wanted) {
-  const groups = stops.map((stop) => ({ stop, rows: rowsOf(stop, wanted) }));
+  const copies = stops.flatMap((stop) => stop.copies);
+  const onlyLacking = copies.length > CLIENTS_PER_NODE && copies.some(lacks);
+  const groups = stops
+    .toSorted((a, b) => urgency(a) - urgency(b))
+    .map((stop) => ({ stop, rows: rowsOf(stop, wanted, onlyLacking) }));
   const rowCount = groups.flatMap(({ rows }) => rows).length;
   const rowHeight = rowCount < 3 ? 170 / rowCount : rowCount <= 7 ? 68 : 44;
   const endX = width * (width < 1100 ? 0.4 : 0.45);

@@ -94,33 +94,88 @@ export async function startTrace(subject) {
   go(to("traces", { trace: trace.id }));
 }
 
+/** @type {import("./dialogs.js").Field} */
+const QOS = { name: "qos", label: "QoS", value: "1", options: ["0", "1", "2"].map((qos) => [qos, qos]) };
+
 /**
- * @param {string} topic
- * @param {{payload?: string, retain?: boolean}} [preset]
- * @param {() => unknown} [done]
+ * @param {string} client
+ * @param {() => unknown} done
  */
-export const publish = (topic, { payload = "", retain = false } = {}, done) =>
+export const subscribe = (client, done) =>
+  ask({
+    title: ["Subscribe ", name(client)],
+    text: "The client's own rights and limits apply. It is not told, and gets the retained messages that match.",
+    fields: [{ name: "filter", label: "Topic filter", example: "sensors/+/state", required: true }, QOS],
+    verb: "Subscribe",
+    async run({ filter, qos }) {
+      await post(`clients/${segment(client)}/subscriptions`, { filter, qos: Number(qos) });
+      done();
+      return [name(client), " is subscribed to ", name(filter), "."];
+    },
+  });
+
+/**
+ * @param {{client: string, filter: string}} subscription
+ * @param {() => unknown} done
+ */
+export const unsubscribe = ({ client, filter }, done) =>
+  ask({
+    title: ["Unsubscribe ", name(client), " from ", name(filter), "?"],
+    text: "The client is not told, and may subscribe again.",
+    verb: "Unsubscribe",
+    danger: true,
+    async run() {
+      await remove(`clients/${segment(client)}/subscriptions`, { filter });
+      done();
+      return [name(client), " is unsubscribed from ", name(filter), "."];
+    },
+  });
+
+/** @type {import("./dialogs.js").Field[]} */
+const PROPERTIES = [
+  { name: "content_type", label: "Content Type" },
+  { name: "response_topic", label: "Response Topic" },
+  { name: "correlation_data", label: "Correlation Data" },
+  { name: "expiry", label: "Message Expiry, in seconds" },
+  { name: "user", label: "User Properties", type: "textarea", example: "name=value, one on each line" },
+];
+
+/** @param {Record<string, string>} values The fields of `PROPERTIES`. */
+function propertiesOf({ expiry, user, ...texts }) {
+  if (!/^\d{0,9}$/.test(expiry)) throw new Error("the Message Expiry is a number of seconds, with at most nine digits");
+  const pairs = user
+    .split(/\r?\n/)
+    .filter(Boolean)
+    .map((line) => /^(.*?)=(.*)$/s.exec(line)?.slice(1));
+  if (pairs.includes(undefined)) throw new Error("a User Property has the form `name=value`");
+  const given = Object.entries(texts).filter(([, text]) => text);
+  return { ...Object.fromEntries(given), message_expiry: expiry ? Number(expiry) : null, user: pairs };
+}
+
+/**
+ * @param {{topic: string, payload?: string}} preset
+ * @param {() => unknown} done
+ */
+export const publish = (preset, done) =>
   ask({
     title: "Publish a message",
     fields: [
-      { name: "topic", label: "Topic", value: topic, required: true },
-      { name: "payload", label: "Payload", type: "textarea", value: payload },
-      {
-        name: "qos",
-        label: "QoS",
-        value: "1",
-        options: [
-          ["0", "0"],
-          ["1", "1"],
-          ["2", "2"],
-        ],
-      },
-      { name: "retain", label: "Retain it", type: "checkbox", value: retain ? "on" : "" },
+      { name: "topic", label: "Topic", value: preset.topic, required: true },
+      { name: "payload", label: "Payload", type: "textarea", value: preset.payload },
+      QOS,
+      { name: "retain", label: "Retain it", type: "checkbox" },
+      ...PROPERTIES.map((field) => ({ ...field, folded: "MQTT 5 properties" })),
     ],
     verb: "Publish",
-    async run(values) {
-      const answer = await post("publish", { ...values, qos: Number(values.qos), retain: "retain" in values });
-      done?.();
+    async run({ topic, payload, qos, retain, ...rest }) {
+      const answer = await post("publish", {
+        topic,
+        payload,
+        qos: Number(qos),
+        retain: Boolean(retain),
+        properties: propertiesOf(rest),
+      });
+      done();
       return ["Published to ", name(answer.topic), answer.matched ? "." : ". No subscription matches."];
     },
   });

@@ -15,7 +15,10 @@ import { problem, prose } from "./text.js";
  * @property {string} [value]
  * @property {string} [example]
  * @property {boolean} [required]
+ * @property {string} [folded] The title of the closed section in which the field stands.
  */
+
+/** Shows how far a long change has come. Throws once the dialog is closed, which ends the change. @typedef {(text: string) => void} Progress */
 
 const TOAST_MS = 8000;
 let toastTimer = 0;
@@ -60,7 +63,7 @@ export function tell(title, ...children) {
 }
 
 /** @param {Field} field */
-function control({ name, label, type = "text", options, value = "", example, required }) {
+function control({ name, label, type = "text", options, value = "", example, required, folded }) {
   if (type === "checkbox") {
     return h("label", { class: "check" }, h("input", { type, name, checked: value !== "" }), label);
   }
@@ -69,7 +72,7 @@ function control({ name, label, type = "text", options, value = "", example, req
   const input = choices
     ? h("select", { name }, choices)
     : type === "textarea"
-      ? h("textarea", { ...common, rows: 5 }, value)
+      ? h("textarea", { ...common, rows: folded ? 2 : 5 }, new Text(value))
       : h("input", { ...common, type, value, autocomplete: type === "password" ? "new-password" : "off" });
   return h("label", h("span", label), input);
 }
@@ -82,18 +85,23 @@ function control({ name, label, type = "text", options, value = "", example, req
  * @param {Field[]} [question.fields]
  * @param {string} question.verb The label of the confirming button.
  * @param {boolean} [question.danger]
- * @param {(values: Record<string, string>) => Promise<Child | void>} question.run Returns the outcome to report.
+ * @param {(values: Record<string, string>, progress: Progress) => Promise<Child | void>} question.run Returns the outcome to report.
  */
 export function ask({ title, text, fields = [], verb, danger, run }) {
   const outcome = h("div", { role: "alert" });
   const confirm = h("button", { class: classes("button main", danger && "danger") }, verb);
   const cancel = h("button", { type: "button", class: "button", onclick: () => dialog.close() }, "Cancel");
+  /** @type {Progress} */
+  const progress = (said) => {
+    if (!dialog.open) throw new Error("cancelled");
+    show(outcome, h("p", { class: "hint" }, said));
+  };
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     confirm.disabled = true;
     try {
       const values = [...new FormData(form)].map(([name, value]) => [name, String(value)]);
-      const message = await run(Object.fromEntries(values));
+      const message = await run(Object.fromEntries(values), progress);
       dialog.close();
       if (message) toast(message);
     } catch (error) {
@@ -101,6 +109,15 @@ export function ask({ title, text, fields = [], verb, danger, run }) {
       confirm.disabled = false;
     }
   };
-  const form = h("form", { onsubmit }, fields.map(control), outcome, h("div", { class: "buttons" }, cancel, confirm));
+  const [plain, folded] = [fields.filter((it) => !it.folded), fields.filter((it) => it.folded)];
+  const section = folded.length > 0 && h("details", h("summary", folded[0].folded), folded.map(control));
+  const form = h(
+    "form",
+    { onsubmit },
+    plain.map(control),
+    section,
+    outcome,
+    h("div", { class: "buttons" }, cancel, confirm),
+  );
   const dialog = open(title, text && h("p", { class: "hint" }, text), form);
 }

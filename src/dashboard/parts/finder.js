@@ -17,7 +17,7 @@ const TYPING_PAUSE_MS = 150;
  */
 async function search(text) {
   /** @type {{clients: {client: string}[]}} */
-  const { clients } = await get("search/clients", { client: text, limit: 6 }).catch(() => ({ clients: [] }));
+  const { clients } = await get("search/clients", { find: text, limit: 6 }).catch(() => ({ clients: [] }));
   const nodes = flock.status?.nodes.filter((node) => node.name.includes(text)).slice(0, 4) ?? [];
   const isFilter = /[+#]/.test(text);
   return [
@@ -25,6 +25,7 @@ async function search(text) {
     ...clients.map(({ client }) => ({ kind: "client", label: client, address: to("clients", { find: text, client }) })),
     ...(/^[0-9a-f]{10,}$/.test(text) ? [{ kind: "message", label: text, address: to("why", { message: text }) }] : []),
     { kind: "topic", label: text, address: to("topics", isFilter ? { find: text, live: text } : { topic: text }) },
+    ...(isFilter ? [] : [{ kind: "topics with this part", label: text, address: to("topics", { find: text }) }]),
     ...(isFilter ? [] : [{ kind: "who gets it?", label: text, address: to("why", { topic: text }) }]),
   ];
 }

@@ -1,7 +1,7 @@
-// Shows the bar at the top: pages, the finder, the asked node, and the menu for theme and token.
+// Shows the bar at the top: pages, the finder, the asked node, and the menu for theme and login.
 
 import { amend, currentPage, onAddress, parameter, to } from "../core/address.js";
-import { hasToken, useToken } from "../core/api.js";
+import { hasLogin, useToken } from "../core/api.js";
 import { classes, h, show } from "../core/dom.js";
 import { flock, onFlock, redraw } from "../core/flock.js";
 import { capital, duration } from "../core/format.js";
@@ -10,6 +10,7 @@ import { button } from "./controls.js";
 import { ask, tell } from "./dialogs.js";
 import { finder } from "./finder.js";
 import { listKeys } from "./keys.js";
+import { isLoginAddress, logOut } from "./login.js";
 import { mark } from "./marks.js";
 import { hint, name, prose } from "./text.js";
 
@@ -19,7 +20,8 @@ export const MENU = [
   ["clients", "Clients"],
   ["topics", "Topics"],
   ["why", "Why not?"],
-  ["sharing", "Sharing"],
+  ["subscriptions", "Subscriptions"],
+  ["nodes", "Nodes"],
   ["bridges", "Bridges"],
   ["alarms", "Alarms"],
   ["traces", "Traces"],
@@ -77,9 +79,10 @@ function openMenu() {
     h(
       "div",
       { class: "actions" },
-      hasToken()
+      hasLogin() && !isLoginAddress()
         ? button("Stop using the token", () => useToken("").then(() => location.reload()))
         : button("Use a token…", instead(askForToken)),
+      button(flock.rights.logged_in ? "Log out" : "Log in…", logOut),
       button("Keys", instead(listKeys)),
     ),
   );
@@ -127,7 +130,7 @@ export function header(signal) {
 
   const render = () => {
     const { status, rights } = flock;
-    const page = currentPage() === "node" ? "flock" : currentPage();
+    const page = currentPage() === "node" ? "nodes" : currentPage();
     show(brand, mark("flock"), h("strong", "FlockMQ"), name(status?.cluster));
     show(
       nav,
@@ -155,6 +158,7 @@ export function header(signal) {
     if (document.activeElement !== asked) asked.value = status?.id ?? "";
     show(
       account,
+      rights.user && h("bdi", { class: "cut" }, rights.user),
       !rights.may_change && status && h("span", "read only"),
       mark("more"),
       h("span", { class: "sr" }, "More"),

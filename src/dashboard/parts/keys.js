@@ -5,11 +5,20 @@ import { h } from "../core/dom.js";
 import { tell } from "./dialogs.js";
 
 /** The page that each key opens after `g`. @type {Record<string, string>} */
-const PAGES = { f: "flock", c: "clients", t: "topics", w: "why", s: "sharing", b: "bridges", a: "alarms" };
+const PAGES = {
+  f: "flock",
+  c: "clients",
+  t: "topics",
+  w: "why",
+  s: "subscriptions",
+  n: "nodes",
+  b: "bridges",
+  a: "alarms",
+};
 
 const KEYS = [
   ["/", "Find a client, topic or node"],
-  ["g, then f c t w s b a", "Go to Flock, Clients, Topics, Why not?, Sharing, Bridges, Alarms"],
+  ["g, then f c t w s n b a", "Go to Flock, Clients, Topics, Why not?, Subscriptions, Nodes, Bridges, Alarms"],
   ["↑ ↓ ← →", "Move in lists, in the tree and along the time axis"],
   ["Enter", "Open"],
   ["Esc", "Go back"],

@@ -7,6 +7,7 @@ import { RECENT_SECONDS, flock, local, onFlock } from "../core/flock.js";
 import { clock, count, duration, number, rate, short, sum } from "../core/format.js";
 import { lately, latest, settledSteps, total } from "../core/history.js";
 import { watch } from "../core/watch.js";
+import { visible } from "../core/visible.js";
 import { chart } from "./chart.js";
 import { choice, heading, table } from "./controls.js";
 import { clientBands, lossBars, lossTone, milestones } from "./lane_data.js";
@@ -102,7 +103,7 @@ const bandNames = (bands, times) => (plot, context) => {
       if (last < 0) break;
       const [low, high] = [Math.min(...lows.slice(first, last + 1)), Math.max(...highs.slice(first, last + 1))];
       if (low - high < 14) continue;
-      context.fillText(name, xs[first] + 10, (low + high) / 2);
+      context.fillText(visible(name), xs[first] + 10, (low + high) / 2);
       break;
     }
   }

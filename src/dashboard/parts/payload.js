@@ -1,18 +1,16 @@
 // Makes payloads readable: JSON is indented, other text stays as it came, and bytes appear in hexadecimal.
 
-import { here } from "../core/address.js";
-import { h } from "../core/dom.js";
 import { bytes } from "../core/format.js";
 
-/** @import { Child } from "../core/dom.js" */
 /** @import { Payload } from "../core/types.js" */
 
 const TOKEN = /"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s"{}[\],:]+/g;
 /** Deeper levels are not indented further, so that a payload of brackets cannot fill the page. */
 const INDENT_MAX = 16;
+const LINES_MAX = 2000;
 
 /** @type {(base64: string, most: number) => string} */
-function hex(base64, most) {
+export function hex(base64, most) {
   const all = atob(base64);
   const shown = [...all.slice(0, most)].map((byte) => byte.charCodeAt(0).toString(16).padStart(2, "0"));
   return shown.join(" ") + (all.length > most ? "…" : "");
@@ -57,36 +55,69 @@ function tokens(text) {
 const isNumber = (token) => /^-?\d/.test(token);
 
 /**
- * Finds the numbers of a payload, by their paths.
- * @param {Payload} message
+ * Remembers a function's result for each message, because a history is drawn every second.
+ * @template T
+ * @param {(message: Payload) => T} compute
+ * @returns {(message: Payload) => T}
  */
-export const numbersOf = ({ payload }) =>
-  new Map(
-    tokens(payload ?? "")
-      .filter(({ text }) => isNumber(text))
-      .map(({ path, text }) => [path, Number(text)]),
-  );
+function remembered(compute) {
+  const known = new WeakMap();
+  return (message) => known.get(message) ?? known.set(message, compute(message)).get(message);
+}
+
+/** The values of a JSON payload as they are written, by their paths. */
+const fieldsOf = remembered(({ payload }) => {
+  const values = tokens(payload ?? "").filter(({ text, isKey }) => !isKey && !/^[{}[\],:]$/.test(text));
+  return new Map(values.map(({ path, text }) => [path, text]));
+});
+
+/** The numbers of a payload, by their paths. */
+export const numbersOf = remembered((message) => {
+  const numbers = [...fieldsOf(message)].filter(([, text]) => isNumber(text) && Number.isFinite(Number(text)));
+  return new Map(numbers.map(([path, text]) => [path, Number(text)]));
+});
 
 /**
- * Shows a whole payload. Each number is a link that chooses it for the chart.
+ * Writes in one line the JSON fields in which a message differs from the one before, or else its payload.
+ * @param {Payload | undefined} previous
  * @param {Payload} message
- * @param {string} chosen The path of the number in the chart.
- * @returns {Child}
  */
-export function readable({ payload, payload_base64: base64, payload_truncated: isCut }, chosen) {
-  if (base64) return hex(base64, 512);
-  const all = tokens(payload ?? "");
-  if (all.length === 0) return `${payload}${isCut ? "…" : ""}`;
-  return all.map(({ text, depth, isKey, path }, index) => {
-    const before = all[index - 1]?.text ?? "";
+export function changesOf(previous, message) {
+  if (!previous || fieldsOf(previous).size === 0 || fieldsOf(message).size < 2) return brief(message);
+  if (previous.payload === message.payload) return "unchanged";
+  const [old, fresh] = [fieldsOf(previous), fieldsOf(message)];
+  const changed = [...new Set([...fresh.keys(), ...old.keys()])].filter((path) => old.get(path) !== fresh.get(path));
+  const texts = changed.slice(0, 8).map((path) => `${path}: ${old.get(path) ?? "–"} → ${fresh.get(path) ?? "–"}`);
+  return texts.join(", ").slice(0, 200) || brief(message);
+}
+
+/** A line of a payload. `text` is for comparisons, and only a number has a `path`. @typedef {{text: string, pieces: {text: string, isKey?: boolean, path?: string}[]}} Line */
+
+/** @type {(text: string) => Line} */
+const plainLine = (text) => ({ text, pieces: [{ text }] });
+
+/** @param {string} payload */
+function jsonLines(payload) {
+  /** @type {Line[]} */
+  const lines = [];
+  tokens(payload).forEach(({ text, depth, isKey, path }, index, all) => {
+    const before = all[index - 1]?.text ?? ",";
     const [hasOpened, closes] = [/^[{[]$/.test(before), /^[}\]]$/.test(text)];
-    const space =
-      before === "," || hasOpened !== closes
-        ? `\n${"  ".repeat(Math.min(depth, INDENT_MAX))}`
-        : before === ":"
-          ? " "
-          : "";
-    if (isNumber(text)) return [space, h("a", { href: here({ plot: path }), "aria-current": path === chosen }, text)];
-    return isKey ? [space, h("span", { class: "ink2" }, text)] : space + text;
+    if (before === "," || hasOpened !== closes) lines.push(plainLine("  ".repeat(Math.min(depth, INDENT_MAX))));
+    const line = lines[lines.length - 1];
+    line.pieces.push({ text: text === ":" ? ": " : text, isKey, path: isNumber(text) ? path : undefined });
+    if (text !== ",") line.text += text;
   });
+  return lines;
+}
+
+/**
+ * Splits a payload into the lines in which it is shown.
+ * @param {Payload} message
+ */
+export function linesOf({ payload = "", payload_base64: base64, payload_truncated: isCut }) {
+  const json = jsonLines(payload);
+  const texts = base64 ? (hex(base64, 4096).match(/.{1,24}/g) ?? []) : payload.replaceAll("\t", "    ").split(/\r?\n/);
+  const lines = json.length ? json : texts.map(plainLine);
+  return isCut || lines.length > LINES_MAX ? [...lines.slice(0, LINES_MAX), plainLine("…")] : lines;
 }

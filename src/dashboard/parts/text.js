@@ -7,14 +7,10 @@ import { capital } from "../core/format.js";
 /** @import { Child } from "../core/dom.js" */
 
 /**
- * Shows a name that a user chose. Control characters appear as their symbols, and the title has the whole name.
+ * Shows a name that a user chose. The title has the whole name.
  * @param {string | null | undefined} text
  */
-export function name(text) {
-  // eslint-disable-next-line no-control-regex
-  const visible = (text ?? "").replace(/[\0-\x1f]/g, (control) => String.fromCharCode(0x2400 + control.charCodeAt(0)));
-  return h("code", { title: text }, visible);
-}
+export const name = (text) => h("code", { title: text }, text);
 
 /**
  * Joins names with commas and "and". More than four are counted.
@@ -74,3 +70,15 @@ export function missing(unreachable, things) {
  * @param {...Child} children
  */
 export const sentence = (...children) => h("h1", { tabindex: -1 }, children);
+
+/**
+ * Shows a text with the searched part in bold, in any letter case.
+ * @param {string} text
+ * @param {string} part
+ * @returns {Child}
+ */
+export function highlighted(text, part) {
+  const start = part ? text.toLowerCase().indexOf(part.toLowerCase()) : -1;
+  const end = start + part.length;
+  return start < 0 ? text : [text.slice(0, start), h("strong", text.slice(start, end)), text.slice(end)];
+}

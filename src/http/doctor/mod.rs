@@ -20,6 +20,7 @@ pub use self::finding::{Finding, Severity};
 use super::changes::Refusal;
 use super::flock::{Audience, NODE, SCOPE, Unreachable};
 use super::node_labels::NodeLabels;
+use super::nodes::Vitals;
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
 use super::state::State;
@@ -35,6 +36,9 @@ const UPGRADE: &str = "Finish the upgrade: restart the older nodes with the new 
 pub trait Examiner: Send + Sync + 'static {
     /// Checks the limits, the disk and the files of this node. It blocks.
     fn examine(&self) -> Vec<Finding>;
+
+    /// Measures the use of the machine. It blocks.
+    fn vitals(&self) -> Vitals;
 
     /// Compares the `nodes` of `GET /api/v1/config`.
     fn compare(&self, nodes: Vec<Value>) -> Vec<Finding>;

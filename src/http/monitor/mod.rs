@@ -121,6 +121,12 @@ impl Monitor {
         };
         visits.into_iter().filter_map(sighting).collect()
     }
+
+    /// Whether the client has connected at another node than `own` at this time or later.
+    pub(super) fn has_connected_elsewhere(&self, client: &str, own: NodeId, since_ms: u64) -> bool {
+        let visits = self.whereabouts.lock().of(Fingerprint::of(client));
+        visits.into_iter().any(|(node, at_ms)| node != own && since_ms <= at_ms)
+    }
 }
 
 impl Flock {

@@ -55,6 +55,9 @@ impl Sampler {
             let status = self.look(state);
             reports::fetch(state, &status, Occasion::Routine);
             state.broker.admin().tap.expire(clock::now());
+            if let Some(tables) = state.broker.admin().topics.expire(clock::now()) {
+                state.tasks.compute("census", move || drop(tables)).await;
+            }
             if state.broker.admin().backlogs.has_work() {
                 let broker = Arc::clone(&state.broker);
                 let sweep = move || broker.admin().backlogs.sweep(clock::now(), clock::unix_ms());

@@ -3,12 +3,14 @@
 mod certificates;
 mod resources;
 mod settings;
+mod vitals;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use flockmq_http::Examiner;
 pub(crate) use flockmq_http::{Diagnosis, Finding, Severity};
+use flockmq_http::{Examiner, Vitals};
 use flockmq_runtime::net::{clock, names};
+use flockmq_server::Listeners;
 use serde_json::Value;
 use tokio::net::TcpStream;
 
@@ -22,11 +24,23 @@ const CLOCK_SET_MS: u64 = 1_767_225_600_000;
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// Examines a running node.
-pub(super) struct NodeExaminer(pub(super) ConfigInForce);
+pub(super) struct NodeExaminer {
+    pub(super) config: ConfigInForce,
+    pub(super) listeners: Listeners,
+    pub(super) started: Instant,
+}
 
 impl Examiner for NodeExaminer {
     fn examine(&self) -> Vec<Finding> {
-        examine_machine(Some(&(self.0)()))
+        examine_machine(Some(&(self.config)()))
+    }
+
+    fn vitals(&self) -> Vitals {
+        vitals::measure(
+            &(self.config)(),
+            &self.listeners,
+            clock::now().saturating_duration_since(self.started),
+        )
     }
 
     fn compare(&self, nodes: Vec<Value>) -> Vec<Finding> {

@@ -4,20 +4,26 @@
 //! and then locks each client separately. A page is therefore not a consistent snapshot. Pages are sorted by
 //! key, so an entry that exists throughout appears exactly once.
 
+mod message;
 mod page;
 mod pattern;
 mod retained;
 mod sessions;
 mod subscriptions;
+mod topic_page;
+mod topics;
 mod tree;
 
 use std::sync::Arc;
 
+pub use message::MessageListing;
 pub use page::{Listed, Page, PageError};
 pub use pattern::{Pattern, PatternError};
 pub use retained::{PayloadListing, RetainedAdmin, RetainedListing, RetainedQuery};
-pub use sessions::{ConnectionListing, SessionCounts, SessionListing, SessionQuery};
+pub use sessions::{ConnectionListing, SessionCounts, SessionDetails, SessionListing, SessionQuery};
 pub use subscriptions::{SubscriptionListing, SubscriptionQuery};
+pub use topic_page::TopicPage;
+pub use topics::{TopicBrowser, TopicContents, TopicReport, TopicSelection};
 pub use tree::{TreeChild, TreeLevel, TreeRest};
 
 use super::backlogs::Backlogs;

@@ -1,5 +1,7 @@
 //! Search patterns for names: a substring, or a glob with `*` and `?`.
 
+use std::net::SocketAddr;
+
 /// Maximum length of a pattern.
 pub(crate) const PATTERN_BYTES_MAX: usize = 256;
 
@@ -13,6 +15,8 @@ enum Form {
     Part(String),
     /// A glob that must match the whole name.
     Whole(Vec<char>),
+    /// A pattern in lower case, for the name in lower case.
+    AnyCase(Box<Pattern>),
 }
 
 /// The reason why a pattern is invalid.
@@ -40,13 +44,65 @@ impl Pattern {
         }
     }
 
+    /// Like [`Pattern::parse`], for names in any letter case.
+    ///
+    /// # Errors
+    /// The text is empty or too long.
+    pub fn parse_any_case(text: &str) -> Result<Self, PatternError> {
+        Ok(Self(Form::AnyCase(Box::new(Self::parse(&lower_case(text))?))))
+    }
+
+    /// Whether a client's identifier, user or address matches. The port counts only for a pattern with a colon.
+    #[must_use]
+    pub fn matches_client(&self, client: &str, user: Option<&str>, address: Option<SocketAddr>) -> bool {
+        let is_address = |it: SocketAddr| {
+            self.matches(&it.ip().to_string()) || (self.has_colon() && self.matches(&it.to_string()))
+        };
+        self.matches(client) || user.is_some_and(|user| self.matches(user)) || address.is_some_and(is_address)
+    }
+
+    fn has_colon(&self) -> bool {
+        match &self.0 {
+            Form::Part(part) => part.contains(':'),
+            Form::Whole(pattern) => pattern.contains(&':'),
+            Form::AnyCase(pattern) => pattern.has_colon(),
+        }
+    }
+
     /// Whether a name is one of those that are looked for.
     #[must_use]
     pub fn matches(&self, name: &str) -> bool {
         match &self.0 {
             Form::Part(part) => name.contains(part.as_str()),
             Form::Whole(pattern) => is_like(pattern, name),
+            Form::AnyCase(pattern) => match &pattern.0 {
+                Form::Part(part) if name.is_ascii() => has_in_any_case(name.as_bytes(), part.as_bytes()),
+                _ => pattern.matches(&lower_case(name)),
+            },
         }
+    }
+}
+
+/// Whether an ASCII name has a part that is given in lower case. A search calls this for every name, so it makes no copy.
+fn has_in_any_case(mut name: &[u8], part: &[u8]) -> bool {
+    let [first, part @ ..] = part else { return true };
+    let capital = first.to_ascii_uppercase();
+    while let [byte, rest @ ..] = name {
+        let begins = *byte == *first || *byte == capital;
+        if begins && rest.get(..part.len()).is_some_and(|it| it.eq_ignore_ascii_case(part)) {
+            return true;
+        }
+        name = rest;
+    }
+    false
+}
+
+/// Converts each letter by itself, so that a part of a name is converted as it is within the name.
+fn lower_case(text: &str) -> String {
+    if text.is_ascii() {
+        text.to_ascii_lowercase()
+    } else {
+        text.chars().flat_map(char::to_lowercase).collect()
     }
 }
 

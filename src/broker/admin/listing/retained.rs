@@ -162,6 +162,24 @@ impl RetainedAdmin {
         Ok(!matches!(old.remaining_expiry(now), Some(Err(_))))
     }
 
+    /// Removes up to `limit` retained messages at and below a topic, on this node. Returns their number, and whether
+    /// more are left.
+    ///
+    /// # Errors
+    /// The Topic Name is invalid.
+    pub fn remove_branch(&self, now: Instant, topic: &str, limit: usize) -> Result<(u64, bool), NameError> {
+        let (mut removed, prefix) = (u64::from(self.remove_retained(now, topic)?), format!("{topic}/"));
+        let below: Vec<TopicName> = {
+            let store = self.retained.read();
+            let topics = store.messages.iter_from(&prefix).map(|(topic, _)| topic);
+            topics.take_while(|topic| topic.as_str().starts_with(&prefix)).take(limit).cloned().collect()
+        };
+        for topic in below.iter().take(limit.saturating_sub(1)) {
+            removed += u64::from(self.remove_retained(now, topic.as_str())?);
+        }
+        Ok((removed, below.len() == limit))
+    }
+
     /// `None` when it has expired.
     pub(super) fn list_message(
         &self,

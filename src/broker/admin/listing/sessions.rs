@@ -1,14 +1,16 @@
 //! Clients and their sessions, in the order of the Client Identifiers.
 
-use std::time::Instant;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use flockmq_mqtt::session::{Expiry, Overview};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::Listings;
+use super::message::MessageListing;
 use super::page::{Listed, Page, Sheet};
 use super::pattern::Pattern;
+use super::{InOrder, Listings};
 use crate::clients::{Client, Survey};
 
 /// Approximate size of a row, excluding its names.
@@ -94,6 +96,32 @@ pub struct ConnectionListing {
     pub outbox_bytes: usize,
 }
 
+/// The counters of a session since it came to its node, and its Will.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct SessionDetails {
+    /// PUBLISH packets from the client.
+    received: u64,
+    /// Bytes of their payloads.
+    received_bytes: u64,
+    /// Messages that were sent to the client, without repeats.
+    delivered: u64,
+    /// Messages for the client that were dropped, by reason.
+    dropped: BTreeMap<String, u32>,
+    /// The Will that is still to be published.
+    will: Option<WillListing>,
+}
+
+/// A client's Will.
+#[derive(Debug, Serialize, ToSchema)]
+struct WillListing {
+    /// The Topic Name.
+    topic: String,
+    /// Seconds from the end of the connection to the publish; for a client that is away, the rest of them.
+    delay_seconds: u64,
+    #[serde(flatten)]
+    message: MessageListing,
+}
+
 impl Listings {
     /// One page of this node's sessions.
     #[must_use]
@@ -101,9 +129,24 @@ impl Listings {
         let after = page.after.as_deref().unwrap_or_default();
         let name_matches = |id: &str| query.client.as_ref().is_none_or(|pattern| pattern.matches(id));
         let may_be_slow = |id: &str| query.slow != Some(true) || self.backlogs.slow_since(id).is_some();
+        self.fill_page(
+            now,
+            self.in_order(|id| after < id && name_matches(id) && may_be_slow(id)),
+            query,
+            page,
+        )
+    }
+
+    fn fill_page(
+        &self,
+        now: Instant,
+        clients: InOrder,
+        query: &SessionQuery,
+        page: &Page,
+    ) -> Listed<SessionListing> {
         let mut sheet = Sheet::new(page);
         let mut last = None;
-        for client in self.in_order(|id| after < id && name_matches(id) && may_be_slow(id)) {
+        for client in clients {
             if sheet.is_full() {
                 return sheet.end(last);
             }
@@ -139,6 +182,60 @@ impl Listings {
             }
         }
         counts
+    }
+
+    /// Counts the sessions whose Client Identifier, user or address matches `text`, and lists those that `query` wants.
+    #[must_use]
+    pub fn search_sessions(
+        &self,
+        now: Instant,
+        text: &Pattern,
+        query: &SessionQuery,
+        page: &Page,
+    ) -> (SessionCounts, Listed<SessionListing>) {
+        let (mut counts, mut found) = (SessionCounts::default(), Vec::new());
+        for client in self.clients.select(|_, _| true) {
+            let Some(Survey { user, arrival, is_connected, .. }) = client.survey() else { continue };
+            let id = client.id().as_str();
+            if !text.matches_client(id, user.as_deref(), arrival.map(|it| it.address)) {
+                continue;
+            }
+            counts.connected += u64::from(is_connected);
+            counts.away += u64::from(!is_connected);
+            counts.slow += u64::from(is_connected && self.backlogs.slow_since(id).is_some());
+            if page.after.as_deref().is_none_or(|after| after < id) {
+                found.push(client);
+            }
+        }
+        (counts, self.fill_page(now, InOrder { rest: found, ready: Vec::new() }, query, page))
+    }
+
+    /// The counters and the Will of one client, if its session is here.
+    #[must_use]
+    pub fn session_details(
+        &self,
+        now: Instant,
+        client_id: &str,
+        payload_bytes_max: Option<usize>,
+    ) -> Option<SessionDetails> {
+        let client = self.clients.get(client_id)?;
+        let state = client.state.lock();
+        let left = state.will_at().map_or(Duration::MAX, |at| at.saturating_duration_since(now));
+        let will =
+            state.pending_will.as_ref().map(|it| (&*it.will, left)).or_else(|| state.session.armed_will());
+        let will = will.map(|(will, delay)| WillListing {
+            topic: will.heading().0.as_str().to_owned(),
+            delay_seconds: delay.as_secs(),
+            message: MessageListing::new(now, &will.publication(now, client_id), payload_bytes_max),
+        });
+        let counts = state.queue_metrics.counts();
+        state.is_here().then(|| SessionDetails {
+            received: counts.received,
+            received_bytes: counts.received_bytes,
+            delivered: counts.delivered,
+            dropped: counts.drops().map(|(reason, copies)| (reason.to_owned(), copies)).collect(),
+            will,
+        })
     }
 
     /// The session of one client, if it is here.

@@ -1,11 +1,12 @@
-// The page Sharing: the subscriptions of all nodes, and the groups that share one.
+// The page Subscriptions: the subscriptions of all nodes, and the groups that share one.
 
 import { here, onAddress, parameter } from "../core/address.js";
 import { get } from "../core/api.js";
 import { h, show } from "../core/dom.js";
 import { count, number } from "../core/format.js";
 import { watch } from "../core/watch.js";
-import { field, heading, pager, table } from "../parts/controls.js";
+import { unsubscribe } from "../parts/changes.js";
+import { action, field, heading, pager, table } from "../parts/controls.js";
 import { clientLink, hint, missing, name, nodeLink, problem, sentence } from "../parts/text.js";
 
 /** @import { Subscription, Unreachable } from "../core/types.js" */
@@ -65,6 +66,12 @@ function subscriptionRow({
   return [clientLink(client), name(filter), qos, nodeLink(node, nodeId), options.filter(Boolean).join(", ") || "–"];
 }
 
+/** @param {Listed} listed */
+function tally({ subscriptions, next }) {
+  const some = `${next || parameter("after") ? "More than " : ""}${count(subscriptions.length, "subscription")}`;
+  return `${some} ${FILTERS.some(([key]) => parameter(key)) ? "found" : "in the flock"}.`;
+}
+
 /** @type {import("../main.js").Page["mount"]} */
 export function mount(root, signal) {
   const [top, groupList, list] = [h("div", { class: "sky stack" }), h("section"), h("div")];
@@ -84,7 +91,11 @@ export function mount(root, signal) {
     ];
     show(
       top,
-      h("div", { class: "title" }, h("div", sentence(groups ? said : "Sharing"), hint(advice))),
+      h(
+        "div",
+        { class: "title" },
+        h("div", sentence(listed.value ? tally(listed.value) : "Subscriptions"), hint(groups && `${said} `, advice)),
+      ),
       problem(shared.failure),
       missing(listed.value?.unreachable, "subscriptions"),
     );
@@ -108,11 +119,20 @@ export function mount(root, signal) {
       ["QoS", "w1 right"],
       ["Node", "w3 wide-only"],
       ["Options", "w3 ink2 wide-only"],
+      ["Change", "change right"],
     ];
     show(
       list,
       problem(listed.failure),
-      table("Subscriptions", columns, listed.value?.subscriptions.map(subscriptionRow), "No subscription matches."),
+      table(
+        "Subscriptions",
+        columns,
+        listed.value?.subscriptions.map((row) => [
+          ...subscriptionRow(row),
+          action("Remove…", () => unsubscribe(row, listed.refresh), "small"),
+        ]),
+        "No subscription matches.",
+      ),
       pager(listed.value?.next),
     );
   }

@@ -43,7 +43,7 @@ pub(crate) const BROKER: Folders = Folders {
         ),
         folder("capture", &["subscribe", "shared", "subscriptions", "topics"]),
         folder("grants", &["subscribe", "access", "topics"]),
-        folder("subscribe", &["shared", "subscriptions", "access", "retained"]),
+        folder("subscribe", &["shared", "subscriptions", "access", "persistence", "retained"]),
         folder("shared", &["subscriptions", "strategy"]),
         folder("subscriptions", &["strategy"]),
         folder("access", &["topics"]),

@@ -700,7 +700,7 @@ fn invalid_stream_is_reported_with_key_and_reason() {
         (STREAM.replace("source", "sorce"), "3: stream.0.sorce: unknown key, did you mean \"source\"?"),
         (STREAM.replace("climate", "a/b"), "2: stream.0.name: \"a/b\" is not a name"),
         (STREAM.replace("sensors/#", "#/a"), "3: stream.0.source: "),
-        (STREAM.replace("sensors", "$share/g"), "3: stream.0.source: no message has a topic in $share/"),
+        (STREAM.replace("sensors", "$stream/a"), "3: stream.0.source: no message has a topic in $stream/"),
         (STREAM.repeat(2), "5: stream.1.name: another stream is named \"climate\" too"),
         (format!("{STREAM}max_age = '0s'"), "4: stream.0.max_age: 0s is out of range: from 1s to 100years"),
         (

@@ -29,7 +29,7 @@ fn any_node_lists_and_purges_a_stream() {
     for cell in ["climate", "sensors/#", &owner.spec.name, "ready", " 5 ", "8.0MiB"] {
         assert!(table.contains(cell), "{cell} in {table}");
     }
-    assert!(command(other, &["bridges"]).contains("there are no bridges"));
+    assert_eq!(json(other, "/api/v1/bridges")["bridges"], json!([]));
     for (name, expected) in
         [("messages", 5.0), ("readers", 2.0), ("stored_total", 5.0), ("replayed_total", 10.0)]
     {
@@ -105,7 +105,7 @@ fn reloads_add_change_and_remove_a_stream_whose_messages_stay_until_a_purge() {
     let flock = alone("");
     let node = &flock.nodes[0];
     let streams = || command(node, &["streams"]);
-    assert!(streams().contains("there are no streams"));
+    assert!(!streams().contains("climate"));
     reconfigure(&flock, 0, CLIMATE);
     publish(node, 0..3);
     expect(&mut reader(node, "earliest"), 0..3);
@@ -120,5 +120,5 @@ fn reloads_add_change_and_remove_a_stream_whose_messages_stay_until_a_purge() {
     reconfigure(&flock, 0, "");
     let purge = || ask(node, "POST /api/v1/streams/climate/purge", &json!({}));
     wait_until("the purge is done", PATIENCE, purge, |it| it["done"] == true);
-    wait_until("the stream is gone", PATIENCE, streams, |it| it.contains("there are no streams"));
+    wait_until("the stream is gone", PATIENCE, streams, |it| !it.contains("climate"));
 }

@@ -149,9 +149,11 @@ fn an_unknown_stream_or_a_bad_offset_is_refused_with_the_cause() {
 }
 
 #[test]
-fn without_a_stream_its_prefix_is_an_ordinary_topic() {
+fn without_a_stream_its_prefix_and_the_offset_mean_nothing() {
     let flock = alone("");
     let mut subscriber = reader(&flock.nodes[0], "no offset at all");
-    client(&flock.nodes[0], "publisher").publish(WHOLE, b"1", 1);
-    assert_eq!(topics(&expect(&mut subscriber, 1..2)), [WHOLE]);
+    publish(&flock.nodes[0], 0..1);
+    subscribe_from(&mut subscriber, HALL, 2, "earliest");
+    publish(&flock.nodes[0], 1..2);
+    assert_eq!(expect(&mut subscriber, 1..2)[0].properties, Properties::default());
 }

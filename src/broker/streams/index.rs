@@ -1,6 +1,7 @@
 //! The index of a stream's segments, and the outline of it that readers get. Sans-io.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,16 @@ pub(super) struct Index {
     pub(super) highest: Extent,
     pub(super) messages: u64,
     pub(super) bytes: usize,
+    pub(super) twins: Vec<Twins>,
+}
+
+/// Consecutive messages that two runs both have. A reader gets them from the run in which it meets them first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Twins {
+    pub(super) runs: [u64; 2],
+    /// The position of the first message in each run.
+    pub(super) firsts: [u64; 2],
+    pub(super) count: u64,
 }
 
 /// One segment, and its place in the queue of the stream's session.
@@ -34,6 +45,7 @@ pub(super) struct Outline {
     pub(super) runs: Vec<Extent>,
     /// The position of the next message.
     pub(super) end: u64,
+    twins: Vec<Twins>,
 }
 
 /// The search for the first message of a run at or after both a position and a time.
@@ -112,7 +124,8 @@ impl Index {
 
     pub(super) fn outline(&self) -> Outline {
         let runs = self.runs.values().filter_map(|it| Some(it.front()?.extent.through(it.back()?.extent)));
-        Outline { runs: runs.collect(), end: self.highest.end }
+        let twins = self.twins.iter().filter(|it| it.runs.iter().all(|run| self.runs.contains_key(run)));
+        Outline { runs: runs.collect(), end: self.highest.end, twins: twins.copied().collect() }
     }
 }
 
@@ -126,6 +139,16 @@ impl Outline {
         })
     }
 
+    /// The positions from the sought one on whose messages a reader has passed in another run.
+    pub(super) fn repeats(&self, seek: Seek, cursor: &Cursor) -> Vec<Range<u64>> {
+        let repeats = self.twins.iter().filter_map(|it| {
+            let own = it.runs.iter().position(|run| *run == seek.run)?;
+            let passed = cursor.position(it.runs[1 - own]).saturating_sub(it.firsts[1 - own]).min(it.count);
+            Some(it.firsts[own]..it.firsts[own].saturating_add(passed))
+        });
+        repeats.filter(|it| !it.is_empty() && seek.position < it.end).collect()
+    }
+
     /// The position behind the last message of a run.
     pub(super) fn end_of(&self, run: u64) -> u64 {
         self.runs.iter().find(|it| it.run == run).map_or(0, |it| it.end)
@@ -133,7 +156,11 @@ impl Outline {
 
     /// A number that changes with the outline. All nodes must compute it alike.
     pub(super) fn digest(&self) -> u64 {
-        let numbers = self.runs.iter().flat_map(|it| [it.run, it.first, it.end]).chain([self.end]);
+        let numbers = self
+            .runs
+            .iter()
+            .flat_map(|it| [it.run, it.first, it.end])
+            .chain([self.end, self.twins.len() as u64]);
         digest(numbers.flat_map(u64::to_be_bytes))
     }
 }

@@ -20,6 +20,7 @@ use super::offset::micros;
 use super::segment::{Extent, Record, RecordHead, Segment, SegmentBuilder, payload_of};
 use super::settings::Retention;
 use super::stream::Stream;
+use super::twins;
 use crate::capture::envelope;
 use crate::clients::Attached;
 use crate::events::properties_of;
@@ -36,6 +37,8 @@ const GATHERING: Duration = Duration::from_millis(2);
 const TICK: Duration = Duration::from_millis(100);
 /// The time for which messages wait for a second session of the stream to merge. Both get them meanwhile.
 const MERGE_WAIT: Duration = Duration::from_secs(5);
+/// A node that has stood still for so long waits as long again. An adopter may have sealed the messages in its sockets.
+const STANDSTILL: Duration = Duration::from_secs(2);
 /// A stream that is further ahead of the clock begins a run with the right time.
 const CLOCK_LEAD_MAX_US: u64 = 60_000_000;
 
@@ -53,6 +56,9 @@ pub(super) struct Keeper<'a> {
     /// The newest segments, which are small and have yet to be joined.
     tail: Vec<Segment>,
     doubled_since: Option<Instant>,
+    /// The beginning of the last round, and the end of the last standstill.
+    looked_at: Instant,
+    woke_at: Option<Instant>,
 }
 
 /// The next entries of the queue that are not indexed.
@@ -80,6 +86,8 @@ impl<'a> Keeper<'a> {
             last: None,
             tail: Vec::new(),
             doubled_since: None,
+            looked_at: clock::now(),
+            woke_at: None,
         }
     }
 
@@ -89,7 +97,8 @@ impl<'a> Keeper<'a> {
         loop {
             let woken = wire.wake_ups()?.notified();
             let asked = self.log.asked.load(Ordering::SeqCst);
-            let may_seal = !self.log.edit(|queue| queue.is_held())? && !self.awaits_merge();
+            let is_held = self.log.edit(|queue| queue.is_held())?;
+            let may_seal = !self.awaits_merge() && !is_held;
             let is_settled = may_seal && self.seal_next().await?;
             let purges = std::mem::take(self.log.purges.lock().as_mut()?);
             let removed = self.trim(if purges.is_empty() { self.retention.bytes_max } else { 0 }).await?;
@@ -115,7 +124,13 @@ impl<'a> Keeper<'a> {
     fn awaits_merge(&mut self) -> bool {
         let now = clock::now();
         self.doubled_since = (!self.stream.holders().is_empty()).then(|| self.doubled_since.unwrap_or(now));
+        if std::mem::replace(&mut self.looked_at, now) + STANDSTILL < now
+            && self.log.context.cluster.is_some()
+        {
+            self.woke_at = Some(now);
+        }
         self.doubled_since.is_some_and(|since| now < since + MERGE_WAIT)
+            || self.woke_at.is_some_and(|at| now < at + STANDSTILL)
     }
 
     async fn batch(&self, after: u64) -> Option<Batch> {
@@ -141,7 +156,10 @@ impl<'a> Keeper<'a> {
                 entries.into_iter().filter_map(|(place, it)| Some((place, Segment::of(&it.ok()?)?)));
             self.index(&segments.collect::<Vec<_>>())?;
             if is_last {
+                let twins = twins::find(&self.log).await;
+                self.log.index.lock().twins = twins;
                 self.stored().await;
+                self.looked_at = clock::now();
                 return Some(());
             }
             after = through;

@@ -75,6 +75,7 @@ impl StreamLog {
     /// Returns the entries of a page in their order, from memory and from the disk.
     pub(super) async fn load(&self, Page { here, on_disk, .. }: Page) -> Option<Vec<Entry>> {
         let mut entries: Vec<Entry> = here.into_iter().map(|(place, it)| (place, Ok(it.message))).collect();
+        debug_assert!(on_disk.is_sorted(), "the store would miss some of {on_disk:?}");
         if !on_disk.is_empty() {
             let number = self.attached.client.state.lock().stored()?.1;
             let (tell, told) = oneshot::channel();
@@ -90,8 +91,14 @@ impl StreamLog {
     pub(super) async fn segments(&self, seek: Seek, bytes_max: usize) -> Option<Vec<Segment>> {
         let found = self.index.lock().find(seek, bytes_max);
         self.outline.borrow().as_ref()?;
+        self.read(&found).await
+    }
+
+    /// Returns the first of these segments, and as many more as can be read now.
+    pub(super) async fn read(&self, found: &[Indexed]) -> Option<Vec<Segment>> {
         let recent = |it: &Indexed| {
-            let segment = self.recent.lock().get(Seek { position: it.extent.first, ..seek });
+            let segment =
+                self.recent.lock().get(Seek { run: it.extent.run, position: it.extent.first, since_us: 0 });
             segment.filter(|segment| segment.extent == it.extent)
         };
         let mut segments: Vec<Option<Segment>> = found.iter().map(recent).collect();
@@ -105,6 +112,8 @@ impl StreamLog {
                 }
             }
         })?;
+        // The store reads in the order of places, which after a join or a merge is not that of positions.
+        page.on_disk.sort_unstable();
         for (place, entry) in self.load(page).await? {
             let at = found.iter().position(|it| it.place == place)?;
             match entry {

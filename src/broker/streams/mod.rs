@@ -18,6 +18,7 @@ mod sending;
 mod settings;
 mod stream;
 mod subscriber;
+mod twins;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

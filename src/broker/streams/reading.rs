@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::configured::{ConfiguredStream, StreamTable};
 use super::feed::{Feed, RETRY_PAUSE};
-use super::index::Seek;
+use super::index::{Outline, Seek};
 use super::sending::{Sending, Stop};
 use crate::clients::readers::{self, Reader, ReaderHandle, ReaderKind};
 use crate::clients::{Attached, ClientState};
@@ -62,7 +62,7 @@ impl Reading {
         loop {
             let outline = outlines.wait_for(Option::is_some).await.ok()?.clone()?;
             match self.look(|it| outline.next(&it.cursor))? {
-                Some(seek) => _ = self.send_next(&feed, seek, &mut sending).await?,
+                Some(seek) => _ = self.send_next(&feed, &outline, seek, &mut sending).await?,
                 None => {
                     self.on_end(&feed, outline.end)?;
                     outlines.changed().await.ok()?;
@@ -97,8 +97,7 @@ impl Reading {
         let mut read_at = clock::now();
         while let Some(seek) = self.look(|it| past.next(&it.cursor))?.filter(|_| self.configured().is_some())
         {
-            sending.end = past.end_of(seek.run);
-            if self.send_next(feed, seek, &mut sending).await? {
+            if self.send_next(feed, &past, seek, &mut sending).await? {
                 read_at = clock::now();
                 continue;
             }
@@ -117,7 +116,15 @@ impl Reading {
     }
 
     /// Sends the segment with the sought message. Returns false, after a pause, if it cannot be read.
-    async fn send_next(&self, feed: &Feed, seek: Seek, sending: &mut Sending<'_>) -> Option<bool> {
+    async fn send_next(
+        &self,
+        feed: &Feed,
+        outline: &Outline,
+        seek: Seek,
+        sending: &mut Sending<'_>,
+    ) -> Option<bool> {
+        (sending.end, sending.repeats) =
+            (outline.end_of(seek.run), self.look(|it| outline.repeats(seek, &it.cursor))?);
         let Some((mut segment, configured)) = self.patiently(feed.read(seek)).await?.zip(self.configured())
         else {
             sleep(RETRY_PAUSE).await;

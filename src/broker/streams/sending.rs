@@ -1,5 +1,6 @@
 //! Turns the records of a segment into deliveries, and advances the reader's cursor under the same lock.
 
+use std::ops::Range;
 use std::time::Instant;
 
 use flockmq_mqtt::codec::{Qos, RetainHandling};
@@ -28,8 +29,10 @@ pub(super) struct Sending<'a> {
     name: &'a ReaderName,
     /// The reader's part in the ids of its QoS 2 copies, by which a merge of sessions finds duplicates. Only in a flock.
     origin: Option<u64>,
-    /// The position at which the past ends in the present run.
+    /// The position at which the present run ends in the reader's outline.
     pub(super) end: u64,
+    /// The positions in the present run whose messages the reader has had from another.
+    pub(super) repeats: Vec<Range<u64>>,
     /// Whether the past ends at the time of the SUBSCRIBE, because the live messages since then are not known.
     pub(super) ends_by_time: bool,
     /// The topics that other readers of the subscription send.
@@ -57,7 +60,15 @@ pub(super) enum Stop {
 impl<'a> Sending<'a> {
     pub(super) fn new(name: &'a ReaderName, is_in_flock: bool) -> Self {
         let origin = is_in_flock.then(|| digest(name.key.filter.as_str().bytes()));
-        Self { name, origin, end: u64::MAX, ends_by_time: false, others: Vec::new(), unstored: 0 }
+        Self {
+            name,
+            origin,
+            end: u64::MAX,
+            repeats: Vec::new(),
+            ends_by_time: false,
+            others: Vec::new(),
+            unstored: 0,
+        }
     }
 
     /// Takes records off a segment while the client has room. Returns `None` if the reader has ended.
@@ -73,12 +84,18 @@ impl<'a> Sending<'a> {
         let (reader, from) = (replays.readers.get_mut(&self.name.key)?, segment.extent);
         let (began_us, is_past) = (reader.cursor.began_us, self.name.kind != ReaderKind::Follow);
         let stands_for_retained = is_past && options.retain_handling != RetainHandling::DoNotSend;
-        let mut sent =
-            Sent { messages: 0, missed: reader.cursor.reach(from.first.min(self.end)), stop: Stop::End };
+        let mut sent = Sent {
+            messages: 0,
+            missed: reader.cursor.reach(if is_past { from.first.min(self.end) } else { from.first }),
+            stop: Stop::End,
+        };
         let (mut properties, mut retained) = (Vec::new(), Vec::<TopicName>::new());
         let unreadable = segment.consume(|position, record| {
             if self.end <= position {
                 return false;
+            }
+            if self.repeats.iter().any(|it| it.contains(&position)) {
+                return true;
             }
             let is_own = options.no_local && record.head.publisher == Some(session.client_id().as_str());
             let is_wanted = |it: &Publication<'_>| {

@@ -1,12 +1,14 @@
 //! A stream as any node sees it: its requests go to the log here, or to the peer that has the session.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use flockmq_cluster::NodeId;
 use flockmq_runtime::metrics::{Counter, Gauge};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -33,6 +35,10 @@ pub(super) struct Stream {
     /// Set while the stream's worker runs on this node.
     pub(super) log: ArcSwapOption<StreamLog>,
     pub(super) counters: StreamCounters,
+    /// The peer that has answered last. Readers stay with it while two sessions of the stream have yet to merge.
+    answerer: Mutex<Option<NodeId>>,
+    /// Whether the last request for segments has timed out, so that the next may take as long as a large message needs.
+    is_slow: AtomicBool,
 }
 
 pub(super) struct StreamCounters {
@@ -80,6 +86,8 @@ impl Stream {
             capture: Arc::clone(capture),
             address: WorkerAddress::new(&bridge_name(name), 0)?,
             log: ArcSwapOption::empty(),
+            answerer: Mutex::default(),
+            is_slow: AtomicBool::new(false),
             counters: StreamCounters {
                 readers: all.stream_readers.get_or_create(&label).clone(),
                 stored: all.stream_stored.get_or_create(&label).clone(),
@@ -107,7 +115,12 @@ impl Stream {
         if let Some(log) = self.log.load_full() {
             return log.segments(seek, bytes_max).await;
         }
-        let mut bytes = Bytes::from(self.ask(StreamRequest::Segments(seek, bytes_max)).await?);
+        let request = StreamRequest::Segments(seek, bytes_max);
+        // An answer is lost without notice if the peer's own connection is just being made.
+        let patience = if self.is_slow.load(Ordering::Relaxed) { request.patience() } else { 3 * POLL };
+        let answer = timeout(patience, self.ask(request)).await;
+        self.is_slow.store(answer.is_err(), Ordering::Relaxed);
+        let mut bytes = Bytes::from(answer.ok()??);
         let segments = std::iter::from_fn(|| Segment::take(&mut bytes)).map(|it| it.detached()).collect();
         bytes.is_empty().then_some(segments)
     }
@@ -118,10 +131,13 @@ impl Stream {
         }
         let (queries, mut body) = (self.context.cluster.as_ref()?.queries(), Vec::new());
         append(&mut body, &(request, &self.name));
-        for peer in self.holders() {
+        let holders = self.holders();
+        let answerer = self.answerer.lock().filter(|it| holders.contains(it));
+        for peer in answerer.map_or(holders, |it| vec![it]) {
             if let Ok(Some(answer)) =
                 timeout(request.patience(), queries.ask_broker(peer, body.clone())).await
             {
+                *self.answerer.lock() = Some(peer);
                 return Some(answer);
             }
         }

@@ -113,6 +113,42 @@ async fn a_reader_goes_on_after_a_crash_without_a_gap_or_a_repeat() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_message_that_both_sides_of_a_partition_have_sealed_is_read_once() {
+    let mut sides = [Site::on_disk(&Memory::default()).await, Site::start(Node::new(), None, false).await];
+    // A long stream has the merged segments only on the disk, and in another order than that of their positions.
+    sides[0]
+        .node
+        .broker
+        .streams()
+        .configure(vec![StreamSettings { bytes_max: Some(8 << 20), ..stream(false) }]);
+    sides[1].node.metrics.black_box.set_identity(1, 1);
+    let [own, other] = sides.each_ref().map(|it| it.node.broker.clients().workers().remove(0));
+    let merge = || {
+        let queue = other.with_state(|state| state.session.snapshot().queue);
+        own.with_state(|state| {
+            let (session, out) = state.session_and_outbox();
+            // Segments may come in any order.
+            queue.into_iter().rev().for_each(|it| _ = session.queue_log(out).append(it.message));
+        });
+    };
+    let reader = sides[0].reader("reader");
+    reader.send_subscribe("$stream/s/t", SubscribeOptions::with_qos(Qos::ExactlyOnce), None);
+    sides[1].write(0..1, Qos::ExactlyOnce);
+    merge();
+    sides[0].node.connect(&Connect::new(V5, "large")).publish("large", &"x".repeat(1 << 20), Qos::AtMostOnce);
+    for n in 1..6 {
+        sides[1].write(n..n + 1, Qos::ExactlyOnce);
+        sides[0].settle().await;
+    }
+    assert_eq!(sides[0].read(&reader).await, numbered(0..1));
+    merge();
+    assert_eq!(sides[0].read(&reader).await, numbered(1..6));
+    let late = sides[0].reader("late");
+    late.send_subscribe("$stream/s/t", SubscribeOptions::with_qos(Qos::ExactlyOnce), None);
+    assert_eq!(sides[0].read(&late).await, numbered(0..6));
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_reader_gets_a_message_before_its_position_is_stored() {
     let mut site = Site::on_disk(&Memory::default()).await;
     let reader = site.node.connect(&Connect::new(V311, "reader"));

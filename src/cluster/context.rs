@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::message::MessageId;
+use flockmq_mqtt::session::{DiskState, QueueStore};
 use flockmq_runtime::metrics::{Metrics, ReasonLabel};
 use flockmq_runtime::net::clock::{now, unix_ms};
 use flockmq_runtime::tasks::Tasks;
@@ -37,6 +38,9 @@ const JOIN_MAX: Duration = Duration::from_secs(30);
 /// passing of time or a change in another driver.
 const RECHECK_PAUSE: Duration = Duration::from_millis(5);
 
+/// Longest time for which one step of a long queue waits for the disk.
+const DISK_WAIT_MAX: Duration = Duration::from_millis(100);
+
 /// Clock skew above which a warning is logged.
 const SKEW_MAX: Duration = Duration::from_secs(60);
 /// Operator advice for a peer whose timestamps are rejected.
@@ -58,6 +62,8 @@ pub struct Context {
     pub(super) links: Links,
     pub(super) names: NodeNames,
     pub(super) queues: Arc<PeerQueues>,
+    /// Whether the standbys lack messages of a staged queue that a session of this node has taken over.
+    pub(super) is_supplying: AtomicBool,
     inbound: OnceLock<Arc<dyn Inbound>>,
     /// The hybrid logical clock, which orders local writes after all observed timestamps.
     stamps: StampClock,
@@ -95,6 +101,7 @@ impl Context {
             links,
             names: NodeNames::default(),
             queues,
+            is_supplying: AtomicBool::new(false),
             inbound: OnceLock::new(),
             message_seq: AtomicU64::new(0),
             warned_at: Mutex::default(),
@@ -159,6 +166,19 @@ impl Context {
 
     pub(super) fn standby_host(&self) -> Option<&dyn StandbyHost> {
         self.inbound.get().and_then(|inbound| inbound.standby_host())
+    }
+
+    /// The store for long queues; `None` without a disk.
+    pub(super) fn queue_store(&self) -> Option<Arc<dyn QueueStore>> {
+        self.standby_host()?.queue_store()
+    }
+
+    /// Waits while the disk is behind, for at most [`DISK_WAIT_MAX`].
+    pub(super) async fn await_disk(&self) {
+        let (store, until) = (self.queue_store(), now() + DISK_WAIT_MAX);
+        while store.as_ref().is_some_and(|it| it.disk_state() == DiskState::Behind) && now() < until {
+            tokio::time::sleep(RECHECK_PAUSE).await;
+        }
     }
 
     pub(super) fn raft_host(&self) -> Option<&dyn RaftHost> {
@@ -265,6 +285,20 @@ impl Context {
     /// Operator advice if a peer's timestamps are rejected; otherwise empty.
     pub(super) fn clock_advice(&self, peer: NodeId) -> &'static str {
         if self.links.get(peer).is_some_and(|link| link.is_ahead()) { AHEAD_ADVICE } else { "" }
+    }
+}
+
+/// Marks a link whose last control frames have brought messages for the disk, so that its reader keeps the disk's pace.
+#[derive(Default)]
+pub(super) struct DiskPacing(AtomicBool);
+
+impl DiskPacing {
+    pub(super) fn request(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn take(&self) -> bool {
+        self.0.swap(false, Ordering::Relaxed)
     }
 }
 

@@ -68,6 +68,9 @@ flockmq_runtime::metrics! {
         log_bytes: Counter = "session_log_bytes", "Bytes written to the log for standbys";
         held_sessions: Gauge = "replica_sessions", "Sessions that this node keeps as a standby";
         held_bytes: Gauge = "replica_bytes", "Memory for what this node keeps as a standby";
+        disk_bytes: Gauge = "replica_disk_bytes", "Bytes of the messages that this node keeps on its disk as a standby";
+        spilled: Counter = "replica_spilled_messages", "Messages of long queues that this standby has written to its disk";
+        dropped: Counter = "replica_dropped_messages", "Messages of long queues for which this standby had no room";
         refused: Counter = "replicas_refused", "Replicas dropped because of sessions.max_copy_bytes";
         adoptions: Counter = "adoptions", "Nodes whose sessions this node has adopted";
         adopted_sessions: Counter = "adopted_sessions", "Sessions that this node has adopted";

@@ -286,7 +286,7 @@ pub mod standby {
 
     pub mod frame {
         pub use flockmq_cluster::standby::frame::{
-            Answer, Piece, Progress, Question, Redirect, StandbyFrame, Tail,
+            Answer, Piece, Progress, Question, Redirect, Shortage, StandbyFrame, Tail,
         };
     }
 }

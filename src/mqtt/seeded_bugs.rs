@@ -60,6 +60,8 @@ pub enum Bug {
     StaleAdopter,
     /// The standbys do not learn that a message has been delivered.
     StaleReplica,
+    /// An adoption leaves out the messages that the standby has on its disk.
+    SpilledCopyLost,
     /// A client is let in before its claim is committed.
     EarlyClaim,
     /// A node is declared out while its lease runs.
@@ -73,7 +75,7 @@ pub enum Bug {
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 31] = [
+pub const BUGS: [(Bug, &str); 32] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -100,6 +102,7 @@ pub const BUGS: [(Bug, &str); 31] = [
     (Bug::TornEvent, "torn_event"),
     (Bug::StaleAdopter, "stale_adopter"),
     (Bug::StaleReplica, "stale_replica"),
+    (Bug::SpilledCopyLost, "spilled_copy_lost"),
     (Bug::EarlyClaim, "early_claim"),
     (Bug::LeaseIgnored, "lease_ignored"),
     (Bug::ForgetfulVoter, "forgetful_voter"),

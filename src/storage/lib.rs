@@ -32,6 +32,7 @@ mod reserve;
 mod scribe;
 mod seed;
 mod settings;
+mod staging;
 mod store;
 #[cfg(test)]
 mod tests;

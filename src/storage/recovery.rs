@@ -311,8 +311,10 @@ impl Parts {
         moment: Moment,
         scribe: &mut Scribe,
     ) -> Result<Option<RecoveredSession>, EngineError> {
-        // Ignore entries without a head: their session was never created or has ended.
-        let Some((client, epoch, clean_since)) = self.head else { return Ok(None) };
+        let Some((client, epoch, clean_since)) = self.head else {
+            scribe.headless.push(self.number);
+            return Ok(None);
+        };
         let mut places = Vec::with_capacity(self.sent.len());
         for (place, Sent { packet, has_copy }) in self.sent {
             let copy = match has_copy {

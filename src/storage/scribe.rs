@@ -43,6 +43,8 @@ pub(super) struct Scribe {
     last_body: u64,
     bodies: Bodies,
     pub(super) flights: Flights,
+    /// The sessions without a head that the start has found. They are staged queues of the last run, to be deleted.
+    pub(super) headless: Vec<u64>,
 }
 
 impl Scribe {
@@ -86,10 +88,13 @@ impl Scribe {
             Write::Changes { session, changes } => {
                 let mut stored = HashMap::new();
                 for change in changes {
-                    if let Change::Forgotten { place } | Change::Moved { from: place, .. } = change
-                        && let Some(copy) = look_up(engine, batch, &copy_key(*session, *place))?
-                    {
-                        stored.insert(*place, copy);
+                    let (of, place) = match change {
+                        Change::Forgotten { place } | Change::Moved { from: place, .. } => (*session, *place),
+                        Change::Transferred { from, .. } => *from,
+                        _ => continue,
+                    };
+                    if let Some(copy) = look_up(engine, batch, &copy_key(of, place))? {
+                        stored.insert((of, place), copy);
                     }
                 }
                 for change in changes {
@@ -98,7 +103,12 @@ impl Scribe {
             }
             Write::Ended { session } => {
                 let (prefix, mut stored) = (session_prefix(*session), Vec::new());
-                read_below(engine, &prefix, &mut stored)?;
+                // Only references to bodies are needed, and the other values of a long queue may not fit into memory.
+                engine.scan(&prefix, &mut |key, value| {
+                    let refers = matches!(record::split_session_key(key), Ok((_, COPY, _)))
+                        && body_of(value).is_some();
+                    stored.push((key.to_vec(), if refers { value.to_vec() } else { Vec::new() }));
+                })?;
                 self.remove_below(&prefix, &stored, batch);
                 while self.flights.take_recent(*session).is_some() {}
             }
@@ -174,17 +184,17 @@ impl Scribe {
         moment: Moment,
         session: u64,
         change: &Change,
-        stored: &mut HashMap<u64, Vec<u8>>,
+        stored: &mut HashMap<(u64, u64), Vec<u8>>,
         batch: &mut Batch,
     ) {
         let at = |kind, place: u64| session_key(session, kind, &place.to_be_bytes());
         // Removes and returns a copy identified only by position. Copies added earlier in these changes are
         // in the batch by now.
-        let mut take_copy = |place: u64, batch: &mut Batch| {
+        let mut take_copy = |(session, place): (u64, u64), batch: &mut Batch| {
             let key = copy_key(session, place);
             let added = batch.get(&key).flatten().map(<[u8]>::to_vec);
             batch.remove(key);
-            added.or_else(|| stored.remove(&place))
+            added.or_else(|| stored.remove(&(session, place)))
         };
         match change {
             Change::Kept { place, copy, id } => {
@@ -206,12 +216,17 @@ impl Scribe {
                 batch.put_new(at(COPY, *place), record);
             }
             Change::Moved { from, to } => {
+                if let Some(copy) = take_copy((session, *from), batch) {
+                    batch.put_new(at(COPY, *to), copy);
+                }
+            }
+            Change::Transferred { from, to } => {
                 if let Some(copy) = take_copy(*from, batch) {
                     batch.put_new(at(COPY, *to), copy);
                 }
             }
             Change::Forgotten { place } => {
-                if let Some(copy) = take_copy(*place, batch) {
+                if let Some(copy) = take_copy((session, *place), batch) {
                     self.give_up(body_of(&copy), batch);
                 }
             }

@@ -85,7 +85,7 @@ pub struct Store {
     /// Only the space reserved for deletions is left on the disk.
     is_short: AtomicBool,
     pub(super) backlog: Backlog,
-    last_session: AtomicU64,
+    pub(super) last_session: AtomicU64,
     clock: fn() -> Moment,
     pub(super) counters: StorageMetrics,
 }
@@ -175,9 +175,13 @@ impl Store {
         let mut scribe = Scribe::default();
         let recovered =
             recovery::load_within(settings.retained_memory_max, &mut *engine, clock(), &mut scribe)?;
-        let last_session = AtomicU64::new(recovered.last_number());
+        let headless = std::mem::take(&mut scribe.headless);
+        let last_session = AtomicU64::new(headless.iter().copied().fold(recovered.last_number(), u64::max));
         let store =
             Arc::new(Self { settings, has_disk: true, last_session, ..Self::in_memory(clock, metrics) });
+        headless
+            .into_iter()
+            .for_each(|session| store.queue(&mut store.open.lock(), Write::Ended { session }));
         let writer = Writer::new(Arc::clone(&store), engine, scribe, clock);
         Ok((store, writer, recovered))
     }

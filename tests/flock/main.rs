@@ -59,6 +59,7 @@ mod live_config;
 mod log_output;
 mod login_timeouts;
 mod logs;
+mod long_queues;
 mod managed_access;
 mod mapped_addresses;
 mod matrix;

@@ -554,6 +554,8 @@ fn standby_without_room_is_reported_and_the_owner_serves_on() {
     (0..20).for_each(|number| {
         publisher.publish("post/0", format!("{}{number}", "0".repeat(100_000)).as_bytes(), 1)
     });
+    // The queue fits on the standby's disk, but delayed messages need its memory.
+    (0..12).for_each(|_| publisher.publish("$delayed/3600/later", &[0; 100_000], 1));
     wait_total(&flock, &[1], "flockmq_replicas_refused_total", 1.0);
     wait_copies(&flock, [0], 1);
     wait_total(&flock, &[1], "flockmq_replica_bytes", 0.0);

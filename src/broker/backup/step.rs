@@ -1,6 +1,7 @@
 //! The steps that `flockmq backup` asks of a node, and the node's replies.
 
 use flockmq_cluster::Stamp;
+use flockmq_mqtt::session_log::STUB_BYTES;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Blob, decode, encode};
@@ -129,6 +130,14 @@ pub struct NodeCapacity {
     pub workers: Vec<(String, Amount)>,
     /// A timestamp above all that the node has seen.
     pub stamp: Option<Stamp>,
+}
+
+impl NodeCapacity {
+    /// The part of `sessions.max_copy_bytes` that the node needs as the standby of these queued messages.
+    #[must_use]
+    pub fn copy_memory(&self, queued: Amount) -> u64 {
+        if self.has_disk { queued.bytes.min(queued.count * STUB_BYTES as u64) } else { queued.bytes }
+    }
 }
 
 /// The parts of a backup that a node has not restored.

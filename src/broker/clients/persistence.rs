@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::message::{DurabilityWait, Message};
-use flockmq_mqtt::session::{Change, Outbox, Packets, ReadCopy, Remains, Snapshot, Will};
+use flockmq_mqtt::session::{Change, Outbox, Packets, ReadCopy, Remains, Snapshot, StagedQueue, Will};
 use flockmq_mqtt::session_log::{Entry, Log as _, Restated};
 use flockmq_storage::{Away, Head, LastWill, Store, Ticket, WillWrite, Write};
 use parking_lot::Mutex;
@@ -183,6 +183,26 @@ impl ClientState {
         }
     }
 
+    /// Has the messages of a merged staged queue supplied to the standbys, and checked against the client's rights.
+    pub(crate) fn after_staged_merge(&mut self) {
+        let Some(kept) = &mut self.kept else { return };
+        kept.withheld_through = self.session.spilled_through();
+        kept.session.inspect(|number| kept.store.append(Entry::Awaited(*number, Vec::new())));
+    }
+
+    /// Returns the snapshot of a session that ends by a merge on this node. A spilled queue becomes a staged one.
+    pub(crate) fn snapshot_to_dissolve(&mut self) -> Snapshot {
+        let Some((store, number)) = self.stored().filter(|_| self.session.has_spilled()) else {
+            return self.session.snapshot();
+        };
+        let staged = StagedQueue::of_session(Arc::<Store>::clone(store), number);
+        self.session.spill(0);
+        let mut snapshot = self.session.snapshot();
+        snapshot.set_staged(staged);
+        self.leave_on_disk();
+        snapshot
+    }
+
     /// Takes the part of the outbox that is no longer held.
     pub(super) fn take_free(&mut self) -> Packets {
         let Some(kept) = &self.kept else { return self.outbox.take_free(|_| true) };
@@ -274,7 +294,7 @@ impl Client {
             // spilled messages.
             let is_needed = state.session.has_spilled() && (!state.ended || state.is_redispatching);
             match kept.session {
-                None if is_persistent && kept.is_listed => self.begin(state),
+                None if is_persistent && kept.is_listed => self.begin(state, None),
                 None => state.keep_last_will(),
                 Some(session) if is_persistent || is_needed => self.write_changes(state, session),
                 Some(session) => {
@@ -289,11 +309,27 @@ impl Client {
         state.settle();
     }
 
-    fn begin(&self, state: &mut ClientState) {
+    /// Stores a new session under the number of its staged queue.
+    pub(crate) fn claim_staged(&self, state: &mut ClientState, staged: &StagedQueue) {
+        self.begin(state, Some(staged.claim()));
+        if let Some((store, number)) = state.stored() {
+            store.append(Entry::Awaited(number, state.session.restate().1));
+        }
+    }
+
+    /// Prepares the merge of a staged queue, whose messages are only on the disk.
+    pub(crate) fn before_staged_merge(&self, state: &mut ClientState) {
+        state.abort_departure();
+        if !state.is_kept() && !state.ended {
+            self.begin(state, None);
+        }
+    }
+
+    fn begin(&self, state: &mut ClientState, number: Option<u64>) {
         state.session.start_changes();
         state.replays.iter_mut().for_each(|replays| replays.touch_all());
         let Some(kept) = &mut state.kept else { return };
-        let session = kept.store.new_session();
+        let session = number.unwrap_or_else(|| kept.store.new_session());
         kept.store.append(Entry::Begun(session));
         kept.session = Some(session);
         kept.has_other_head = true;

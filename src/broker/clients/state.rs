@@ -532,6 +532,14 @@ impl ClientState {
         self.queue_metrics.account().remove(Departure::Moved, moved);
     }
 
+    /// Keeps a leaving session here, because its tail could not carry a staged queue. The other node's copy merges
+    /// with it later.
+    pub(crate) fn abort_departure(&mut self) {
+        if self.moving.take_if(|moving| matches!(**moving, Moving::Leaving { .. })).is_some() {
+            self.session.stay();
+        }
+    }
+
     pub(crate) fn is_leaving_by(&self, id: MoveId) -> bool {
         matches!(self.moving.as_deref(), Some(Moving::Leaving { id: known, .. }) if *known == id)
     }

@@ -20,6 +20,8 @@ pub(super) struct Fill {
     delayed: Option<(Arc<DelayedMessages>, Option<DueKey>)>,
     clients: Vec<Arc<Client>>,
     current: Option<Current>,
+    /// Whether the standbys have the sessions already, and lack only queued messages.
+    is_supply: bool,
 }
 
 /// A session whose queue is being supplied.
@@ -37,7 +39,12 @@ impl Fill {
         delayed: &Arc<DelayedMessages>,
         clients: Vec<Arc<Client>>,
     ) -> Self {
-        Self { store, delayed: Some((Arc::clone(delayed), None)), clients, current: None }
+        Self { store, delayed: Some((Arc::clone(delayed), None)), clients, current: None, is_supply: false }
+    }
+
+    /// Repeats only the queued messages of these clients.
+    pub(super) fn of_queues(store: Option<Arc<Store>>, clients: Vec<Arc<Client>>) -> Self {
+        Self { store, delayed: None, clients, current: None, is_supply: true }
     }
 }
 
@@ -52,7 +59,9 @@ impl Filler for Fill {
         while bytes < bytes_max {
             let Some(current) = &mut self.current else {
                 let Some(client) = self.clients.pop() else { return FillStep::Done };
-                let number = client.with_state(|state| state.restate());
+                let number = client.with_state(|state| {
+                    if self.is_supply { state.stored().map(|(_, number)| number) } else { state.restate() }
+                });
                 self.current = number.map(|number| Current { client, number, through: 0, reading: None });
                 bytes += SESSION_BYTES;
                 continue;

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use flockmq_cluster::{Filler, NodeId, Sessions as _, Stamp, StandbyHost, adopted_epoch};
 use flockmq_mqtt::message::{Message, MessageId};
-use flockmq_mqtt::session::{ClientId, Snapshot};
+use flockmq_mqtt::session::{ClientId, QueueStore, ReadCopy, Snapshot};
 use flockmq_mqtt::session_log::{Later, Log, SessionCopy};
 use flockmq_runtime::metrics::DropReason;
 use flockmq_storage::Write;
@@ -57,6 +57,16 @@ impl Standby {
         }
     }
 
+    /// The clients of the table, and those that are being adopted.
+    fn all_clients(&self) -> Vec<Arc<Client>> {
+        // A session goes from an adoption to the table, so look in this order.
+        let adoptions: Vec<Arc<Adoption>> = self.adoptions.lock().values().cloned().collect();
+        let mut clients = Vec::new();
+        adoptions.iter().for_each(|adoption| clients.extend(adoption.collecting.lock().values().cloned()));
+        clients.extend(self.clients.all());
+        clients
+    }
+
     fn adoption(&self, owner: NodeId) -> Option<Arc<Adoption>> {
         self.adoptions.lock().get(&owner).cloned()
     }
@@ -68,12 +78,23 @@ impl StandbyHost for Standby {
     }
 
     fn begin_fill(&self) -> Box<dyn Filler> {
-        // A session goes from an adoption to the table, so look in this order.
-        let adoptions: Vec<Arc<Adoption>> = self.adoptions.lock().values().cloned().collect();
-        let mut clients = Vec::new();
-        adoptions.iter().for_each(|adoption| clients.extend(adoption.collecting.lock().values().cloned()));
-        clients.extend(self.clients.all());
-        Box::new(Fill::new(self.context.store.clone(), &self.delayed, clients))
+        Box::new(Fill::new(self.context.store.clone(), &self.delayed, self.all_clients()))
+    }
+
+    fn begin_supply(&self, sessions: &BTreeSet<u64>) -> Option<Box<dyn Filler>> {
+        let mut clients = self.all_clients();
+        clients.retain(|it| it.state.lock().stored().is_some_and(|(_, number)| sessions.contains(&number)));
+        Some(Box::new(Fill::of_queues(self.context.store.clone(), clients)))
+    }
+
+    fn queue_store(&self) -> Option<Arc<dyn QueueStore>> {
+        self.context.disk().map(|disk| Arc::clone(disk) as Arc<dyn QueueStore>)
+    }
+
+    fn read_staged(&self, queue: u64, places: Vec<u64>, then: Box<dyn FnOnce(Vec<ReadCopy>) + Send>) {
+        if let Some(disk) = self.context.disk() {
+            disk.read(queue, places, then);
+        }
     }
 
     fn begin_adoption(&self, owner: NodeId, through: u64, delayed: Vec<(Instant, Later)>) -> u64 {

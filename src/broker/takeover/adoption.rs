@@ -33,6 +33,7 @@ impl Takeover {
             // The owner may have used Packet Identifiers that its log does not have.
             state.session.stay();
             state.clean_since = clean_since.map(Box::new);
+            // A staged queue stays on the disk, and so does everything behind it.
             state.pin(true);
             state.on_listed();
         });
@@ -142,7 +143,7 @@ impl Takeover {
     ) -> Option<(Stamp, Snapshot)> {
         let (epoch, snapshot, generation) = client.with_state(|state| {
             is_meant(state).then(|| {
-                let mut snapshot = state.session.snapshot();
+                let mut snapshot = state.snapshot_to_dissolve();
                 snapshot.outstanding.extend(state.replays.iter().flat_map(|it| it.readers.outstanding()));
                 state.hand_over(0);
                 self.wills.take_pending(state);

@@ -242,9 +242,15 @@ impl Sessions for Takeover {
     ) -> Result<Option<LogPosition>, NotInstalled> {
         let _transaction = self.context.transaction();
         let arrived: Vec<Snapshot> = arrived.into_iter().map(|(_, snapshot)| snapshot).collect();
+        let is_staged = arrived.iter().any(|snapshot| snapshot.staged().is_some());
         let mut snapshots = arrived.into_iter();
-        let known =
-            self.clients.get(client.as_str()).filter(|client| client.with_state(|state| state.is_here()));
+        let stays = |state: &mut ClientState| {
+            if is_staged {
+                state.abort_departure();
+            }
+            state.is_here()
+        };
+        let known = self.clients.get(client.as_str()).filter(|client| client.with_state(stays));
         let (client, mut position) = match known {
             Some(client) => {
                 let is_foreign =
@@ -475,7 +481,10 @@ impl Takeover {
         let generation = client.generation();
         if !self.clients.insert(&client) {
             // Another connection with the same Client Identifier won the race.
-            client.with_state(|state| state.hand_over(0));
+            client.with_state(|state| {
+                state.hand_over(0);
+                state.ended |= state.is_kept();
+            });
             return Err(NotInstalled);
         }
         client.with_state(ClientState::on_listed);
@@ -494,7 +503,7 @@ impl Takeover {
     /// Creates the client for a session that has arrived and awaits its tail.
     fn arrive(&self, now: Instant, id: &ClientId, epoch: Stamp, mut snapshot: Snapshot) -> Arc<Client> {
         let ends_at = end_of(now, &snapshot);
-        let will = snapshot.will.take();
+        let (will, staged) = (snapshot.will.take(), snapshot.staged().cloned());
         let mut session = Session::from_snapshot(id.clone(), snapshot, &self.no_limits);
         // The old node may crash before it has persisted the session's removal.
         session.widen_dedup_window();
@@ -511,6 +520,7 @@ impl Takeover {
             if let Some((will, left)) = will {
                 self.wills.keep_pending(state, will, now.checked_add(left));
             }
+            staged.inspect(|staged| client.claim_staged(state, staged));
         });
         client
     }
@@ -519,7 +529,12 @@ impl Takeover {
     /// arriving, messages that came directly stay last: the tail holds all earlier messages, in order.
     fn join(&self, now: Instant, client: &Arc<Client>, other: Snapshot, place: Place) {
         self.inheritance.note_merged(client.id(), &other);
+        // The staged queue must outlive the changes that take its messages.
+        let staged = other.staged().cloned();
         client.with_state(|state| {
+            if staged.is_some() {
+                client.before_staged_merge(state);
+            }
             self.context.backup_watch.on_arrived(client.id());
             let (arriving, place) = match state.moving.as_deref() {
                 Some(Moving::Arriving { direct }) => (Some(*direct), place),
@@ -531,6 +546,9 @@ impl Takeover {
             let Joined { expected, direct: still_direct, came, added, doubled, left_out } =
                 session.join(other, arriving.unwrap_or_default(), place, out);
             session.on_drained(now, out);
+            if staged.is_some() {
+                state.after_staged_merge();
+            }
             match state.moving.as_deref_mut() {
                 Some(Moving::Arriving { direct }) => *direct = still_direct,
                 Some(Moving::Leaving { since, .. } | Moving::Withdrawn { since, .. }) => *since += added,

@@ -19,8 +19,8 @@ struct Load {
     /// The most messages, and the most bytes, of any client's queue.
     longest: Amount,
     queues: Amount,
-    /// The bytes of all queues, those of running workers included.
-    session_bytes: u64,
+    /// All queues, those of running workers included.
+    all_queues: Amount,
     retained: Amount,
     retained_payload: u64,
     delayed: Amount,
@@ -104,7 +104,8 @@ impl<'a> Placement<'a> {
     fn end_session(&mut self) -> Option<usize> {
         let Current { node, is_worker, worker, queue } = self.current.take()?;
         let load = &mut self.loads[node];
-        load.session_bytes += queue.bytes;
+        load.all_queues.bytes += queue.bytes;
+        load.all_queues.count += queue.count;
         // A running worker has only limits of its own, and one without a bridge has only those of the node.
         if let Some(worker) = worker {
             load.workers[worker] = queue;
@@ -147,11 +148,12 @@ impl<'a> Placement<'a> {
         shortages
     }
 
-    /// The size of the largest copy that another node may ask this one to keep.
+    /// The memory for the largest copy that another node may ask this one to keep.
     fn copy_bytes(&self, standby: usize) -> u64 {
         let owners =
             (0..self.loads.len()).filter(|node| *node != standby && 1 < self.capacities[*node].copies);
-        owners.map(|node| self.loads[node].session_bytes + self.loads[node].delayed.bytes).max().unwrap_or(0)
+        let queues = |load: &Load| self.capacities[standby].copy_memory(load.all_queues);
+        owners.map(|node| queues(&self.loads[node]) + self.loads[node].delayed.bytes).max().unwrap_or(0)
     }
 }
 

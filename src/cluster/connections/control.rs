@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep_until, timeout};
 
 use super::Connections;
+use crate::context::DiskPacing;
 use crate::frame::feature_bits::FEATURE_SESSIONS;
 use crate::frame::heartbeat::Heartbeat;
 use crate::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, heartbeat, open, peek};
@@ -267,6 +268,7 @@ async fn read_dialer(
     let on_other = |kind, body: &[u8]| {
         connections.features.owner(StreamKind::Control, kind)?.on_control(link, peer, kind, body)
     };
+    let pacing = link.state::<DiskPacing>();
     loop {
         while let Some(frame) = next_frame(reader, on_other)? {
             match frame {
@@ -279,6 +281,11 @@ async fn read_dialer(
                     }
                 }
             }
+        }
+        if pacing.take() {
+            connections.context.await_disk().await;
+            // The dialer's pings wait behind the unread frames.
+            pong.lock().get_or_insert(0);
         }
         wake.notify_one();
         fill(connections, link, reader).await?;

@@ -43,6 +43,8 @@ struct SendQueue {
 pub(crate) struct Missing {
     /// For [`SessionSender::supply`].
     pub(crate) reading: u64,
+    /// The peer's request for the session.
+    pub(crate) request: u64,
     /// The session's number in the store.
     pub(crate) session: u64,
     pub(crate) places: Vec<u64>,
@@ -135,7 +137,7 @@ impl SessionSender {
                 if queue.is_open && !queue.has(request) {
                     queue.last_reading += 1;
                     let reading = queue.last_reading;
-                    queue.missing.push(Missing { reading, session, places });
+                    queue.missing.push(Missing { reading, request, session, places });
                     queue.incomplete.push((reading, transfer));
                 }
                 return Ok(sent);

@@ -17,16 +17,26 @@ pub(super) const FEATURE_STANDBY: u64 = 1 << 18;
 /// Feature bit: the node knows [`Question::Zone`].
 pub(super) const FEATURE_ZONE: u64 = 1 << 27;
 
+/// Feature bit: the node knows [`Shortage`].
+pub(super) const FEATURE_SHORTAGE: u64 = 1 << 29;
+
+/// Most sessions that one [`Shortage`] asks for.
+pub(super) const WANTED_MAX: usize = 1 << 16;
+
 /// The kinds of these frames.
-pub(super) const KINDS: &[Kinds] = &[Kinds::control(LOG..=ANSWER, "standby")
-    .needing(FEATURE_SESSIONS)
-    .announced_by(FEATURE_STANDBY | FEATURE_ZONE)];
+pub(super) const KINDS: &[Kinds] = &[
+    Kinds::control(LOG..=ANSWER, "standby")
+        .needing(FEATURE_SESSIONS)
+        .announced_by(FEATURE_STANDBY | FEATURE_ZONE),
+    Kinds::control(SHORTAGE..=SHORTAGE, "standby").needing(FEATURE_SESSIONS).announced_by(FEATURE_SHORTAGE),
+];
 
 const LOG: u8 = 0x23;
 const PROGRESS: u8 = 0x24;
 const DISMISS: u8 = 0x25;
 const QUESTION: u8 = 0x26;
 const ANSWER: u8 = 0x27;
+const SHORTAGE: u8 = 0x2f;
 
 /// A control frame of standbys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +58,8 @@ pub enum StandbyFrame {
     Question(Piece),
     /// The answer to the receiver's question with this number.
     Answer(u64, Answer),
+    /// The sender's replica of the receiver has lost messages, or has them all again.
+    Shortage(Shortage),
 }
 
 /// A part of something that may be longer than a frame.
@@ -78,6 +90,19 @@ pub struct Progress {
     pub is_refused: bool,
     /// The sender is about to stop, and wants to be replaced.
     pub is_retiring: bool,
+}
+
+/// A standby's report of the queues for which it had no room. It precedes the [`Progress`] that it qualifies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shortage {
+    /// The owner's incarnation.
+    pub life: u64,
+    /// The stream of the replica.
+    pub stream: u64,
+    /// Some queue lacks messages.
+    pub is_cut: bool,
+    /// The sessions whose messages the sender has room for now.
+    pub wanted: Vec<u64>,
 }
 
 /// A request to one node. Each may be repeated.
@@ -238,6 +263,7 @@ impl ControlFrame for StandbyFrame {
             Self::Dismiss => put(out, DISMISS, &()),
             Self::Question(piece) => piece.encode(QUESTION, &(), out),
             Self::Answer(number, answer) => put(out, ANSWER, &(number, answer)),
+            Self::Shortage(shortage) => put(out, SHORTAGE, shortage),
         }
     }
 
@@ -248,6 +274,7 @@ impl ControlFrame for StandbyFrame {
             DISMISS => get(body).map(|()| Self::Dismiss),
             QUESTION => Piece::decode(body).map(|((), piece)| Self::Question(piece)),
             ANSWER => get(body).map(|(number, answer)| Self::Answer(number, answer)),
+            SHORTAGE => get(body).map(Self::Shortage),
             _ => Err(FrameError::Kind(kind)),
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use flockmq_mqtt::message::{Message, MessageId};
-use flockmq_mqtt::session::{ClientId, Snapshot};
+use flockmq_mqtt::session::{ClientId, QueueStore, ReadCopy, Snapshot};
 use flockmq_mqtt::session_log::{Later, Log, SessionCopy};
 
 use crate::node_id::NodeId;
@@ -18,6 +18,19 @@ pub trait StandbyHost: Send + Sync {
 
     /// Starts to restate the delayed messages and the sessions in the log.
     fn begin_fill(&self) -> Box<dyn Filler>;
+
+    /// Starts to repeat the queued messages of these sessions in the log, for the standbys that lack some.
+    fn begin_supply(&self, _sessions: &BTreeSet<u64>) -> Option<Box<dyn Filler>> {
+        None
+    }
+
+    /// The store for the long queues of replicas and of arriving sessions; `None` without a disk.
+    fn queue_store(&self) -> Option<Arc<dyn QueueStore>> {
+        None
+    }
+
+    /// Reads messages of a queue in [`StandbyHost::queue_store`], and passes one result for each position to `then`.
+    fn read_staged(&self, _queue: u64, _places: Vec<u64>, _then: Box<dyn FnOnce(Vec<ReadCopy>) + Send>) {}
 
     /// Starts the adoption of a replica `through` this batch, in place of any earlier one. Returns a ticket.
     fn begin_adoption(&self, owner: NodeId, through: u64, delayed: Vec<(Instant, Later)>) -> u64;

@@ -7,6 +7,7 @@ pub mod frame;
 mod host;
 mod location;
 mod origins;
+mod room;
 mod streams;
 
 use flockmq_mqtt::log_position::LogPosition;

@@ -2,6 +2,7 @@
 
 mod arriving;
 mod rivals;
+mod staging;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

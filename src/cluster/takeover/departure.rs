@@ -267,6 +267,11 @@ impl Takeover {
         self.end_departure(now, id, out);
     }
 
+    /// Restarts the wait for the new owner, who is still reading a long queue.
+    pub(crate) fn on_sending(&mut self, now: Instant, id: MoveId) {
+        self.departures.entry(id).and_modify(|departure| departure.deadline = now + DEPARTURE_MAX);
+    }
+
     fn send_late_messages(
         &mut self,
         now: Instant,

@@ -278,8 +278,8 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
             }
             _ => format!("{name} may have the last copy of a silent node's sessions."),
         };
-        let remedy = "Stop no further node. Bring the missing one back, start one more, or raise \
-                      `sessions.max_copy_bytes` at the others.";
+        let remedy = "Stop no further node. Bring the missing one back, start one more, or give the others \
+                      room on their disks or a higher `sessions.max_copy_bytes`.";
         found.push(Condition::warning("copies_below", own, text, remedy).after(SETTLING));
     }
     for it in state.changes.identity.iter().flat_map(|it| it.status()).filter(|it| it.state == "down") {

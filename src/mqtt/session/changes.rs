@@ -26,6 +26,13 @@ pub enum Change {
         /// The new position.
         to: u64,
     },
+    /// A message of a staged queue was merged into this session's queue.
+    Transferred {
+        /// The number of the staged queue, and the position there.
+        from: (u64, u64),
+        /// The position in this session.
+        to: u64,
+    },
     /// A queued message was sent for the first time.
     Sent {
         /// The delivery's position.

@@ -23,6 +23,7 @@ mod settings;
 mod shared;
 mod snapshot;
 mod spilling;
+mod staging;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
@@ -51,6 +52,7 @@ pub use settings::Settings;
 pub use shared::Returned;
 pub use snapshot::{Joined, Outstanding, Place, Queued, Remains, Snapshot, SnapshotError};
 pub use spilling::{Absent, Page, ReadCopy};
+pub use staging::{DiskState, QueueStore, StagedQueue};
 use subscriptions::Subscriptions;
 pub use will::Will;
 

@@ -37,6 +37,9 @@ pub enum Entry {
     Supplied(u64, Vec<(u64, Queued)>),
     /// Everything has been restated.
     FillEnded,
+    /// A session has taken over a staged queue. The messages at these positions, and those of its
+    /// [`Change::Transferred`], must be supplied.
+    Awaited(u64, Vec<u64>),
 }
 
 /// A session as it is now, without the contents of its queue.

@@ -177,6 +177,10 @@ impl Encoder {
                 }
             }
             Entry::FillEnded => self.put(&Record::FillEnded),
+            Entry::Awaited(session, places) => {
+                self.put(&Record::Session(*session));
+                places.iter().for_each(|place| self.put(&Record::Awaited(*place)));
+            }
         }
     }
 
@@ -196,6 +200,7 @@ impl Encoder {
                 Record::Kept { place: *place, copy: self.copy(copy), packet: id.map(|id| id.get()) }
             }
             Change::Moved { from, to } => Record::Moved { from: *from, to: *to },
+            Change::Transferred { to, .. } => Record::Awaited(*to),
             Change::Sent { place, id, .. } => Record::Sent { place: *place, packet: id.get() },
             Change::Released { place, id, .. } => Record::Released { place: *place, packet: id.get() },
             Change::Gone { place, .. } | Change::Forgotten { place } => Record::Gone(*place),

@@ -1,5 +1,7 @@
 //! The log from entries to a replica: exact bytes, a model of the queues, timers and damaged batches.
 
+mod long_queues;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

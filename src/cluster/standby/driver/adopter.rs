@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use super::long_queues;
 use super::questions::{Questions, Reply};
 use super::records::Records;
 use super::relay::{Relay, id_of};
@@ -117,7 +118,7 @@ impl Adopter {
         })
     }
 
-    fn is_heard(&self, (owner, life): Life) -> bool {
+    pub(super) fn is_heard(&self, (owner, life): Life) -> bool {
         let now = now();
         self.membership.with_peers(|it| {
             it.get(owner).is_some_and(|it| it.incarnation == life && self.questions.is_heard(now, it))
@@ -159,6 +160,14 @@ impl Adopter {
             "adopting the sessions of a node that is gone"
         );
         let ticket = host.begin_adoption(owner.0, seq, delayed);
+        let missing = replica.missing();
+        if 0 < missing {
+            error!(
+                owner = self.context.name_of(owner.0),
+                missing, "adopted queues lack messages, which are lost unless their node returns with them"
+            );
+        }
+        long_queues::prepare(&self.context, host, &mut replica).await;
         let ticket = ticket.max(self.install(host, owner.0, replica, heard_at, has_left).await);
         self.change(owner.0, |it| (it.taken, it.ticket, it.progressed_at) = (Some(taken), ticket, now()));
         self.relay.inherit(owner.0, spooled);
@@ -173,6 +182,8 @@ impl Adopter {
         self.admit(host, owner).await;
         if has_disk {
             let unix_seconds = unix_ms() / 1_000;
+            // No coverage begins at batch 0, so the owner keeps its sessions when it returns.
+            let position = LogPosition { seq: if missing == 0 { seq } else { 0 }, ..position };
             self.records.add(Adopted { owner: owner.0, position, spooled_through, unix_seconds });
         }
         self.change(owner.0, |adoption| adoption.is_done = true);
@@ -213,10 +224,11 @@ impl Adopter {
                 self.replicas.discard(owner);
                 return false;
             }
+            let standing = self.replicas.standing(owner, own);
             let rank = |seq, node| AdopterRank::new(LogPosition { incarnation: owner.1, seq }, node);
             let is_obstacle = |(node, answer): &(NodeId, Option<Answer>)| match answer {
-                Some(Answer::Replica(other)) => rank(own, me) < rank(*other, *node),
-                Some(Answer::Adopting(other)) => own <= *other,
+                Some(Answer::Replica(other)) => rank(standing, me) < rank(*other, *node),
+                Some(Answer::Adopting(other)) => standing <= *other,
                 Some(Answer::OwnerAlive) => true,
                 Some(_) => false,
                 None => now() < given_up_at,
@@ -268,7 +280,7 @@ impl Adopter {
             return Answer::OwnerAlive;
         }
         if let Some(through) = self.replicas.through(owner).filter(|_| self.may_adopt()) {
-            return Answer::Replica(through);
+            return Answer::Replica(self.replicas.standing(owner, through));
         }
         match self.state.lock().by_owner.get(&owner.0).filter(|it| it.position.incarnation == owner.1) {
             Some(Adoption { position, is_done: false, .. }) => Answer::Adopting(position.seq),

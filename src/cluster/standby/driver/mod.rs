@@ -3,6 +3,7 @@
 mod adopter;
 mod comeback;
 mod inquiry;
+mod long_queues;
 mod questions;
 mod records;
 mod relay;
@@ -58,7 +59,7 @@ const RETIRE_MAX: Duration = Duration::from_secs(10);
 const FORGET_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Operator advice while copies are missing.
 const SHORT_ADVICE: &str = "the sessions of this node have fewer copies than sessions.copies asks for: start more \
-nodes, upgrade older ones, or raise their sessions.max_copy_bytes";
+nodes, upgrade older ones, give them room on a disk, or raise their sessions.max_copy_bytes";
 /// Operator advice while copies could be lost together.
 const ZONE_ADVICE: &str = "copies of this node's sessions share a zone, and could be lost together: start a node with \
 another node.zone";
@@ -169,11 +170,12 @@ impl StandbyDriver {
                     self.comeback.on_tick(now);
                     self.adopter.on_tick();
                     self.relay.on_tick(now);
-                    self.replicas.update_metrics();
+                    self.replicas.on_tick(now, |owner| self.adopter.is_heard(owner));
                 }
             }
         };
-        self.context.stop.run_until_cancelled(async { tokio::join!(ticks, self.sender.run_fills()) }).await;
+        let all = async { tokio::join!(ticks, self.sender.run_fills(), self.sender.run_supplies()) };
+        self.context.stop.run_until_cancelled(all).await;
     }
 
     /// Restores the record of adopted nodes. Call before [`crate::Cluster::start`].
@@ -510,12 +512,15 @@ impl Feature for StandbyDriver {
         let owner = (from.node, from.incarnation);
         match StandbyFrame::decode(kind, body)? {
             StandbyFrame::Log { stream, before, piece } => {
-                if self.replicas.on_piece(owner, stream, before, piece)? {
+                if self.replicas.on_piece(link, from, stream, before, piece)? {
                     link.wake_control();
                 }
             }
             StandbyFrame::Progress(progress) => {
                 self.sender.on_progress(from.node, from.incarnation, progress)
+            }
+            StandbyFrame::Shortage(shortage) => {
+                self.sender.on_shortage(from.node, from.incarnation, shortage)
             }
             StandbyFrame::Dismiss => self.replicas.discard(owner),
             StandbyFrame::Question(piece) => self.questions.on_piece(link, piece)?,
@@ -541,6 +546,7 @@ impl Feature for StandbyDriver {
             life: peer.incarnation,
             is_used,
             told: None,
+            told_cut: None,
             is_dismissed: false,
         }))
     }
@@ -565,6 +571,8 @@ struct StandbyWriter<'a> {
     /// Whether either end wants standbys.
     is_used: bool,
     told: Option<Progress>,
+    /// The stream and the state in the last shortage that was written.
+    told_cut: Option<(u64, bool)>,
     is_dismissed: bool,
 }
 
@@ -573,7 +581,14 @@ impl ControlWriter for StandbyWriter<'_> {
         let Self { driver, link, life, .. } = *self;
         if self.is_used {
             let is_retiring = driver.is_retiring.load(Ordering::Acquire);
-            let progress = Progress { is_retiring, ..driver.replicas.progress((link.peer, life)) };
+            let (progress, shortage) = driver.replicas.report((link.peer, life));
+            if let Some(shortage) = shortage {
+                let state = (shortage.stream, shortage.is_cut);
+                if self.told_cut.replace(state) != Some(state) || !shortage.wanted.is_empty() {
+                    StandbyFrame::Shortage(shortage).encode(out)?;
+                }
+            }
+            let progress = Progress { is_retiring, ..progress };
             if self.told.replace(progress) != Some(progress) {
                 StandbyFrame::Progress(progress).encode(out)?;
             }

@@ -2,17 +2,33 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::session::{ClientId, DiskState};
 use flockmq_mqtt::session_log::Replica;
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::warn;
 use parking_lot::Mutex;
 
-use crate::context::Context;
+use crate::context::{Context, DiskPacing};
 use crate::frame::FrameError;
+use crate::link::Link;
+use crate::link::handshake::Hello;
 use crate::node_id::NodeId;
-use crate::standby::frame::{Assembly, Piece, Progress};
+use crate::standby::frame::{Assembly, FEATURE_SHORTAGE, Piece, Progress, Shortage, WANTED_MAX};
+use crate::standby::room::{Occupant, Relief, make_room};
+
+/// Bytes of a replica's long queues that go to the disk in one step.
+pub(super) const SPILL_STEP_BYTES: usize = 4 << 20;
+/// Bytes by which one batch may exceed `sessions.max_copy_bytes` while it arrives.
+const BATCH_EXCESS_MAX: usize = 256 << 20;
+/// The first and the longest pause between two requests for dropped messages. The pause doubles each time.
+const ASK_PAUSE_MIN: Duration = Duration::from_secs(5);
+const ASK_PAUSE_MAX: Duration = Duration::from_secs(3_600);
+/// Time that a full disk gets to reclaim the space of deleted queues before further ones are deleted.
+const RECLAIM_TIME: Duration = Duration::from_secs(10);
+/// Interval of the gauge of the disk, which takes a look at every long queue.
+const GAUGE_PAUSE: Duration = Duration::from_millis(250);
 
 /// A node and its incarnation.
 pub(super) type Life = (NodeId, u64);
@@ -21,6 +37,7 @@ pub(super) type Life = (NodeId, u64);
 pub(super) struct Replicas {
     context: Arc<Context>,
     held: Mutex<BTreeMap<Life, Held>>,
+    measured_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Default)]
@@ -31,29 +48,41 @@ struct Held {
     replica: Replica,
     assembly: Assembly,
     is_refused: bool,
+    /// Whether the owner knows [`Shortage`].
+    may_cut: bool,
+    /// Whether the owner has been told of a cut in this stream, and so must be told of its end.
+    was_cut: bool,
+    /// The sessions to ask for in the next report.
+    wanted: Vec<u64>,
+    /// The time of the last request for dropped messages, and the pause that follows it.
+    asked: Option<(Instant, Duration)>,
+    /// The last time that queues were deleted from a full disk.
+    cleared_at: Option<Instant>,
 }
 
 impl Replicas {
     pub(super) fn new(context: &Arc<Context>) -> Arc<Self> {
-        Arc::new(Self { context: Arc::clone(context), held: Mutex::default() })
+        Arc::new(Self { context: Arc::clone(context), held: Mutex::default(), measured_at: Mutex::default() })
     }
 
     /// Takes a piece of an owner's log. Returns true if the owner must be told the progress.
     pub(super) fn on_piece(
         &self,
-        owner: Life,
+        link: &Link,
+        from: &Hello,
         stream: u64,
         before: u64,
         piece: Piece,
     ) -> Result<bool, FrameError> {
+        let (owner, may_cut) = ((from.node, from.incarnation), from.features & FEATURE_SHORTAGE != 0);
         // Declared before the lock, so that a large replica is freed after it.
         let mut _dropped = None;
         let mut all = self.held.lock();
         if before == 0 && all.get(&owner).is_none_or(|held| held.stream < stream) {
-            _dropped = all.insert(owner, Held { stream, ..Held::default() });
+            _dropped = all.insert(owner, Held { stream, may_cut, ..Held::default() });
         }
         let others: usize =
-            all.iter().filter(|(life, _)| **life != owner).map(|(_, held)| held.bytes()).sum();
+            all.iter().filter(|(life, _)| **life != owner).map(|(_, held)| held.replica.bytes()).sum();
         // Any other piece is a repetition, or belongs to a replica that is gone.
         let is_next = |held: &&mut Held| (held.stream, held.through) == (stream, before) && !held.is_refused;
         let Some(held) = all.get_mut(&owner).filter(is_next) else { return Ok(false) };
@@ -68,29 +97,121 @@ impl Replicas {
             held.through = number;
         }
         let bytes_max = self.context.settings.copy_bytes_max;
-        if bytes_max < others + held.bytes() {
-            warn!(
-                owner = self.context.name_of(owner.0),
-                bytes_max, "the replica of a node is dropped: raise sessions.max_copy_bytes"
-            );
-            self.context.copies_counters.refused.inc();
-            _dropped = Some(held.refuse());
+        let (is_applied, is_over) = (held.through == number, bytes_max < others + held.replica.bytes());
+        let is_refused = bytes_max.saturating_add(BATCH_EXCESS_MAX) < held.assembly.len()
+            || is_over && !self.relieve(&mut all, link, owner);
+        if is_refused {
+            _dropped = all.get_mut(&owner).map(|held| self.refuse(owner, held));
         }
-        Ok(held.through == number || held.is_refused)
+        Ok(is_applied || is_refused)
     }
 
-    /// The report for an owner.
-    pub(super) fn progress(&self, owner: Life) -> Progress {
-        let none = Progress { life: owner.1, ..Progress::default() };
-        self.held.lock().get(&owner).map_or(none, |Held { stream, through, replica, is_refused, .. }| {
-            Progress {
-                stream: *stream,
-                through: *through,
-                is_full: replica.is_full(),
-                is_refused: *is_refused,
-                ..none
+    /// Brings the replicas back within their limit after a batch of this owner. Returns false if that is not possible.
+    fn relieve(&self, all: &mut BTreeMap<Life, Held>, link: &Link, owner: Life) -> bool {
+        let disk = self.context.queue_store().filter(|store| store.disk_state().has_room());
+        let (owners, mut occupants): (Vec<Life>, Vec<Occupant<'_>>) = all
+            .iter_mut()
+            .map(|(life, it)| {
+                (*life, Occupant { replica: &mut it.replica, may_cut: it.may_cut, has_grown: *life == owner })
+            })
+            .unzip();
+        let Relief { spilled, dropped, cut, fits } =
+            make_room(&mut occupants, self.context.settings.copy_bytes_max, disk.as_ref());
+        self.context.copies_counters.spilled.inc_by(spilled as u64);
+        self.context.copies_counters.dropped.inc_by(dropped as u64);
+        if 0 < spilled {
+            link.state::<DiskPacing>().request();
+        }
+        if let Some((index, session)) = cut.first() {
+            self.on_cut(owners[*index], occupants[*index].replica, *session);
+        }
+        fits
+    }
+
+    fn on_cut(&self, owner: Life, replica: &Replica, session: u64) {
+        self.context.links.wake_control();
+        if self.context.may_warn() {
+            warn!(
+                owner = self.context.name_of(owner.0),
+                client = replica.client_of(session).map(ClientId::as_str),
+                "the copy of a long queue is dropped: give this node room on a disk, or raise sessions.max_copy_bytes"
+            );
+        }
+    }
+
+    fn refuse(&self, owner: Life, held: &mut Held) -> Held {
+        warn!(
+            owner = self.context.name_of(owner.0),
+            bytes_max = self.context.settings.copy_bytes_max,
+            "the replica of a node is dropped: raise sessions.max_copy_bytes"
+        );
+        self.context.copies_counters.refused.inc();
+        held.refuse()
+    }
+
+    /// Moves long queues to the disk and asks for dropped ones while it has room, and clears it when it is full.
+    pub(super) fn on_tick(&self, now: Instant, is_heard: impl Fn(Life) -> bool) {
+        self.update_metrics(now);
+        let Some(store) = self.context.queue_store() else { return };
+        match store.disk_state() {
+            DiskState::Ready => {
+                for held in self.held.lock().values_mut() {
+                    let spilled = held.replica.spill_long(&store, SPILL_STEP_BYTES);
+                    self.context.copies_counters.spilled.inc_by(spilled as u64);
+                    if held.ask_again(now) {
+                        self.context.links.wake_control();
+                    }
+                }
             }
-        })
+            // The queues of a silent owner may be the last copies.
+            DiskState::Full => self
+                .owners()
+                .into_iter()
+                .filter(|(owner, _)| is_heard(*owner))
+                .for_each(|(owner, _)| self.clear_disk(now, owner)),
+            DiskState::Behind | DiskState::Failing => {}
+        }
+    }
+
+    /// Deletes an owner's longest queues from a full disk, on which this node refuses the messages of its own sessions.
+    fn clear_disk(&self, now: Instant, owner: Life) {
+        let mut all = self.held.lock();
+        let is_due = |it: &&mut Held| {
+            it.cleared_at.is_none_or(|at| at + RECLAIM_TIME <= now) && 0 < it.replica.disk_bytes()
+        };
+        let Some(held) = all.get_mut(&owner).filter(is_due) else { return };
+        let Some(longest) = held.replica.queue_sizes().max_by_key(|it| it.disk) else { return };
+        held.cleared_at = Some(now);
+        if held.may_cut {
+            let long: Vec<_> = held.replica.queue_sizes().filter(|it| longest.disk / 2 < it.disk).collect();
+            let dropped: usize = long.iter().map(|it| held.replica.cut(it.session)).sum();
+            self.context.copies_counters.dropped.inc_by(dropped as u64);
+        } else {
+            self.refuse(owner, held);
+        }
+        self.on_cut(owner, &held.replica, longest.session);
+    }
+
+    /// The reports for an owner. There is no shortage unless a queue of the replica has been cut.
+    pub(super) fn report(&self, owner: Life) -> (Progress, Option<Shortage>) {
+        let (mut all, life) = (self.held.lock(), owner.1);
+        let Some(held) = all.get_mut(&owner) else { return (Progress { life, ..Progress::default() }, None) };
+        let Held { stream, through, is_refused, .. } = *held;
+        let (is_full, is_cut) = (held.replica.is_full(), held.replica.cut_sessions().next().is_some());
+        held.was_cut |= is_cut;
+        let shortage =
+            held.was_cut.then(|| Shortage { life, stream, is_cut, wanted: std::mem::take(&mut held.wanted) });
+        (Progress { life, stream, through, is_full, is_refused, is_retiring: false }, shortage)
+    }
+
+    /// The length with which a replica `through` this batch stands in a vote. One that lacks messages counts half, so
+    /// that a whole one wins.
+    pub(super) fn standing(&self, owner: Life, through: u64) -> u64 {
+        if self.held.lock().get(&owner).is_none_or(|held| held.replica.is_whole()) {
+            through
+        } else {
+            through / 2
+        }
     }
 
     /// The owners, each with the last batch if the replica is full.
@@ -126,16 +247,32 @@ impl Replicas {
         all.remove(&owner).map(|held| (held.replica, held.through))
     }
 
-    pub(super) fn update_metrics(&self) {
+    fn update_metrics(&self, now: Instant) {
         let (all, metrics) = (self.held.lock(), &self.context.copies_counters);
         metrics.held_sessions.set(all.values().map(|held| held.replica.sessions()).sum::<usize>() as i64);
         metrics.held_bytes.set(all.values().map(Held::bytes).sum::<usize>() as i64);
+        let mut measured_at = self.measured_at.lock();
+        if measured_at.is_none_or(|at| at + GAUGE_PAUSE <= now) {
+            *measured_at = Some(now);
+            metrics.disk_bytes.set(all.values().map(|held| held.replica.disk_bytes()).sum::<usize>() as i64);
+        }
     }
 }
 
 impl Held {
     fn bytes(&self) -> usize {
         self.replica.bytes() + self.assembly.len()
+    }
+
+    /// Notes the cut sessions for the next report, and returns true, if it is time to ask for them.
+    fn ask_again(&mut self, now: Instant) -> bool {
+        if self.asked.is_some_and(|(at, pause)| now < at + pause) {
+            return false;
+        }
+        self.wanted = self.replica.cut_sessions().take(WANTED_MAX).collect();
+        let pause = self.asked.map_or(ASK_PAUSE_MIN, |(_, pause)| ASK_PAUSE_MAX.min(2 * pause));
+        self.asked = (!self.wanted.is_empty()).then_some((now, pause));
+        self.asked.is_some()
     }
 
     /// Gives the stream up, and returns what it held.

@@ -21,13 +21,15 @@ use crate::frame::{ControlFrame, FrameError, PIECE_BYTES_MAX};
 use crate::link::Link;
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
-use crate::standby::frame::{FEATURE_STANDBY, Progress};
+use crate::standby::frame::{FEATURE_STANDBY, Progress, Shortage};
 use crate::standby::location::Location;
 use crate::standby::streams::{CopiesStatus, Patience, Settled, Streams};
 use crate::standby::{FillStep, Filler};
 
 /// Bytes that a fill restates before clients get their turn.
 const FILL_STEP_BYTES: usize = 256 << 10;
+/// Bytes that a supply reads from the disk at a time.
+const SUPPLY_STEP_BYTES: usize = 1 << 20;
 /// Longest pause of a fill that waits for the disk or for room.
 const FILL_PAUSE: Duration = Duration::from_millis(5);
 /// `cluster.link_buffer` times this is the memory for one standby's unconfirmed batches.
@@ -50,6 +52,8 @@ pub(super) struct LogSender {
     links: Arc<ArcSwap<Vec<Arc<Link>>>>,
     /// Wakes the fill when a standby is added or confirms.
     progressed: Notify,
+    /// Wakes the supply when one is requested or a standby confirms.
+    supply_progressed: Notify,
     /// The time since which copies are missing, and whether that has been logged.
     short_since: Mutex<Option<(Instant, bool)>>,
 }
@@ -74,6 +78,7 @@ impl LogSender {
             batching: Mutex::default(),
             links: Arc::default(),
             progressed: Notify::new(),
+            supply_progressed: Notify::new(),
             short_since: Mutex::default(),
         }
     }
@@ -89,6 +94,11 @@ impl LogSender {
         let mut streams = self.streams.lock();
         let result = act(&mut streams);
         let Settled { is_uncovered, is_covered, released } = streams.settle();
+        let is_supplying = streams.is_supplying();
+        self.context.is_supplying.store(is_supplying, Ordering::Release);
+        if is_supplying {
+            self.supply_progressed.notify_one();
+        }
         let Some(log) = self.log.get() else { return result };
         if is_uncovered {
             log.on_uncovered();
@@ -108,7 +118,13 @@ impl LogSender {
         let Some((number, entries)) = log.take_batch() else { return };
         let bytes = Bytes::from(session_log::encode(&entries, now()));
         self.context.copies_counters.log_bytes.inc_by(bytes.len() as u64);
-        self.streams.lock().push(number, &bytes);
+        let awaited =
+            |entry: &Entry| if let Entry::Awaited(session, _) = entry { Some(*session) } else { None };
+        {
+            let mut streams = self.streams.lock();
+            streams.request_supply(entries.iter().filter_map(awaited));
+            streams.push(number, &bytes);
+        }
         drop(batching);
         self.drive(|_| ());
         if seeded_bugs::has(Bug::EarlyAck) {
@@ -260,9 +276,14 @@ impl LogSender {
         }
     }
 
+    pub(super) fn on_shortage(&self, peer: NodeId, life: u64, shortage: Shortage) {
+        self.drive(|streams| streams.on_shortage(peer, life, shortage));
+    }
+
     /// Whether every node that should be a standby is a full one.
     pub(super) fn is_complete(&self) -> bool {
-        self.log.get().is_none() || self.streams.lock().is_complete()
+        let streams = self.streams.lock();
+        self.log.get().is_none() || streams.is_complete() && !streams.is_supplying()
     }
 
     pub(super) fn make_final(&self) {
@@ -277,6 +298,35 @@ impl LogSender {
 
     fn is_flushed(&self) -> bool {
         self.streams.lock().is_flushed()
+    }
+
+    /// Sends the standbys the long queues that they lack, until the task is dropped.
+    pub(super) async fn run_supplies(&self) {
+        loop {
+            self.supply_progressed.notified().await;
+            // Settling here would wake this task again, so the next confirmation or tick does it.
+            let sessions = self.streams.lock().next_supply();
+            let host = self.context.standby_host().filter(|_| !sessions.is_empty());
+            if let Some(supply) = host.and_then(|host| host.begin_supply(&sessions)) {
+                self.supply(supply).await;
+                self.supply_progressed.notify_one();
+            }
+        }
+    }
+
+    async fn supply(&self, mut supply: Box<dyn Filler>) {
+        loop {
+            let Some(has_room) = self.streams.lock().has_room_to_supply() else { return };
+            let step = if has_room { supply.step(SUPPLY_STEP_BYTES) } else { FillStep::Waiting };
+            self.close_batch();
+            match step {
+                FillStep::Waiting => {
+                    _ = tokio::time::timeout(FILL_PAUSE, self.supply_progressed.notified()).await
+                }
+                FillStep::More => tokio::task::yield_now().await,
+                FillStep::Done => return,
+            }
+        }
     }
 
     /// Fills new standbys, until the task is dropped.

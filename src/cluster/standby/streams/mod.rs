@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::frame::{Piece, Progress, StandbyFrame};
+use super::frame::{Piece, Progress, Shortage, StandbyFrame, WANTED_MAX};
 use super::location::Location;
 use crate::hash::ring_position;
 use crate::node_id::NodeId;
@@ -17,6 +17,8 @@ use crate::node_id::NodeId;
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 /// Time for which other nodes are preferred to one that stayed silent.
 const SILENT_PAUSE: Duration = Duration::from_secs(10);
+/// Time for which other nodes are preferred to one that had no room for a queue.
+const CRAMPED_PAUSE: Duration = Duration::from_secs(600);
 /// Unconfirmed bytes up to which a fill goes on.
 const FILL_WINDOW_BYTES: usize = 1 << 20;
 
@@ -61,7 +63,7 @@ impl CopiesStatus {
 pub struct StandbyStatus {
     /// The standby's id.
     pub id: NodeId,
-    /// `full`, `filling`, or `behind` if acknowledgements have gone on without it.
+    /// `full`, `filling`, `partial` if it had no room for some queues, or `behind` if acknowledgements have gone on without it.
     pub state: &'static str,
     /// Bytes of the log that it has not confirmed.
     pub lag_bytes: usize,
@@ -97,6 +99,11 @@ pub(super) struct Streams {
     /// This node is leaving, so nothing is acknowledged without its standbys.
     is_final: bool,
     needs_fill: bool,
+    /// The sessions whose queues the next supply must repeat.
+    unsupplied: BTreeSet<u64>,
+    /// The last batch of the latest supply; the maximum until it ends.
+    supplied_through: u64,
+    cramped: BTreeMap<NodeId, Instant>,
     refused: BTreeMap<NodeId, Instant>,
     shunned: BTreeMap<NodeId, Instant>,
     retiring: BTreeSet<(NodeId, u64)>,
@@ -117,6 +124,8 @@ struct Stream {
     /// The next piece for the current connection: the index of its batch, and its offset.
     next: (usize, usize),
     is_full: bool,
+    /// The standby has dropped messages for lack of room.
+    is_cut: bool,
     idle_ticks: u32,
     is_silent: bool,
 }
@@ -144,6 +153,9 @@ impl Streams {
             is_complete: false,
             is_final: false,
             needs_fill: false,
+            unsupplied: BTreeSet::new(),
+            supplied_through: 0,
+            cramped: BTreeMap::new(),
             refused: BTreeMap::new(),
             shunned: BTreeMap::new(),
             retiring: BTreeSet::new(),
@@ -158,9 +170,13 @@ impl Streams {
         }
         self.refused.retain(|_, until| now < *until);
         self.shunned.retain(|_, until| now < *until);
+        self.cramped.retain(|_, until| now < *until);
         self.retiring.retain(|retiring| reachable.contains(retiring));
         let mut lost = Vec::new();
         for (peer, stream) in &mut self.streams {
+            if stream.is_cut {
+                self.cramped.insert(*peer, now + CRAMPED_PAUSE);
+            }
             let oldest = stream.unconfirmed.front().map(|batch| batch.bytes.len());
             stream.idle_ticks = oldest.map_or(0, |_| stream.idle_ticks.saturating_add(1));
             if self.patience.silent_ticks <= stream.idle_ticks && !stream.is_silent {
@@ -188,7 +204,7 @@ impl Streams {
         }
         // A standby that is no longer the first choice stays until its successor has everything.
         self.is_complete =
-            wanted.iter().all(|(peer, _)| self.streams.get(peer).is_some_and(|it| self.covers(it)));
+            wanted.iter().all(|(peer, _)| self.streams.get(peer).is_some_and(|it| self.is_current(it)));
         let is_spare = |peer: &NodeId, stream: &Stream| {
             wanted.iter().all(|(wanted, _)| wanted != peer) && (self.is_complete || !stream.is_full)
         };
@@ -197,7 +213,8 @@ impl Streams {
         spare.into_iter().for_each(|peer| self.remove(peer));
     }
 
-    /// Chooses among the willing nodes: those that answer, then by zone, then by host, then the next on the ring.
+    /// Chooses among the willing nodes: those that answer, then those with room, then by zone, then by host, then the
+    /// next on the ring.
     fn choose(&self, reachable: &[(NodeId, u64)]) -> Vec<(NodeId, u64)> {
         let is_willing =
             |it: &(NodeId, u64)| !self.retiring.contains(it) && !self.refused.contains_key(&it.0);
@@ -209,6 +226,8 @@ impl Streams {
                 let holders = || chosen.iter().map(|(holder, _)| *holder);
                 (
                     self.shunned.contains_key(&peer),
+                    // Nothing is gained by replacing one node without room by another.
+                    self.cramped.get(&peer).map(|_| !self.streams.get(&peer).is_some_and(|it| it.is_full)),
                     self.copies_beside(peer, holders(), Location::shares_zone),
                     self.copies_beside(peer, holders(), Location::shares_host),
                     ring_position(peer).wrapping_sub(own),
@@ -301,6 +320,51 @@ impl Streams {
         stream.is_full |= progress.is_full;
     }
 
+    /// Handles the shortage of this incarnation of a peer.
+    pub(super) fn on_shortage(&mut self, peer: NodeId, life: u64, shortage: Shortage) {
+        let is_meant =
+            |it: &&mut Stream| (it.life, it.id, self.life) == (life, shortage.stream, shortage.life);
+        let Some(stream) = self.streams.get_mut(&peer).filter(is_meant) else { return };
+        stream.is_cut = shortage.is_cut;
+        self.has_lost |= shortage.is_cut;
+        if !shortage.is_cut {
+            self.cramped.remove(&peer);
+        } else if !self.is_supplying() {
+            // The standby asks again if a running supply does not bring these.
+            self.request_supply(shortage.wanted.into_iter().take(WANTED_MAX));
+        }
+    }
+
+    /// Notes that standbys lack queued messages of these sessions.
+    pub(super) fn request_supply(&mut self, sessions: impl IntoIterator<Item = u64>) {
+        for session in sessions {
+            self.unsupplied.insert(session);
+            (self.supplied_through, self.has_lost) = (u64::MAX, true);
+        }
+    }
+
+    /// Returns the sessions for the next supply. Call when the previous one is in the batches.
+    pub(super) fn next_supply(&mut self) -> BTreeSet<u64> {
+        if self.unsupplied.is_empty() {
+            self.supplied_through = self.supplied_through.min(self.last_batch);
+        }
+        std::mem::take(&mut self.unsupplied)
+    }
+
+    /// Whether a standby has still to confirm a supply.
+    pub(super) fn is_supplying(&self) -> bool {
+        self.streams.values().any(|stream| !self.is_supplied(stream))
+    }
+
+    fn is_supplied(&self, stream: &Stream) -> bool {
+        self.supplied_through <= self.through(stream)
+    }
+
+    /// Whether a supply may add more now; `None` if there is no standby.
+    pub(super) fn has_room_to_supply(&self) -> Option<bool> {
+        self.streams.values().map(|stream| stream.bytes < FILL_WINDOW_BYTES).min()
+    }
+
     /// Returns what the changes since the last call mean for the log.
     pub(super) fn settle(&mut self) -> Settled {
         let is_uncovered = std::mem::take(&mut self.has_lost) && std::mem::take(&mut self.is_covered);
@@ -321,6 +385,11 @@ impl Streams {
 
     /// Whether the standby has everything acknowledged, and acknowledgements wait for it.
     fn covers(&self, stream: &Stream) -> bool {
+        self.is_current(stream) && !stream.is_cut && self.is_supplied(stream)
+    }
+
+    /// Like [`Streams::covers`], but long queues may lack messages.
+    fn is_current(&self, stream: &Stream) -> bool {
         stream.is_full && !stream.is_silent && self.released <= self.through(stream)
     }
 
@@ -361,6 +430,8 @@ impl Streams {
     pub(super) fn status(&self) -> CopiesStatus {
         let state = |stream: &Stream| match () {
             () if self.covers(stream) => "full",
+            () if self.is_current(stream) && stream.is_cut => "partial",
+            () if self.is_current(stream) => "filling",
             () if stream.is_full || stream.is_silent => "behind",
             () => "filling",
         };

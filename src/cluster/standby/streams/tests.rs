@@ -55,6 +55,12 @@ impl Owner {
         self.report(peer, Progress { through, is_full: true, ..Progress::default() })
     }
 
+    fn report_shortage(&mut self, peer: usize, is_cut: bool, wanted: &[u64]) -> Settled {
+        let (stream, wanted) = (self.streams.streams[&self.peers[peer]].id, wanted.to_vec());
+        self.streams.on_shortage(self.peers[peer], LIFE, Shortage { life: LIFE, stream, is_cut, wanted });
+        self.streams.settle()
+    }
+
     fn standbys(&self) -> Vec<usize> {
         (0..self.peers.len()).filter(|peer| self.streams.has(self.peers[*peer])).collect()
     }
@@ -119,6 +125,40 @@ fn standby_is_replaced_if_it_is_lost_far_behind_or_out_of_room() {
         assert_eq!((owner.standbys(), owner.streams.status().present), (vec![1], 1));
         assert!(owner.streams.take_needs_fill());
     }
+}
+
+#[test]
+fn standby_with_a_cut_queue_stays_until_one_with_room_is_full() {
+    let mut owner = Owner::new(2);
+    owner.peers.truncate(2);
+    assert!(owner.report_shortage(0, true, &[]).is_uncovered);
+    assert_eq!((owner.streams.status().present, owner.streams.status().standbys[0].state), (1, "partial"));
+    owner.tick();
+    assert_eq!(owner.standbys(), [0, 1]);
+    owner.report_shortage(1, true, &[]);
+    owner.tick();
+    assert_eq!(owner.standbys(), [0], "the other has no room either");
+    owner.now += CRAMPED_PAUSE;
+    owner.tick();
+    owner.push(1);
+    assert_eq!(owner.confirm(1, 2).released, None, "acknowledgements still wait for the first");
+    owner.tick();
+    assert_eq!((owner.standbys(), owner.streams.status().present), (vec![1], 2));
+}
+
+#[test]
+fn copy_is_missing_until_the_last_batch_of_a_supply_is_confirmed() {
+    let mut owner = Owner::new(2);
+    owner.report_shortage(0, true, &[5]);
+    owner.report_shortage(0, true, &[6]);
+    assert_eq!(owner.streams.next_supply(), BTreeSet::from([5]));
+    owner.report_shortage(0, false, &[]);
+    owner.push(1);
+    assert_eq!(owner.confirm(0, 2), Settled { released: Some(2), ..Settled::default() });
+    owner.push(1);
+    assert!(owner.streams.next_supply().is_empty() && owner.streams.is_supplying());
+    assert_eq!((owner.streams.status().present, owner.streams.status().standbys[0].state), (1, "filling"));
+    assert!(owner.confirm(0, 3).is_covered && !owner.streams.is_supplying());
 }
 
 #[test]

@@ -88,6 +88,7 @@ impl Takeover {
                     self.refuse(now, from, request, Failure::Malformed, out);
                     return;
                 }
+                arrival.snapshot.finish_staging();
                 arrival.stage = Stage::Whole;
                 if let Some(claim) = self.claims.get_mut(&request) {
                     claim.waiting.remove(&from);

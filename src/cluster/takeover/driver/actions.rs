@@ -1,6 +1,7 @@
 //! Performs the actions of the takeover state machine.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
@@ -22,6 +23,8 @@ use crate::takeover::{Action, Arrived, Claimed, Failure, Older, Takeover, Takeov
 /// Maximum wait for a live peer to acknowledge a moved session's routes before the old node withdraws its
 /// own.
 const ROUTES_MAX: Duration = Duration::from_secs(30);
+/// Longest time for which the old node keeps a long queue until the standbys of the new one have it.
+const SUPPLY_MAX: Duration = Duration::from_secs(30);
 
 impl TakeoverDriver {
     pub(super) fn drive(&self, act: impl FnOnce(&mut Takeover, &mut Vec<Action>)) {
@@ -86,15 +89,16 @@ impl TakeoverDriver {
     /// Installs an arrived session, and confirms it once the peers have its routes and it is stored.
     fn install_session(&self, request: u64, client: ClientId, epoch: Stamp, arrived: Arrived) {
         debug!(%client, "session arrived");
+        let is_staged = arrived.iter().any(|(_, snapshot)| snapshot.staged().is_some());
+        let supplied_by = is_staged.then(|| now() + SUPPLY_MAX);
+        supplied_by.inspect(|until| self.takeover.lock().prolong_installation(request, *until));
         let installed = self
             .context
             .with_sessions(|sessions| sessions.install_session(now(), &client, epoch, arrived))
             .unwrap_or(Err(NotInstalled));
         let Some(this) = self.this.upgrade() else { return };
         let kept = move |driver: &Self| {
-            let said = move || {
-                this.drive(|takeover, out| takeover.on_installed(now(), request, false, out));
-            };
+            let said = move || this.confirm_session(request, supplied_by);
             driver.context.with_sessions(|sessions| sessions.when_kept(&client, Box::new(said)));
         };
         match installed {
@@ -106,6 +110,21 @@ impl TakeoverDriver {
                 takeover.on_installed(now(), request, true, out);
             }),
         }
+    }
+
+    /// Tells the old node to give the session up. A staged queue is first supplied to the standbys, until `supplied_by`.
+    fn confirm_session(&self, request: u64, supplied_by: Option<Instant>) {
+        match supplied_by.filter(|until| now() < *until && self.context.is_supplying.load(Ordering::Acquire))
+        {
+            Some(until) => self.unsupplied.lock().push((request, until)),
+            None => self.drive(|takeover, out| takeover.on_installed(now(), request, false, out)),
+        }
+    }
+
+    /// Confirms the sessions whose wait for the standbys has ended.
+    pub(super) fn confirm_supplied(&self) {
+        let waiting = std::mem::take(&mut *self.unsupplied.lock());
+        waiting.into_iter().for_each(|(request, until)| self.confirm_session(request, Some(until)));
     }
 
     /// Waits for the messages that peers other than the tail's sender have sent so far.

@@ -20,8 +20,8 @@ use super::pulse::Pulse;
 use super::session_registry::Start;
 use super::session_registry::driver::RegistryDriver;
 use super::sessions::Claimant;
-use super::{Claimed, Demand, OLD_MIN, Search, Takeover, Ticket};
-use crate::context::{Context, Wakeup};
+use super::{Claimed, Demand, MoveId, OLD_MIN, Search, Takeover, Ticket};
+use crate::context::{Context, DiskPacing, Wakeup};
 use crate::feature::{ControlWriter, Feature};
 use crate::frame::{ControlFrame, Kinds};
 use crate::link::handshake::Hello;
@@ -55,6 +55,8 @@ pub struct TakeoverDriver {
     claimants: Mutex<BTreeMap<Ticket, oneshot::Sender<Claimed>>>,
     /// The last time that a claim timed out waiting for a peer.
     unanswered_at: Mutex<Option<Instant>>,
+    /// The claims whose long queues are on their way to the standbys, each with the end of its wait.
+    unsupplied: Mutex<Vec<(u64, Instant)>>,
     /// Woken after each step of the state machine, which may have ended a departure.
     pub(crate) stepped: Wakeup,
 }
@@ -85,6 +87,7 @@ impl TakeoverDriver {
             pulse: Mutex::default(),
             claimants: Mutex::default(),
             unanswered_at: Mutex::default(),
+            unsupplied: Mutex::default(),
             stepped: Wakeup::default(),
         })
     }
@@ -243,6 +246,7 @@ impl TakeoverDriver {
 
     /// Ends the claims and departures whose time is up.
     pub(crate) fn on_tick(&self) {
+        self.confirm_supplied();
         if !self.takeover.lock().is_idle() {
             self.drive(|takeover, out| takeover.on_timeout(now(), out));
         }
@@ -425,7 +429,8 @@ impl TakeoverDriver {
 
     /// Starts disk reads for the spilled messages that this link's session transfers need next.
     fn read_missing(&self, link: &Link) {
-        for Missing { reading, session, places } in link.session_sender.take_missing() {
+        for Missing { reading, request, session, places } in link.session_sender.take_missing() {
+            self.takeover.lock().on_sending(now(), MoveId { to: link.peer, request });
             let Some(link) = self.context.links.get(link.peer) else { return };
             let supply = move |read| {
                 link.session_sender.supply(reading, read);
@@ -442,7 +447,15 @@ impl Feature for TakeoverDriver {
     }
 
     fn on_control(&self, link: &Link, _: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
-        self.on_frame(link.peer, SessionFrame::decode(kind, body)?);
+        let frame = SessionFrame::decode(kind, body)?;
+        let piece_of = if let SessionFrame::Piece { request, .. } = &frame { Some(*request) } else { None };
+        self.on_frame(link.peer, frame);
+        let (bytes_max, store) = (self.context.settings.copy_bytes_max, || self.context.queue_store());
+        if piece_of
+            .is_some_and(|request| self.takeover.lock().stage_arrival(link.peer, request, bytes_max, store))
+        {
+            link.state::<DiskPacing>().request();
+        }
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use super::{Inflight, Outbound, Pending, Spilled};
 use crate::codec::Qos;
 use crate::message::{MessageId, Step, Tag};
 use crate::session::changes::Change;
-use crate::session::history::Name;
+use crate::session::history::{History, Name};
 use crate::session::outbox::Outbox;
 use crate::session::settings::Settings;
 use crate::session::snapshot::{Joined, Place, Queued, Snapshot};
@@ -19,6 +19,14 @@ use crate::session::snapshot::{Joined, Place, Queued, Snapshot};
 pub(super) enum Waiting {
     Here(Pending),
     Spilled(Spilled),
+    /// A merged message that is still in the staged queue with this number.
+    Staged(u64, Spilled),
+}
+
+/// A message of the other session. Its compact id is set when it is merged.
+struct Incoming {
+    id: Option<MessageId>,
+    message: Waiting,
 }
 
 impl Outbound {
@@ -34,20 +42,27 @@ impl Outbound {
     ) -> Joined {
         let mut own = self.take_queue();
         let mut direct = own.split_off(own.len().saturating_sub(direct));
-        let Snapshot { inflight, queue, history, .. } = other;
+        let Snapshot { inflight, queue, spilled, staged, history, .. } = other;
         let there: BTreeSet<MessageId> = history.acknowledged().collect();
         let here = self.ids(own.iter().map(Waiting::name));
-        let is_here = |queued: &Queued| queued.id.is_some_and(|id| here.contains(&id));
+        let is_here = |id: Option<MessageId>| id.is_some_and(|id| here.contains(&id));
         let (mut joined, mut lost) = (Joined::default(), Vec::<Tag>::new());
         let copies = inflight.into_iter().filter_map(|entry| entry.copy).filter(|copy| {
-            let is_lost = copy.qos == Qos::ExactlyOnce && !is_here(copy);
+            let is_lost = copy.qos == Qos::ExactlyOnce && !is_here(copy.id);
             joined.left_out += usize::from(is_lost);
             if is_lost {
                 lost.push(copy.id.map_or(copy.message.tag(), MessageId::tag));
             }
             !is_lost
         });
-        let theirs: Vec<Queued> = copies.chain(queue).collect();
+        let mut theirs: Vec<Incoming> = copies.chain(queue).map(Incoming::of).collect();
+        if let Some(staged) = &staged {
+            let incoming = |it: Spilled| Incoming {
+                id: history.id(it.name),
+                message: Waiting::Staged(staged.number(), it),
+            };
+            theirs.extend(spilled.into_iter().map(incoming));
+        }
         joined.came = theirs.len();
         for tag in lost {
             [Step::Arrived, Step::SessionEnded].into_iter().for_each(|step| self.steps.note(tag, step));
@@ -68,8 +83,7 @@ impl Outbound {
         expected.retain(|id| !came.contains(id));
         (own, joined.added) = self.merge(own, theirs, is_here, place);
         if !late.is_empty() {
-            let is_known =
-                |queued: &Queued| is_here(queued) || queued.id.is_some_and(|id| came.contains(&id));
+            let is_known = |id: Option<MessageId>| is_here(id) || id.is_some_and(|id| came.contains(&id));
             (direct, _) = self.merge(direct, late, is_known, Place::Before);
         }
         joined.doubled = before - own.len() - direct.len();
@@ -120,6 +134,7 @@ impl Outbound {
                     Waiting::Here(pending) if pending.place == 0 => {
                         Change::Kept { place, copy: self.copy_of(pending), id: None }
                     }
+                    Waiting::Staged(queue, it) => Change::Transferred { from: (*queue, it.place), to: place },
                     Waiting::Here(_) | Waiting::Spilled(_) => {
                         Change::Moved { from: waiting.place(), to: place }
                     }
@@ -129,7 +144,7 @@ impl Outbound {
             }
             match waiting {
                 Waiting::Here(pending) => self.push_back(pending),
-                Waiting::Spilled(spilled) => self.spilled.push_back(spilled),
+                Waiting::Spilled(spilled) | Waiting::Staged(_, spilled) => self.spilled.push_back(spilled),
             }
         }
     }
@@ -151,8 +166,8 @@ impl Outbound {
     fn merge(
         &mut self,
         queue: VecDeque<Waiting>,
-        theirs: Vec<Queued>,
-        is_here: impl Fn(&Queued) -> bool,
+        theirs: Vec<Incoming>,
+        is_here: impl Fn(Option<MessageId>) -> bool,
         place: Place,
     ) -> (VecDeque<Waiting>, usize) {
         let own = Places::of(&queue);
@@ -161,25 +176,25 @@ impl Outbound {
             Place::Behind | Place::Last => queue.len(),
         };
         let mut latest_of: BTreeMap<usize, usize> = BTreeMap::new();
-        let mut incoming: Vec<(usize, Pending)> = Vec::new();
+        let mut incoming: Vec<(usize, Waiting)> = Vec::new();
         for queued in theirs {
             let name = queued.id.map_or(Name::default(), |id| self.history.name(id, false));
-            if is_here(&queued) {
+            if is_here(queued.id) {
                 // Messages that follow the duplicate in the other session follow it here too.
                 latest = own.find(name).map_or(latest, |at| latest.max(at + 1));
                 continue;
             }
             let Some(origin) = name.origin().filter(|_| place != Place::Last) else {
-                incoming.push((latest, Pending::of(queued, name)));
+                incoming.push((latest, queued.named(name)));
                 continue;
             };
             let (after, before) = own.around(name);
             let latest_of = latest_of.entry(origin).or_default();
             let at = latest.max(after).max(*latest_of).min(before);
             (latest, *latest_of) = (latest.max(at), at);
-            incoming.push((at, Pending::of(queued, name)));
+            incoming.push((at, queued.named(name)));
         }
-        incoming.iter().for_each(|(_, pending)| self.steps.note(pending.tag(&self.history), Step::Arrived));
+        incoming.iter().for_each(|(_, waiting)| self.steps.note(waiting.tag(&self.history), Step::Arrived));
         let added = incoming.len();
         if added == 0 {
             return (queue, 0);
@@ -189,18 +204,18 @@ impl Outbound {
         let mut merged = VecDeque::with_capacity(queue.len() + incoming.len());
         for (at, waiting) in queue.into_iter().enumerate() {
             while let Some((_, earlier)) = incoming.next_if(|(place, _)| *place <= at) {
-                merged.push_back(Waiting::Here(earlier));
+                merged.push_back(earlier);
             }
             merged.push_back(waiting);
         }
-        merged.extend(incoming.map(|(_, pending)| Waiting::Here(pending)));
+        merged.extend(incoming.map(|(_, waiting)| waiting));
         (merged, added)
     }
 }
 
 /// Splits off the messages that must stay behind a direct one. A message sent only to this node may be older
 /// than some of `theirs`; the newer ones of the same origin are returned first, the rest second.
-fn split_late(theirs: Vec<Queued>, came: &BTreeSet<MessageId>) -> (Vec<Queued>, Vec<Queued>) {
+fn split_late(theirs: Vec<Incoming>, came: &BTreeSet<MessageId>) -> (Vec<Incoming>, Vec<Incoming>) {
     if came.is_empty() {
         return (Vec::new(), theirs);
     }
@@ -214,11 +229,32 @@ fn split_late(theirs: Vec<Queued>, came: &BTreeSet<MessageId>) -> (Vec<Queued>, 
     theirs.into_iter().partition(|queued| queued.id.is_some_and(is_late))
 }
 
+impl Incoming {
+    fn of(queued: Queued) -> Self {
+        Self { id: queued.id, message: Waiting::Here(Pending::of(queued, Name::default())) }
+    }
+
+    fn named(mut self, name: Name) -> Waiting {
+        match &mut self.message {
+            Waiting::Here(pending) => pending.name = name,
+            Waiting::Spilled(spilled) | Waiting::Staged(_, spilled) => spilled.name = name,
+        }
+        self.message
+    }
+}
+
 impl Waiting {
+    fn tag(&self, history: &History) -> Tag {
+        match self {
+            Self::Here(pending) => pending.tag(history),
+            Self::Spilled(_) | Self::Staged(..) => history.tag(self.name()),
+        }
+    }
+
     fn name(&self) -> Name {
         match self {
             Self::Here(pending) => pending.name,
-            Self::Spilled(spilled) => spilled.name,
+            Self::Spilled(spilled) | Self::Staged(_, spilled) => spilled.name,
         }
     }
 
@@ -226,20 +262,21 @@ impl Waiting {
         match self {
             Self::Here(pending) => pending.place,
             Self::Spilled(spilled) => spilled.place,
+            Self::Staged(..) => 0,
         }
     }
 
     fn set_place(&mut self, place: u64) {
         match self {
             Self::Here(pending) => pending.place = place,
-            Self::Spilled(spilled) => spilled.place = place,
+            Self::Spilled(spilled) | Self::Staged(_, spilled) => spilled.place = place,
         }
     }
 
     fn gone(&self) -> Change {
         match self {
             Self::Here(pending) => pending.gone(),
-            Self::Spilled(Spilled { place, .. }) => Change::Forgotten { place: *place },
+            Self::Spilled(_) | Self::Staged(..) => Change::Forgotten { place: self.place() },
         }
     }
 }

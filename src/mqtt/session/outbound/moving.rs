@@ -128,6 +128,8 @@ impl Outbound {
                 }
             }
         }
+        // A staged queue is stored already.
+        self.journal.skip(self.spilled_through());
         // Positions from an earlier journal are no longer valid.
         self.queue.iter_mut().for_each(|pending| pending.place = 0);
         let queue = self.take_queue();

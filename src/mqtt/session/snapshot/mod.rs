@@ -5,6 +5,7 @@
 //! differ.
 
 mod record;
+mod staged;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ use super::history::{History, Name};
 use super::outbound::{Spilled, queued_bytes};
 use super::outbox::Outbox;
 use super::settings::Settings;
+use super::staging::StagedQueue;
 use super::will::Will;
 use super::{ClientId, Mountpoint, Session, Subscription};
 use crate::codec::{PacketId, Qos};
@@ -57,6 +59,8 @@ pub struct Snapshot {
     pub(super) spilled: VecDeque<Spilled>,
     /// The number under which that node's disk has the session.
     stored_as: u64,
+    /// The queue in this node's store that has the spilled messages, while they belong to no session.
+    pub(super) staged: Option<Arc<StagedQueue>>,
     /// The ids of recently acknowledged messages.
     pub(crate) history: History,
     /// Guards that keep these messages on the old node's disk until they are durable elsewhere or given up.
@@ -171,10 +175,11 @@ impl Snapshot {
         before - self.inflight.len() - self.queue.len()
     }
 
-    /// The ids of the messages in memory, sent or not.
+    /// The ids of the messages in memory, sent or not, and of the staged ones.
     pub fn message_ids(&self) -> impl Iterator<Item = MessageId> {
         let sent = self.inflight.iter().filter_map(|entry| entry.copy.as_ref());
-        sent.chain(&self.queue).filter_map(|copy| copy.id)
+        let staged = self.staged.iter().flat_map(|_| &self.spilled).filter_map(|it| self.history.id(it.name));
+        sent.chain(&self.queue).filter_map(|copy| copy.id).chain(staged)
     }
 
     /// Leaves out the messages that the receiver has, has delivered, or gets by another way. `is_known` is also told

@@ -1,9 +1,19 @@
 //! A standby's replica of another node's sessions, delayed messages and spools.
 
+mod gaps;
+mod long_queues;
+mod memory;
+mod queue;
+mod stored;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub use self::long_queues::{QueueSize, StoredInFlight};
+use self::memory::Memory;
+pub use self::queue::STUB_BYTES;
+use self::queue::{GapCause, Queue};
 use super::entry::{Later, Spooled, Stamp};
 use super::record::{CopyRecord, Record};
 use crate::codec::{PublishProperties, Qos};
@@ -14,7 +24,6 @@ use crate::topic::{SubscriptionFilter, TopicRef};
 
 /// Estimated memory of a session and of a list entry, without their texts and messages.
 const SESSION_BYTES: usize = size_of::<Session>() + 96;
-const DELIVERY_BYTES: usize = 2 * size_of::<Delivery>();
 const FILTER_BYTES: usize = 96;
 
 /// A batch breaks the format; names the faulty part. The replica is unusable afterwards.
@@ -34,6 +43,12 @@ pub struct Replica {
     taken: BTreeMap<u128, LogPosition>,
     fill: Fill,
     memory: Memory,
+    /// The sessions whose queues are on the disk or lack messages.
+    long: BTreeSet<u64>,
+    /// The long queues that may have unsent messages in memory.
+    grown: BTreeSet<u64>,
+    /// The long queues whose messages were dropped.
+    cut: BTreeSet<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,9 +59,15 @@ enum Fill {
     Done,
 }
 
-/// The estimated bytes of a replica. A message counts once, however many sessions have it.
-#[derive(Debug, Default)]
-struct Memory(usize);
+/// The state between the records of one batch.
+#[derive(Default)]
+struct Cursor {
+    messages: Vec<Arc<Message>>,
+    /// The session to which records apply, and the cause of the gaps that they announce.
+    selected: Option<(u64, GapCause)>,
+    /// The changed sessions whose queues are or were long.
+    long: BTreeSet<u64>,
+}
 
 #[derive(Debug, Default)]
 struct Session {
@@ -54,7 +75,7 @@ struct Session {
     /// Records of a snapshot by filter, in order. The flag marks an unfinished replay.
     filters: Vec<(Box<str>, bool, Box<[u8]>)>,
     unreleased: BTreeSet<u16>,
-    deliveries: BTreeMap<u64, Delivery>,
+    queue: Queue,
     /// The messages that were sent and have ended since the head was written.
     acknowledged: History,
 }
@@ -67,14 +88,6 @@ struct Head {
     /// The time from which the snapshot's deadlines count; `None` while the client is connected.
     away_since: Option<Instant>,
     snapshot: Box<[u8]>,
-}
-
-#[derive(Debug, Default)]
-struct Delivery {
-    /// `None` while the contents are awaited, and after the PUBREC.
-    copy: Option<Queued>,
-    packet: Option<u16>,
-    is_released: bool,
 }
 
 /// One session of a replica, ready to be installed.
@@ -113,7 +126,7 @@ impl Replica {
     /// The estimated memory in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.memory.0
+        self.memory.bytes
     }
 
     /// The number of sessions.
@@ -138,13 +151,14 @@ impl Replica {
     /// # Errors
     /// The batch is malformed.
     pub fn apply(&mut self, now: Instant, mut batch: &[u8]) -> Result<(), MalformedBatch> {
-        let (mut messages, mut selected) = (Vec::new(), None);
+        let mut cursor = Cursor::default();
         while !batch.is_empty() {
             let (record, rest) = postcard::take_from_bytes(batch).map_err(|_| MalformedBatch("record"))?;
-            self.apply_record(now, record, &mut messages, &mut selected)?;
+            self.apply_record(now, record, &mut cursor)?;
             batch = rest;
         }
-        messages.into_iter().for_each(|message| self.memory.release(&message));
+        cursor.messages.into_iter().for_each(|message| self.memory.release(&message));
+        cursor.long.into_iter().for_each(|number| self.classify(number));
         Ok(())
     }
 
@@ -152,8 +166,7 @@ impl Replica {
         &mut self,
         now: Instant,
         record: Record<'_>,
-        messages: &mut Vec<Arc<Message>>,
-        selected: &mut Option<u64>,
+        Cursor { messages, selected, long }: &mut Cursor,
     ) -> Result<(), MalformedBatch> {
         let at = |left_ms| now.checked_add(Duration::from_millis(left_ms));
         match record {
@@ -172,16 +185,16 @@ impl Replica {
                     tag: Tag::NONE,
                 }
                 .to_message();
-                self.memory.0 += message.bytes();
+                self.memory.bytes += message.bytes();
                 messages.push(message);
             }
-            Record::Session(number) => *selected = Some(number),
+            Record::Session(number) => *selected = Some((number, GapCause::Staged)),
             Record::Restated(_) if self.is_full() => *selected = None,
             Record::Begun(number) | Record::Restated(number) => {
                 self.end(number);
                 self.sessions.insert(number, Box::default());
-                self.memory.0 += SESSION_BYTES;
-                *selected = Some(number);
+                self.memory.bytes += SESSION_BYTES;
+                *selected = Some((number, GapCause::Fill));
             }
             Record::Ended(number) => self.end(number),
             Record::Delayed { serial, left_ms, message, author } => {
@@ -211,10 +224,11 @@ impl Replica {
             Record::FillBegun | Record::FillEnded => {}
             // A session that is not here yet will be restated.
             record => {
-                let Some(number) = *selected else { return Ok(()) };
+                let Some((number, cause)) = *selected else { return Ok(()) };
                 let Some(session) = self.sessions.get_mut(&number) else { return Ok(()) };
-                let is_new = session.head.is_none();
-                session.apply(now, record, messages, &mut self.memory)?;
+                let (is_new, was_long) = (session.head.is_none(), session.queue.is_long());
+                session.apply(now, record, messages, cause, &mut self.memory)?;
+                long.extend((was_long || session.queue.is_long()).then_some(number));
                 self.numbers
                     .extend(session.head.iter().filter(|_| is_new).map(|it| (it.client.clone(), number)));
             }
@@ -224,14 +238,15 @@ impl Replica {
 
     fn end(&mut self, number: u64) {
         let Some(session) = self.sessions.remove(&number) else { return };
-        let Session { head, filters, deliveries, .. } = *session;
-        self.memory.0 -= SESSION_BYTES;
+        let Session { head, filters, queue, .. } = *session;
+        self.memory.bytes -= SESSION_BYTES;
         if let Some(head) = head {
-            self.memory.0 -= head.bytes();
+            self.memory.bytes -= head.bytes();
             self.numbers.remove(&(head.client, number));
         }
-        self.memory.0 -= filters.iter().map(|(_, _, record)| filter_bytes(record)).sum::<usize>();
-        deliveries.into_values().for_each(|delivery| self.memory.end(delivery));
+        self.memory.bytes -= filters.iter().map(|(_, _, record)| filter_bytes(record)).sum::<usize>();
+        queue.end_all(&mut self.memory);
+        self.classify(number);
     }
 
     /// Takes everything but the sessions out.
@@ -262,6 +277,7 @@ impl Session {
         now: Instant,
         record: Record<'_>,
         messages: &[Arc<Message>],
+        cause: GapCause,
         memory: &mut Memory,
     ) -> Result<(), MalformedBatch> {
         match record {
@@ -272,50 +288,21 @@ impl Session {
                 };
                 let (clean_since, away_since) = (clean_since.map(Box::new), is_away.then_some(now));
                 let head = Head { client, epoch, clean_since, away_since, snapshot: snapshot.into() };
-                memory.0 += head.bytes();
-                memory.0 -= self.head.replace(head).map_or(0, |old| old.bytes());
+                memory.bytes += head.bytes();
+                memory.bytes -= self.head.replace(head).map_or(0, |old| old.bytes());
                 self.acknowledged = History::default();
             }
             Record::Kept { place, copy, packet } => {
-                let delivery = self.delivery(place, memory);
-                delivery.copy.replace(copy_of(&copy, messages)?).inspect(|old| memory.release(&old.message));
-                delivery.packet = packet;
+                self.queue.keep(place, copy_of(&copy, messages)?, packet, memory)
             }
-            Record::Awaited(place) => _ = self.delivery(place, memory),
-            Record::Supplied { place, copy } => {
-                let awaited =
-                    self.deliveries.get_mut(&place).filter(|it| it.copy.is_none() && !it.is_released);
-                if let Some(delivery) = awaited {
-                    delivery.copy = Some(copy_of(&copy, messages)?);
-                }
-            }
-            Record::Moved { from, to } => {
-                let moved = self.deliveries.remove(&from);
-                let displaced = moved.and_then(|delivery| self.deliveries.insert(to, delivery));
-                displaced.into_iter().for_each(|delivery| memory.end(delivery));
-            }
-            Record::Sent { place, packet } => {
-                self.deliveries.entry(place).and_modify(|delivery| delivery.packet = Some(packet));
-            }
+            Record::Awaited(place) => self.queue.expect(place, cause, memory),
+            Record::Supplied { place, copy } => self.queue.supply(place, copy_of(&copy, messages)?, memory),
+            Record::Moved { from, to } => self.queue.shift(from, to, memory),
+            Record::Sent { place, packet } => self.queue.on_sent(place, packet, memory),
             Record::Released { place, packet } => {
-                let delivery = self.delivery(place, memory);
-                (delivery.packet, delivery.is_released) = (Some(packet), true);
-                if let Some(copy) = delivery.copy.take() {
-                    self.acknowledged.note_all(copy.id);
-                    memory.release(&copy.message);
-                }
+                self.acknowledged.note_all(self.queue.release(place, packet, memory))
             }
-            Record::Gone(place) => {
-                if let Some(delivery) = self.deliveries.remove(&place) {
-                    // A copy that was never sent may have given way to its duplicate, which is still to be delivered.
-                    let sent = delivery.copy.as_ref().filter(|_| delivery.packet.is_some());
-                    self.acknowledged.note_all(sent.and_then(|copy| copy.id));
-                    memory.end(delivery);
-                }
-                if self.deliveries.is_empty() {
-                    self.deliveries = BTreeMap::new(); // An emptied map keeps its last node.
-                }
-            }
+            Record::Gone(place) => self.acknowledged.note_all(self.queue.end(place, memory)),
             Record::Filter { filter, is_replay, record } => {
                 self.set_filter(filter, is_replay, record, memory)
             }
@@ -326,21 +313,14 @@ impl Session {
         Ok(())
     }
 
-    fn delivery(&mut self, place: u64, memory: &mut Memory) -> &mut Delivery {
-        self.deliveries.entry(place).or_insert_with(|| {
-            memory.0 += DELIVERY_BYTES;
-            Delivery::default()
-        })
-    }
-
     fn set_filter(&mut self, filter: &str, is_replay: bool, record: &[u8], memory: &mut Memory) {
         let found =
             self.filters.binary_search_by(|(known, kind, _)| (&**known, *kind).cmp(&(filter, is_replay)));
         if let Ok(at) = found {
-            memory.0 -= filter_bytes(&self.filters.remove(at).2);
+            memory.bytes -= filter_bytes(&self.filters.remove(at).2);
         }
         if !record.is_empty() {
-            memory.0 += filter_bytes(record);
+            memory.bytes += filter_bytes(record);
             // Most sessions have one or two subscriptions.
             if self.filters.len() < 4 {
                 self.filters.reserve_exact(1);
@@ -360,18 +340,14 @@ impl Session {
         let passed = now.saturating_duration_since(head.away_since.unwrap_or(heard_at));
         snapshot.ends_in = snapshot.lasts().map(|left| left.saturating_sub(passed));
         snapshot.will.iter_mut().for_each(|(_, left)| *left = left.saturating_sub(passed));
+        if 0 < self.queue.missing() {
+            // A stored window also names pending messages. A merge would drop the owner's copies of the missing ones.
+            snapshot.history = History::default();
+        }
         snapshot.widen_dedup_window();
         snapshot.add_acknowledged(&self.acknowledged);
         self.unreleased.into_iter().try_for_each(|packet| snapshot.add_unreleased(packet)).map_err(wrong)?;
-        for Delivery { copy, packet, is_released } in self.deliveries.into_values() {
-            match packet {
-                Some(packet) if copy.is_some() || is_released => {
-                    snapshot.add_unacknowledged(packet, copy).map_err(wrong)?;
-                }
-                // A message without contents is one that the owner could not read.
-                _ => snapshot.queue.extend(copy),
-            }
-        }
+        self.queue.add_to(&mut snapshot).map_err(wrong)?;
         let (epoch, clean_since) = (stamp_of(head.epoch), head.clean_since.map(|since| stamp_of(*since)));
         Ok(SessionCopy { client: head.client, epoch, clean_since, snapshot })
     }
@@ -380,20 +356,6 @@ impl Session {
 impl Head {
     fn bytes(&self) -> usize {
         self.client.as_str().len() + self.snapshot.len()
-    }
-}
-
-impl Memory {
-    /// Accounts for a reference to a message that is about to be dropped.
-    fn release(&mut self, message: &Arc<Message>) {
-        if Arc::strong_count(message) == 1 {
-            self.0 -= message.bytes();
-        }
-    }
-
-    fn end(&mut self, delivery: Delivery) {
-        self.0 -= DELIVERY_BYTES;
-        delivery.copy.inspect(|copy| self.release(&copy.message));
     }
 }
 

@@ -1,0 +1,41 @@
+//! Prepares the long queues of a replica for its adoption.
+
+use std::time::Duration;
+
+use flockmq_mqtt::session::DiskState;
+use flockmq_mqtt::session_log::{Replica, StoredInFlight};
+use flockmq_runtime::warn;
+use tokio::sync::oneshot;
+
+use super::replicas::SPILL_STEP_BYTES;
+use crate::context::Context;
+use crate::standby::StandbyHost;
+
+/// Longest wait for one read. A failing disk must not keep the other sessions from their clients.
+const READ_MAX: Duration = Duration::from_secs(10);
+
+/// Leaves the unsent messages of long queues on the disk, and those in flight in memory. Returns at once if the replica
+/// has no long queue.
+pub(super) async fn prepare(context: &Context, host: &dyn StandbyHost, replica: &mut Replica) {
+    let Some(store) = context.queue_store() else { return };
+    while store.disk_state().has_room() && 0 < replica.spill_long(&store, SPILL_STEP_BYTES) {
+        tokio::task::yield_now().await;
+        if store.disk_state() == DiskState::Behind {
+            context.await_disk().await;
+        }
+    }
+    let read = |StoredInFlight { session, queue, places }| {
+        let (tell, told) = oneshot::channel();
+        host.read_staged(queue, places, Box::new(move |copies| _ = tell.send(copies)));
+        (session, told)
+    };
+    for (session, told) in replica.stored_in_flight().into_iter().map(read).collect::<Vec<_>>() {
+        let Ok(Ok(copies)) = tokio::time::timeout(READ_MAX, told).await else {
+            warn!(
+                "the disk does not answer: unacknowledged messages of adopted sessions will be sent as new ones"
+            );
+            return;
+        };
+        replica.on_read(session, copies);
+    }
+}

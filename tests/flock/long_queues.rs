@@ -1,0 +1,233 @@
+//! A queue beyond `sessions.max_copy_bytes` goes to the standby's disk, and never costs other sessions their copies.
+
+use std::ops::Range;
+
+use serde_json::Value;
+
+use crate::drain::drain;
+use crate::durable::SmallDisk;
+use crate::standbys::{destroy, wait_copies, with_copies};
+use crate::support::flock::Flock;
+use crate::support::mqtt::{Client, Options, Version};
+use crate::support::node::{Node, Spec};
+use crate::support::{PATIENCE, http, skip, wait_until, wire};
+
+/// A queue of this many messages is three times the limit.
+const LONG: u32 = 60;
+const PAYLOAD: usize = 50_000;
+const COPY_BYTES_MAX: u32 = 1_000_000;
+
+fn with_little_memory(spec: &mut Spec) {
+    with_copies(spec, 2);
+    spec.auth_lines += &format!("max_copy_bytes = {COPY_BYTES_MAX}\n[mqtt]\nmax_queue_bytes = \"64MiB\"\n");
+    // On a busy machine, no standby is to be skipped and no claim given up.
+    spec.cluster_lines = "forward_timeout = \"2s\"\nsession_timeout = \"8s\"\n".to_owned();
+}
+
+/// Starts nodes of which the first `disks` have a data directory.
+fn start(nodes: usize, disks: usize) -> Flock {
+    let flock = Flock::start_with(nodes, |node, spec| {
+        with_little_memory(spec);
+        spec.in_memory = disks <= node;
+    });
+    wait_copies(&flock, 0..nodes, 2);
+    flock
+}
+
+fn connect(node: &Node, name: &str) -> Client {
+    Client::connect(node.mqtt(), &Options::new(Version::V5, name).persistent())
+}
+
+/// Creates an offline session with these messages.
+fn leave_queue(node: &Node, name: &str, numbers: Range<u32>) {
+    let mut client = connect(node, name);
+    client.subscribe(&format!("{name}/#"), 2);
+    client.disconnect();
+    wait_metric(node, "flockmq_connections", |count| count == 0.0);
+    publish(node, name, numbers);
+}
+
+fn payload(number: u32) -> Vec<u8> {
+    number.to_be_bytes().repeat(PAYLOAD / 4)
+}
+
+fn publish(node: &Node, name: &str, numbers: Range<u32>) {
+    let mut publisher = Client::connect(node.mqtt(), &Options::new(Version::V5, "publisher"));
+    numbers.for_each(|number| publisher.publish(&format!("{name}/data"), &payload(number), 2));
+    publisher.disconnect();
+}
+
+/// Resumes a session, and checks that it has exactly these messages, in order.
+#[track_caller]
+fn check_queue(node: &Node, name: &str, numbers: Range<u32>) {
+    let mut client = connect(node, name);
+    assert!(client.session_present);
+    for number in numbers {
+        let found = client.message(PATIENCE).unwrap_or_else(|| panic!("{number} is missing")).payload;
+        assert!(found == payload(number), "{:?} in place of {number}", found.get(..4));
+    }
+    let end = format!("{name}/end");
+    client.publish(&end, b"", 1);
+    assert_eq!(client.messages_before(&end).len(), 0);
+    // The first round trip completes the exchanges at QoS 2.
+    client.ping();
+    client.ping();
+    client.disconnect();
+}
+
+#[track_caller]
+fn wait_metric(node: &Node, name: &str, is_right: impl Fn(f64) -> bool) {
+    wait_until(name, PATIENCE, || node.metric(name), |now| is_right(*now));
+}
+
+/// Waits until one of these nodes has a whole long queue on its disk, and returns that node.
+#[track_caller]
+fn wait_spilled(flock: &Flock, nodes: &[usize]) -> usize {
+    let has_it = |node: &usize| {
+        f64::from(LONG) * PAYLOAD as f64 <= flock.nodes[*node].metric("flockmq_replica_disk_bytes")
+    };
+    let found = wait_until(
+        "a standby has the queue on its disk",
+        PATIENCE,
+        || nodes.iter().copied().find(has_it),
+        Option::is_some,
+    );
+    found.expect("it was waited for")
+}
+
+#[track_caller]
+fn wait_partial(owner: &Node) {
+    let json = |path| -> Value {
+        serde_json::from_str(&http::get(owner.http(), path).expect("an answer").body).expect("JSON")
+    };
+    let state = || json("/api/v1/cluster")["copies"]["standbys"][0]["state"].clone();
+    wait_until("the standby lacks a queue", PATIENCE, state, |state| state == "partial");
+    assert_eq!(json("/health/ready")["below_copies"], true);
+}
+
+#[test]
+fn long_queue_outlives_its_node_and_its_adopter_on_their_standbys_disks() {
+    let mut flock = start(3, 3);
+    leave_queue(&flock.nodes[0], "device", 0..1);
+    leave_queue(&flock.nodes[0], "archive", 0..LONG);
+    let adopter = wait_spilled(&flock, &[1, 2]);
+    let last = 3 - adopter;
+    wait_metric(&flock.nodes[adopter], "flockmq_replica_bytes", |bytes| bytes < 2.0 * PAYLOAD as f64);
+    wait_copies(&flock, [0], 2);
+    destroy(&mut flock, 0);
+    wait_metric(&flock.nodes[adopter], "flockmq_adopted_sessions_total", |count| count == 2.0);
+    assert!(flock.nodes[adopter].metric("flockmq_queued_memory_bytes") < 2.0 * PAYLOAD as f64);
+    publish(&flock.nodes[last], "archive", LONG..LONG + 2);
+    wait_spilled(&flock, &[last]);
+    wait_copies(&flock, [adopter], 2);
+    destroy(&mut flock, adopter);
+    wait_metric(&flock.nodes[last], "flockmq_adopted_sessions_total", |count| count == 2.0);
+    check_queue(&flock.nodes[last], "archive", 0..LONG + 2);
+    check_queue(&flock.nodes[last], "device", 0..1);
+}
+
+#[test]
+fn adopted_long_queue_keeps_its_deliveries_in_flight_across_a_restart() {
+    let mut flock = start(2, 2);
+    leave_queue(&flock.nodes[0], "archive", 0..LONG);
+    wait_spilled(&flock, &[1]);
+    let first_packet = |node: &Node| {
+        let mut client = connect(node, "archive");
+        let packet = client.next_packet(PATIENCE).expect("the first message");
+        assert_eq!(packet.kind(), wire::PUBLISH);
+        client.die();
+        wait_metric(node, "flockmq_connections", |count| count == 0.0);
+        packet.body
+    };
+    let sent = first_packet(&flock.nodes[0]);
+    wait_copies(&flock, [0], 2);
+    destroy(&mut flock, 0);
+    let adopter = &mut flock.nodes[1];
+    wait_metric(adopter, "flockmq_adopted_sessions_total", |count| count == 1.0);
+    adopter.kill();
+    adopter.restart();
+    adopter.wait_ready();
+    assert!(first_packet(adopter) == sent, "the message has another Packet Identifier");
+    check_queue(adopter, "archive", 0..LONG);
+}
+
+#[test]
+fn standby_without_a_disk_drops_only_the_longest_queue_and_its_owner_brings_it_back() {
+    let mut flock = start(2, 1);
+    leave_queue(&flock.nodes[0], "device", 0..1);
+    leave_queue(&flock.nodes[0], "archive", 0..LONG);
+    wait_partial(&flock.nodes[0]);
+    assert!(0.0 < flock.nodes[1].metric("flockmq_replica_dropped_messages_total"));
+    flock.nodes[0].kill();
+    wait_metric(&flock.nodes[1], "flockmq_adopted_sessions_total", |count| count == 2.0);
+    check_queue(&flock.nodes[1], "device", 0..1);
+    flock.nodes[0].restart();
+    flock.nodes[0].wait_ready();
+    flock.wait_converged(2);
+    // Each session ends up where its client was last.
+    flock.nodes.iter().for_each(|node| wait_metric(node, "flockmq_sessions", |count| count == 1.0));
+    check_queue(&flock.nodes[0], "archive", 0..LONG);
+    check_queue(&flock.nodes[1], "device", 0..0);
+    wait_copies(&flock, [0], 2);
+}
+
+#[test]
+fn standby_gets_a_long_queue_again_when_its_full_disk_has_room() {
+    let mut flock = Flock::empty();
+    let directory = flock.directory().join("node2");
+    let Some(_disk) = SmallDisk::mount(&directory, "64m") else { return skip("mounting needs root") };
+    let specs = ["node1", "node2"].map(Spec::new);
+    let seeds = Vec::from_iter(specs.iter().map(Spec::mesh_address));
+    for mut spec in specs {
+        with_little_memory(&mut spec);
+        flock.spawn(Spec { seeds: seeds.clone(), ..spec });
+    }
+    flock.nodes.iter_mut().for_each(Node::wait_ready);
+    wait_copies(&flock, 0..2, 2);
+    // The file leaves less than the reserve, which is a quarter of the disk.
+    let filler = directory.join("filler");
+    std::fs::write(&filler, vec![1; 49 << 20]).expect("the disk has room for it");
+    leave_queue(&flock.nodes[0], "archive", 0..LONG);
+    wait_partial(&flock.nodes[0]);
+    wait_metric(&flock.nodes[1], "flockmq_replica_disk_bytes", |bytes| bytes == 0.0);
+    std::fs::remove_file(filler).expect("the file is there");
+    wait_copies(&flock, [0], 2);
+    destroy(&mut flock, 0);
+    wait_metric(&flock.nodes[1], "flockmq_adopted_sessions_total", |count| count == 1.0);
+    check_queue(&flock.nodes[1], "archive", 0..LONG);
+}
+
+#[test]
+fn drained_long_queue_arrives_on_the_disk_and_gets_its_copy() {
+    let mut flock = start(3, 3);
+    leave_queue(&flock.nodes[0], "archive", 0..LONG);
+    let drained = drain(&flock.nodes[0], "30");
+    assert!(drained.status.success(), "{drained:?}");
+    flock.nodes[0].wait_exit();
+    let heir = if flock.nodes[1].metric("flockmq_sessions") == 1.0 { 1 } else { 2 };
+    assert_eq!(flock.nodes[heir].metric("flockmq_queued_memory_bytes"), 0.0);
+    let last = wait_spilled(&flock, &[3 - heir]);
+    wait_copies(&flock, [heir], 2);
+    destroy(&mut flock, heir);
+    wait_metric(&flock.nodes[last], "flockmq_sessions", |count| count == 1.0);
+    check_queue(&flock.nodes[last], "archive", 0..LONG);
+}
+
+#[test]
+fn long_queue_is_handed_back_to_a_paused_node_and_copied_again() {
+    let mut flock = start(2, 2);
+    leave_queue(&flock.nodes[0], "archive", 0..LONG);
+    wait_copies(&flock, [0], 2);
+    flock.nodes[0].pause();
+    wait_metric(&flock.nodes[1], "flockmq_adopted_sessions_total", |count| count == 1.0);
+    publish(&flock.nodes[1], "archive", LONG..2 * LONG);
+    flock.nodes[0].resume();
+    wait_metric(&flock.nodes[1], "flockmq_sessions", |count| count == 0.0);
+    let first_half = f64::from(LONG) * PAYLOAD as f64;
+    assert!(flock.nodes[0].metric("flockmq_queued_memory_bytes") < 1.5 * first_half);
+    wait_metric(&flock.nodes[1], "flockmq_replica_disk_bytes", |bytes| 2.0 * first_half <= bytes);
+    wait_copies(&flock, [0], 2);
+    destroy(&mut flock, 0);
+    wait_metric(&flock.nodes[1], "flockmq_adopted_sessions_total", |count| count == 2.0);
+    check_queue(&flock.nodes[1], "archive", 0..2 * LONG);
+}

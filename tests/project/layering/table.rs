@@ -247,7 +247,10 @@ pub(crate) const TABLE: &[Row] = &[
         &[
             only("compat", &["DotOf"]),
             all("session_log"),
-            only("session", &["ClientId", "Mountpoint", "Snapshot"]),
+            only(
+                "session",
+                &["Change", "ClientId", "DiskState", "Mountpoint", "QueueStore", "ReadCopy", "Snapshot"],
+            ),
             all("message"),
             all("topic"),
             all("tls"),
@@ -261,7 +264,19 @@ pub(crate) const TABLE: &[Row] = &[
         "storage",
         &[
             all("session_log"),
-            only("session", &["Absent", "Change", "ClientId", "Queued", "ReadCopy", "Snapshot"]),
+            only(
+                "session",
+                &[
+                    "Absent",
+                    "Change",
+                    "ClientId",
+                    "DiskState",
+                    "QueueStore",
+                    "Queued",
+                    "ReadCopy",
+                    "Snapshot",
+                ],
+            ),
             all("message"),
             all("topic"),
             all("log_position"),
@@ -273,7 +288,14 @@ pub(crate) const TABLE: &[Row] = &[
     row("compat", &[all("session"), all("message"), all("log_position")], false),
     row(
         "session_log",
-        &[all("session"), all("message"), all("topic"), all("codec"), all("log_position")],
+        &[
+            all("session"),
+            all("message"),
+            all("topic"),
+            all("codec"),
+            all("log_position"),
+            all("seeded_bugs"),
+        ],
         false,
     ),
     row("session", &[all("message"), all("topic"), all("codec"), all("seeded_bugs")], false),

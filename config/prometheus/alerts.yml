@@ -75,7 +75,7 @@ groups:
           summary: >-
             The sessions of {{ $labels.instance }} have fewer copies than sessions.copies.
           remedy: >-
-            Start or add a node, or raise sessions.max_copy_bytes on the peers.
+            Start or add a node, or give the peers room on their disks or a higher sessions.max_copy_bytes.
 
       - alert: FlockmqNodeForgotten
         expr: flockmq_cluster_forgotten == 1

@@ -216,7 +216,9 @@ fn drained_long_queue_arrives_on_the_disk_and_gets_its_copy() {
 #[test]
 fn long_queue_is_handed_back_to_a_paused_node_and_copied_again() {
     let mut flock = start(2, 2);
-    leave_queue(&flock.nodes[0], "archive", 0..LONG);
+    leave_queue(&flock.nodes[0], "archive", 0..0);
+    publish(&flock.nodes[1], "archive", 0..LONG);
+    wait_spilled(&flock, &[1]);
     wait_copies(&flock, [0], 2);
     flock.nodes[0].pause();
     wait_metric(&flock.nodes[1], "flockmq_adopted_sessions_total", |count| count == 1.0);

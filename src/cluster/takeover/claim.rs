@@ -2,7 +2,6 @@
 
 mod arriving;
 mod rivals;
-mod staging;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

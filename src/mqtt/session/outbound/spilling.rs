@@ -91,20 +91,26 @@ impl Outbound {
             page.add(pending.place, pending.bytes() + ENTRY_BYTES);
             page.here.push((pending.place, self.copy_of(pending)));
         };
-        sent.for_each(|pending| add(&mut page, pending));
+        let first =
+            self.queue.front().map(|it| it.place).or_else(|| self.spilled.iter().next().map(|it| it.place));
+        let is_in_front = |pending: &&Pending| first.is_none_or(|first| pending.place < first);
+        sent.clone().filter(is_in_front).for_each(|pending| add(&mut page, pending));
         for pending in queued {
             if bytes_max <= page.bytes {
-                return page;
+                break;
             }
             add(&mut page, pending);
         }
         for spilled in self.spilled.after(after) {
             if bytes_max <= page.bytes {
-                return page;
+                break;
             }
             page.add(spilled.place, spilled.bytes() + ENTRY_BYTES);
             page.on_disk.push(spilled.place);
         }
+        // A stream's replay overtakes the queue. Its positions must not carry the page past queued messages.
+        let last = if page.bytes < bytes_max { u64::MAX } else { page.through };
+        sent.filter(|it| !is_in_front(it) && it.place <= last).for_each(|pending| add(&mut page, pending));
         page
     }
 

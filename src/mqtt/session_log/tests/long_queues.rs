@@ -146,6 +146,22 @@ fn dropped_messages_do_not_count_as_acknowledged() {
     assert_eq!(adopt(&mut replica).acknowledged().count(), 0);
 }
 
+#[test]
+fn pages_have_every_message_once_wherever_a_delivery_in_flight_stands() {
+    for sent in 1..=4 {
+        let mut snapshot = Snapshot::default();
+        snapshot.add_unacknowledged(1, Some(copy(sent))).unwrap();
+        (1..=4).filter(|place| *place != sent).for_each(|place| snapshot.add_spilled(place, 9, None, None));
+        let mut session = Session::from_snapshot(head(1, None).client, snapshot, &Arc::default());
+        session.resume_changes(&[sent]);
+        let pages =
+            std::iter::successors(Some(session.page(0, 1)), |page| Some(session.page(page.through, 1)));
+        let places =
+            pages.take(5).flat_map(|page| page.here.into_iter().map(|(place, _)| place).chain(page.on_disk));
+        assert_eq!(Vec::from_iter(places), [1, 2, 3, 4]);
+    }
+}
+
 proptest! {
     #[test]
     fn replica_equals_its_owner_whenever_queues_were_spilled_or_cut(

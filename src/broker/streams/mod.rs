@@ -118,7 +118,7 @@ impl Streams {
         Some(Arc::new(ConfiguredStream::new(settings, retention, feed)))
     }
 
-    /// The size of a stream with `max_bytes = "auto"`. A node that takes the stream over has all of it in memory for a moment.
+    /// The size of a stream with `max_bytes = "auto"`. A node that takes the stream over may hold all of it in memory.
     fn auto_bytes(&self) -> usize {
         let totals = self.clients.settings();
         let own = totals.queue_memory_max / if self.context.disk().is_some() { 1 } else { 4 };

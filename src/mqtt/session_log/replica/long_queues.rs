@@ -85,7 +85,7 @@ impl Replica {
         total
     }
 
-    /// Drops a session's unsent messages and all that it has on the disk, and returns their number.
+    /// Drops a session's messages in memory and on the disk, and returns their number.
     pub fn cut(&mut self, session: u64) -> usize {
         let count = self.sessions.get_mut(&session).map_or(0, |it| it.queue.cut(&mut self.memory));
         self.classify(session);

@@ -169,9 +169,9 @@ impl Queue {
         (places.len(), before - self.bytes)
     }
 
-    /// Drops the unsent messages and all that are on the disk. Returns their number.
+    /// Drops the messages in memory and on the disk. Returns their number.
     pub(super) fn cut(&mut self, memory: &mut Memory) -> usize {
-        let places = self.oldest(usize::MAX, false);
+        let places = self.oldest(usize::MAX, true);
         let count = places.len() + self.stored().map_or(0, StoredQueue::len);
         for place in &places {
             self.evict(*place, memory).inspect(|copy| memory.release(&copy.message));

@@ -24,6 +24,7 @@ use super::journals::{Certain, all_certain, write_again};
 use super::keys::{Keys, TABLE_BYTES_MAX};
 use super::record::number_of;
 use super::reserve::Reserve;
+use super::sweep::Sweeper;
 
 pub(super) const STORE_DIRECTORY: &str = "store";
 pub(super) const MARK_FILE: &str = "last-commit";
@@ -64,6 +65,8 @@ pub struct Disk {
 }
 
 pub(super) struct Opened {
+    /// Dropped first, because a sweep uses the database.
+    pub(super) sweeper: Sweeper,
     pub(super) database: Database,
     pub(super) keys: Keys,
     pub(super) workers: usize,
@@ -239,6 +242,12 @@ impl Engine for Disk {
         outcome
     }
 
+    fn on_discarded(&mut self, bytes: u64) {
+        if let Some(opened) = &mut self.opened {
+            opened.sweeper.on_discarded(bytes);
+        }
+    }
+
     fn tend(&mut self) -> Condition {
         self.look_after_room().unwrap_or_default()
     }
@@ -314,7 +323,7 @@ impl Opened {
         if workers == 0 && SEALED_MAX < keys.pending().0 {
             keys.flush(&database)?;
         }
-        Ok(Self { database, keys, workers })
+        Ok(Self { sweeper: Sweeper::default(), database, keys, workers })
     }
 
     /// Flushes the memtable to a table.

@@ -59,6 +59,9 @@ pub trait Engine: Send {
     /// values.
     fn commit(&mut self, batch: &Batch, sync: bool) -> Result<(), EngineError>;
 
+    /// Notes that old entries of this size are deleted, at the latest by the next commit.
+    fn on_discarded(&mut self, _bytes: u64) {}
+
     /// Runs a maintenance step and returns the store's status. Call it after each commit and periodically.
     fn tend(&mut self) -> Condition {
         Condition::default()

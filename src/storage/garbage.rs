@@ -70,7 +70,7 @@ impl Disk {
     fn give_back(&mut self, room: Room) -> Result<bool, EngineError> {
         let (is_short, removed) = (self.garbage.is_short, self.garbage.bytes);
         let store = self.data_dir.join(STORE_DIRECTORY);
-        let Opened { database, keys, workers } = self.opened()?;
+        let Opened { sweeper, database, keys, workers } = self.opened()?;
         match (keys.has_large_memtable(0 < *workers), *workers) {
             (true, 0) => keys.flush(database)?,
             (true, _) => keys.begin_flush()?,
@@ -78,6 +78,7 @@ impl Disk {
         }
         let is_compacting = keys.is_compacting();
         if room.missing(true) == 0 && !is_compacting {
+            sweeper.tend(database, keys, room)?;
             return Ok(false);
         }
         keys.delete_old_tables(database)?;

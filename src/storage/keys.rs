@@ -186,6 +186,11 @@ impl Keys {
         Ok(())
     }
 
+    /// The keyspace that has all keys; `None` during a compaction.
+    pub(super) fn sole_keyspace(&self) -> Option<&Keyspace> {
+        self.next.is_none().then_some(&self.keyspace)
+    }
+
     pub(super) fn is_compacting(&self) -> bool {
         self.next.is_some()
     }

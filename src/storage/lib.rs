@@ -34,6 +34,7 @@ mod seed;
 mod settings;
 mod staging;
 mod store;
+mod sweep;
 #[cfg(test)]
 mod tests;
 #[cfg(unix)]

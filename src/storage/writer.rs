@@ -71,6 +71,7 @@ impl Writer {
     pub fn run(mut self) {
         loop {
             let is_closed = self.collect();
+            self.engine.on_discarded(self.store.take_discarded());
             self.write();
             if is_closed && (self.is_failing || self.store.open.lock().writes.is_empty()) {
                 return;

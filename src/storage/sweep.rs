@@ -1,0 +1,109 @@
+//! Frees the space of old entries on a disk that is not full.
+//!
+//! A stream writes ascending keys and deletes the lowest ones much later. fjall moves its new tables down without a merge,
+//! so the deletions never meet their entries. A *sweep* merges all tables, on a thread of its own.
+
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use fjall::{Database, Keyspace};
+use flockmq_runtime::warn;
+
+use super::engine::EngineError;
+use super::keys::Keys;
+use super::reserve::Room;
+
+/// The fewest discarded bytes that are worth a sweep.
+const DISCARDED_MIN: u64 = 128 << 20;
+/// The pause between the looks at a flush, and their largest number. A flush never ends if fjall's threads have failed.
+const FLUSH_PAUSE: Duration = Duration::from_millis(10);
+const FLUSH_LOOKS_MAX: usize = 3_000;
+
+/// The sweeps of one open database. Dropping it waits for the one that runs.
+#[derive(Default)]
+pub(super) struct Sweeper {
+    /// The bytes that were discarded since the last sweep began.
+    discarded: u64,
+    /// The size of the tables after the last sweep. A sweep is due at half of it, which bounds the rewriting.
+    kept: u64,
+    running: Option<JoinHandle<()>>,
+}
+
+impl Sweeper {
+    pub(super) fn on_discarded(&mut self, bytes: u64) {
+        self.discarded += bytes;
+    }
+
+    /// Deletes the tables that a finished sweep has replaced, and starts the next one when it is due and fits the disk.
+    pub(super) fn tend(&mut self, database: &Database, keys: &Keys, room: Room) -> Result<(), EngineError> {
+        if self.running.take_if(|thread| thread.is_finished()).is_some() {
+            self.kept = keys.table_bytes();
+            keys.delete_old_tables(database)?;
+        }
+        let is_due = self.running.is_none() && DISCARDED_MIN.max(self.kept / 2) <= self.discarded;
+        if !is_due || room.free < keys.table_bytes() + 2 * room.reserve {
+            return Ok(());
+        }
+        let Some(keyspace) = keys.sole_keyspace().cloned() else { return Ok(()) };
+        keys.begin_flush()?;
+        let started = thread::Builder::new().name("store-sweep".to_owned()).spawn(move || sweep(&keyspace));
+        self.running = Some(started?);
+        self.discarded = 0;
+        Ok(())
+    }
+}
+
+impl Drop for Sweeper {
+    fn drop(&mut self) {
+        if let Some(thread) = self.running.take() {
+            _ = thread.join(); // The panic hook has reported a failure.
+        }
+    }
+}
+
+/// Merges all tables, once the newest deletions are in one.
+fn sweep(keyspace: &Keyspace) {
+    for _ in (0..FLUSH_LOOKS_MAX).take_while(|_| 0 < keyspace.sealed_memtable_count()) {
+        thread::sleep(FLUSH_PAUSE);
+    }
+    if let Err(error) = keyspace.major_compact() {
+        warn!(%error, "the disk space of old messages cannot be reclaimed yet");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch::Batch;
+    use crate::disk::{Disk, Opened};
+    use crate::engine::Engine as _;
+
+    #[test]
+    fn a_sweep_frees_discarded_entries_and_keeps_the_others() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut disk = Disk::open(directory.path()).unwrap();
+        let value: Vec<u8> =
+            (0..4_096_u32).flat_map(|it| it.wrapping_mul(0x9E37_79B9).to_be_bytes()).collect();
+        let (mut written, mut removed) = (Batch::default(), Batch::default());
+        (0..100).for_each(|number| written.put(vec![b'b', number], value.clone()));
+        (0..99).for_each(|number| removed.remove(vec![b'b', number]));
+        disk.commit(&written, true).unwrap();
+        disk.opened().unwrap().write_table();
+        disk.commit(&removed, true).unwrap();
+
+        let mut bytes_after = |discarded: u64, free: u64| {
+            disk.on_discarded(discarded);
+            let Opened { sweeper, database, keys, .. } = disk.opened().unwrap();
+            sweeper.tend(database, keys, Room { free, file: 0, reserve: 0 }).unwrap();
+            if let Some(thread) = sweeper.running.take() {
+                thread.join().unwrap();
+            }
+            keys.table_bytes()
+        };
+        assert!(1_000_000 < bytes_after(DISCARDED_MIN - 1, 1 << 30), "no sweep is due");
+        assert!(1_000_000 < bytes_after(1, 1_000), "a sweep does not fit");
+        assert!(bytes_after(0, 1 << 30) < 100_000);
+        disk.close();
+        assert_eq!([98, 99].map(|number| disk.get(&[b'b', number]).unwrap()), [None, Some(value)]);
+    }
+}

@@ -33,6 +33,11 @@ pub trait Host {
         Vec::new()
     }
 
+    /// Whether the address is one of this machine.
+    fn has_address(&self, address: IpAddr) -> bool {
+        address.is_loopback()
+    }
+
     /// The machine's name, with which the Client Identifier of a bridge begins.
     fn name(&self) -> String {
         let name = self.read(Path::new("/proc/sys/kernel/hostname"));
@@ -68,6 +73,10 @@ impl Host for ThisHost {
 
     fn has_ipv6(&self) -> bool {
         TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok()
+    }
+
+    fn has_address(&self, address: IpAddr) -> bool {
+        address.is_loopback() || if_addrs::get_if_addrs().into_iter().flatten().any(|it| it.ip() == address)
     }
 
     fn interface(&self, name: &str) -> Vec<IpAddr> {

@@ -8,6 +8,7 @@ mod addresses;
 mod bridge;
 mod bridge_topics;
 mod certificates;
+mod cluster;
 mod contents;
 pub(crate) mod database;
 mod draft;

@@ -7,8 +7,8 @@ use super::launch::{Launch, Version};
 use super::lines::{ImportError, Line, Note, Options, Weight};
 use super::unsupported;
 
-/// Most listeners, most plugins and most bridges. Each is compared with the others.
-const PARTS_MAX: usize = 1_000;
+/// Most listeners, most plugins, most bridges and most nodes. Each is compared with the others.
+pub(super) const PARTS_MAX: usize = 1_000;
 
 /// The options of the whole broker.
 pub(super) const GENERAL: &str = "allow_duplicate_messages clientid_prefixes connection_messages global_max_clients \
@@ -103,6 +103,8 @@ pub(super) struct Setup {
     pub(super) general: Options,
     pub(super) plugins: Vec<Plugin>,
     pub(super) connections: Vec<Connection>,
+    /// The lines that only mosquitto-cluster knows, in their order.
+    pub(super) cluster: Vec<Line>,
     pub(super) notes: Vec<Note>,
 }
 
@@ -116,11 +118,13 @@ struct Cursor {
 impl Setup {
     pub(super) fn new(file: &Path, lines: &[Line], launch: &Launch) -> Result<Self, ImportError> {
         let is_new = lines.iter().any(|line| is_among(SINCE_2_1, &line.option));
-        let version = launch.version.unwrap_or(Version::V2_0_21);
+        // mosquitto itself refuses the options of its fork, so an installed version says nothing about such a file.
+        let is_fork = lines.iter().any(|line| unsupported::is_of_cluster(&line.option));
+        let version = if is_fork { Version::V1_6 } else { launch.version.unwrap_or(Version::V2_0_21) };
         let version = if is_new { version.max(Version::V2_1) } else { version };
         let listeners = vec![Listener::new(Line::implied(file, "listener", ""), 1883, None)];
-        let (general, plugins, connections, notes) = Default::default();
-        let mut setup = Self { version, listeners, general, plugins, connections, notes };
+        let (general, plugins, connections, cluster, notes) = Default::default();
+        let mut setup = Self { version, listeners, general, plugins, connections, cluster, notes };
         let mut cursors: BTreeMap<&Path, Cursor> = BTreeMap::new();
         for line in lines {
             setup.take(line, cursors.entry(&line.file).or_default())?;
@@ -220,6 +224,7 @@ impl Setup {
                 self.notes
                     .push(line.note(Weight::Remark, "mosquitto ignores this before the first listener"));
             }
+            _ if unsupported::is_of_cluster(option) => self.cluster.push(line.clone()),
             _ if is_of_listener => listener.options.set(option, line),
             _ if is_among(SECURITY, option) || is_among(GENERAL, option) => self.general.set(option, line),
             _ => self.notes.extend(unsupported::explain(line)?),
@@ -234,6 +239,8 @@ impl Setup {
         };
         if !(Version::V1_6..Version::V2_2).contains(&version) {
             note("version", Weight::Missing, &format!("the defaults of mosquitto {version} are not known"));
+        } else if !self.cluster.is_empty() {
+            note("version", Weight::Remark, &format!("mosquitto-cluster is read as mosquitto {version}"));
         } else if launch.version != Some(version) {
             let text =
                 format!("the defaults of mosquitto {version} are assumed; --mosquitto-version names another");

@@ -13,7 +13,7 @@ use super::launch::Launch;
 use super::lines::{self, ImportError, Note, Weight};
 use super::listener::Carried;
 use super::setup::Setup;
-use super::{access, addresses, general};
+use super::{access, addresses, cluster, general};
 
 /// The choices that mosquitto's files do not make.
 #[derive(Clone, Copy, Debug)]
@@ -101,6 +101,7 @@ impl Import {
             None => database.with_file_name("flockmq"),
         });
         write(&mut draft, &setup, launch, target.http)?;
+        cluster::write(&mut draft, &setup)?;
         let bridges = bridge::write_all(&mut draft, &setup)?;
         let Draft { mut notes, files, text, .. } = draft;
         notes.sort_cold_by(|a, b| (&a.place, &a.text).cmp(&(&b.place, &b.text)));

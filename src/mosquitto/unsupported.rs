@@ -70,6 +70,28 @@ pub(super) fn is_of_bridge(option: &str) -> bool {
     BRIDGE.contains(&option) || ["bridge_", "remote_", "local_"].iter().any(|it| option.starts_with(it))
 }
 
+/// Whether only mosquitto-cluster knows the option.
+pub(super) fn is_of_cluster(option: &str) -> bool {
+    matches!(option, "node_name" | "node_address" | "enable_cluster_session")
+        || cluster_remark(option).is_some()
+}
+
+/// The reason that a flock does not need an option of mosquitto-cluster.
+pub(super) fn cluster_remark(option: &str) -> Option<&'static str> {
+    Some(match option {
+        "node_keepalive" => "nodes notice a silent peer after cluster.dead_after",
+        "cluster_retain_delay" => "every node has all retained messages, so no subscriber waits for them",
+        "node_remote_username"
+        | "node_remote_password"
+        | "node_remote_clientid"
+        | "node_identity"
+        | "node_psk" => "nodes admit each other by cluster.secret_file",
+        "node_cafile" | "node_capath" | "node_certfile" | "node_keyfile" | "node_insecure"
+        | "node_tls_version" => "cluster.secret_file encrypts the links; for certificates see [cluster.tls]",
+        _ => return None,
+    })
+}
+
 /// The note for an option without a counterpart; `None` if a node does what the line says.
 pub(super) fn explain(line: &Line) -> Result<Option<Note>, ImportError> {
     let option = line.option.as_str();

@@ -74,7 +74,7 @@ impl Fixture {
     }
 }
 
-fn identity() -> Identity {
+pub(crate) fn identity() -> Identity {
     Identity {
         id: "000000000000000000000000000000ab".parse::<NodeId>().unwrap(),
         incarnation: 7,

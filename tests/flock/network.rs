@@ -90,12 +90,20 @@ impl Network {
             self.nft(&format!("add set bridge flock {set} {{ type ifname . ifname ; }}"))?;
             self.nft(&format!("add rule bridge flock forward {condition}iifname . oifname @{set} drop"))?;
         }
-        self.enter()
+        Self::enter(bridge)
     }
 
-    /// Moves the calling thread, and what it starts, into the bridge's namespace.
-    fn enter(&self) -> Result<(), String> {
-        let path = format!("/run/netns/{}", self.name);
+    /// Runs `action` in a node's namespace. Its sockets and processes stay there.
+    pub(crate) fn inside<T>(&self, node: usize, action: impl FnOnce() -> T) -> T {
+        Self::enter(&self.namespace(node)).expect("the namespace exists");
+        let result = action();
+        Self::enter(&self.name).expect("the namespace exists");
+        result
+    }
+
+    /// Moves the calling thread, and what it starts, into a namespace.
+    fn enter(namespace: &str) -> Result<(), String> {
+        let path = format!("/run/netns/{namespace}");
         let file = std::fs::File::open(&path).map_err(|error| format!("{path}: {error}"))?;
         move_into_link_name_space(std::os::fd::AsFd::as_fd(&file), Some(LinkNameSpaceType::Network))
             .map_err(|error| format!("{path}: {error}"))

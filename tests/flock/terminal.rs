@@ -100,7 +100,7 @@ impl Terminal {
         fs::read_to_string(self.path(file)).expect("the file is there")
     }
 
-    fn output(&self, command: &str) -> Output {
+    pub(crate) fn output(&self, command: &str) -> Output {
         let mut bash = Command::new("timeout");
         bash.args(["120", "bash"]).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = self.shell(bash, command).spawn().expect("bash starts");

@@ -1,9 +1,11 @@
 //! The project agrees with itself: imports point down, and the pages match the code.
 
+mod alarms;
 mod guarantees;
 mod layering;
 mod library;
 mod markdown_links;
 mod pages;
+mod reference;
 mod spec_coverage;
 mod walks;

@@ -10,6 +10,8 @@ mod history;
 mod reports;
 mod sampler;
 mod series;
+#[cfg(test)]
+mod tests;
 mod whereabouts;
 
 use std::collections::{BTreeMap, VecDeque};

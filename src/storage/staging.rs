@@ -25,6 +25,10 @@ impl QueueStore for Store {
         self.push(Write::Ended { session });
     }
 
+    fn on_removed(&self, bytes: usize) {
+        self.on_discarded(bytes as u64);
+    }
+
     fn disk_state(&self) -> DiskState {
         match () {
             () if self.is_full() => DiskState::Full,
@@ -67,9 +71,9 @@ mod tests {
             }
             .to_message()
         };
-        let (store, mut writer, _) = open();
+        let (first, mut writer, _) = open();
         let (empty, mut snapshot) = (disk.len(), Snapshot::of_session([10, 10_000].map(message)));
-        snapshot.stage(&(store as Arc<dyn QueueStore>), usize::MAX);
+        snapshot.stage(&(Arc::clone(&first) as Arc<dyn QueueStore>), usize::MAX);
         writer.write();
         assert_eq!(disk.len(), empty + 3);
 
@@ -77,5 +81,7 @@ mod tests {
         assert!(recovered.sessions.is_empty() && snapshot.staged().unwrap().number() < store.new_session());
         writer.write();
         assert_eq!(disk.len(), empty);
+        drop(snapshot);
+        assert!(10_000 < first.take_discarded(), "a dropped queue counts towards the next sweep");
     }
 }

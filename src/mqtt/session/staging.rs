@@ -5,7 +5,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use super::changes::Change;
 
@@ -19,6 +19,9 @@ pub trait QueueStore: Send + Sync {
 
     /// Deletes everything under this number.
     fn delete_queue(&self, number: u64);
+
+    /// Reports the size of removed messages, so that the store frees their space.
+    fn on_removed(&self, _bytes: usize) {}
 
     /// Whether more messages can be written now.
     fn disk_state(&self) -> DiskState;
@@ -50,6 +53,8 @@ pub struct StagedQueue {
     store: Arc<dyn QueueStore>,
     number: u64,
     is_claimed: AtomicBool,
+    /// The size of the messages that were added and not removed.
+    bytes: AtomicUsize,
 }
 
 impl StagedQueue {
@@ -65,7 +70,7 @@ impl StagedQueue {
     /// Takes over the stored queue of a session that is being merged into another.
     #[must_use]
     pub fn of_session(store: Arc<dyn QueueStore>, number: u64) -> Self {
-        Self { store, number, is_claimed: AtomicBool::new(false) }
+        Self { store, number, is_claimed: AtomicBool::new(false), bytes: AtomicUsize::new(0) }
     }
 
     /// The session number under which the store has the messages.
@@ -81,6 +86,19 @@ impl StagedQueue {
         self.number
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn on_added(&self, bytes: usize) {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn on_removed(&self, bytes: usize) {
+        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.store.on_removed(bytes);
+    }
+
     pub(crate) fn write(&self, changes: Vec<Change>) {
         if !changes.is_empty() {
             self.store.write_queue(self.number, changes);
@@ -92,6 +110,7 @@ impl Drop for StagedQueue {
     fn drop(&mut self) {
         if !*self.is_claimed.get_mut() {
             self.store.delete_queue(self.number);
+            self.store.on_removed(self.bytes());
         }
     }
 }

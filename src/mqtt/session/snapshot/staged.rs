@@ -48,6 +48,7 @@ impl Snapshot {
             changes.push(Change::Kept { place, copy, id: None });
         }
         staged.write(changes);
+        staged.on_added(bytes);
         bytes
     }
 }

@@ -14,7 +14,6 @@ pub(super) struct StoredQueue {
     staged: StagedQueue,
     stubs: BTreeMap<u64, Stub>,
     sources: Vec<Source>,
-    bytes: usize,
     /// The changes since the last [`StoredQueue::flush`].
     changes: Vec<Change>,
 }
@@ -38,7 +37,7 @@ struct Source {
 impl StoredQueue {
     pub(super) fn new(store: &Arc<dyn QueueStore>) -> Self {
         let (stubs, sources, changes) = Default::default();
-        Self { staged: StagedQueue::new(store), stubs, sources, bytes: 0, changes }
+        Self { staged: StagedQueue::new(store), stubs, sources, changes }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -47,7 +46,7 @@ impl StoredQueue {
 
     /// The size of the messages.
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.staged.bytes()
     }
 
     pub(super) fn number(&self) -> u64 {
@@ -72,7 +71,7 @@ impl StoredQueue {
             self.sources.len() - 1
         });
         let [source, bytes] = [source, copy.bytes()].map(|it| u32::try_from(it).unwrap_or(u32::MAX));
-        self.bytes += bytes as usize;
+        self.staged.on_added(bytes as usize);
         self.stubs.insert(place, Stub { seq: copy.id.map_or(0, |id| id.seq), source, bytes });
         self.changes.push(Change::Kept { place: staged_place(place), copy, id: None });
     }
@@ -80,7 +79,7 @@ impl StoredQueue {
     /// Removes a message if it is here, and returns its id.
     pub(super) fn remove(&mut self, place: u64) -> Option<MessageId> {
         let stub = self.stubs.remove(&place)?;
-        self.bytes -= stub.bytes as usize;
+        self.staged.on_removed(stub.bytes as usize);
         self.changes.push(Change::Forgotten { place: staged_place(place) });
         self.sources.get(stub.source as usize)?.id(stub.seq)
     }

@@ -1,6 +1,6 @@
 //! Encodes sessions for a backup while their clients go on. A long queue is read in pages.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use flockmq_mqtt::session::{Absent, Change, Page, Queued, ReadCopy, Snapshot};
@@ -44,6 +44,8 @@ struct QueueReader {
     through: u64,
     last: u64,
     stream: Option<StreamPasses>,
+    /// The positions that were saved as in flight. A message from a stream may have overtaken queued ones.
+    inflight: BTreeSet<u64>,
 }
 
 /// The reading of a running stream, of which only segments are saved. A message moves to the end of the queue when it is
@@ -106,13 +108,14 @@ impl SessionReader {
                 )
             })
         });
-        let Some((mut head, changes, deadlines, queue)) = taken else { return Ok(()) };
+        let Some((mut head, changes, deadlines, mut queue)) = taken else { return Ok(()) };
         let mut inflight = Vec::new();
         for change in changes {
             match change {
                 Change::Subscribed(subscription) => head.subscriptions.push(subscription),
                 Change::Taken(id) => head.add_unreleased(id.get()).map_err(|error| error.to_string())?,
-                Change::Kept { copy, id: Some(id), .. } if !is_later(&self.cuts, &copy) => {
+                Change::Kept { place, copy, id: Some(id) } if !is_later(&self.cuts, &copy) => {
+                    queue.inflight.insert(place);
                     inflight.push((id.get(), Some(SavedCopy::of(at, &copy))));
                 }
                 Change::Released { id, .. } => inflight.push((id.get(), None)),
@@ -163,6 +166,7 @@ impl QueueReader {
                     through: first.saturating_sub(1),
                     last,
                     stream,
+                    inflight: BTreeSet::new(),
                 }
             }
             _ => Self {
@@ -172,6 +176,7 @@ impl QueueReader {
                 through: 0,
                 last: 0,
                 stream: None,
+                inflight: BTreeSet::new(),
             },
         }
     }
@@ -195,7 +200,7 @@ impl QueueReader {
         };
         let before = std::mem::replace(&mut self.through, if bytes == 0 { last } else { through });
         let copies = here.into_iter().map(|(place, copy)| (place, Ok(copy))).chain(stored);
-        for (place, copy) in copies.filter(|(place, _)| *place <= last) {
+        for (place, copy) in copies.filter(|(place, _)| *place <= last && !self.inflight.contains(place)) {
             match copy {
                 Ok(copy) if self.stream.is_some() && envelope::time_of(copy.message.payload()).is_some() => {
                     if self.stream.is_some_and(|it| place <= it.first_end) {

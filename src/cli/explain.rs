@@ -62,6 +62,8 @@ struct Answer {
     forgotten: bool,
     #[serde(default)]
     bridges: Vec<String>,
+    #[serde(default)]
+    streams: Vec<String>,
     published_as: Option<String>,
     rewritten: bool,
     refused: Option<String>,
@@ -262,8 +264,8 @@ impl Flock {
         let clients = count(rows.iter().filter(|row| row.is_got()).map(|row| (&row.node, &row.client)));
         let nodes = count(rows.iter().filter(|row| row.is_got()).map(|row| &row.node));
         let everywhere = if self.unknown().is_empty() { "on any node" } else { "on the nodes that answer" };
-        let bridges = &self.first.bridges;
-        let nobody = if bridges.is_empty() { "nobody" } else { "no client" };
+        let (bridges, streams) = (&self.first.bridges, &self.first.streams);
+        let nobody = if bridges.is_empty() && streams.is_empty() { "nobody" } else { "no client" };
         let mut text = match clients {
             0 if rows.is_empty() => format!("{nobody} {everywhere} would get it: no subscription matches"),
             0 => format!("{nobody} {everywhere} would get it"),
@@ -280,6 +282,9 @@ impl Flock {
         if !bridges.is_empty() {
             text +=
                 &format!("; bridges that would get it unless their `when` is false: {}", bridges.join(", "));
+        }
+        if !streams.is_empty() {
+            text += &format!("; streams that would store it for their readers: {}", streams.join(", "));
         }
         text
     }

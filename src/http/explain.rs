@@ -32,6 +32,9 @@ struct Answer {
     /// This node's bridges whose `source` matches. Their `when` is not evaluated. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     bridges: Vec<String>,
+    /// This node's streams whose `source` matches. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    streams: Vec<String>,
     #[serde(flatten)]
     explanation: Explanation,
 }
@@ -74,7 +77,8 @@ async fn explain(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Res
     let forgotten = state.cluster.as_ref().is_some_and(|cluster| cluster.membership().is_forgotten());
     let topic = explanation.published_as.as_deref();
     let bridges = topic.map(|topic| state.broker.workers().bridges_for(topic)).unwrap_or_default();
-    Json(Answer { id, name, forgotten, bridges, explanation }).into_response()
+    let streams = topic.map(|topic| state.broker.streams().storing(topic)).unwrap_or_default();
+    Json(Answer { id, name, forgotten, bridges, streams, explanation }).into_response()
 }
 
 fn question(query: &str) -> Result<Question, Refusal> {

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use configured::{ConfiguredStream, PeerRequests, StreamTable};
 use feed::Feed;
-use flockmq_mqtt::topic::TopicFilter;
+use flockmq_mqtt::topic::{TopicFilter, TopicRef};
 use flockmq_runtime::error;
 use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::workers::Bridge;
@@ -124,6 +124,15 @@ impl Streams {
         let own = totals.queue_memory_max / if self.context.disk().is_some() { 1 } else { 4 };
         let is_copied = self.context.cluster.is_some() && 1 < totals.copies;
         own.min(if is_copied { totals.copy_bytes_max / 4 } else { own }).max(AUTO_BYTES_MIN)
+    }
+
+    /// The names of the streams that would store a message with this topic.
+    #[must_use]
+    pub fn storing(&self, topic: &str) -> Vec<String> {
+        let Ok(topic) = TopicRef::parse(topic) else { return Vec::new() };
+        let streams = self.table.all.load();
+        let matching = streams.iter().filter(|it| it.settings.source.matches(topic));
+        matching.map(|it| it.settings.name.clone()).collect()
     }
 
     /// Lists the streams that this node has in its configuration or keeps, by name.

@@ -30,6 +30,8 @@ fn any_node_lists_and_purges_a_stream() {
         assert!(table.contains(cell), "{cell} in {table}");
     }
     assert_eq!(json(other, "/api/v1/bridges")["bridges"], json!([]));
+    let explained = command(other, &["explain", HALL, "--json"]);
+    assert!(explained.contains("store it for their readers: climate"), "{explained}");
     for (name, expected) in
         [("messages", 5.0), ("readers", 2.0), ("stored_total", 5.0), ("replayed_total", 10.0)]
     {

@@ -128,6 +128,25 @@ fn a_connected_reader_goes_on_when_the_streams_node_is_lost_with_its_disk() {
 }
 
 #[test]
+fn a_stream_beyond_the_memory_for_copies_is_adopted_from_the_standbys_disk() {
+    let mut flock = start_with(2, |_, spec| {
+        (spec.in_memory, spec.cluster_lines) = (false, "forward_timeout = '2s'\n".to_owned());
+        spec.auth_lines += "max_bytes = '64MiB'\n[sessions]\nmax_copy_bytes = '1MiB'\n";
+    });
+    wait_copies(&flock, 0..2, 2);
+    let [owner, standby] = from_owner(&flock);
+    publish_padded(&flock.nodes[owner], 0..100, 30_000);
+    let on_disk = || flock.nodes[standby].metric("flockmq_replica_disk_bytes");
+    wait_until("the stream is on the standby's disk", PATIENCE, on_disk, |bytes| 3e6 <= *bytes);
+    wait_copies(&flock, [owner], 2);
+    destroy(&mut flock, owner);
+    let adopter = &flock.nodes[standby];
+    wait_until("the adoption", PATIENCE, || adopter.metric("flockmq_adoptions_total"), |count| 0.0 < *count);
+    publish(adopter, 100..101);
+    expect(&mut reader(adopter, "earliest"), 0..101);
+}
+
+#[test]
 fn the_adopter_of_a_readers_session_has_its_position() {
     let mut flock = start_with_standbys(true);
     let [owner, second, third] = from_owner(&flock);

@@ -1,16 +1,17 @@
 //! The replay of retained messages to new subscriptions: at the client's own pace, in turns of bounded work.
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as Slot;
-use std::collections::{BTreeMap, BTreeSet};
+use std::hash::BuildHasher as _;
 use std::sync::Arc;
 use std::time::Instant;
 
 use flockmq_auth::Rights;
 use flockmq_cluster::{NodeId, Stamp};
 use flockmq_mqtt::codec::Qos;
-use flockmq_mqtt::message::{Body, ReadAhead, StoredMessage};
+use flockmq_mqtt::message::{Body, Message, ReadAhead, StoredMessage};
 use flockmq_mqtt::session::{Change, Outbox, Outstanding, Session, Subscription};
-use flockmq_mqtt::topic::{Step, SubscriptionFilter, TopicFilter, TopicName, TopicRef};
+use flockmq_mqtt::topic::{Step, SubscriptionFilter, TopicFilter, TopicName};
 
 use super::client::Wire;
 use super::readers::Readers;
@@ -48,8 +49,8 @@ pub(crate) struct Replay {
     fetch: Option<SharedFetch>,
     /// The cursor in the fetched messages, set once the local ones are done.
     fetched: Option<Fetching>,
-    /// The topics whose retained messages have come from a stream.
-    streamed: BTreeSet<TopicName>,
+    /// The [`payload_hash`] of the last retained message of each topic that has come from a stream.
+    streamed: BTreeMap<TopicName, u64>,
 }
 
 /// The last fetched topic that was processed.
@@ -117,7 +118,7 @@ impl Replay {
             next: None,
             fetch,
             fetched: None,
-            streamed: BTreeSet::new(),
+            streamed: BTreeMap::new(),
         }
     }
 
@@ -168,7 +169,7 @@ impl Replay {
             // sent.
             let is_newest = store.stamp(topic).is_none_or(|here| here < stamp);
             let is_wanted =
-                is_newest && !self.streamed.contains(topic) && !is_withheld(rights, topic.as_ref());
+                is_newest && !is_streamed(&self.streamed, message) && !is_withheld(rights, topic.as_ref());
             if is_wanted {
                 let ids = self.subscription_id.as_slice();
                 if !session.deliver_retained(now, message, self.qos_max, ids, out) {
@@ -221,10 +222,10 @@ impl Replays {
         self.pending.is_empty() && self.readers.is_empty()
     }
 
-    /// Leaves a topic out of a subscription's replay, because a stream has sent its retained message.
-    pub(crate) fn leave_out(&mut self, filter: &SubscriptionFilter, topic: TopicRef<'_>) {
+    /// Leaves a retained message out of a subscription's replay, because a stream has sent it.
+    pub(crate) fn leave_out(&mut self, filter: &SubscriptionFilter, topic: TopicName, hash: u64) {
         if let Some(replay) = self.pending.get_mut(filter).filter(|it| it.streamed.len() < STREAMED_MAX) {
-            replay.streamed.insert(topic.into());
+            replay.streamed.insert(topic, hash);
         }
     }
 
@@ -356,7 +357,7 @@ impl Replays {
                     Step::End => break None,
                 };
                 is_first = false;
-                if is_withheld(self.rights.as_deref(), topic.as_ref()) || replay.streamed.contains(topic) {
+                if is_withheld(self.rights.as_deref(), topic.as_ref()) {
                     continue;
                 }
                 if replay.had_live(stored, || store.stamp(topic), self.lost_version) {
@@ -392,6 +393,9 @@ impl Replays {
                         }
                     }
                 };
+                if is_streamed(&replay.streamed, message) {
+                    continue;
+                }
                 let ids = replay.subscription_id.as_slice();
                 if !session.deliver_retained(now, message, replay.qos_max, ids, out) {
                     self.pause = Pause::Room(qos);
@@ -447,4 +451,13 @@ impl Replays {
 fn waking(wire: &Arc<dyn Wire>) -> Box<dyn FnOnce() + Send> {
     let wire = Arc::clone(wire);
     Box::new(move || wire.wake())
+}
+
+/// The mark by which a topic's retained message is known among its stored ones.
+pub(crate) fn payload_hash(payload: &[u8]) -> u64 {
+    foldhash::quality::FixedState::default().hash_one(payload)
+}
+
+fn is_streamed(streamed: &BTreeMap<TopicName, u64>, message: &Message) -> bool {
+    streamed.get(message.topic()).is_some_and(|hash| *hash == payload_hash(message.payload()))
 }

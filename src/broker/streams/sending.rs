@@ -13,7 +13,7 @@ use super::index::digest;
 use super::segment::{Record, Segment};
 use super::settings::Retention;
 use crate::clients::readers::{Reader, ReaderKind, ReaderName};
-use crate::clients::{ClientState, is_withheld};
+use crate::clients::{ClientState, is_withheld, payload_hash};
 
 /// The pending output at which a reader stops. A slow client therefore costs little, and live messages find room.
 const OUTBOX_BYTES_MAX: usize = 32 << 10;
@@ -81,7 +81,7 @@ impl<'a> Sending<'a> {
     ) -> Option<Sent> {
         let ClientState { replays: Some(replays), session, outbox, rights, .. } = state else { return None };
         let Subscription { options, id, .. } = session.subscription(&self.name.subscription)?;
-        let (reader, from) = (replays.readers.get_mut(&self.name.key)?, segment.extent);
+        let ((reader, deferred), from) = (replays.readers.with_deferred(&self.name.key)?, segment.extent);
         let (began_us, is_past) = (reader.cursor.began_us, self.name.kind != ReaderKind::Follow);
         let stands_for_retained = is_past && options.retain_handling != RetainHandling::DoNotSend;
         let mut sent = Sent {
@@ -89,7 +89,7 @@ impl<'a> Sending<'a> {
             missed: reader.cursor.reach(if is_past { from.first.min(self.end) } else { from.first }),
             stop: Stop::End,
         };
-        let (mut properties, mut retained) = (Vec::new(), Vec::<TopicName>::new());
+        let (mut properties, mut retained) = (Vec::new(), Vec::<(TopicName, u64)>::new());
         let unreadable = segment.consume(|position, record| {
             if self.end <= position {
                 return false;
@@ -104,6 +104,22 @@ impl<'a> Sending<'a> {
             let Some(mut publication) = record.publication(now, now_us).filter(is_wanted) else {
                 return true;
             };
+            let tag = Tag::from_bits(record.head.tag);
+            if reader.seam.has_come_live(tag) {
+                // The live copy goes now, because the publisher's next message may be only in the stream.
+                if let Some(live) =
+                    deferred.iter().position(|it| it.tag == tag).and_then(|at| deferred.remove(at))
+                {
+                    live.send(now, session, outbox);
+                } else if reader.goes_first && !session.promote(now, tag, outbox) {
+                    sent.stop = Stop::Window;
+                    return false;
+                }
+                if publication.retain && stands_for_retained {
+                    retained.push((publication.topic.into(), payload_hash(publication.payload)));
+                }
+                return true;
+            }
             let ends_us = record.ends_us(retention.age_max_us);
             if ends_us <= now_us {
                 sent.missed += u64::from(began_us < ends_us);
@@ -136,16 +152,18 @@ impl<'a> Sending<'a> {
             }
             sent.messages += 1;
             if is_past && began_us < record.head.unix_us + SEAM_US {
-                reader.seam.on_stored(Tag::from_bits(record.head.tag));
+                reader.seam.on_stored(tag);
             }
             if retain && stands_for_retained {
-                retained.push(publication.topic.into());
+                retained.push((publication.topic.into(), payload_hash(publication.payload)));
             }
             true
         });
         sent.missed += unreadable;
         reader.cursor.advance(from.run, segment.extent.first);
-        retained.iter().for_each(|topic| replays.leave_out(&self.name.subscription, topic.as_ref()));
+        retained
+            .into_iter()
+            .for_each(|(topic, hash)| replays.leave_out(&self.name.subscription, topic, hash));
         self.unstored += segment.extent.first - from.first;
         let must_store = 0 < sent.messages + sent.missed || UNSTORED_MAX < self.unstored;
         if must_store && !seeded_bugs::has(Bug::StreamPositionStale) {
@@ -155,17 +173,11 @@ impl<'a> Sending<'a> {
         Some(sent)
     }
 
-    /// Whether a record matches the subscription, and reaches it in no other way.
-    fn selects(
-        &self,
-        reader: &mut Reader,
-        Record { head, .. }: &Record<'_>,
-        message: &Publication<'_>,
-    ) -> bool {
+    /// Whether a record matches the subscription, and is for this reader to send.
+    fn selects(&self, reader: &Reader, Record { head, .. }: &Record<'_>, message: &Publication<'_>) -> bool {
         self.name.topics.matches(message.topic)
             && !self.others.iter().any(|it| it.matches(message.topic))
             && (!self.ends_by_time || head.unix_us < reader.cursor.began_us)
-            && !reader.seam.comes_live(Tag::from_bits(head.tag), head.publisher)
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use super::{Backlog, Copies, Delivery, Expiry, Observation, Outbox, QueueLog, QueueRoom, Session, open};
 use crate::codec::{PacketId, ProtocolVersion};
-use crate::message::{Message, Step};
+use crate::message::{Message, Step, Tag};
 
 /// A session's counts and negotiated parameters.
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +56,12 @@ impl Session {
     pub fn replay(&mut self, copies: &mut Copies<'_>, delivery: &Delivery<'_>, out: &mut Outbox) -> bool {
         open(&self.connected)
             .is_some_and(|it| self.outbound.replay(copies, delivery, &it.window, &self.settings, out))
+    }
+
+    /// Sends a queued message in the place of its copy from a stream. Returns false if there is no room for it now.
+    pub fn promote(&mut self, now: Instant, tag: Tag, out: &mut Outbox) -> bool {
+        open(&self.connected)
+            .is_some_and(|it| self.outbound.promote(now, tag, &it.window, &self.settings, out))
     }
 
     /// Lets [`Session::replay`] go before the queue, or sends the queue again.

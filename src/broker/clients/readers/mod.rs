@@ -7,15 +7,15 @@ mod cursor;
 mod name;
 mod seam;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 pub(crate) use cursor::Cursor;
 use flockmq_mqtt::codec::Qos;
-use flockmq_mqtt::message::{Message, MessageId};
-use flockmq_mqtt::session::{Change, Copies, Delivery, Outstanding};
+use flockmq_mqtt::message::{Message, MessageId, Tag};
+use flockmq_mqtt::session::{Change, Copies, Delivery, Outbox, Outstanding, Session};
 use flockmq_mqtt::topic::SubscriptionFilter;
 pub(crate) use name::{ReaderKind, ReaderName, shown, topics_of};
 use seam::Seam;
@@ -32,7 +32,7 @@ pub(crate) struct Readers {
     /// The readers that have advanced or ended since the changes were last taken.
     touched: Vec<SubscriptionFilter>,
     /// Live QoS 0 messages that wait for the past, and their size. Those of a higher QoS wait in the session's queue.
-    deferred: Vec<Deferred>,
+    deferred: VecDeque<Deferred>,
     deferred_bytes: usize,
 }
 
@@ -61,11 +61,22 @@ pub(crate) struct ReaderHandle {
     pub(crate) ended: CancellationToken,
 }
 
+/// A live QoS 0 message that waits for the past.
 #[derive(Debug)]
-struct Deferred {
+pub(crate) struct Deferred {
+    pub(crate) tag: Tag,
     message: Arc<Message>,
     retain: bool,
     subscription_ids: Box<[u32]>,
+}
+
+impl Deferred {
+    pub(crate) fn send(self, now: Instant, session: &mut Session, out: &mut Outbox) {
+        let (retain, subscription_ids) = (self.retain, &*self.subscription_ids);
+        let delivery =
+            Delivery { qos_max: Qos::AtMostOnce, retain, subscription_ids, share: None, receipt: None };
+        session.deliver(now, &mut Copies::of(&self.message, now), &delivery, out);
+    }
 }
 
 impl Reader {
@@ -95,6 +106,14 @@ impl Readers {
 
     pub(crate) fn get_mut(&mut self, key: &SubscriptionFilter) -> Option<&mut Reader> {
         self.all.get_mut(key)
+    }
+
+    /// Borrows a reader together with the client's deferred messages.
+    pub(crate) fn with_deferred(
+        &mut self,
+        key: &SubscriptionFilter,
+    ) -> Option<(&mut Reader, &mut VecDeque<Deferred>)> {
+        Some((self.all.get_mut(key)?, &mut self.deferred))
     }
 
     pub(crate) fn remove(&mut self, key: &SubscriptionFilter) {
@@ -229,10 +248,10 @@ pub(super) fn intercepts(
     let is_connected = state.is_connected();
     let (replays, session, out) = state.replaying();
     let (readers, publication) = (&mut replays.readers, *copies.publication());
-    let mut must_wait = false;
+    let (tag, mut must_wait) = (copies.id().map_or(publication.tag, MessageId::tag), false);
     for reader in readers.all.values_mut().filter(|it| it.name.kind != ReaderKind::Follow) {
         if delivery.share.is_none() && reader.name.topics.matches(publication.topic) {
-            if !reader.seam.on_live(copies.id().map_or(publication.tag, MessageId::tag)) {
+            if !reader.seam.on_live(tag) {
                 return true;
             }
             must_wait |= reader.goes_first || !readers.deferred.is_empty();
@@ -252,7 +271,7 @@ pub(super) fn intercepts(
     }
     if is_deferred {
         let (retain, subscription_ids) = (delivery.retain, delivery.subscription_ids.into());
-        readers.deferred.push(Deferred { message: copies.message(), retain, subscription_ids });
+        readers.deferred.push_back(Deferred { tag, message: copies.message(), retain, subscription_ids });
         readers.deferred_bytes += bytes;
     }
     is_deferred
@@ -261,16 +280,9 @@ pub(super) fn intercepts(
 fn send_deferred(state: &mut ClientState, now: Instant) {
     let ClientState { replays: Some(replays), session, outbox, rights, .. } = state else { return };
     replays.readers.deferred_bytes = 0;
-    for Deferred { message, retain, subscription_ids } in &std::mem::take(&mut replays.readers.deferred) {
-        let delivery = Delivery {
-            qos_max: Qos::AtMostOnce,
-            retain: *retain,
-            subscription_ids,
-            share: None,
-            receipt: None,
-        };
-        if !is_withheld(rights.as_deref(), message.topic().as_ref()) {
-            session.deliver(now, &mut Copies::of(message, now), &delivery, outbox);
+    for deferred in std::mem::take(&mut replays.readers.deferred) {
+        if !is_withheld(rights.as_deref(), deferred.message.topic().as_ref()) {
+            deferred.send(now, session, outbox);
         }
     }
 }

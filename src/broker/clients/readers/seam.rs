@@ -16,8 +16,6 @@ pub(crate) struct Seam {
     live: BTreeSet<u64>,
     /// Whether there were live messages that `live` lacks.
     pub(crate) is_incomplete: bool,
-    /// The publishers whose further messages come live.
-    live_publishers: BTreeSet<Box<str>>,
     /// The last stored messages, and their order.
     stored: BTreeSet<u64>,
     order: VecDeque<u64>,
@@ -36,13 +34,10 @@ impl Seam {
         true
     }
 
-    /// Whether a stored message has come live, or follows one of its publisher that has.
-    pub(crate) fn comes_live(&mut self, tag: Tag, publisher: Option<&str>) -> bool {
-        let has_come = self.live.contains(&tag.bits());
-        if has_come {
-            self.live_publishers.extend(publisher.map(Box::from));
-        }
-        has_come || publisher.is_some_and(|it| self.live_publishers.contains(it))
+    /// Whether a stored message has come live. Its publisher's next one may not have: a retained message, or one for
+    /// another subscriber, reaches the node before the subscription's route is known.
+    pub(crate) fn has_come_live(&self, tag: Tag) -> bool {
+        self.live.contains(&tag.bits())
     }
 
     /// Notes a stored message whose live copy may be on its way.
@@ -62,12 +57,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_passes_the_seam_once_and_overtakes_none_of_its_publisher() {
+    fn a_message_passes_the_seam_once() {
         let (mut seam, tag) = (Seam::default(), Tag::from_bits);
-        assert!(!seam.comes_live(tag(1), Some("p")));
         seam.on_stored(tag(1));
         assert!(!seam.on_live(tag(1)) && seam.on_live(tag(2)));
-        assert!(seam.comes_live(tag(2), Some("p")) && seam.comes_live(tag(3), Some("p")));
-        assert!(!seam.comes_live(tag(4), Some("q")) && seam.on_live(tag(3)));
+        assert_eq!([1, 2, 3].map(|it| seam.has_come_live(tag(it))), [false, true, false]);
     }
 }

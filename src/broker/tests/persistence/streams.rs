@@ -202,6 +202,35 @@ async fn on_subscribe_sends_the_past_before_the_present_and_a_retained_message_o
 }
 
 #[tokio::test(start_paused = true)]
+async fn stored_messages_fill_the_gaps_between_the_first_live_ones() {
+    for qos in [Qos::AtMostOnce, Qos::ExactlyOnce] {
+        let mut site = Site::start(Node::new(), None, true).await;
+        let reader = site.reader("reader");
+        reader.subscribe("t", qos);
+        for n in 0..6 {
+            // Every second message does not reach the client, as if its node lacked the route.
+            let gone = (n % 2 == 0).then(|| Box::new(crate::clients::Moving::Gone));
+            reader.client().state.lock().moving = gone;
+            site.write(n..n + 1, Qos::ExactlyOnce);
+        }
+        assert_eq!(site.read(&reader).await, numbered(0..6), "{qos:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retained_message_that_the_stream_lacks_follows_its_stored_predecessor() {
+    let mut site = Site::start(Node::new(), None, true).await;
+    for (payload, streams) in [(b"0", Vec::new()), (b"1", vec![stream(true)])] {
+        site.node.client("writer").publish_with(Publish { retain: true, ..Publish::new("t", payload) });
+        site.node.broker.streams().configure(streams);
+    }
+    site.node.broker.streams().history("t", 1).await.expect("the stream runs again");
+    let reader = site.reader("reader");
+    reader.subscribe("t", Qos::AtMostOnce);
+    assert_eq!(site.read(&reader).await, numbered(0..2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn live_messages_overtake_the_past_before_their_queue_overflows() {
     let node = Node::with_sessions(session::Settings { queue_len_max: 6, ..session::Settings::default() });
     let mut site = Site::start(node, None, true).await;

@@ -1,11 +1,13 @@
-//! Removal of pending messages that have expired, are no longer authorized, or are given up.
+//! Removal of pending messages that have expired, are no longer authorized, are given up, or leave the queue early.
 
 use std::time::Instant;
 
-use super::{CLEAR_PAUSE, Outbound, Stage};
+use super::{CLEAR_PAUSE, Outbound, Stage, Window};
 use crate::codec::{PacketId, Qos};
-use crate::message::{Message, Step};
+use crate::message::{Message, Step, Tag};
 use crate::session::changes::Change;
+use crate::session::outbox::Outbox;
+use crate::session::settings::Settings;
 use crate::topic::TopicRef;
 
 impl Outbound {
@@ -45,6 +47,32 @@ impl Outbound {
         });
         self.recount();
         before - self.load()
+    }
+
+    /// Sends the queued message with this tag at once, if it is in memory. Returns false if there is no room for it now.
+    pub(in crate::session) fn promote(
+        &mut self,
+        now: Instant,
+        tag: Tag,
+        window: &Window,
+        settings: &Settings,
+        out: &mut Outbox,
+    ) -> bool {
+        let Some(at) = self.queue.iter().position(|it| it.tag(&self.history) == tag) else { return true };
+        let fits =
+            self.has_room(window) && !self.is_heavy(settings) && out.has_room(settings.outbox_bytes_max);
+        if self.is_held || self.sent < self.inflight.len() || !fits {
+            return false;
+        }
+        if let Some(mut pending) = self.queue.remove(at) {
+            self.queue_bytes -= pending.bytes();
+            // A new position keeps the order of a retransmission after a restart.
+            let gone = pending.gone();
+            pending.place = 0;
+            self.start(now, window, pending, out);
+            self.journal.note(|| gone);
+        }
+        true
     }
 
     /// Drops an unacknowledged message. Returns false if there is none with this identifier.

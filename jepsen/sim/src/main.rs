@@ -7,6 +7,8 @@ mod connection;
 mod copies;
 mod device;
 mod entropy;
+#[cfg(target_os = "linux")]
+mod frozen_clock;
 mod history;
 mod host;
 mod large;
@@ -22,10 +24,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Parser;
 use flockmq_mqtt::seeded_bugs::{self, BUGS};
+use flockmq_runtime::net::clock;
 use parking_lot::Mutex;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -159,6 +162,8 @@ fn end(outcome: Result<(), String>) -> ExitCode {
 #[derive(Default)]
 struct Total {
     runs: u64,
+    /// The sum of the runs' fingerprints, to compare two machines.
+    fingerprint: u64,
     messages: usize,
     deliveries: usize,
     promised: usize,
@@ -185,8 +190,8 @@ fn main() -> ExitCode {
         let seed = arguments.seeds.start;
         return end(run_fresh(seed, move || large::run(seed, nodes)));
     }
-    #[expect(clippy::disallowed_methods, reason = "how long the runs take in real time")]
-    let start = Instant::now();
+    // This clock is read from the kernel directly, so it is not frozen.
+    let start = clock::since_boot();
     let next = AtomicU64::new(arguments.seeds.start);
     let total = Mutex::new(Total::default());
     std::thread::scope(|scope| {
@@ -203,7 +208,7 @@ fn main() -> ExitCode {
                     }
                     let outcome = run(seed, &arguments).and_then(|outcome| {
                         match arguments.twice.then(|| run(seed, &arguments)) {
-                            Some(Ok(again)) if again.fingerprint != outcome.fingerprint => {
+                            Some(Ok(again)) if again != outcome => {
                                 Err(format!("seed {seed}: two runs differ"))
                             }
                             Some(Err(problem)) => Err(format!("the second time: {problem}")),
@@ -215,7 +220,7 @@ fn main() -> ExitCode {
             });
         }
     });
-    total.into_inner().report(start.elapsed())
+    total.into_inner().report(clock::since_boot() - start)
 }
 
 impl Total {
@@ -223,6 +228,7 @@ impl Total {
         self.runs += 1;
         match outcome {
             Ok(outcome) => {
+                self.fingerprint = self.fingerprint.wrapping_add(outcome.fingerprint);
                 self.messages += outcome.messages;
                 self.deliveries += outcome.deliveries;
                 self.promised += outcome.promised;
@@ -266,6 +272,7 @@ impl Total {
         let faults: Vec<String> =
             self.faults.iter().map(|(fault, times)| format!("{fault} {times}")).collect();
         println!("faults: {}", faults.join(", "));
+        println!("fingerprint: {:016x}", self.fingerprint);
         if self.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 }

@@ -47,7 +47,7 @@ const TOPICS: [&str; 5] = ["a", "b", "a/1", "a/2", "b/1"];
 const CLIENTS: RangeInclusive<u32> = 0..=3;
 
 /// The result of a run.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     /// Hash of all events, to compare two runs.
     pub fingerprint: u64,

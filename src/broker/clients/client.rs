@@ -109,6 +109,9 @@ impl Generation {
 /// One client: connected, or offline with a persistent session.
 pub struct Client {
     id: ClientId,
+    /// The number of clients that this process has created before this one.
+    #[cfg(feature = "simulation")]
+    pub(crate) serial: usize,
     /// Whether the client has `replays`. Read without the lock, written with it.
     pub(crate) has_replays: AtomicBool,
     /// Shared subscription messages are waiting for this client to have room: see `Dispatcher::answer_call`.
@@ -208,6 +211,11 @@ impl Client {
         let id = state.session.client_id().clone();
         Self {
             id,
+            #[cfg(feature = "simulation")]
+            serial: {
+                static CREATED: std::sync::atomic::AtomicUsize = std::sync::atomic::AtomicUsize::new(0);
+                CREATED.fetch_add(1, Ordering::Relaxed)
+            },
             has_replays: AtomicBool::new(false),
             is_called: AtomicBool::new(false),
             is_held: AtomicBool::new(false),

@@ -76,7 +76,11 @@ impl Clients {
         limit_totals(context, &settings);
         Self {
             context: context.clone(),
+            #[cfg(not(feature = "simulation"))]
             by_id: DashMap::default(),
+            // The shards decide the order of iteration, and their default number depends on the cores.
+            #[cfg(feature = "simulation")]
+            by_id: DashMap::with_hasher_and_shard_amount(RandomState::default(), 8),
             settings: ArcSwap::from_pointee(settings),
             away_limits: ArcSwap::from_pointee(away_limits),
             worker_limits: ArcSwap::default(),

@@ -566,6 +566,13 @@ impl Subscribers {
 }
 
 /// A client's identity while it is alive: its address.
+#[cfg(not(feature = "simulation"))]
 pub(super) fn key(client: &Arc<Client>) -> usize {
     Arc::as_ptr(client) as usize
+}
+
+/// A client's identity in the simulation. Keys order the subscribers, so they must be the same in every run.
+#[cfg(feature = "simulation")]
+pub(super) fn key(client: &Arc<Client>) -> usize {
+    client.serial
 }

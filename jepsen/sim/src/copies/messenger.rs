@@ -4,6 +4,7 @@
 //! Even messengers publish at QoS 1 and odd ones at QoS 2. All keep their side of the session across connections.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,7 +86,8 @@ pub struct Messenger {
     /// The numbers of the visitors whose messages have arrived, with repetitions.
     visitors: Vec<usize>,
     deliveries: usize,
-    last_arrival: Duration,
+    /// All bytes that it has received, with their times.
+    history: DefaultHasher,
 }
 
 fn packet_id(number: usize) -> PacketId {
@@ -117,7 +119,7 @@ impl Messenger {
             arrived: BTreeMap::new(),
             visitors: Vec::new(),
             deliveries: 0,
-            last_arrival: Duration::ZERO,
+            history: DefaultHasher::new(),
         }
     }
 
@@ -143,7 +145,7 @@ impl Messenger {
 
     /// A hash of its history, to compare two runs.
     pub fn fingerprint(&self) -> u64 {
-        (self.last_arrival.as_millis() as u64) << 20 ^ self.deliveries as u64
+        self.history.finish()
     }
 
     /// Tells it whether a fault is on.
@@ -220,8 +222,9 @@ impl Messenger {
             }
             return Ok(());
         };
-        let mut outcome = Ok(());
-        each_packet(&stream.take(), |packet| outcome = outcome.clone().and(self.on_packet(now, packet)))?;
+        let (bytes, mut outcome) = (stream.take(), Ok(()));
+        (now, &bytes).hash(&mut self.history);
+        each_packet(&bytes, |packet| outcome = outcome.clone().and(self.on_packet(now, packet)))?;
         outcome.map_err(|problem| format!("messenger{} at node{} {problem}", self.number, self.node))?;
         let is_roaming =
             manner == Manner::Roaming && self.is_accepted && rng.random_bool(ROAMS * self.step_ms);
@@ -359,7 +362,7 @@ impl Messenger {
         qos: Qos,
         may_overtake: bool,
     ) -> Result<(), String> {
-        (self.deliveries, self.last_arrival) = (self.deliveries + 1, now);
+        self.deliveries += 1;
         if topic == ONCE_TOPIC {
             self.visitors.push(number);
             return Ok(());

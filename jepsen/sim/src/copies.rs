@@ -7,6 +7,8 @@ mod machine;
 mod messenger;
 pub mod raft;
 mod raft_disk;
+mod reader;
+mod streams;
 mod visitor;
 mod visits;
 
@@ -23,6 +25,8 @@ use tracing::debug;
 
 use self::machine::Machine;
 use self::messenger::{Manner, Messenger, SILENCE};
+use self::reader::Reader;
+use self::streams::Readers;
 use self::visits::{DELAY_MAX, Visits};
 use crate::entropy;
 use crate::history::NodeAt;
@@ -47,6 +51,19 @@ const AIMED_DEATHS: f64 = 0.7;
 const AIM_MAX: Duration = Duration::from_millis(300);
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
+/// The kinds of run with standbys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// The ring and the visitors.
+    Copies,
+    /// The ring and the contenders, in Raft mode.
+    Raft,
+    /// The ring, a stream of its messages, and readers.
+    Streams,
+    /// The ring, with a queue that outgrows the memory of its standbys before a fault.
+    LongQueues,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     /// A node dies with its disk, and a new one takes its address.
@@ -65,6 +82,8 @@ enum Fault {
     Blackout,
     /// A node shuts down and starts again.
     Leave,
+    /// A node hands its sessions to the others and shuts down, and a new one takes its address.
+    Drain,
     /// A node's tasks stop for a while. Its clients wait for it.
     Pause,
     /// A node is cut off from the others. Its clients stay with it.
@@ -82,6 +101,7 @@ impl Fault {
 }
 
 struct World {
+    mode: Mode,
     rng: SmallRng,
     sim: turmoil::Sim<'static>,
     tick: Duration,
@@ -89,6 +109,7 @@ struct World {
     machines: Vec<Arc<Machine>>,
     messengers: Vec<Messenger>,
     visits: Visits,
+    readers: Readers,
     manner: Manner,
     copies: usize,
     has_disks: bool,
@@ -102,9 +123,9 @@ struct World {
 /// # Errors
 ///
 /// An invariant was violated.
-pub fn run(seed: u64) -> Result<Outcome, String> {
+pub fn run(seed: u64, mode: Mode) -> Result<Outcome, String> {
     entropy::seed(seed);
-    let mut world = World::new(seed, false);
+    let mut world = World::new(seed, mode);
     let outcome = world.run();
     let World { copies, has_disks, faults, .. } = &world;
     outcome
@@ -112,13 +133,15 @@ pub fn run(seed: u64) -> Result<Outcome, String> {
 }
 
 impl World {
-    fn new(seed: u64, is_raft: bool) -> Self {
+    fn new(seed: u64, mode: Mode) -> Self {
+        let is_raft = mode == Mode::Raft;
         let mut rng = SmallRng::seed_from_u64(seed ^ 0xC091E5);
         let (count, copies, has_disks) =
             (rng.random_range(3..=4), rng.random_range(2..=3), rng.random_bool(0.7));
         let raft = is_raft.then(|| raft::settings(&mut rng));
         let (count, has_disks) =
             if is_raft { (count + usize::from(rng.random_bool(0.2)), true) } else { (count, has_disks) };
+        let has_disks = has_disks || mode == Mode::LongQueues;
         let tick = Duration::from_millis(TICKS_MS[rng.random_range(0..TICKS_MS.len())]);
         let latency_ms_max = rng.random_range(1..=20);
         let mut sim = turmoil::Builder::new()
@@ -133,14 +156,16 @@ impl World {
         let seeds: Vec<String> =
             (0..count).map(|node| format!("{}:{MESH_PORT}", sim.lookup(name(node).as_str()))).collect();
         let machines: Vec<Arc<Machine>> = (0..count)
-            .map(|node| Arc::new(Machine::new(node, seeds.clone(), copies, has_disks, raft.clone())))
+            .map(|node| Arc::new(Machine::new(node, seeds.clone(), copies, has_disks, mode, raft.clone())))
             .collect();
         for (node, machine) in machines.iter().cloned().enumerate() {
             sim.host(name(node).as_str(), move || Arc::clone(&machine).run());
         }
-        let (messengers, visits, faults) = (Vec::new(), Visits::new(seed), BTreeMap::new());
+        let (messengers, mut visits, faults) = (Vec::new(), Visits::new(seed), BTreeMap::new());
+        visits.is_on &= matches!(mode, Mode::Copies | Mode::Raft);
         let manner = Manner::Settling;
         Self {
+            mode,
             rng,
             sim,
             tick,
@@ -148,6 +173,7 @@ impl World {
             machines,
             messengers,
             visits,
+            readers: Readers::default(),
             manner,
             copies,
             has_disks,
@@ -158,13 +184,18 @@ impl World {
 
     fn run(&mut self) -> Result<Outcome, String> {
         self.wait("the start", Self::has_all_copies)?;
-        let hears_all = self.rng.random_bool(0.2);
+        let hears_all = self.rng.random_bool(0.2) && self.mode != Mode::LongQueues;
         let messenger = |number| Messenger::new(number, MESSENGERS, hears_all, self.tick);
         self.messengers = (0..MESSENGERS).map(messenger).collect();
         self.wait("the subscriptions", Self::is_everybody_connected)?;
         let mut healed_in = Duration::ZERO;
         for _ in 0..self.rng.random_range(1..=3) {
             self.manner = Manner::Roaming;
+            if self.mode == Mode::Streams {
+                self.add_reader();
+                self.pass_up_to(2_000)?;
+                self.add_reader();
+            }
             self.pass_up_to(1_000)?;
             self.disturb()?;
             healed_in = healed_in.max(self.wait("the copies after a fault", Self::has_all_copies)?);
@@ -172,6 +203,9 @@ impl World {
             self.check_sessions()?;
             self.wait("the Wills", |world| world.are_visitors_heard(false))?;
             self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(false));
+        }
+        if self.mode == Mode::Streams {
+            self.add_reader();
         }
         self.manner = Manner::Settling;
         self.wait("the last messages", Self::is_everything_delivered)?;
@@ -181,33 +215,54 @@ impl World {
         self.check_sessions()?;
         self.are_visitors_heard(true)?;
         let messages = self.messengers.iter().map(Messenger::published).sum();
-        let deliveries = self.messengers.iter().map(Messenger::deliveries).sum();
+        let (ring, readers) = (self.messengers.iter(), self.readers.all.iter());
+        let deliveries =
+            ring.clone().map(Messenger::deliveries).chain(readers.clone().map(Reader::deliveries)).sum();
         let simulated = self.sim.elapsed();
-        let fingerprint =
-            self.messengers.iter().fold(0, |sum: u64, it| sum.rotate_left(7) ^ it.fingerprint());
+        let fingerprints = ring.map(Messenger::fingerprint).chain(readers.map(Reader::fingerprint));
+        let fingerprint = fingerprints.fold(0, |sum: u64, it| sum.rotate_left(7) ^ it);
         let faults = self.faults.clone();
         Ok(Outcome { fingerprint, messages, deliveries, promised: messages, faults, healed_in, simulated })
     }
 
-    fn disturb(&mut self) -> Result<(), String> {
+    fn ring_faults(&self) -> Vec<Fault> {
         let mut kinds = vec![Fault::Destroy, Fault::Leave, Fault::Pause, Fault::Isolate];
         kinds.extend([Fault::DestroyAndIsolate, Fault::DestroyAndForget]);
         kinds.extend([Fault::Crash, Fault::Blackout, Fault::Absence].into_iter().filter(|_| self.has_disks));
         kinds.extend((self.copies == 3).then_some(Fault::DestroyTwo));
+        kinds
+    }
+
+    fn disturb(&mut self) -> Result<(), String> {
+        let kinds = match self.mode {
+            Mode::Copies | Mode::Raft => self.ring_faults(),
+            Mode::Streams => self.stream_faults(),
+            Mode::LongQueues => {
+                vec![Fault::Destroy, Fault::DestroyAndForget, Fault::Crash, Fault::Leave, Fault::Drain]
+            }
+        };
         let fault = kinds.choose(&mut self.rng).copied().unwrap_or(Fault::Destroy);
         if fault.keeps_clients_in_place() {
             self.manner = Manner::Staying;
             self.wait("the connections", Self::is_everybody_connected)?;
             self.pass_up_to(500)?;
         }
+        let victim = match self.mode {
+            Mode::Copies | Mode::Raft => None,
+            Mode::Streams => Some(self.stream_victim(fault)?),
+            Mode::LongQueues => Some(self.grow_queue()?),
+        };
         self.wait("the copies before a fault", Self::has_all_copies)?;
         *self.faults.entry(format!("{fault:?}")).or_default() += 1;
         let mut nodes: Vec<NodeAt> = (0..self.machines.len()).collect();
         nodes.shuffle(&mut self.rng);
+        nodes.sort_by_key(|node| Some(*node) != victim);
         if self.visits.is_on {
             self.receive_visitors(nodes[0])?;
         } else if fault.destroys_disk() && self.rng.random_bool(AIMED_DEATHS) {
-            nodes.sort_by_key(|node| !self.messengers.iter().any(|it| it.sends_once_to(*node)));
+            if victim.is_none() {
+                nodes.sort_by_key(|node| !self.messengers.iter().any(|it| it.sends_once_to(*node)));
+            }
             self.aim_at(nodes[0])?;
         }
         let node = nodes[0];
@@ -241,6 +296,11 @@ impl World {
             Fault::Absence => self.be_absent(node, &nodes[1..]),
             Fault::Crash => self.kill(&nodes[..1], true),
             Fault::Blackout => self.kill(&nodes, true),
+            Fault::Drain => {
+                self.machines[node].drain();
+                self.wait("the drain", |world| world.machines[node].has_left())?;
+                self.kill(&nodes[..1], false)
+            }
             Fault::Leave => {
                 self.machines[node].leave();
                 self.wait("the shutdown", |world| world.machines[node].has_left())?;
@@ -249,6 +309,26 @@ impl World {
             Fault::Pause => self.interrupt(|world, is_on| world.machines[node].set_paused(is_on)),
             Fault::Isolate => self.interrupt(|world, is_on| world.set_cut(node, is_on)),
         }
+    }
+
+    /// Keeps a messenger away until a standby has put some of its queue on disk, and a while longer. Returns its node.
+    fn grow_queue(&mut self) -> Result<NodeAt, String> {
+        let sender = self.rng.random_range(0..MESSENGERS);
+        let absent = (sender + 1) % MESSENGERS;
+        self.wait("a messenger", |world| world.messengers[absent].is_served())?;
+        self.messengers[absent].stay_away(self.sim.elapsed(), Duration::MAX);
+        let spilled = |world: &Self| world.machines.iter().map(|it| it.spilled_copies()).sum::<u64>();
+        let before = spilled(self);
+        self.messengers[sender].set_padding(true);
+        self.wait("a long queue", |world| {
+            if before < spilled(world) { Ok(()) } else { Err("no standby has used its disk".to_owned()) }
+        })?;
+        self.pass_up_to(2_000)?;
+        // The copy of a spool stays in memory, so messages are small during the fault.
+        self.messengers[sender].set_padding(false);
+        let (now, time) =
+            (self.sim.elapsed(), Duration::from_millis(self.rng.random_range(0..=FAULT_MS_MAX)));
+        Ok(self.messengers[absent].stay_away(now, now + time))
     }
 
     /// Returns at the moment at which the last errand is acknowledged.
@@ -373,6 +453,7 @@ impl World {
                 let step = messenger.step(now, self.manner, &self.machines, &mut self.rng);
                 step.map_err(|problem| format!("at {now:?}: {problem}"))?;
             }
+            self.readers.step(now, self.manner, &self.machines, &mut self.rng)?;
             self.visits.step(now, &self.machines)?;
             if let Some(checks) = &mut self.raft {
                 checks.step(now, self.tick, &self.machines, &mut self.rng)?;
@@ -420,6 +501,7 @@ impl World {
     }
 
     fn is_everybody_connected(&self) -> Result<(), String> {
+        self.readers.all.iter().try_for_each(Reader::is_served)?;
         self.messengers.iter().try_for_each(Messenger::is_served)
     }
 
@@ -427,7 +509,9 @@ impl World {
         self.is_everybody_connected()?;
         let has_all =
             |receiver: &Messenger| self.messengers.iter().try_for_each(|it| receiver.has_all_of(it));
-        self.messengers.iter().try_for_each(has_all)
+        self.messengers.iter().try_for_each(has_all)?;
+        let has_read_all = |reader: &Reader| self.messengers.iter().try_for_each(|it| reader.has_all_of(it));
+        self.readers.all.iter().try_for_each(has_read_all)
     }
 
     fn are_visitors_heard(&self, with_delayed: bool) -> Result<(), String> {
@@ -438,7 +522,9 @@ impl World {
     fn check_sessions(&mut self) -> Result<(), String> {
         let is_single = |world: &Self| {
             let sessions: i64 = world.machines.iter().map(|machine| machine.sessions()).sum();
-            let expected = (MESSENGERS + world.visits.sessions()) as i64;
+            let readers = world.readers.all.iter().filter(|it| it.has_session()).count();
+            let workers = usize::from(world.mode == Mode::Streams);
+            let expected = (MESSENGERS + world.visits.sessions() + readers + workers) as i64;
             if sessions == expected { Ok(()) } else { Err(format!("there are {sessions}, not {expected}")) }
         };
         self.wait("one session for each client", is_single)?;

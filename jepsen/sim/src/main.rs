@@ -27,6 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clap::Parser;
+use copies::Mode;
 use flockmq_mqtt::seeded_bugs::{self, BUGS};
 use flockmq_runtime::net::clock;
 use parking_lot::Mutex;
@@ -59,6 +60,12 @@ struct Arguments {
     /// Runs such nodes in Raft mode, with clients that compete for their identifiers.
     #[arg(long, conflicts_with_all = ["devices", "nodes", "copies"])]
     raft: bool,
+    /// Runs such nodes with a stream, and with readers that come late and move.
+    #[arg(long, conflicts_with_all = ["devices", "nodes", "copies", "raft"])]
+    streams: bool,
+    /// Runs such nodes with queues that their standbys must keep on disk.
+    #[arg(long, conflicts_with_all = ["devices", "nodes", "copies", "raft", "streams"])]
+    long_queues: bool,
     /// Shows node logs with this filter, such as `flockmq=debug`.
     #[arg(long)]
     log: Option<String>,
@@ -109,6 +116,8 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
     command.args(bug.into_iter().flat_map(|bug| ["--bug", bug]));
     command.args(arguments.copies.then_some("--copies"));
     command.args(arguments.raft.then_some("--raft"));
+    command.args(arguments.streams.then_some("--streams"));
+    command.args(arguments.long_queues.then_some("--long-queues"));
     let output = command.output().map_err(|error| error.to_string())?;
     let text = String::from_utf8_lossy(&output.stdout);
     let Some(line) = text.lines().last().filter(|_| output.status.success()) else {
@@ -119,7 +128,8 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
 
 /// Runs one seed in this process and prints the outcome.
 fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
-    let (bug, copies, raft) = (arguments.bug.as_deref(), arguments.copies, arguments.raft);
+    let Arguments { copies, raft, streams, long_queues, .. } = *arguments;
+    let bug = arguments.bug.as_deref();
     let has_incarnations = bug != Some("no_incarnation");
     if let Some(name) = bug.filter(|_| has_incarnations) {
         let Some((bug, _)) = BUGS.iter().find(|(_, known)| *known == name) else {
@@ -128,10 +138,12 @@ fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
         };
         seeded_bugs::put_in(*bug);
     }
-    let outcome = run_fresh(seed, move || match (copies, raft) {
-        (true, _) => copies::run(seed),
-        (_, true) => copies::raft::run(seed),
-        _ => world::run(seed, has_incarnations),
+    let outcome = run_fresh(seed, move || match () {
+        () if copies => copies::run(seed, Mode::Copies),
+        () if streams => copies::run(seed, Mode::Streams),
+        () if long_queues => copies::run(seed, Mode::LongQueues),
+        () if raft => copies::raft::run(seed),
+        () => world::run(seed, has_incarnations),
     });
     let line = outcome.and_then(|outcome| serde_json::to_string(&outcome).map_err(|it| it.to_string()));
     end(line.map(|line| println!("{line}")))

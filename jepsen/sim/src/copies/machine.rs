@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flockmq_auth::Authenticator;
-use flockmq_broker::Broker;
+use flockmq_broker::{Broker, StreamSettings};
 use flockmq_cluster::{
     self as cluster, Cluster, Consistency, Identity, Isolated, NodeId, RaftSettings, RaftStatus,
+    Sessions as _,
 };
 use flockmq_mqtt::session;
+use flockmq_mqtt::topic::TopicFilter;
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::simulated;
@@ -19,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 use tracing::{Instrument as _, error_span};
 
+use super::Mode;
 use super::raft_disk::SimulatedDisk;
 use crate::history::NodeAt;
 use crate::host::{CLIENT_STEP, DEVICES_ADDRESS, LEAVE_GRACE};
@@ -31,12 +34,22 @@ const COMMIT_TIME: Duration = Duration::from_millis(7);
 /// Pause between two reports of the Raft group.
 const REPORT_PAUSE: Duration = Duration::from_millis(50);
 
+/// The name of the stream that stores the ring's messages.
+pub const STREAM: &str = "ring";
+
+/// The memory for replicas in a run with long queues.
+const SMALL_COPY_BYTES: usize = 256 << 10;
+
+/// The time for which a stopping node waits until a peer has fetched its stream.
+const HANDOVER_MAX: Duration = Duration::from_millis(1_500);
+
 /// One machine of the cluster.
 pub struct Machine {
     node: NodeAt,
     seeds: Vec<String>,
     copies: usize,
     has_disk: bool,
+    mode: Mode,
     /// Set in Raft mode.
     raft: Option<RaftSettings>,
     state: Mutex<State>,
@@ -62,6 +75,8 @@ struct State {
     raft_status: Option<RaftStatus>,
     is_paused: bool,
     is_leaving: bool,
+    /// Whether the node hands over its sessions before it leaves.
+    is_draining: bool,
     has_left: bool,
 }
 
@@ -73,6 +88,7 @@ enum Order {
 
 #[derive(Clone)]
 struct Running {
+    broker: Arc<Broker>,
     cluster: Arc<Cluster>,
     metrics: Arc<Metrics>,
     process: Arc<simulated::Node>,
@@ -115,9 +131,10 @@ impl Machine {
         seeds: Vec<String>,
         copies: usize,
         has_disk: bool,
+        mode: Mode,
         raft: Option<RaftSettings>,
     ) -> Self {
-        Self { node, seeds, copies, has_disk, raft, state: Mutex::default() }
+        Self { node, seeds, copies, has_disk, mode, raft, state: Mutex::default() }
     }
 
     /// The ID of its current or next node.
@@ -137,6 +154,25 @@ impl Machine {
     /// Tells the node to shut down.
     pub fn leave(&self) {
         self.state.lock().is_leaving = true;
+    }
+
+    /// Tells the node to hand over its sessions, and then to shut down.
+    pub fn drain(&self) {
+        self.state.lock().is_draining = true;
+        self.leave();
+    }
+
+    /// Whether its node has the stream's messages, ready to be read.
+    pub fn serves_stream(&self) -> bool {
+        self.running()
+            .is_ok_and(|it| it.broker.streams().report().iter().any(|it| it.node.is_some() && it.ready))
+    }
+
+    /// The number of other nodes' messages that it has put on its disk.
+    pub fn spilled_copies(&self) -> u64 {
+        self.running().map_or(0, |running| {
+            flockmq_cluster::CopiesMetrics::new(&running.metrics).log_bytes.get()
+        } /*D*/)
     }
 
     /// Tells the node to forget another one, as soon as it can.
@@ -269,7 +305,7 @@ impl Machine {
 
     async fn live(&self, process: Arc<simulated::Node>) -> turmoil::Result {
         let incarnation = clock::unix_ms();
-        let settings = cluster::Settings {
+        let mut settings = cluster::Settings {
             copies: self.copies,
             keeps_sessions: self.has_disk,
             data_of: std::mem::replace(&mut self.state.lock().data_of, incarnation),
@@ -277,6 +313,9 @@ impl Machine {
             raft: self.raft.clone().unwrap_or_default(),
             ..wiring::cluster_settings(self.seeds[self.node].clone(), &self.seeds)?
         };
+        if self.mode == Mode::LongQueues {
+            settings.copy_bytes_max = SMALL_COPY_BYTES;
+        }
         let identity = Identity { id: self.id(), incarnation, name: format!("node{}", self.node) };
         let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
         let cluster = Cluster::bind(settings, identity, tasks.clone(), Arc::clone(&metrics)).await?;
@@ -290,13 +329,26 @@ impl Machine {
             Some(store),
             session::Settings::default(),
         ));
+        if self.mode == Mode::Streams {
+            broker.streams().configure(vec![StreamSettings {
+                name: STREAM.to_owned(),
+                source: TopicFilter::parse("to/#")?,
+                age_max: Duration::MAX,
+                bytes_max: Some(16 << 20),
+                on_subscribe: false,
+            }]);
+        }
         broker.recovery().settle_ownership(&mut recovered).await;
         broker.recovery().recover(clock::now(), recovered);
+        if self.mode == Mode::Streams {
+            broker.start_workers(&format!("node{}", self.node), &tasks);
+        }
         wiring::start(&cluster, &broker, &tasks);
         let shared = server::Shared::start(Arc::clone(&broker), Arc::clone(&metrics), &tasks);
         let acceptor = Acceptor::new(shared, Listener::new(DEVICES_ADDRESS.into()), &Arc::default());
         broker.caught_up().await;
-        self.state.lock().running = Some(Running { cluster: Arc::clone(&cluster), metrics, process });
+        self.state.lock().running =
+            Some(Running { broker: Arc::clone(&broker), cluster: Arc::clone(&cluster), metrics, process });
         let mut reports_at = clock::now();
         while !self.state.lock().is_leaving {
             if let Some(raft) = cluster.raft().filter(|_| reports_at <= clock::now()) {
@@ -314,12 +366,27 @@ impl Machine {
             sleep(CLIENT_STEP).await;
         }
         self.state.lock().backlog.clear();
+        self.shut_down(&broker, &cluster).await;
+        std::future::pending().await
+    }
+
+    async fn shut_down(&self, broker: &Arc<Broker>, cluster: &Arc<Cluster>) {
+        if self.state.lock().is_draining {
+            let mut drain = broker.start_drain(Arc::clone(cluster), clock::now());
+            while !drain.turn(clock::now()).done {
+                sleep(CLIENT_STEP).await;
+            }
+        }
         broker.shutdown(clock::now());
+        let workers = broker.workers().stop().await;
         cluster.takeover().start_draining();
+        let until = clock::now() + HANDOVER_MAX;
+        while clock::now() < until && workers.iter().any(|worker| broker.takeover().has(worker)) {
+            sleep(CLIENT_STEP).await;
+        }
         cluster.leave(LEAVE_GRACE).await;
         sleep(2 * COMMIT_TIME).await;
         self.state.lock().has_left = true;
-        std::future::pending().await
     }
 
     fn open_store(&self, tasks: &Tasks, metrics: &Arc<Metrics>) -> turmoil::Result<(Arc<Store>, Recovered)> {

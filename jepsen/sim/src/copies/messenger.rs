@@ -37,6 +37,8 @@ const RETRY_MS_MAX: u64 = 200;
 const AWAY_MS_MAX: u64 = 4_000;
 /// The end of a payload whose number need not follow its predecessor.
 const OVERTAKES: &str = "!";
+/// The size of a padded payload.
+const PADDED_BYTES: usize = 8 << 10;
 
 /// The behaviour of all messengers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +67,7 @@ pub struct Messenger {
     /// The node that has last accepted it.
     served_by: Option<NodeAt>,
     is_disturbed: bool,
+    is_padding: bool,
     /// The numbers that may overtake earlier ones: the first that it sent to another node during a fault. The two nodes
     /// each spool for a subscriber that neither can reach.
     overtaking: Range<usize>,
@@ -94,6 +97,24 @@ fn packet_id(number: usize) -> PacketId {
     PacketId::new(1 + (number % 60_000) as u16).expect("above 0")
 }
 
+/// The number in a payload, and whether it may overtake its predecessor.
+pub fn read_payload(payload: &[u8]) -> Result<(usize, bool), String> {
+    let text = String::from_utf8_lossy(payload.trim_ascii_end());
+    let number = text.trim_end_matches(OVERTAKES).parse().map_err(|_| "got no number")?;
+    Ok((number, text.ends_with(OVERTAKES)))
+}
+
+/// Draws whether a connected client leaves in this step.
+pub fn roams(manner: Manner, step_ms: f64, rng: &mut SmallRng) -> bool {
+    manner == Manner::Roaming && rng.random_bool(ROAMS * step_ms)
+}
+
+/// Draws the time between the end of a connection and the next attempt.
+pub fn pause_after(is_roaming: bool, rng: &mut SmallRng) -> Duration {
+    let ms_max = if is_roaming && rng.random_bool(0.5) { AWAY_MS_MAX } else { RETRY_MS_MAX };
+    Duration::from_millis(rng.random_range(1..=ms_max))
+}
+
 impl Messenger {
     /// One of `count` messengers, about to connect.
     pub fn new(number: usize, count: usize, hears_all: bool, step: Duration) -> Self {
@@ -109,6 +130,7 @@ impl Messenger {
             is_subscribed: false,
             served_by: None,
             is_disturbed: false,
+            is_padding: false,
             overtaking: 0..0,
             resent: None,
             returned: None,
@@ -151,6 +173,21 @@ impl Messenger {
     /// Tells it whether a fault is on.
     pub fn set_disturbed(&mut self, is_disturbed: bool) {
         self.is_disturbed = is_disturbed;
+    }
+
+    /// Tells it whether to make its messages large.
+    pub fn set_padding(&mut self, is_padding: bool) {
+        self.is_padding = is_padding;
+    }
+
+    /// Disconnects it until the given time. Returns the node that it chose last.
+    pub fn stay_away(&mut self, now: Duration, until: Duration) -> NodeAt {
+        if let Some(stream) = self.stream.take() {
+            stream.close(now);
+            stream.advance(now);
+        }
+        (self.away_until, self.is_accepted) = (until, false);
+        self.node
     }
 
     /// Tells it that a node is back which its clients were free to leave.
@@ -226,13 +263,11 @@ impl Messenger {
         (now, &bytes).hash(&mut self.history);
         each_packet(&bytes, |packet| outcome = outcome.clone().and(self.on_packet(now, packet)))?;
         outcome.map_err(|problem| format!("messenger{} at node{} {problem}", self.number, self.node))?;
-        let is_roaming =
-            manner == Manner::Roaming && self.is_accepted && rng.random_bool(ROAMS * self.step_ms);
+        let is_roaming = self.is_accepted && roams(manner, self.step_ms, rng);
         if is_roaming || stream.is_over() {
             debug!(at = ?now, messenger = self.number, is_roaming, "disconnected");
             stream.close(now);
-            let ms_max = if is_roaming && rng.random_bool(0.5) { AWAY_MS_MAX } else { RETRY_MS_MAX };
-            self.away_until = now + Duration::from_millis(rng.random_range(1..=ms_max));
+            self.away_until = now + pause_after(is_roaming, rng);
             (self.stream, self.is_accepted) = (None, false);
         } else if manner != Manner::Settling
             && self.is_accepted
@@ -259,13 +294,15 @@ impl Messenger {
         if self.number.is_multiple_of(2) { Qos::AtLeastOnce } else { Qos::ExactlyOnce }
     }
 
-    fn topic(&self) -> String {
+    /// The topic of its messages.
+    pub fn topic(&self) -> String {
         format!("to/{}", self.next)
     }
 
     fn publish(&self, now: Duration, number: usize, dup: bool) {
         let mark = if self.overtaking.contains(&number) { OVERTAKES } else { "" };
-        let (topic, payload) = (self.topic(), format!("{number}{mark}"));
+        let padding = " ".repeat(if self.is_padding { PADDED_BYTES } else { 0 });
+        let (topic, payload) = (self.topic(), format!("{number}{mark}{padding}"));
         let (qos, packet_id) = (self.qos(), Some(packet_id(number)));
         debug!(at = ?now, messenger = self.number, number, dup, "publishes");
         self.send(
@@ -299,8 +336,7 @@ impl Messenger {
                 self.send(now, &Packet::PubComp(PubComp::new(release.packet_id, SUCCESS)));
             }
             Packet::Publish(Publish { packet_id: Some(id), qos, topic, payload, .. }) => {
-                let text = String::from_utf8_lossy(payload);
-                let number = text.trim_end_matches(OVERTAKES).parse().map_err(|_| "got no number")?;
+                let (number, may_overtake) = read_payload(payload)?;
                 debug!(at = ?now, messenger = self.number, number, topic, id = id.get(), "gets");
                 if *qos == Qos::AtLeastOnce {
                     self.send(now, &Packet::PubAck(PubAck::new(*id, SUCCESS)));
@@ -308,7 +344,7 @@ impl Messenger {
                     self.send(now, &Packet::PubRec(PubRec::new(*id, SUCCESS)));
                 }
                 if *qos == Qos::AtLeastOnce || self.unreleased.insert(*id) {
-                    self.on_message(now, topic, number, *qos, text.ends_with(OVERTAKES))?;
+                    self.on_message(now, topic, number, *qos, may_overtake)?;
                 }
             }
             _ => {}

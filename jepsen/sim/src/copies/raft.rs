@@ -14,7 +14,7 @@ use tracing::debug;
 use super::contenders::Contenders;
 use super::machine::Machine;
 use super::messenger::{Manner, Messenger, SILENCE};
-use super::{FAULT_MS_MAX, LOOK_PAUSE, MESSENGERS, World};
+use super::{FAULT_MS_MAX, LOOK_PAUSE, MESSENGERS, Mode, World};
 use crate::entropy;
 use crate::history::NodeAt;
 use crate::world::{Outcome, name};
@@ -126,7 +126,7 @@ pub fn settings(rng: &mut SmallRng) -> RaftSettings {
 /// An invariant was violated.
 pub fn run(seed: u64) -> Result<Outcome, String> {
     entropy::seed(seed);
-    let mut world = World::new(seed, true);
+    let mut world = World::new(seed, Mode::Raft);
     let outcome = world.run_raft();
     let World { machines, faults, .. } = &world;
     let (nodes, closes) = (machines.len(), machines[0].closes_isolated());

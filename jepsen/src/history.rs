@@ -95,7 +95,7 @@ pub(crate) enum What {
         erases: bool,
         dup: bool,
     },
-    /// PUBACK or PUBCOMP; PUBREC in the workload `persistent`. A reason code of 0x80 or more is a refusal.
+    /// PUBACK or PUBCOMP; PUBREC in the workloads `persistent` and `stream`. A reason code of 0x80 or more is a refusal.
     Acked { message: Message, reason: u8 },
     /// The outcome of the publish is indeterminate.
     Unknown { message: Message },

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use super::facts::{Arrival, Facts, Holder, NEVER, Published, Subscription};
+use super::facts::{Arrival, Facts, Holder, NEVER, Published, Subscription, is_stream};
 use super::outage::Outage;
 use super::{Verdict, at, moves};
 use crate::history::{Message, Nanos, Node, SECOND, What};
@@ -76,8 +76,12 @@ fn mark_counted_by_merges(facts: &Facts<'_>, missing: &mut [Missing<'_>]) {
     }
 }
 
-/// Whether the subscription was there before the message was sent, and long enough afterwards.
+/// Whether the subscription was there before the message was sent, and long enough afterwards. A reader of a
+/// stream that stays to the end is owed every message, however late it came.
 fn is_expected(facts: &Facts<'_>, published: &Published, acked: Nanos, subscription: &Subscription) -> bool {
+    if is_stream(facts.log.text(subscription.filter)) {
+        return subscription.until == NEVER;
+    }
     let is_remote = published.node != subscription.node;
     let wait = if is_remote && !subscription.reached { KNOWN_AFTER } else { 0 };
     if published.invoked < subscription.since + wait {

@@ -335,9 +335,15 @@ pub(super) fn is_shared(filter: &str) -> bool {
     filter.starts_with("$share/")
 }
 
-/// Whether a filter matches a topic name, ignoring any `$share` prefix.
+/// Whether the filter reads a stream.
+pub(super) fn is_stream(filter: &str) -> bool {
+    filter.starts_with("$stream/")
+}
+
+/// Whether a filter matches a topic name, ignoring any `$share` or `$stream` prefix.
 pub(super) fn matches(filter: &str, topic: &str) -> bool {
-    let filter = if is_shared(filter) { filter.splitn(3, '/').nth(2).unwrap_or_default() } else { filter };
+    let has_prefix = is_shared(filter) || is_stream(filter);
+    let filter = if has_prefix { filter.splitn(3, '/').nth(2).unwrap_or_default() } else { filter };
     let (mut filters, mut levels) = (filter.split('/'), topic.split('/'));
     loop {
         match (filters.next(), levels.next()) {

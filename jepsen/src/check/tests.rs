@@ -30,6 +30,23 @@ fn c1_an_acknowledged_message_arrives() {
 }
 
 #[test]
+fn a_late_reader_of_a_stream_is_owed_the_past_once_and_in_order() {
+    let cases: [(&[usize], _); 4] = [(&[0, 1], ""), (&[1], "C1"), (&[0, 1, 1], "C3 C4"), (&[1, 0], "C4")];
+    for (arrivals, failing) in cases {
+        let mut told = Told::default();
+        let publisher = told.connect(0, 0, 0, false);
+        let messages = [1, 2].map(|number| told.publish(100, publisher, number, 2));
+        let reader = told.connect(9_000, 1, 1, false);
+        told.subscribe(9_000, reader, "$stream/all/t/+", 2);
+        arrivals.iter().for_each(|place| told.deliver(9_100, reader, messages[*place], 2));
+        told.drained(20_000);
+        for check in ["C1", "C3", "C4", "C5"] {
+            told.check(check, u64::from(failing.contains(check)));
+        }
+    }
+}
+
+#[test]
 fn c1_excludes_qos_0_and_messages_outside_the_subscription() {
     let (mut told, publisher, subscriber) = two();
     let message = told.publish(200, publisher, 1, 1);

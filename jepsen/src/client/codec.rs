@@ -161,10 +161,18 @@ pub(crate) fn ack(kind: Ack, id: u16) -> Vec<u8> {
     packet(kind.first_byte(), &id.to_be_bytes())
 }
 
+/// Encodes a SUBSCRIBE. A stream is read from its earliest message.
 pub(crate) fn subscribe(version: Version, id: u16, filter: &str, qos: u8) -> Vec<u8> {
     let mut body = id.to_be_bytes().to_vec();
     if version == Version::V5 {
-        body.push(0);
+        let mut properties = Vec::new();
+        if filter.starts_with("$stream/") {
+            properties.push(0x26);
+            text(&mut properties, b"stream-offset");
+            text(&mut properties, b"earliest");
+        }
+        length(&mut body, properties.len());
+        body.extend(properties);
     }
     text(&mut body, filter.as_bytes());
     body.push(qos);

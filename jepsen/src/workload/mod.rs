@@ -230,7 +230,7 @@ pub(crate) fn crowd(world: &World, load: &Load, tasks: &mut tokio::task::JoinSet
                     node,
                     stay_ms: (load.kind == "publishers_hop").then_some(load.stay_ms),
                     fails_over: load.fails_over,
-                    trusts_pubrec: load.kind == "persistent",
+                    trusts_pubrec: matches!(load.kind.as_str(), "persistent" | "stream"),
                     bytes: load.bytes,
                     qos: load.qos,
                     rate: load.rate,
@@ -248,6 +248,9 @@ pub(crate) fn crowd(world: &World, load: &Load, tasks: &mut tokio::task::JoinSet
     if load.kind == "persistent" {
         // NATS would make two consumers for a filter that ends in `#`.
         filters = vec![("t/+/+".to_owned(), load.qos)];
+    }
+    if load.kind == "stream" {
+        filters = vec![("$stream/all/t/#".to_owned(), load.qos)];
     }
     if load.kind == "shared" {
         filters = vec![("$share/group/t/#".to_owned(), load.qos)];
@@ -289,6 +292,13 @@ pub(crate) fn crowd(world: &World, load: &Load, tasks: &mut tokio::task::JoinSet
             let mut all = subscribers(&mut next, Habit::Stays, false);
             let habit = if load.roams { Habit::Roams } else { Habit::ComesAndGoes };
             all.extend(subscribers(&mut next, habit, false));
+            (publishers(&mut next, true), all)
+        }
+        // Readers of a stream: persistent ones that stay or move, and new ones that read it all in the end.
+        "stream" => {
+            let mut all = subscribers(&mut next, Habit::Stays, false);
+            all.extend(subscribers(&mut next, Habit::Roams, false));
+            all.extend(subscribers(&mut next, Habit::ComesLast, true));
             (publishers(&mut next, true), all)
         }
         // Normal subscribers, plus slow ones that repeatedly stop reading.

@@ -27,6 +27,8 @@ pub(crate) enum Habit {
     ComesAndGoes,
     /// Goes away for a while and comes back to another node.
     Roams,
+    /// Connects only after the faults, and stays.
+    ComesLast,
 }
 
 /// The settings of one subscriber.
@@ -58,6 +60,9 @@ impl Subscriber {
         let mut node = self.node;
         let unreleased = Unreleased::default();
         let mut is_subscribed = false;
+        if self.habit == Habit::ComesLast {
+            world.until(Phase::Drain).await;
+        }
         while world.phase() != Phase::Over {
             let Some((mut link, connection, present)) = self.identity.connect(&world, node).await else {
                 world.pause(Duration::from_millis(chance.within([50, 250]))).await;
@@ -198,6 +203,10 @@ pub(crate) async fn subscribe(
     });
     let (reasons, user) = answer.await?;
     let granted = reasons.first().copied().unwrap_or(0x80);
+    // A refused reader would be owed nothing, and pass every check.
+    if 0x80 <= granted && filter.starts_with("$stream/") {
+        world.history.note(What::Broken { why: format!("client {client} got {granted:#x} for {filter}") });
+    }
     // An MQTT 3.1.1 SUBACK cannot report unreached nodes.
     let is_told = link.version() == Version::V5;
     let reached = is_told && !user.iter().any(|(key, _)| key == "flockmq-reached");

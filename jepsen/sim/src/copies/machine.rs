@@ -170,9 +170,8 @@ impl Machine {
 
     /// The number of other nodes' messages that it has put on its disk.
     pub fn spilled_copies(&self) -> u64 {
-        self.running().map_or(0, |running| {
-            flockmq_cluster::CopiesMetrics::new(&running.metrics).log_bytes.get()
-        } /*D*/)
+        self.running()
+            .map_or(0, |running| flockmq_cluster::CopiesMetrics::new(&running.metrics).spilled.get())
     }
 
     /// Tells the node to forget another one, as soon as it can.

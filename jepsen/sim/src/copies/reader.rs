@@ -114,7 +114,7 @@ impl Reader {
         }
     }
 
-    /// Goes on as far as it can without waiting. Without `positions`, it allows repeats and any order.
+    /// Goes on as far as it can without waiting. Without `positions`, it allows any order.
     pub fn step(
         &mut self,
         now: Duration,
@@ -243,10 +243,10 @@ impl Reader {
         }
         let arrived = self.session.arrived.entry(topic.to_owned()).or_default();
         let is_new = arrived.insert(number);
-        let Some(positions) = positions else { return Ok(()) };
         if !is_new && publish.qos == Qos::ExactlyOnce {
             return wrong("twice at QoS 2");
         }
+        let Some(positions) = positions else { return Ok(()) };
         if 0 < number && !may_overtake && !arrived.contains(&(number - 1)) {
             return wrong("before its predecessor");
         }

@@ -21,7 +21,7 @@ const AT_THE_STREAM: f64 = 0.6;
 pub struct Readers {
     pub all: Vec<Reader>,
     positions: Positions,
-    /// Whether two nodes may have written the stream at once. Readers must then only get every message.
+    /// Whether two nodes may have written the stream at once. Order and positions are then not checked.
     was_split: bool,
 }
 

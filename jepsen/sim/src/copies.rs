@@ -49,6 +49,8 @@ const WILL_SPREADS_WITHIN: Duration = Duration::from_millis(150);
 const AIMED_DEATHS: f64 = 0.7;
 /// The longest wait for such a message.
 const AIM_MAX: Duration = Duration::from_millis(300);
+/// The longest time for which such a node goes on serving the readers of a stream.
+const CUT_BEFORE_DEATH_MS_MAX: u64 = 150;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// The kinds of run with standbys.
@@ -349,6 +351,9 @@ impl World {
         // Most segments take a small part of the longest latency.
         self.pass_up_to(self.latency_ms_max / 4)?;
         self.set_cut(victim, true);
+        if self.mode == Mode::Streams {
+            self.pass_up_to(CUT_BEFORE_DEATH_MS_MAX)?;
+        }
         Ok(())
     }
 

@@ -128,7 +128,7 @@ impl Reader {
                 if manner != Manner::Staying {
                     self.node = rng.random_range(0..machines.len());
                 }
-                self.connect(now, &machines[self.node]);
+                self.connect(now, machines, self.node);
             }
             return Ok(());
         };
@@ -153,8 +153,10 @@ impl Reader {
         self.topic.as_ref().is_none_or(|only| only == topic)
     }
 
-    fn connect(&mut self, now: Duration, machine: &Machine) {
-        machine.connect(self.connection.insert(Arc::default()));
+    /// Opens a connection to this node.
+    pub fn connect(&mut self, now: Duration, machines: &[Arc<Machine>], node: NodeAt) {
+        self.node = node;
+        machines[node].connect(self.connection.insert(Arc::default()));
         let clean_start = !self.is_persistent;
         if clean_start {
             self.session = Session::default();

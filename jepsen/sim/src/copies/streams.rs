@@ -66,7 +66,15 @@ impl World {
         self.readers.was_split |= matches!(fault, Fault::Pause | Fault::Isolate);
         match self.readers.all.choose(&mut self.rng) {
             Some(reader) if !self.rng.random_bool(AT_THE_STREAM) => Ok(reader.node()),
-            _ => self.stream_node(),
+            _ => {
+                let node = self.stream_node()?;
+                // A clean session waits for no standby, so it would see positions that die with the node.
+                let mut reader = Reader::new(self.readers.all.len(), false, None, self.tick, &mut self.rng);
+                reader.connect(self.sim.elapsed(), &self.machines, node);
+                self.readers.all.push(reader);
+                self.pass_up_to(500)?;
+                Ok(node)
+            }
         }
     }
 

@@ -149,6 +149,12 @@ impl Outline {
         repeats.filter(|it| !it.is_empty() && seek.position < it.end).collect()
     }
 
+    /// Whether a reader has passed messages that this outline does not have yet, as on the other side of a partition.
+    pub(super) fn is_behind(&self, cursor: &Cursor) -> bool {
+        let Some(oldest) = self.runs.first() else { return false };
+        cursor.marks().iter().any(|(run, position)| oldest.run <= *run && self.end_of(*run) < *position)
+    }
+
     /// The position behind the last message of a run.
     pub(super) fn end_of(&self, run: u64) -> u64 {
         self.runs.iter().find(|it| it.run == run).map_or(0, |it| it.end)

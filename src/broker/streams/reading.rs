@@ -22,6 +22,8 @@ const ROOM_POLL: Duration = Duration::from_millis(100);
 const CONFIGURATION_POLL: Duration = Duration::from_secs(1);
 /// The longest time for which live messages wait for a stream that does not answer.
 const AWAY_MAX: Duration = Duration::from_secs(3);
+/// The longest time for which a reader from the other side of a partition waits for the merge.
+const MERGE_WAIT: Duration = Duration::from_secs(5);
 /// The time after the end of the past in which the live copy of a stored message is recognised.
 const SEAM_TIME: Duration = Duration::from_secs(10);
 
@@ -59,8 +61,16 @@ impl Reading {
         };
         let (_counted, mut outlines) = (Counted::new(&feed), feed.outlines(self.table.tasks.get()?));
         let mut sending = Sending::new(&self.handle.name, self.context.cluster.is_some());
+        let mut waits_until = None;
         loop {
             let outline = outlines.wait_for(Option::is_some).await.ok()?.clone()?;
+            // Only the merged stream knows which messages the reader has had from the other side.
+            let is_behind = self.look(|it| outline.is_behind(&it.cursor))?;
+            waits_until = is_behind.then(|| waits_until.unwrap_or_else(|| clock::now() + MERGE_WAIT));
+            if waits_until.is_some_and(|until| clock::now() < until) {
+                timeout(ROOM_POLL, outlines.changed()).await.unwrap_or(Ok(())).ok()?;
+                continue;
+            }
             match self.look(|it| outline.next(&it.cursor))? {
                 Some(seek) => _ = self.send_next(&feed, &outline, seek, &mut sending).await?,
                 None => {

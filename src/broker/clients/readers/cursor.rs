@@ -36,6 +36,11 @@ impl Cursor {
         self.marks.iter().rfind(|(marked, _)| *marked == run).map_or(unmarked, |(_, position)| *position)
     }
 
+    /// Each run that the reader has entered, with its next position there.
+    pub(crate) fn marks(&self) -> &[(u64, u64)] {
+        &self.marks
+    }
+
     /// Passes everything in a run before this position.
     pub(crate) fn advance(&mut self, run: u64, position: u64) {
         self.reach(position);

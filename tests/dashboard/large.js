@@ -1,10 +1,9 @@
-// The checks that only scripts/dashboard runs: the time of searches, and a partition.
+// The checks that only scripts/dashboard runs: the time of searches, many subscribers, and a partition.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { networkInterfaces } from "node:os";
 
-import { sum } from "../../src/dashboard/core/format.js";
 import { sees, visit } from "./browser.js";
 import { bedTopic } from "./greenhouse.js";
 import { until } from "./nodes.js";
@@ -28,12 +27,9 @@ const nft = (rules) => execFileSync("nft", ["-f", "-"], { input: rules });
 export const LARGE_CHECKS = {
   async "searches are timed"({ page, nodes, cast: { devices }, topics }) {
     await visit(page, "bridges");
-    const cpuMs = async () =>
-      sum((await nodes[0].get("nodes")).nodes.map((/** @type {{cpu_ms: number}} */ it) => it.cpu_ms));
     const measure = async (/** @type {string} */ state, /** @type {string[]} */ paths) => {
       for (const path of paths) {
         const times = [];
-        const before = await cpuMs();
         while (times.length < ROUNDS) {
           const begun = performance.now();
           const answer = await nodes[0].get(path.startsWith("topics") ? `${path}&payload=80` : path);
@@ -41,8 +37,7 @@ export const LARGE_CHECKS = {
           assert((answer.clients ?? answer.children).length > 0, path);
         }
         times.sort((a, b) => a - b);
-        const cpu = Math.round(((await cpuMs()) - before) / ROUNDS);
-        console.log(`   ${state}: ${path}: median ${times[ROUNDS >> 1]} ms, at most ${times.at(-1)} ms, CPU ${cpu} ms`);
+        console.log(`   ${state}: ${path}: median ${times[ROUNDS >> 1]} ms, at most ${times.at(-1)} ms`);
       }
     };
     await measure("retained", SEARCHES);
@@ -55,6 +50,13 @@ export const LARGE_CHECKS = {
       "retained and live",
       SEARCHES.filter((path) => path.startsWith("topics")),
     );
+  },
+
+  async "Why not? lists the one that waits before hundreds that get the message"({ page, photograph }) {
+    await visit(page, "why", { topic: "all/clock" });
+    await sees(page, "h1", "200 of 201 get it now");
+    await sees(page, ".fates > li:first-child .fate:first-child", /lamp-3-07waits/);
+    await photograph("why-many");
   },
 
   async "both sides of a partition show it"({ page, nodes, all, photograph }) {

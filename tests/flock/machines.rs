@@ -2,6 +2,7 @@
 //!
 //! A block's first line names its machines, and `# prints:` gives a part of a command's output. Absolute paths and the
 //! network 10.0.0.0/24 are replaced. `apt`, `systemctl`, `scp` and `chown` have stand-ins; all else runs as printed.
+#![expect(clippy::print_stderr, reason = "a failed test shows its commands and the logs of its services")]
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};

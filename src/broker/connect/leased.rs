@@ -6,6 +6,7 @@ use std::sync::Arc;
 use flockmq_cluster::Lease;
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::session::Contents;
+use tokio::sync::Notify;
 
 use crate::clients::{Arrival, Wire};
 
@@ -15,6 +16,8 @@ pub(super) struct LeasedWire {
     pub(super) lease: Arc<Lease>,
 }
 
+// A method that is not passed on would silently get the trait's default.
+#[deny(clippy::missing_trait_methods)]
 impl Wire for LeasedWire {
     fn is_forbidden(&self) -> bool {
         self.lease.forbids_writes()
@@ -38,6 +41,10 @@ impl Wire for LeasedWire {
 
     fn wake(&self) {
         self.wire.wake();
+    }
+
+    fn wake_ups(&self) -> Option<&Notify> {
+        self.wire.wake_ups()
     }
 
     fn takes_last_packets(&self) -> bool {

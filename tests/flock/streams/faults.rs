@@ -4,6 +4,7 @@ use super::{
     HALL, WHOLE, expect, from_owner, persistent, publish, publish_padded, reader, stamps, start,
     start_on_disk, start_with, subscribe_from,
 };
+use crate::raft::{in_raft_mode, wait_group};
 use crate::standbys::{destroy, wait_copies};
 use crate::support::flock::Flock;
 use crate::support::mqtt::Client;
@@ -53,6 +54,18 @@ fn a_reader_keeps_its_position_from_node_to_node() {
     let flock = start(3, SMALL_WINDOW);
     let [owner, second, third] = from_owner(&flock).map(|it| &flock.nodes[it]);
     Reading::begin(owner, second).resume(second).resume(third).resume(owner).resume(second).finish(owner);
+}
+
+#[test]
+fn a_reader_keeps_its_position_in_raft_mode() {
+    let flock = start_with(3, |_, spec| {
+        in_raft_mode(spec);
+        spec.in_memory = false;
+        spec.auth_lines += SMALL_WINDOW;
+    });
+    wait_group(&flock, 0..3, 3);
+    let [owner, second, third] = from_owner(&flock).map(|it| &flock.nodes[it]);
+    Reading::begin(owner, second).resume(third).finish(owner);
 }
 
 fn check_kill_and_stop(mut flock: Flock) {

@@ -25,7 +25,7 @@ impl TestServer {
         let mut command = Command::new("redis-server");
         command.args(flags.split_whitespace()).current_dir(directory).stdout(Stdio::null());
         let child = command.spawn().expect("scripts/setup-tests has installed redis-server");
-        let server = Self { port, command, child };
+        let mut server = Self { port, command, child };
         server.wait_ready();
         server
     }
@@ -69,10 +69,14 @@ impl TestServer {
         self.wait_ready();
     }
 
-    fn wait_ready(&self) {
+    fn wait_ready(&mut self) {
         let server = self.settings("").server;
         let answers = |_| {
             std::thread::sleep(Duration::from_millis(10));
+            // Redis exits if its port is taken, as it is while another test's child holds a copy of the probe.
+            if matches!(self.child.try_wait(), Ok(Some(_))) {
+                self.child = self.command.spawn().expect("Redis starts again");
+            }
             Connection::open(&server)
                 .and_then(|mut it| it.ask_if_allowed::<()>(&redis::cmd("DBSIZE")))
                 .is_ok()

@@ -6,7 +6,7 @@ use std::process::Output;
 
 use crate::support::flock::Flock;
 use crate::support::node::{Spec, flockmq};
-use crate::support::{PATIENCE, wait_for};
+use crate::support::{PATIENCE, close_listener, wait_for};
 
 /// Writes the config, runs `serve` with it, and expects one line on stderr that names all of `words`.
 #[track_caller]
@@ -121,11 +121,9 @@ fn a_port_in_use_is_named() {
     let directory = Flock::empty();
     let text = spec.config(&directory.directory().join("data"));
     for port in [spec.mqtt_port, spec.mesh_port, spec.http_port] {
-        // A process that another test is spawning briefly inherits all sockets of this process, including
-        // those used to probe for a free port.
         let taken = wait_for("the port is free", PATIENCE, || TcpListener::bind(("127.0.0.1", port)).ok());
         check_refused(&text, &[&format!("127.0.0.1:{port}"), "in use"]);
-        drop(taken);
+        close_listener(taken);
     }
     let taken =
         wait_for("the port is free", PATIENCE, || UdpSocket::bind(("127.0.0.1", spec.mesh_port)).ok());

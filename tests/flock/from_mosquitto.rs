@@ -11,7 +11,7 @@ use crate::support::clients::installed;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::PROGRAM;
 use crate::support::ports::free_port;
-use crate::support::{PATIENCE, http, wait_for};
+use crate::support::{PATIENCE, close_listener, http, wait_for};
 use crate::terminal::{Terminal, assert_has, commands, repository_file};
 
 const CONFIGURATIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mosquitto");
@@ -279,7 +279,7 @@ fn a_takeover_that_is_not_safe_leaves_mosquitto_running() {
     terminal.save("mosquitto.conf", base);
     let occupant = TcpListener::bind(machine.http).unwrap();
     assert_has(&terminal.fail(&format!("{take_over} --force")), "the HTTP port is taken");
-    drop(occupant);
+    close_listener(occupant);
     terminal.run("echo mine > new/flockmq.toml");
     assert_has(&terminal.fail(&format!("{take_over} --force")), "is there already");
     assert_eq!(terminal.run("cat new/* && rm new/flockmq.toml"), "mine\n");

@@ -67,3 +67,8 @@ pub(crate) fn wait_until<T: Debug>(
         thread::sleep(POLL);
     }
 }
+
+/// Frees a listener's port at once, although a child that another test is starting may hold a copy of the socket.
+pub(crate) fn close_listener(listener: std::net::TcpListener) {
+    _ = socket2::Socket::from(listener).shutdown(std::net::Shutdown::Both);
+}

@@ -1,8 +1,13 @@
 //! Loopback ports that are free for TCP and UDP alike and are never handed out twice by one process.
+//!
+//! A child that another test is starting holds a copy of every socket until it runs its program. A probe must
+//! therefore never occupy the port, or it could still do so when the caller binds.
 
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
-use std::process;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::{fs, process};
+
+use socket2::{Domain, Socket, Type};
 
 /// Below the range from which the kernel takes the ports of outgoing connections, so that a port stays free
 /// while a killed node is away.
@@ -19,11 +24,21 @@ pub(crate) fn free_port() -> u16 {
     for _ in 0..COUNT {
         let offset = process::id().wrapping_mul(STRIDE_PER_PROCESS) + TAKEN.fetch_add(1, Ordering::Relaxed);
         let port = u16::try_from(FIRST + offset % COUNT).expect("the range ends below 65,536");
-        let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-        let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, port));
-        if tcp.is_ok() && udp.is_ok() {
+        if is_free_for_tcp(port) && is_free_for_udp(port) {
             return port;
         }
     }
     panic!("no free port on 127.0.0.1");
+}
+
+/// A socket with `SO_REUSEADDR` that does not listen keeps no server from the port.
+fn is_free_for_tcp(port: u16) -> bool {
+    let probe = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    probe.set_reuse_address(true).expect("an option");
+    probe.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into()).is_ok()
+}
+
+fn is_free_for_udp(port: u16) -> bool {
+    let mut tables = ["/proc/net/udp", "/proc/net/udp6"].into_iter().flat_map(fs::read_to_string);
+    !tables.any(|table| table.contains(&format!(":{port:04X} ")))
 }

@@ -9,6 +9,7 @@ use std::thread::{self, JoinHandle};
 use parking_lot::{Condvar, Mutex};
 use serde_json::{Value, json};
 
+use crate::support::close_listener;
 use crate::support::ports::free_port;
 
 #[derive(Clone, Debug)]
@@ -98,6 +99,7 @@ impl Service {
                     _ = stream.shutdown(Shutdown::Both);
                 });
             }
+            close_listener(listener);
         });
         Self { address, shared, acceptor: Some(acceptor) }
     }

@@ -18,7 +18,7 @@ use crate::door::Door;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::flockmq;
 use crate::support::servers::{Product, SERVER_PASSWORD, Server};
-use crate::support::{PATIENCE, wait_for, wire};
+use crate::support::{PATIENCE, close_listener, wait_for, wire};
 use crate::terminal::repository_file;
 
 /// SHA-256 of `feather` and the salt `salt`.
@@ -270,6 +270,7 @@ impl Site {
             });
             assert_eq!(login.join().expect("an answer"), UNAVAILABLE);
         });
+        close_listener(listener);
     }
 
     /// Takes the right of `fin` away and then the user, without telling the node.

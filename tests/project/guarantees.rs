@@ -1,4 +1,4 @@
-//! Checks that every promise of docs/guarantees.md has tests in docs/guarantees.toml and that those tests exist. Also
+//! Checks that every promise of the manual has tests in docs/guarantees.toml and that those tests exist. Also
 //! checks that docs/internals/protocol.md explains every reason for which the cluster rejects traffic.
 
 use std::collections::BTreeSet;
@@ -74,7 +74,7 @@ fn the_page_and_the_table_have_the_same_promises() {
         assert!(titles.insert(title), "two promises have the title {title:?}");
     }
     for Promise { title, .. } in promises() {
-        assert!(titles.remove(title.as_str()), "{title:?} is not on the page, or is in the table twice");
+        assert!(titles.remove(title.as_str()), "{title:?} is on no page, or is in the table twice");
     }
     assert!(titles.is_empty(), "{titles:?} are missing from docs/guarantees.toml");
 }

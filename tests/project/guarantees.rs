@@ -64,11 +64,23 @@ fn promises() -> Vec<Promise> {
     promises
 }
 
+/// The text of the page at `path` from `heading` to the next heading.
+fn section(path: &str, heading: &str) -> String {
+    let page = read(path);
+    let (_, rest) = page.split_once(heading).unwrap_or_else(|| panic!("{path} lacks {heading:?}"));
+    rest.split_once("\n#").map_or(rest, |(section, _)| section).to_owned()
+}
+
 #[test]
 fn the_page_and_the_table_have_the_same_promises() {
-    let page = read("docs/guarantees.md");
+    let pages = [
+        read("docs/guarantees.md"),
+        read("docs/cluster.md"),
+        section("docs/bridges.md", "\n## Delivery\n"),
+        section("docs/raft.md", "\n## Guarantees\n"),
+    ];
     let mut titles = BTreeSet::new();
-    for item in page.lines().filter_map(|line| line.strip_prefix("- ")) {
+    for item in pages.iter().flat_map(|page| page.lines()).filter_map(|line| line.strip_prefix("- ")) {
         let title = item.strip_prefix("**").and_then(|rest| rest.split_once(".**"));
         let (title, _) = title.unwrap_or_else(|| panic!("this promise has no bold title: {item}"));
         assert!(titles.insert(title), "two promises have the title {title:?}");

@@ -55,6 +55,12 @@ pub(crate) struct Cell {
     pub(crate) at_once: usize,
     /// Whether faults hit the nodes in turn, each only after the cluster has restored its copies.
     pub(crate) rolling: bool,
+    /// Whether rolling faults hit random nodes instead, so that one node can be hit twice in a row.
+    pub(crate) any_node: bool,
+    /// Whether the nodes begin with the other release. The fault phase then ends after one fault for each node.
+    pub(crate) from_other: bool,
+    /// Interval for polling a node.
+    pub(crate) watch_ms: u64,
     /// Silence after which the final drain stops waiting for missing messages, for brokers that redeliver late.
     pub(crate) redelivery_s: u64,
     pub(crate) terms: Terms,
@@ -93,6 +99,9 @@ impl Default for Cell {
             nemesis: Vec::new(),
             at_once: 1,
             rolling: false,
+            any_node: false,
+            from_other: false,
+            watch_ms: 100,
             redelivery_s: 0,
             terms: Terms::default(),
             floor: Floor::default(),
@@ -136,6 +145,8 @@ impl Cell {
             !self.terms.strict || self.terms.sessions_outlive_nodes,
             "strict needs sessions_outlive_nodes"
         );
+        ensure!(!self.terms.one_fault || self.terms.strict, "one_fault needs strict");
+        ensure!(!(1..self.nodes.into()).contains(&self.load.retained), "fewer retained topics than writers");
         ensure!(!self.rolling || self.at_once == 1, "rolling faults come one at a time");
         ensure!(self.rolling || !self.has_bridges(), "bridges need rolling faults");
         Ok(())

@@ -252,7 +252,8 @@ fn soak(cells: &[Cell], options: &Options) -> Result<bool> {
     let prefix = options.names.iter().find(|name| !name.starts_with("--")).map_or("", String::as_str);
     let is_meant =
         |cell: &&Cell| cell.must_fail.is_empty() && cell.bug.is_none() && cell.name.starts_with(prefix);
-    let (mut chosen, _) = runnable(cells.iter().filter(is_meant).collect());
+    let (mut chosen, notes) = runnable(cells.iter().filter(is_meant).collect());
+    notes.iter().for_each(|note| skipped(note));
     ensure!(!chosen.is_empty(), "no cell that can run begins with {prefix:?}");
     let mut chance = Chance::new(options.seed, "soak");
     let (mut done, mut seed) = (Done::default(), options.seed);

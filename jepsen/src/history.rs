@@ -61,6 +61,8 @@ pub(crate) enum Severity {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
 pub(crate) enum What {
+    /// The wall clock at the start, by which an event can be found in the nodes' logs.
+    Began { unix_ms: u128 },
     /// A client sends CONNECT.
     /// `clean`: the session begins and ends with the connection.
     Connecting { client: Client, connection: Connection, node: Node, clean: bool },
@@ -95,7 +97,7 @@ pub(crate) enum What {
         erases: bool,
         dup: bool,
     },
-    /// PUBACK or PUBCOMP; PUBREC in the workloads `persistent` and `stream`. A reason code of 0x80 or more is a refusal.
+    /// PUBACK or PUBCOMP; PUBREC in the workloads `persistent`, `moving` and `stream`. From 0x80 on, `reason` is a refusal.
     Acked { message: Message, reason: u8 },
     /// The outcome of the publish is indeterminate.
     Unknown { message: Message },
@@ -136,6 +138,8 @@ pub(crate) enum What {
     Died { node: Node },
     /// A node's process was started.
     Started { node: Node },
+    /// A sealed node has restarted within its process.
+    Renewed { node: Node },
     /// A node reports ready for the first time since its start.
     Ready { node: Node },
     /// A file of the store of a node that did not run was damaged.

@@ -41,7 +41,7 @@ pub(crate) fn missing(cell: &Cell) -> Option<String> {
     if cell.bug.is_some() && env::var_os("FLOCKMQ_SEEDED").is_none() {
         return Some("FLOCKMQ_SEEDED names no broker that was built with its bugs".to_owned());
     }
-    if has(|kind| matches!(kind, nemesis::Kind::Upgrade)) && env::var_os("FLOCKMQ_OTHER").is_none() {
+    if has(|kind| matches!(kind, nemesis::Kind::Upgrade { .. })) && env::var_os("FLOCKMQ_OTHER").is_none() {
         return Some("FLOCKMQ_OTHER names no broker of another release".to_owned());
     }
     None

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -110,6 +110,7 @@ fn perform(cell: &Cell, seed: u64, directory: &Path) -> Result<Log> {
         has_disks: cell.disks,
         has_data_dir: cell.data_dir,
         copies: cell.copies,
+        from_other: cell.from_other,
         bug: cell.bug.clone(),
         fakes_clock: cell.nemesis.iter().any(|spec| spec.kind.is_clock()),
         memory_mib: cell.memory_mib,
@@ -126,8 +127,8 @@ fn perform(cell: &Cell, seed: u64, directory: &Path) -> Result<Log> {
     brokers.warm_up()?;
 
     let history = Arc::new(History::new());
-    let is_flock = brokers.kind() == Kind::Flockmq;
-    let watchers = Watchers::start(&history, &brokers.lives(), is_flock)?;
+    history.note(What::Began { unix_ms: UNIX_EPOCH.elapsed()?.as_millis() });
+    let watchers = Watchers::start(&history, &brokers, Duration::from_millis(cell.watch_ms))?;
     let (phase, phases) = watch::channel(Phase::Work);
     let world = World {
         history: Arc::clone(&history),
@@ -166,7 +167,7 @@ fn go_through(
     if cell.rolling {
         wait_subscribed(history, brokers)?;
     }
-    let mut nemesis = Nemesis::new(cell.nemesis.clone(), cell.at_once, cell.rolling, cell.pause_ms, seed);
+    let mut nemesis = Nemesis::new(cell, seed);
     let mut field = Field {
         history,
         network,
@@ -176,6 +177,9 @@ fn go_through(
         remotes: remotes.as_deref_mut(),
     };
     let is_enough = |faults: u32| {
+        if cell.from_other {
+            return u32::from(cell.nodes) <= faults;
+        }
         let owed = || history.read(|log| check::bridges::fewest_owed(log, &cell.terms));
         cell.floor.faults <= u64::from(faults) && owed().is_some_and(|owed| cell.floor.acked <= owed)
     };
@@ -192,10 +196,10 @@ fn go_through(
     std::thread::sleep(Duration::from_millis(500));
     phase.send_replace(Phase::Drain);
     wait_quiet(history, brokers)?;
-    match remotes {
-        Some(remotes) => wait_bridged(cell, history, remotes)?,
-        None => wait_redelivered(cell, history, brokers)?,
+    if let Some(remotes) = remotes {
+        wait_bridged(cell, history, remotes)?;
     }
+    wait_redelivered(cell, history, brokers)?;
     history.note(What::Drained);
     let looked_at = cell.load.looked_at();
     if 0 < looked_at {
@@ -422,7 +426,9 @@ fn summarize(cell: &Cell, seed: u64, log: &Log, verdicts: Vec<Verdict>) -> Summa
             outcome = Outcome::Invalid;
         }
     }
+    let has_fixed_length = !cell.has_bridges() && !cell.from_other;
     Summary {
+        fault_seconds: if has_fixed_length { cell.seconds } else { log.calm() / SECOND } as f64,
         outcome,
         why,
         published: count(|what| matches!(what, What::Publish { dup: false, .. })),

@@ -3,16 +3,17 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::broker::{self, Counted, Lives};
+use crate::broker::{self, Brokers, Counted, Kind, Lives};
 use crate::history::{History, MS, Node, What};
 
-/// Interval for polling a node.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Parts of the log line with which a sealed node announces its restart.
+const RENEWAL: [&str; 2] = ["this node restarts", "Sealed"];
 
 /// Minimum stall of the harness that is recorded.
 const STALL_MIN: Duration = Duration::from_millis(150);
@@ -28,15 +29,16 @@ pub(crate) struct Watchers {
 }
 
 impl Watchers {
-    /// Starts one watcher per node if `asks` is set, and one for the harness itself.
-    pub(crate) fn start(history: &Arc<History>, lives: &Arc<[Lives]>, asks: bool) -> std::io::Result<Self> {
+    /// Starts one watcher per FlockMQ node, which polls after each `pause`, and one for the harness itself.
+    pub(crate) fn start(history: &Arc<History>, brokers: &Brokers, pause: Duration) -> std::io::Result<Self> {
         let mut watchers = Self { over: Arc::default(), threads: Vec::new() };
-        let nodes = if asks { lives.len() } else { 0 };
+        let lives = brokers.lives();
+        let nodes = if brokers.kind() == Kind::Flockmq { lives.len() } else { 0 };
         for node in 0..nodes {
-            let (history, lives) = (Arc::clone(history), Arc::clone(lives));
-            let watcher = Watcher::new(history, node as Node, nodes);
+            let (history, lives) = (Arc::clone(history), Arc::clone(&lives));
+            let watcher = Watcher::new(history, node as Node, nodes, brokers.log(node as Node));
             watchers.spawn(format!("watch n{}", node + 1), move |over| {
-                watcher.run(&lives[node], over);
+                watcher.run(&lives[node], pause, over);
             })?;
         }
         let history = Arc::clone(history);
@@ -97,15 +99,18 @@ struct Watcher {
     agrees: Option<bool>,
     counted: Counted,
     rounds: u32,
+    log: PathBuf,
+    /// Restarts in the log that have explained a new incarnation.
+    renewals: usize,
 }
 
 impl Watcher {
-    fn new(history: Arc<History>, node: Node, nodes: usize) -> Self {
+    fn new(history: Arc<History>, node: Node, nodes: usize, log: PathBuf) -> Self {
         let (views, counted) = (BTreeMap::new(), Counted::default());
-        Self { history, node, nodes, known: None, views, agrees: None, counted, rounds: 0 }
+        Self { history, node, nodes, known: None, views, agrees: None, counted, rounds: 0, log, renewals: 0 }
     }
 
-    fn run(mut self, lives: &Lives, over: &AtomicBool) {
+    fn run(mut self, lives: &Lives, pause: Duration, over: &AtomicBool) {
         while !over.load(Ordering::Relaxed) {
             let (life, pid) = lives.now();
             if pid != 0 {
@@ -113,7 +118,7 @@ impl Watcher {
             } else {
                 self.on_agrees(false);
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(pause);
         }
     }
 
@@ -153,7 +158,10 @@ impl Watcher {
             Some((of, incarnation)) if of == life => (of, incarnation),
             _ => (life, incarnation),
         });
-        if !is_expected || known.1 != incarnation {
+        if is_expected && known.1 < incarnation && self.take_renewal() {
+            self.known = Some((life, incarnation));
+            self.history.note(What::Renewed { node: self.node });
+        } else if !is_expected || known.1 != incarnation {
             let why = format!("who answers for n{} is not the process that was started", self.node + 1);
             self.history.note(What::Broken { why });
         }
@@ -166,6 +174,14 @@ impl Watcher {
                 self.history.note(What::View { node: self.node, peer: number, state });
             }
         }
+    }
+
+    /// Whether the node has logged another restart after a seal since the last call.
+    fn take_renewal(&mut self) -> bool {
+        let log = fs::read(&self.log).unwrap_or_default();
+        let is_renewal = |line: &&str| RENEWAL.iter().all(|part| line.contains(part));
+        let logged = String::from_utf8_lossy(&log).lines().filter(is_renewal).count();
+        std::mem::replace(&mut self.renewals, logged) < logged
     }
 
     fn on_counted(&mut self, counted: Counted) {

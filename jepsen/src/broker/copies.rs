@@ -34,9 +34,9 @@ impl Brokers {
         let mut nodes = 0..self.plan.nodes;
         let count = nodes.len();
         match self.plan.kind {
-            Kind::Flockmq => {
-                nodes.all(|node| status(node).is_ok_and(|it| it.agrees(count)) && said::has_copies(node))
-            }
+            Kind::Flockmq => nodes.all(|node| {
+                status(node).is_ok_and(|it| it.agrees_on_routes(count)) && said::has_copies(node)
+            }),
             Kind::Nats => nodes.all(|node| {
                 let address = (net::client_address(node), others::NATS_HTTP).into();
                 http::get(address, "/healthz", Duration::from_secs(2)).is_ok()

@@ -50,6 +50,8 @@ pub(crate) struct Plan {
     pub(crate) has_data_dir: bool,
     /// The value of `sessions.copies`; `None` for the broker's default.
     pub(crate) copies: Option<u8>,
+    /// Whether the nodes begin with the other release.
+    pub(crate) from_other: bool,
     /// A seeded bug to enable. Requires a build with seeded bugs.
     pub(crate) bug: Option<String>,
     /// Whether each node's wall clock can be changed.
@@ -144,6 +146,9 @@ impl Brokers {
         }
         for node in 0..brokers.plan.nodes {
             brokers.prepare(node)?;
+            if brokers.plan.from_other {
+                brokers.change_release(node)?;
+            }
             brokers.spawn(node)?;
         }
         Ok(brokers)
@@ -159,6 +164,10 @@ impl Brokers {
 
     fn file(&self, node: Node, ending: &str) -> PathBuf {
         self.directory.join(format!("{}.{ending}", name(node)))
+    }
+
+    pub(crate) fn log(&self, node: Node) -> PathBuf {
+        self.file(node, "log")
     }
 
     /// The file that the node's wall clock is read from, when it is faked.
@@ -278,9 +287,8 @@ impl Brokers {
 
     /// Starts a node's process. A restart appends to the same log file.
     pub(crate) fn spawn(&mut self, node: Node) -> Result<()> {
-        let log = || -> Result<File> {
-            Ok(OpenOptions::new().create(true).append(true).open(self.file(node, "log"))?)
-        };
+        let log =
+            || -> Result<File> { Ok(OpenOptions::new().create(true).append(true).open(self.log(node))?) };
         let mut command = self.inside(node, &self.program(node));
         let config = self.config_file(node);
         match self.plan.kind {
@@ -444,7 +452,9 @@ impl Drop for Brokers {
             let _ = companion.kill();
             let _ = companion.wait();
         }
-        let _ = fs::remove_file(self.directory.join("program"));
+        for copy in ["program", "other"] {
+            let _ = fs::remove_file(self.directory.join(copy));
+        }
     }
 }
 

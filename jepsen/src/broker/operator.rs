@@ -37,12 +37,12 @@ impl Brokers {
     }
 
     /// Makes the cluster forget a killed node, and deletes the node's data.
-    pub(crate) fn forget(&self, node: Node) -> Result<()> {
+    pub(crate) fn forget(&self, node: Node, keeps_seeds: bool) -> Result<()> {
         let other = self.any_other(node)?;
         let id = self.wait_down(node, other)?;
         self.ask(other, &["cluster", "forget", &id])?;
         self.delete_data(node)?;
-        self.configure(node, &[])
+        if keeps_seeds { Ok(()) } else { self.configure(node, &[]) }
     }
 
     /// Empties the data directory of a node that does not run.
@@ -111,7 +111,7 @@ impl Brokers {
 
     /// The last line of the node's log.
     pub(crate) fn last_words(&self, node: Node) -> String {
-        let log = fs::read(self.file(node, "log")).unwrap_or_default();
+        let log = fs::read(self.log(node)).unwrap_or_default();
         String::from_utf8_lossy(&log).lines().last().unwrap_or_default().to_owned()
     }
 

@@ -28,6 +28,8 @@ pub(crate) fn complete(log: &Log, terms: &Terms) -> Verdict {
 /// C23: each message has one id and each id one message, so a receiver that drops known ids has each message once.
 pub(super) fn identified(log: &Log, terms: &Terms) -> Verdict {
     let mut verdict = Verdict::new("C23");
+    // MQTT makes a new message of each retransmission at QoS 1.
+    let resent = published(log, |what| matches!(what, What::Publish { qos: 1, dup: true, .. }));
     for bridge in &terms.bridges {
         let (mut ids, mut messages, mut repeats) = (BTreeMap::new(), BTreeMap::new(), 0_u32);
         for (message, id) in arrivals(log, bridge) {
@@ -37,7 +39,8 @@ pub(super) fn identified(log: &Log, terms: &Terms) -> Verdict {
             }
             let Some(earlier) = ids.insert(message, id) else { continue };
             repeats += 1;
-            if earlier != id || bridge == EXACTLY_ONCE {
+            let is_new = earlier != id && resent.contains(&message);
+            if !is_new && (earlier != id || bridge == EXACTLY_ONCE) {
                 verdict.violation(|| format!("{bridge} has {message:?} as {earlier} and again as {id}"));
             }
         }
@@ -52,11 +55,21 @@ pub(crate) fn fewest_owed(log: &Log, terms: &Terms) -> Option<u64> {
 }
 
 fn owed<'a>(log: &'a Log, name: &'a str) -> impl Iterator<Item = (Message, Nanos)> {
+    // No bridge subscribes to the topics of retained messages.
+    let retained = published(log, |what| matches!(what, What::Publish { retain: true, .. }));
     log.events.iter().filter_map(move |event| match event.what {
-        What::Acked { message, reason: ..0x80 } => Some((message, event.at)),
+        What::Acked { message, reason: ..0x80 } if !retained.contains(&message) => Some((message, event.at)),
         What::Sourced { bridge, message } if log.text(bridge) == name => Some((message, event.at)),
         _ => None,
     })
+}
+
+fn published(log: &Log, is_meant: fn(&What) -> bool) -> BTreeSet<Message> {
+    let messages = log.events.iter().filter_map(|event| match event.what {
+        What::Publish { message, .. } if is_meant(&event.what) => Some(message),
+        _ => None,
+    });
+    messages.collect()
 }
 
 fn arrivals<'a>(log: &'a Log, name: &'a str) -> impl Iterator<Item = (Message, &'a str)> {

@@ -101,6 +101,8 @@ pub(super) fn resources(facts: &Facts<'_>) -> Verdict {
 /// Reports failures that count in every cell, such as a node that exited or a payload that no client sent.
 pub(super) fn whole(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("whole");
+    let renewals = facts.log.events.iter().filter(|event| matches!(event.what, What::Renewed { .. }));
+    verdict.figure("restarts_after_a_seal", renewals.count() as f64);
     for event in &facts.log.events {
         if let What::Broken { why } = &event.what {
             verdict.violation(|| format!("{why}, at {}", at(event.at)));

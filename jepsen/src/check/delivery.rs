@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use super::facts::{Arrival, Facts, Holder, NEVER, Published, Subscription, is_stream};
+use super::facts::{Arrival, Facts, Holder, NEVER, Published, Subscription, is_shared, is_stream};
 use super::outage::Outage;
 use super::{Verdict, at, moves};
 use crate::history::{Message, Nanos, Node, SECOND, What};
@@ -238,12 +238,16 @@ pub(super) fn exactly_once(facts: &Facts<'_>) -> Verdict {
 }
 
 /// C4: messages of one publisher connection, topic and QoS arrive in order. A duplicate within a connection
-/// has the DUP flag.
+/// has the DUP flag. With `one_fault`, the order spans all connections of a persistent publisher.
 pub(super) fn in_order(facts: &Facts<'_>) -> Verdict {
     let mut verdict = Verdict::new("C4");
     let (mut duplicates, mut late, mut disordered) = (0, 0, 0);
     for (holder, arrivals) in &facts.arrivals {
-        let mut last: HashMap<(u32, u32, u8), Message> = HashMap::new();
+        // Groups have no order.
+        if facts.subscriptions.iter().any(|it| it.holder == *holder && is_shared(facts.log.text(it.filter))) {
+            continue;
+        }
+        let mut last: HashMap<(Holder, u32, u8), Message> = HashMap::new();
         let mut seen: HashMap<Message, u32> = HashMap::new();
         for arrival in arrivals {
             let Some(published) = facts.published.get(&arrival.message) else { continue };
@@ -261,11 +265,15 @@ pub(super) fn in_order(facts: &Facts<'_>) -> Verdict {
                 }
                 continue;
             }
-            // A message sent on several connections has no defined position in the order.
-            if published.repeated {
+            let mut sender = facts.holder(arrival.message.publisher(), published.connection);
+            if !facts.terms.one_fault {
+                sender.connection = Some(published.connection);
+            }
+            // A message sent on several connections has no position in the order of one of them.
+            if published.repeated && sender.connection.is_some() {
                 continue;
             }
-            let row = (published.connection, arrival.topic, published.qos);
+            let row = (sender, arrival.topic, published.qos);
             let before = last.get(&row).filter(|before| **before > arrival.message);
             let is_exempt =
                 || !facts.terms.strict && moves::comes_behind(facts, holder.client, published, arrival.at);

@@ -11,6 +11,8 @@ mod devices;
 mod facts;
 mod merged;
 mod moves;
+#[cfg(test)]
+mod one_fault_tests;
 mod outage;
 mod retained;
 mod sessions;
@@ -41,6 +43,9 @@ pub(crate) struct Terms {
     pub(crate) sessions_outlive_nodes: bool,
     /// Whether C1, C3 and C4 exempt nothing, whatever the faults. Needs `sessions_outlive_nodes`.
     pub(crate) strict: bool,
+    /// Whether the promise for single faults applies: C4 follows a persistent publisher across its connections, and C7
+    /// owes every acknowledged write. Needs `strict`.
+    pub(crate) one_fault: bool,
     /// Silence after which peers may declare a node down, with a safety margin.
     pub(crate) give_up_ms: u64,
     /// Time limit for convergence after a fault.
@@ -74,6 +79,7 @@ impl Default for Terms {
             bridges: Vec::new(),
             sessions_outlive_nodes: false,
             strict: false,
+            one_fault: false,
             give_up_ms: 1_800,
             agree_ms: 3_000,
             gap_ms: 2_000,
@@ -162,9 +168,10 @@ pub(crate) fn judge(log: &Log, terms: &Terms) -> Vec<Verdict> {
     verdicts
 }
 
-/// The number of owed deliveries that have not arrived so far.
+/// The number of owed deliveries that have not arrived so far, with the violations in shared groups.
 pub(crate) fn lost(log: &Log, terms: &Terms) -> u64 {
-    delivery::at_least_once(&Facts::new(log, terms)).violations
+    let facts = Facts::new(log, terms);
+    delivery::at_least_once(&facts).violations + shared::each_to_one(&facts).violations
 }
 
 fn run(name: &'static str, facts: &Facts<'_>) -> Verdict {

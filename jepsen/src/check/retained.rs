@@ -10,7 +10,7 @@ use crate::history::{MS, Message, Nanos, Node, SECOND, Severity, Text, What};
 const SAME_TIME: Nanos = 5 * MS;
 
 /// Replication delay of a retained message after its acknowledgement. A crash within this time may lose the
-/// write.
+/// write, unless it is the only fault.
 const COPIED_AFTER: Nanos = SECOND;
 
 /// C7.
@@ -59,15 +59,20 @@ fn wrong(facts: &Facts<'_>, writes: &[(Message, &Published)], value: Option<Mess
     if !facts.terms.clocks_agree {
         return None;
     }
-    let later_than = |over: Nanos| {
+    let later_than = |(message, published): &(Message, &Published)| {
+        let follows = |other: Message| {
+            facts.terms.one_fault && other.publisher() == message.publisher() && *message < other
+        };
         let later = writes.iter().filter(|it| is_certain(facts, it.1));
-        later.map(|it| (it.0, it.1.invoked)).find(|it| it.1 > over.saturating_add(SAME_TIME))
+        later
+            .map(|it| (it.0, it.1.invoked))
+            .find(|it| follows(it.0) || it.1 > published.over.saturating_add(SAME_TIME))
     };
     if value.is_none() && candidates.is_empty() {
         let certain = writes.iter().find(|it| is_certain(facts, it.1));
         return certain.map(|it| format!("{:?} was acknowledged and never removed", it.0));
     }
-    let superseded: Vec<_> = candidates.iter().map(|it| later_than(it.1.over)).collect();
+    let superseded: Vec<_> = candidates.into_iter().map(later_than).collect();
     if superseded.iter().any(Option::is_none) {
         return None;
     }
@@ -78,9 +83,10 @@ fn wrong(facts: &Facts<'_>, writes: &[(Message, &Published)], value: Option<Mess
 /// Whether a write was acknowledged, and its node lived long enough to tell the others.
 fn is_certain(facts: &Facts<'_>, published: &Published) -> bool {
     let Some(acked) = published.acked else { return false };
-    !facts.outages.spans.iter().any(|span| {
-        span.severity == Severity::Dead
-            && span.nodes.contains(&published.node)
-            && (acked..acked + COPIED_AFTER).contains(&span.begin)
-    })
+    facts.terms.one_fault
+        || !facts.outages.spans.iter().any(|span| {
+            span.severity == Severity::Dead
+                && span.nodes.contains(&published.node)
+                && (acked..acked + COPIED_AFTER).contains(&span.begin)
+        })
 }

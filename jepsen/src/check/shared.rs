@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::facts::{Facts, Holder, NEVER, is_shared, matches};
+use super::facts::{Arrival, Facts, Holder, NEVER, Published, is_shared, matches};
 use super::{Verdict, at};
 use crate::history::{Message, Nanos, SECOND, Text};
 
@@ -25,10 +25,10 @@ pub(super) fn each_to_one(facts: &Facts<'_>) -> Verdict {
     }
     let mut repeated = 0;
     for (group, members) in members {
-        let mut came: HashMap<Message, BTreeSet<Holder>> = HashMap::new();
+        let mut came: HashMap<Message, BTreeMap<Holder, &Arrival>> = HashMap::new();
         for (holder, arrivals) in facts.arrivals.iter().filter(|(holder, _)| members.contains(holder)) {
             for arrival in arrivals {
-                came.entry(arrival.message).or_default().insert(*holder);
+                came.entry(arrival.message).or_default().entry(*holder).or_insert(arrival);
             }
         }
         let name = facts.log.text(group);
@@ -43,7 +43,11 @@ pub(super) fn each_to_one(facts: &Facts<'_>) -> Verdict {
                 verdict.violation(|| format!("{message:?} of {invoked} came to no member of {name}"));
             }
             // A message is redispatched if a member left, possibly without acknowledging it.
-            let gone = takers.iter().filter(|taker| went_before(facts, taker, published.invoked)).count();
+            let gone = takers.iter().filter(|(taker, arrival)| match taker.connection {
+                Some(_) => went_before(facts, taker, published.invoked),
+                None => may_repeat(facts, published, arrival),
+            });
+            let gone = gone.count();
             repeated += u32::from(takers.len() > 1);
             if takers.len() > 1 + gone {
                 verdict.violation(|| format!("{message:?} came to {} members of {name}", takers.len()));
@@ -52,6 +56,15 @@ pub(super) fn each_to_one(facts: &Facts<'_>) -> Verdict {
     }
     verdict.figure("repeated", f64::from(repeated));
     verdict
+}
+
+/// Whether a message that reached a persistent member may also go to another one: at QoS 1, if it was published twice or
+/// the member's PUBACK may have been lost.
+fn may_repeat(facts: &Facts<'_>, published: &Published, arrival: &Arrival) -> bool {
+    let Some(met) = facts.connections.get(&arrival.connection) else { return false };
+    let settled = arrival.at + facts.terms.settle();
+    let had_fault = facts.outages.disturbed(met.node, met.node, arrival.at, settled, facts.terms.agree());
+    arrival.qos == 1 && (published.repeated || met.closed <= settled || had_fault)
 }
 
 /// Whether the member left so soon after `sent` that it may not have acknowledged the message.

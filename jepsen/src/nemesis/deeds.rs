@@ -20,7 +20,7 @@ pub(super) fn begin(active: &mut Active, field: &mut Field<'_>, chance: &mut Cha
     match &active.kind {
         Kind::Partition { traffic, .. } => field.network.cut(*traffic, &active.pairs)?,
         Kind::Air { air, .. } => field.network.set_air(&active.pairs, Some(*air))?,
-        Kind::Kill { .. } | Kind::Replace => {
+        Kind::Kill { .. } | Kind::Replace { .. } => {
             for node in &active.nodes {
                 field.brokers.kill(*node)?;
                 field.history.note(What::Died { node: *node });
@@ -52,9 +52,9 @@ pub(super) fn begin(active: &mut Active, field: &mut Field<'_>, chance: &mut Cha
             let detail = harm::damage(&field.brokers.data(node).join("store"), *only_ends, chance)?;
             field.history.note(What::Damaged { node, detail });
         }
-        Kind::Restart | Kind::Upgrade => stop(active.nodes[0], Stop::Signal, field)?,
+        Kind::Restart | Kind::Upgrade { drains: false } => stop(active.nodes[0], Stop::Signal, field)?,
         Kind::Leave => stop(active.nodes[0], Stop::Leave, field)?,
-        Kind::Drain => stop(active.nodes[0], Stop::Drain, field)?,
+        Kind::Drain | Kind::Upgrade { drains: true } => stop(active.nodes[0], Stop::Drain, field)?,
         Kind::Stop => field.brokers.signal(active.nodes[0], Signal::STOP)?,
         Kind::Cpu { percent } => {
             active.quota = Some(machine::slow_down(field.brokers.pid(active.nodes[0])?, *percent)?);
@@ -113,13 +113,15 @@ pub(super) fn heal(mut active: Active, field: &mut Field<'_>) -> Result<()> {
         Kind::Air { .. } => field.network.set_air(&active.pairs, None)?,
         Kind::Damage { .. } => start_damaged(active.nodes[0], field)?,
         Kind::Destroy { .. } => start_empty(&active.nodes, field)?,
-        Kind::Replace => {
+        Kind::Replace { has_seeds } => {
             let node = active.nodes[0];
-            field.brokers.forget(node)?;
+            field.brokers.forget(node, *has_seeds)?;
             field.brokers.spawn(node)?;
             field.history.note(What::Started { node });
             field.brokers.wait_ready(node)?;
-            field.brokers.join(node)?;
+            if !has_seeds {
+                field.brokers.join(node)?;
+            }
             field.history.note(What::Ready { node });
         }
         Kind::Kill { .. }
@@ -128,7 +130,7 @@ pub(super) fn heal(mut active: Active, field: &mut Field<'_>) -> Result<()> {
         | Kind::Restart
         | Kind::Leave
         | Kind::Drain
-        | Kind::Upgrade => {
+        | Kind::Upgrade { .. } => {
             // A new process would hold the mounts of the other dead disks.
             active.nodes.iter().try_for_each(|node| make_ready(&active.kind, *node, field))?;
             for node in &active.nodes {
@@ -203,7 +205,7 @@ fn make_ready(kind: &Kind, node: Node, field: &mut Field<'_>) -> Result<()> {
             field.brokers.disk(node)?.return_power()
         }
         Kind::Power { .. } => field.brokers.disk(node)?.return_power(),
-        Kind::Upgrade => field.brokers.change_release(node),
+        Kind::Upgrade { .. } => field.brokers.change_release(node),
         _ => Ok(()),
     }
 }

@@ -13,6 +13,7 @@ use anyhow::Result;
 use serde::Deserialize;
 
 use crate::broker::{self, Brokers};
+use crate::cell::Cell;
 use crate::chance::Chance;
 use crate::groups::Group;
 use crate::history::{History, Node, Severity, What};
@@ -89,9 +90,17 @@ pub(crate) enum Kind {
     /// The command `drain`, and a new start at the end.
     Drain,
     /// SIGKILL; at the end the others forget the node, and a new one without data joins in its place.
-    Replace,
+    Replace {
+        /// Whether the new node has seeds. Without them it serves alone until the command `join`.
+        #[serde(default)]
+        has_seeds: bool,
+    },
     /// SIGTERM, and a start of the other release at the end: the newer one and the older one in turns.
-    Upgrade,
+    Upgrade {
+        /// Whether the command `drain` takes the place of SIGTERM.
+        #[serde(default)]
+        drains: bool,
+    },
     /// SIGSTOP, and SIGCONT at the end.
     Stop,
     /// A node is limited to `percent` of one CPU.
@@ -129,8 +138,8 @@ impl Kind {
             Self::Restart => "restart",
             Self::Leave => "leave",
             Self::Drain => "drain",
-            Self::Replace => "replace",
-            Self::Upgrade => "upgrade",
+            Self::Replace { .. } => "replace",
+            Self::Upgrade { .. } => "upgrade",
             Self::Stop => "stop",
             Self::Cpu { .. } => "cpu",
             Self::Descriptors => "descriptors",
@@ -155,8 +164,8 @@ impl Kind {
             | Self::Power { .. }
             | Self::DiskDies
             | Self::Damage { .. }
-            | Self::Replace => Severity::Dead,
-            Self::Restart | Self::Leave | Self::Drain | Self::Upgrade => Severity::Left,
+            | Self::Replace { .. } => Severity::Dead,
+            Self::Restart | Self::Leave | Self::Drain | Self::Upgrade { .. } => Severity::Left,
             Self::Stop => Severity::Severed,
             Self::Cpu { .. } | Self::Flap { .. } | Self::Air { .. } => Severity::Slow,
             Self::Partition { .. }
@@ -228,6 +237,7 @@ pub(crate) struct Nemesis {
     at_once: usize,
     /// Whether faults hit the nodes in turn, each only after the cluster has restored its copies.
     rolling: bool,
+    any_node: bool,
     pause_ms: [u64; 2],
     chance: Chance,
     active: Vec<Active>,
@@ -237,20 +247,14 @@ pub(crate) struct Nemesis {
 }
 
 impl Nemesis {
-    pub(crate) fn new(
-        specs: Vec<Spec>,
-        at_once: usize,
-        rolling: bool,
-        pause_ms: [u64; 2],
-        seed: u64,
-    ) -> Self {
-        let chance = Chance::new(seed, "nemesis");
+    pub(crate) fn new(cell: &Cell, seed: u64) -> Self {
         Self {
-            specs,
-            at_once,
-            rolling,
-            pause_ms,
-            chance,
+            specs: cell.nemesis.clone(),
+            at_once: cell.at_once,
+            rolling: cell.rolling,
+            any_node: cell.any_node,
+            pause_ms: cell.pause_ms,
+            chance: Chance::new(seed, "nemesis"),
             active: Vec::new(),
             count: 0,
             used: BTreeMap::new(),
@@ -290,7 +294,7 @@ impl Nemesis {
                     field.history.note(What::Broken { why });
                     break;
                 }
-                self.strike(field)?;
+                self.strike(field, victim)?;
                 next = Instant::now() + self.pause();
             }
             std::thread::sleep(Duration::from_millis(10));
@@ -302,7 +306,10 @@ impl Nemesis {
     }
 
     /// The target of the next rolling fault.
-    fn turn(&self, nodes: Node) -> Node {
+    fn turn(&mut self, nodes: Node) -> Node {
+        if self.any_node {
+            return self.chance.below(usize::from(nodes)) as Node;
+        }
         (self.count % u32::from(nodes)) as Node
     }
 
@@ -325,12 +332,12 @@ impl Nemesis {
         Some(chosen)
     }
 
-    fn strike(&mut self, field: &mut Field<'_>) -> Result<()> {
+    fn strike(&mut self, field: &mut Field<'_>, victim: Node) -> Result<()> {
         let Some(chosen) = self.choose() else { return Ok(()) };
         let Spec { kind, hold_ms } = self.specs[chosen].clone();
         let hold = Duration::from_millis(self.chance.within(hold_ms));
         let node = match self.rolling {
-            true => self.turn(field.nodes),
+            true => victim,
             false => self.chance.below(usize::from(field.nodes)) as Node,
         };
         let leader = match field.has_leader && self.chance.below(2) == 0 {

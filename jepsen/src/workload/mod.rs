@@ -4,6 +4,7 @@ pub(crate) mod crowd;
 mod device;
 mod laggard;
 mod mortal;
+mod moving;
 mod passer;
 mod prober;
 mod publisher;
@@ -24,6 +25,9 @@ use crate::client::codec::{Connect, Version, Will};
 use crate::client::connection::Link;
 use crate::history::{Client, Connection, History, Message, Node, What};
 use crate::net;
+
+/// Default timeout for a CONNACK.
+const CONNECT_MS: u64 = 8_000;
 
 /// The current phase of a run, as seen by clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,6 +76,12 @@ pub(crate) struct Load {
     pub(crate) roams: bool,
     /// Whether all publishers and subscribers use MQTT 3.1.1, for brokers without MQTT 5.
     pub(crate) only_v311: bool,
+    /// Time after which a publisher or subscriber gives up a CONNECT.
+    pub(crate) connect_ms: u64,
+    /// Whether `moving` has two shared groups: one whose members stay, and one whose members move.
+    pub(crate) groups: bool,
+    /// Number of topics to which `moving` writes retained messages.
+    pub(crate) retained: usize,
 }
 
 impl Default for Load {
@@ -92,6 +102,9 @@ impl Default for Load {
             fails_over: false,
             roams: false,
             only_v311: false,
+            connect_ms: CONNECT_MS,
+            groups: false,
+            retained: 0,
         }
     }
 }
@@ -99,7 +112,7 @@ impl Default for Load {
 impl Load {
     /// The identity of a publisher or subscriber.
     fn identity(&self, client: Client, clean: bool) -> Identity {
-        let identity = Identity::new(client, clean);
+        let identity = Identity { connect_ms: self.connect_ms, ..Identity::new(client, clean) };
         if self.only_v311 { Identity { version: Version::V311, ..identity } } else { identity }
     }
 
@@ -107,6 +120,7 @@ impl Load {
     pub(crate) fn looked_at(&self) -> usize {
         match self.kind.as_str() {
             "retained" => self.topics,
+            "moving" => self.retained,
             "devices" => self.devices.div_ceil(2),
             _ => 0,
         }
@@ -158,13 +172,14 @@ pub(crate) struct Identity {
     /// Whether each connection has a clean session.
     pub(crate) clean: bool,
     pub(crate) version: Version,
+    connect_ms: u64,
 }
 
 impl Identity {
     /// Even client numbers use MQTT 5, odd ones MQTT 3.1.1.
     fn new(client: Client, clean: bool) -> Self {
         let version = if client.is_multiple_of(2) { Version::V5 } else { Version::V311 };
-        Self { client, clean, version }
+        Self { client, clean, version, connect_ms: CONNECT_MS }
     }
 
     /// Builds the client's CONNECT.
@@ -202,7 +217,7 @@ impl Identity {
             world.history.note(What::Will { connection, message, topic });
         }
         let address: SocketAddr = net::mqtt(node);
-        match Link::open(address, &connect, Duration::from_secs(8)).await {
+        match Link::open(address, &connect, Duration::from_millis(self.connect_ms)).await {
             Ok((link, present)) => {
                 world.history.note(What::Connected { client, connection, present });
                 Some((link, connection, present))
@@ -231,6 +246,7 @@ pub(crate) fn crowd(world: &World, load: &Load, tasks: &mut tokio::task::JoinSet
                     stay_ms: (load.kind == "publishers_hop").then_some(load.stay_ms),
                     fails_over: load.fails_over,
                     trusts_pubrec: matches!(load.kind.as_str(), "persistent" | "stream"),
+                    retains: false,
                     bytes: load.bytes,
                     qos: load.qos,
                     rate: load.rate,
@@ -293,6 +309,10 @@ pub(crate) fn crowd(world: &World, load: &Load, tasks: &mut tokio::task::JoinSet
             let habit = if load.roams { Habit::Roams } else { Habit::ComesAndGoes };
             all.extend(subscribers(&mut next, habit, false));
             (publishers(&mut next, true), all)
+        }
+        "moving" => {
+            (0..world.nodes).for_each(|node| moving::start(world, load, node, &mut next, tasks));
+            (Vec::new(), Vec::new())
         }
         // Readers of a stream: persistent ones that stay or move, and new ones that read it all in the end.
         "stream" => {

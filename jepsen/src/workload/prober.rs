@@ -83,7 +83,7 @@ impl Prober {
 
 async fn open(world: &World, client: Client, node: Node) -> Option<End> {
     // Use MQTT 5, whose SUBACK reports whether all nodes were reached.
-    let identity = Identity { client, clean: true, version: Version::V5 };
+    let identity = Identity { version: Version::V5, ..Identity::new(client, true) };
     let (link, connection, _) = identity.connect(world, node).await?;
     Some(End { link, connection, client })
 }

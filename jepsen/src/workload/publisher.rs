@@ -34,6 +34,8 @@ pub(crate) struct Publisher {
     pub(crate) fails_over: bool,
     /// Whether PUBREC, and not only PUBCOMP, counts as the acknowledgement of a QoS 2 message.
     pub(crate) trusts_pubrec: bool,
+    /// Whether the messages are retained. Every fifth one then deletes its topic's message.
+    pub(crate) retains: bool,
     pub(crate) topics: Vec<String>,
     pub(crate) qos: u8,
     /// Messages in a second.
@@ -214,7 +216,16 @@ impl Work {
     async fn publish(&mut self, link: &mut Link, connection: Connection) -> Result<(), Option<u8>> {
         self.count += 1;
         let message = Message::new(self.publisher.identity.client, self.count);
-        let topic = &self.publisher.topics[(self.count % self.publisher.topics.len() as u64) as usize];
+        let retain = self.publisher.retains;
+        // A retained topic is written twice in a row, and every second one again a little later. Then it is left
+        // alone, so that a lost write still shows at the end of the run.
+        let place = match self.count % 3 {
+            _ if !retain => self.count,
+            2 => self.count / 6 * 2,
+            _ => self.count / 3 + 4,
+        };
+        let topic = &self.publisher.topics[(place % self.publisher.topics.len() as u64) as usize];
+        let erases = retain && self.count.is_multiple_of(5);
         // Most messages are small; some fill more than one frame, or more than one segment.
         let size = match self.count % 100 {
             _ if self.publisher.bytes > 0 => self.publisher.bytes,
@@ -224,9 +235,9 @@ impl Work {
         };
         let publish = Publish {
             topic: topic.clone(),
-            payload: payload::make(self.world.run, message, size),
+            payload: if erases { Vec::new() } else { payload::make(self.world.run, message, size) },
             qos: self.publisher.qos,
-            retain: false,
+            retain,
             dup: false,
             id: self.next_id(),
         };
@@ -251,8 +262,8 @@ impl Work {
             message,
             topic: self.world.history.text(&publish.topic),
             qos: publish.qos,
-            retain: false,
-            erases: false,
+            retain: publish.retain,
+            erases: publish.payload.is_empty(),
             dup: publish.dup,
         });
         link.send(&codec::publish(link.version(), publish)).await.map_err(|_| None)

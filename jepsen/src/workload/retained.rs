@@ -125,8 +125,10 @@ impl Reader {
         let (mut link, connection, _) = Identity::new(self.client, true).connect(world, self.node).await?;
         link.send(&codec::subscribe(link.version(), 1, self.filter, 0)).await.ok()?;
         let mut kept = BTreeMap::new();
-        // Nothing is published any more: silence means that this was everything.
-        while let Ok(packet) = timeout(Duration::from_millis(1_500), link.next()).await {
+        // Nothing is published any more: silence after the first answer means that this was everything.
+        let mut silence = ACK_PATIENCE;
+        while let Ok(packet) = timeout(silence, link.next()).await {
+            silence = Duration::from_millis(1_500);
             let Packet::Publish(publish) = packet.ok()? else { continue };
             let (message, sound) = payload::read(world.run, &publish.payload)?;
             if !sound {

@@ -17,6 +17,9 @@ const ANSWER_PATIENCE: Duration = Duration::from_secs(15);
 /// Pause between two PINGREQ.
 const PING_PAUSE: Duration = Duration::from_secs(3);
 
+/// Time for which an abandoned connection stays open.
+const ABANDONED_FOR: Duration = Duration::from_secs(60);
+
 /// The reconnect behaviour of a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Habit {
@@ -27,6 +30,8 @@ pub(crate) enum Habit {
     ComesAndGoes,
     /// Goes away for a while and comes back to another node.
     Roams,
+    /// Moves to another node, at once or after a while. The old connection may stay open, but is not read.
+    Wanders,
     /// Connects only after the faults, and stays.
     ComesLast,
 }
@@ -93,10 +98,11 @@ impl Subscriber {
                 }
                 End::TimeUp => {
                     self.leave(link, receiver, &mut chance).await;
-                    if matches!(self.habit, Habit::Hops | Habit::Roams) {
+                    if matches!(self.habit, Habit::Hops | Habit::Roams | Habit::Wanders) {
                         node = other_node(&mut chance, world.nodes, node);
                     }
-                    if self.habit != Habit::Hops {
+                    let hurries = self.habit == Habit::Wanders && chance.happens(0.7);
+                    if self.habit != Habit::Hops && !hurries {
                         world.pause(Duration::from_millis(chance.within(self.stay_ms))).await;
                     }
                 }
@@ -149,7 +155,7 @@ impl Subscriber {
     /// Leaves a connection in one of the ways in which clients do.
     async fn leave(&self, link: Link, receiver: Receiver, chance: &mut Chance) {
         let (world, client, connection) = (receiver.world.clone(), receiver.client, receiver.connection);
-        let ways = if self.habit == Habit::Hops { 3 } else { 2 };
+        let ways = if matches!(self.habit, Habit::Hops | Habit::Wanders) { 3 } else { 2 };
         match chance.below(ways) {
             0 => {
                 world.history.note(What::Closed { client, connection, reason: None, by_client: true });
@@ -158,6 +164,14 @@ impl Subscriber {
             1 => {
                 world.history.note(What::Closed { client, connection, reason: None, by_client: true });
                 drop(link);
+            }
+            // A device that has changed networks cannot close its old connection.
+            _ if self.habit == Habit::Wanders => {
+                world.history.note(What::Closed { client, connection, reason: None, by_client: true });
+                tokio::spawn(async move {
+                    world.pause(ABANDONED_FOR).await;
+                    drop(link);
+                });
             }
             // Leave the connection open. The takeover at the next node must close it.
             _ => {

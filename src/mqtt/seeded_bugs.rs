@@ -62,6 +62,8 @@ pub enum Bug {
     StaleReplica,
     /// An adoption leaves out the messages that the standby has on its disk.
     SpilledCopyLost,
+    /// Standbys are chosen without regard to zones.
+    ZoneIgnored,
     /// A client is let in before its claim is committed.
     EarlyClaim,
     /// A node is declared out while its lease runs.
@@ -75,7 +77,7 @@ pub enum Bug {
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 32] = [
+pub const BUGS: [(Bug, &str); 33] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -103,6 +105,7 @@ pub const BUGS: [(Bug, &str); 32] = [
     (Bug::StaleAdopter, "stale_adopter"),
     (Bug::StaleReplica, "stale_replica"),
     (Bug::SpilledCopyLost, "spilled_copy_lost"),
+    (Bug::ZoneIgnored, "zone_ignored"),
     (Bug::EarlyClaim, "early_claim"),
     (Bug::LeaseIgnored, "lease_ignored"),
     (Bug::ForgetfulVoter, "forgetful_voter"),

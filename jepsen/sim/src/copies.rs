@@ -3,11 +3,14 @@
 //! Each fault begins when all sessions have their copies, and stays within what those copies cover.
 
 mod contenders;
+mod journal;
 mod machine;
 mod messenger;
+pub mod one_fault;
 pub mod raft;
 mod raft_disk;
 mod reader;
+mod retained;
 mod streams;
 mod visitor;
 mod visits;
@@ -21,10 +24,10 @@ use flockmq_runtime::net::clock;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
-use tracing::debug;
 
-use self::machine::Machine;
-use self::messenger::{Manner, Messenger, SILENCE};
+use self::journal::Journal;
+use self::machine::{LONG_STEP, Machine, Setup};
+use self::messenger::{Manner, Messenger, Role, SILENCE, Step};
 use self::reader::Reader;
 use self::streams::Readers;
 use self::visits::{DELAY_MAX, Visits};
@@ -51,7 +54,7 @@ const AIMED_DEATHS: f64 = 0.7;
 const AIM_MAX: Duration = Duration::from_millis(300);
 /// The longest time for which such a node goes on serving the readers of a stream.
 const CUT_BEFORE_DEATH_MS_MAX: u64 = 150;
-const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+pub const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// The kinds of run with standbys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +67,8 @@ pub enum Mode {
     Streams,
     /// The ring, with a queue that outgrows the memory of its standbys before a fault.
     LongQueues,
+    /// The ring, a shared subscription and retained messages, with a single fault.
+    OneFault,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +91,7 @@ enum Fault {
     Leave,
     /// A node hands its sessions to the others and shuts down, and a new one takes its address.
     Drain,
-    /// A node's tasks stop for a while. Its clients wait for it.
+    /// A node's tasks stop for a while.
     Pause,
     /// A node is cut off from the others. Its clients stay with it.
     Isolate,
@@ -97,13 +102,18 @@ impl Fault {
         matches!(self, Self::Destroy | Self::DestroyTwo | Self::DestroyAndIsolate | Self::DestroyAndForget)
     }
 
+    /// Whether it is neither a partition nor the failure of several nodes, so that no exemption applies.
+    fn is_single(self) -> bool {
+        !self.keeps_clients_in_place() && self != Self::DestroyTwo
+    }
+
     fn keeps_clients_in_place(self) -> bool {
-        matches!(self, Self::Pause | Self::Isolate | Self::Blackout | Self::DestroyAndIsolate | Self::Absence)
+        matches!(self, Self::Isolate | Self::Blackout | Self::DestroyAndIsolate | Self::Absence)
     }
 }
 
 struct World {
-    mode: Mode,
+    setup: Arc<Setup>,
     rng: SmallRng,
     sim: turmoil::Sim<'static>,
     tick: Duration,
@@ -113,8 +123,13 @@ struct World {
     visits: Visits,
     readers: Readers,
     manner: Manner,
-    copies: usize,
-    has_disks: bool,
+    /// The time until which the clients publish at their full rate.
+    busy_until: Duration,
+    /// The nodes that take long steps at present.
+    hurried: Vec<NodeAt>,
+    /// The time by which long steps have outrun the network's clock.
+    gained: Duration,
+    journal: Journal,
     faults: BTreeMap<String, u64>,
     /// Set in Raft mode.
     raft: Option<raft::Checks>,
@@ -128,10 +143,7 @@ struct World {
 pub fn run(seed: u64, mode: Mode) -> Result<Outcome, String> {
     entropy::seed(seed);
     let mut world = World::new(seed, mode);
-    let outcome = world.run();
-    let World { copies, has_disks, faults, .. } = &world;
-    outcome
-        .map_err(|problem| format!("seed {seed} ({copies} copies, disks {has_disks}, {faults:?}): {problem}"))
+    world.run().map_err(|problem| world.explain(seed, &problem))
 }
 
 impl World {
@@ -145,6 +157,11 @@ impl World {
             if is_raft { (count + usize::from(rng.random_bool(0.2)), true) } else { (count, has_disks) };
         let has_disks = has_disks || mode == Mode::LongQueues;
         let tick = Duration::from_millis(TICKS_MS[rng.random_range(0..TICKS_MS.len())]);
+        Self::with(seed, rng, Setup { mode, nodes: count, copies, has_disks, zones: Vec::new(), raft }, tick)
+    }
+
+    fn with(seed: u64, mut rng: SmallRng, setup: Setup, tick: Duration) -> Self {
+        let (count, setup) = (setup.nodes, Arc::new(setup));
         let latency_ms_max = rng.random_range(1..=20);
         let mut sim = turmoil::Builder::new()
             .rng_seed(seed)
@@ -157,17 +174,15 @@ impl World {
             .build();
         let seeds: Vec<String> =
             (0..count).map(|node| format!("{}:{MESH_PORT}", sim.lookup(name(node).as_str()))).collect();
-        let machines: Vec<Arc<Machine>> = (0..count)
-            .map(|node| Arc::new(Machine::new(node, seeds.clone(), copies, has_disks, mode, raft.clone())))
-            .collect();
+        let machines: Vec<Arc<Machine>> =
+            (0..count).map(|node| Arc::new(Machine::new(node, seeds.clone(), Arc::clone(&setup)))).collect();
         for (node, machine) in machines.iter().cloned().enumerate() {
             sim.host(name(node).as_str(), move || Arc::clone(&machine).run());
         }
         let (messengers, mut visits, faults) = (Vec::new(), Visits::new(seed), BTreeMap::new());
-        visits.is_on &= matches!(mode, Mode::Copies | Mode::Raft);
+        visits.is_on &= setup.mode == Mode::Copies;
         let manner = Manner::Settling;
         Self {
-            mode,
             rng,
             sim,
             tick,
@@ -177,23 +192,26 @@ impl World {
             visits,
             readers: Readers::default(),
             manner,
-            copies,
-            has_disks,
+            busy_until: Duration::MAX,
+            hurried: Vec::new(),
+            gained: Duration::ZERO,
+            journal: Journal::new("FLOCK".to_owned()),
             faults,
-            raft: is_raft.then(raft::Checks::default),
+            raft: setup.raft.is_some().then(raft::Checks::default),
+            setup,
         }
     }
 
     fn run(&mut self) -> Result<Outcome, String> {
         self.wait("the start", Self::has_all_copies)?;
-        let hears_all = self.rng.random_bool(0.2) && self.mode != Mode::LongQueues;
-        let messenger = |number| Messenger::new(number, MESSENGERS, hears_all, self.tick);
+        let hears_all = self.rng.random_bool(0.2) && self.setup.mode != Mode::LongQueues;
+        let messenger = |number| Messenger::new(number, Role::Ring { count: MESSENGERS, hears_all });
         self.messengers = (0..MESSENGERS).map(messenger).collect();
         self.wait("the subscriptions", Self::is_everybody_connected)?;
         let mut healed_in = Duration::ZERO;
         for _ in 0..self.rng.random_range(1..=3) {
             self.manner = Manner::Roaming;
-            if self.mode == Mode::Streams {
+            if self.setup.mode == Mode::Streams {
                 self.add_reader();
                 self.pass_up_to(2_000)?;
                 self.add_reader();
@@ -201,12 +219,12 @@ impl World {
             self.pass_up_to(1_000)?;
             self.disturb()?;
             healed_in = healed_in.max(self.wait("the copies after a fault", Self::has_all_copies)?);
-            self.visits.vanish(self.sim.elapsed());
+            self.visits.vanish(self.now());
             self.check_sessions()?;
             self.wait("the Wills", |world| world.are_visitors_heard(false))?;
             self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(false));
         }
-        if self.mode == Mode::Streams {
+        if self.setup.mode == Mode::Streams {
             self.add_reader();
         }
         self.manner = Manner::Settling;
@@ -216,28 +234,57 @@ impl World {
         self.pass(Duration::from_secs(2))?;
         self.check_sessions()?;
         self.are_visitors_heard(true)?;
+        Ok(self.outcome(healed_in))
+    }
+
+    fn now(&self) -> Duration {
+        self.sim.elapsed() + self.gained
+    }
+
+    /// Describes a failed run.
+    fn explain(&self, seed: u64, problem: &str) -> String {
+        let Setup { nodes, copies, has_disks, raft, .. } = &*self.setup;
+        let raft = raft.as_ref().map(|raft| format!(", isolated {:?}", raft.isolated)).unwrap_or_default();
+        let story = self.journal.explain(problem, self.messengers.iter().map(|it| &it.journal));
+        format!(
+            "seed {seed} ({nodes} nodes, {copies} copies, disks {has_disks}{raft}, {:?}): {story}",
+            self.faults
+        )
+    }
+
+    /// Records the start of a fault, which hits the first of the nodes.
+    fn count_fault(&mut self, fault: &impl std::fmt::Debug, nodes: &[NodeAt]) {
+        *self.faults.entry(format!("{fault:?}")).or_default() += 1;
+        let standbys: Vec<_> = self.machines.iter().map(|it| it.standbys(&self.machines)).collect();
+        let text = format!("{fault:?} of node{}; the standbys of each node are {standbys:?}", nodes[0]);
+        self.journal.note(self.now(), None, text);
+    }
+
+    fn outcome(&self, healed_in: Duration) -> Outcome {
         let messages = self.messengers.iter().map(Messenger::published).sum();
         let (ring, readers) = (self.messengers.iter(), self.readers.all.iter());
         let deliveries =
             ring.clone().map(Messenger::deliveries).chain(readers.clone().map(Reader::deliveries)).sum();
-        let simulated = self.sim.elapsed();
+        let simulated = self.now();
         let fingerprints = ring.map(Messenger::fingerprint).chain(readers.map(Reader::fingerprint));
         let fingerprint = fingerprints.fold(0, |sum: u64, it| sum.rotate_left(7) ^ it);
         let faults = self.faults.clone();
-        Ok(Outcome { fingerprint, messages, deliveries, promised: messages, faults, healed_in, simulated })
+        Outcome { fingerprint, messages, deliveries, promised: messages, faults, healed_in, simulated }
     }
 
     fn ring_faults(&self) -> Vec<Fault> {
         let mut kinds = vec![Fault::Destroy, Fault::Leave, Fault::Pause, Fault::Isolate];
         kinds.extend([Fault::DestroyAndIsolate, Fault::DestroyAndForget]);
-        kinds.extend([Fault::Crash, Fault::Blackout, Fault::Absence].into_iter().filter(|_| self.has_disks));
-        kinds.extend((self.copies == 3).then_some(Fault::DestroyTwo));
+        kinds.extend(
+            [Fault::Crash, Fault::Blackout, Fault::Absence].into_iter().filter(|_| self.setup.has_disks),
+        );
+        kinds.extend((self.setup.copies == 3).then_some(Fault::DestroyTwo));
         kinds
     }
 
     fn disturb(&mut self) -> Result<(), String> {
-        let kinds = match self.mode {
-            Mode::Copies | Mode::Raft => self.ring_faults(),
+        let kinds = match self.setup.mode {
+            Mode::Copies | Mode::Raft | Mode::OneFault => self.ring_faults(),
             Mode::Streams => self.stream_faults(),
             Mode::LongQueues => {
                 vec![Fault::Destroy, Fault::DestroyAndForget, Fault::Crash, Fault::Leave, Fault::Drain]
@@ -249,13 +296,12 @@ impl World {
             self.wait("the connections", Self::is_everybody_connected)?;
             self.pass_up_to(500)?;
         }
-        let victim = match self.mode {
-            Mode::Copies | Mode::Raft => None,
+        let victim = match self.setup.mode {
+            Mode::Copies | Mode::Raft | Mode::OneFault => None,
             Mode::Streams => Some(self.stream_victim(fault)?),
             Mode::LongQueues => Some(self.grow_queue()?),
         };
         self.wait("the copies before a fault", Self::has_all_copies)?;
-        *self.faults.entry(format!("{fault:?}")).or_default() += 1;
         let mut nodes: Vec<NodeAt> = (0..self.machines.len()).collect();
         nodes.shuffle(&mut self.rng);
         nodes.sort_by_key(|node| Some(*node) != victim);
@@ -268,19 +314,20 @@ impl World {
             self.aim_at(nodes[0])?;
         }
         let node = nodes[0];
-        self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(true));
-        debug!(at = ?self.sim.elapsed(), ?fault, ?nodes, "fault");
+        self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(!fault.is_single()));
+        self.visits.is_strict = fault.is_single();
+        self.count_fault(&fault, &nodes);
         match fault {
             Fault::Destroy => self.kill(&nodes[..1], false),
             Fault::DestroyTwo => {
-                self.visits.doubt(self.sim.elapsed()..self.sim.elapsed() + DELAY_MAX);
+                self.visits.doubt(self.now()..self.now() + DELAY_MAX);
                 self.kill(&nodes[..2], false)
             }
             Fault::DestroyAndIsolate => {
                 self.crash(node, false);
                 self.visits.split_holders();
                 let time = Duration::from_millis(self.rng.random_range(ADOPTING_MS));
-                self.visits.doubt(self.sim.elapsed()..self.sim.elapsed() + time);
+                self.visits.doubt(self.now()..self.now() + time);
                 self.pass(time)?;
                 self.interrupt(|world, is_on| world.set_cut(nodes[1], is_on))?;
                 self.start(node);
@@ -306,9 +353,9 @@ impl World {
             Fault::Leave => {
                 self.machines[node].leave();
                 self.wait("the shutdown", |world| world.machines[node].has_left())?;
-                self.kill(&nodes[..1], self.has_disks)
+                self.kill(&nodes[..1], self.setup.has_disks)
             }
-            Fault::Pause => self.interrupt(|world, is_on| world.machines[node].set_paused(is_on)),
+            Fault::Pause => self.interrupt(|world, is_on| world.set_paused(node, is_on)),
             Fault::Isolate => self.interrupt(|world, is_on| world.set_cut(node, is_on)),
         }
     }
@@ -318,7 +365,7 @@ impl World {
         let sender = self.rng.random_range(0..MESSENGERS);
         let absent = (sender + 1) % MESSENGERS;
         self.wait("a messenger", |world| world.messengers[absent].is_served())?;
-        self.messengers[absent].stay_away(self.sim.elapsed(), Duration::MAX);
+        self.messengers[absent].stay_away(self.now(), Duration::MAX);
         let spilled = |world: &Self| world.machines.iter().map(|it| it.spilled_copies()).sum::<u64>();
         let before = spilled(self);
         self.messengers[sender].set_padding(true);
@@ -328,17 +375,16 @@ impl World {
         self.pass_up_to(2_000)?;
         // The copy of a spool stays in memory, so messages are small during the fault.
         self.messengers[sender].set_padding(false);
-        let (now, time) =
-            (self.sim.elapsed(), Duration::from_millis(self.rng.random_range(0..=FAULT_MS_MAX)));
+        let (now, time) = (self.now(), Duration::from_millis(self.rng.random_range(0..=FAULT_MS_MAX)));
         Ok(self.messengers[absent].stay_away(now, now + time))
     }
 
     /// Returns at the moment at which the last errand is acknowledged.
     fn receive_visitors(&mut self, victim: NodeAt) -> Result<(), String> {
-        self.visits.bring_will(self.sim.elapsed(), &self.machines, victim);
+        self.visits.bring_will(self.now(), &self.machines, victim);
         self.wait("a visitor", |world| world.visits.are_done())?;
         self.pass(WILL_SPREADS_WITHIN)?;
-        self.visits.bring_errands(self.sim.elapsed(), &self.machines, victim);
+        self.visits.bring_errands(self.now(), &self.machines, victim);
         self.wait_in_steps(self.tick, "the visitors", |world| world.visits.are_done()).map(drop)
     }
 
@@ -351,15 +397,15 @@ impl World {
         // Most segments take a small part of the longest latency.
         self.pass_up_to(self.latency_ms_max / 4)?;
         self.set_cut(victim, true);
-        if self.mode == Mode::Streams {
+        if self.setup.mode == Mode::Streams {
             self.pass_up_to(CUT_BEFORE_DEATH_MS_MAX)?;
         }
         Ok(())
     }
 
     fn pass_until_change<T: PartialEq>(&mut self, look: impl Fn(&Self) -> T) -> Result<(), String> {
-        let (before, until) = (look(self), self.sim.elapsed() + AIM_MAX);
-        while look(self) == before && self.sim.elapsed() < until {
+        let (before, until) = (look(self), self.now() + AIM_MAX);
+        while look(self) == before && self.now() < until {
             self.pass(self.tick)?;
         }
         Ok(())
@@ -368,7 +414,7 @@ impl World {
     /// Turns a fault on and off that ends no process.
     fn interrupt(&mut self, set: impl Fn(&mut Self, bool)) -> Result<(), String> {
         let time = Duration::from_millis(self.rng.random_range(0..=FAULT_MS_MAX));
-        self.visits.doubt(self.sim.elapsed()..self.sim.elapsed() + time + SILENCE);
+        self.visits.doubt(self.now()..self.now() + time + SILENCE);
         set(self, true);
         self.pass(time)?;
         set(self, false);
@@ -406,7 +452,9 @@ impl World {
         if self.rng.random_bool(0.6) {
             self.set_cut(node, true);
         }
-        self.visits.doubt(self.sim.elapsed()..self.sim.elapsed());
+        self.visits.doubt(self.now()..self.now());
+        let disk = if keeps_disk { "keeps its disk" } else { "leaves nothing" };
+        self.journal.note(self.now(), None, format!("node{node} ends and {disk}"));
         self.sim.crash(name(node));
         self.machines[node].on_killed(keeps_disk);
     }
@@ -414,6 +462,27 @@ impl World {
     fn start(&mut self, node: NodeAt) {
         self.set_cut(node, false);
         self.sim.bounce(name(node));
+        self.journal.note(self.now(), None, format!("node{node} starts"));
+    }
+
+    fn set_paused(&mut self, node: NodeAt, is_paused: bool) {
+        self.journal.note(
+            self.now(),
+            None,
+            format!("node{node} {}", if is_paused { "pauses" } else { "resumes" }),
+        );
+        self.machines[node].set_paused(is_paused);
+    }
+
+    /// Restarts the nodes that ask for it, as the program does.
+    fn start_anew(&mut self) {
+        for (node, machine) in self.machines.iter().enumerate().filter(|(_, it)| it.must_restart()) {
+            self.journal.note(self.now(), None, format!("node{node} starts anew"));
+            *self.faults.entry("(started anew)".to_owned()).or_default() += 1;
+            self.sim.crash(name(node));
+            machine.on_killed(self.setup.has_disks);
+            self.sim.bounce(name(node));
+        }
     }
 
     /// Runs [`Fault::Absence`]. All messages are delivered before the days pass, since a spool drops such old ones.
@@ -431,7 +500,7 @@ impl World {
         self.wait("the clients after the days", Self::is_everybody_connected)?;
         self.manner = Manner::Roaming;
         self.start(node);
-        self.visits.vanish(self.sim.elapsed());
+        self.visits.vanish(self.now());
         // A node doubts its clock after such a leap, so the delayed messages have no known due time.
         self.wait("the delayed messages after the days", |world| world.are_visitors_heard(true)).map(drop)
     }
@@ -451,19 +520,25 @@ impl World {
     }
 
     fn pass(&mut self, time: Duration) -> Result<(), String> {
-        let end = self.sim.elapsed() + time;
-        while self.sim.elapsed() < end {
-            let now = self.sim.elapsed();
+        let end = self.now() + time;
+        while self.now() < end {
+            let now = self.now();
+            let length = if self.hurried.is_empty() { self.tick } else { LONG_STEP };
+            let step = Step { now, length, manner: self.manner, is_busy: now < self.busy_until };
             for messenger in &mut self.messengers {
-                let step = messenger.step(now, self.manner, &self.machines, &mut self.rng);
-                step.map_err(|problem| format!("at {now:?}: {problem}"))?;
+                let outcome = messenger.step(step, &self.machines, &mut self.rng);
+                outcome.map_err(|problem| format!("at {now:?}: {problem}"))?;
             }
             self.readers.step(now, self.manner, &self.machines, &mut self.rng)?;
             self.visits.step(now, &self.machines)?;
             if let Some(checks) = &mut self.raft {
                 checks.step(now, self.tick, &self.machines, &mut self.rng)?;
             }
+            self.hurried.iter().for_each(|node| self.machines[*node].hurry());
             self.sim.step().map_err(|error| error.to_string())?;
+            self.gained += length - self.tick;
+            clock::skip_ms((length - self.tick).as_millis() as u64);
+            self.start_anew();
         }
         Ok(())
     }
@@ -479,9 +554,9 @@ impl World {
         what: &str,
         check: impl Fn(&Self) -> Result<(), String>,
     ) -> Result<Duration, String> {
-        let start = self.sim.elapsed();
+        let start = self.now();
         loop {
-            let waited = self.sim.elapsed() - start;
+            let waited = self.now() - start;
             match check(self) {
                 Ok(()) => return Ok(waited),
                 Err(problem) if SETTLED_WITHIN < waited => {
@@ -528,8 +603,8 @@ impl World {
         let is_single = |world: &Self| {
             let sessions: i64 = world.machines.iter().map(|machine| machine.sessions()).sum();
             let readers = world.readers.all.iter().filter(|it| it.has_session()).count();
-            let workers = usize::from(world.mode == Mode::Streams);
-            let expected = (MESSENGERS + world.visits.sessions() + readers + workers) as i64;
+            let workers = usize::from(world.setup.mode == Mode::Streams);
+            let expected = (world.messengers.len() + world.visits.sessions() + readers + workers) as i64;
             if sessions == expected { Ok(()) } else { Err(format!("there are {sessions}, not {expected}")) }
         };
         self.wait("one session for each client", is_single)?;

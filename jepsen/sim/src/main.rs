@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clap::Parser;
-use copies::Mode;
+use copies::{DAY_MS, Mode};
 use flockmq_mqtt::seeded_bugs::{self, BUGS};
 use flockmq_runtime::net::clock;
 use parking_lot::Mutex;
@@ -66,6 +66,9 @@ struct Arguments {
     /// Runs such nodes with queues that their standbys must keep on disk.
     #[arg(long, conflicts_with_all = ["devices", "nodes", "copies", "raft", "streams"])]
     long_queues: bool,
+    /// Runs two to four such nodes with one fault and no exemption; with --raft in Raft mode.
+    #[arg(long, conflicts_with_all = ["devices", "nodes", "copies", "streams", "long_queues"])]
+    one_fault: bool,
     /// Shows node logs with this filter, such as `flockmq=debug`.
     #[arg(long)]
     log: Option<String>,
@@ -85,9 +88,9 @@ struct SimulatedTime;
 
 impl FormatTime for SimulatedTime {
     fn format_time(&self, writer: &mut Writer<'_>) -> std::fmt::Result {
-        // Simulated time is available only inside a host.
+        // Simulated time is available only inside a host. Its wall clock starts at midnight.
         match turmoil::sim_elapsed() {
-            Some(elapsed) => write!(writer, "{:9.3}", elapsed.as_secs_f64()),
+            Some(_) => write!(writer, "{:9.3}", (clock::unix_ms() % DAY_MS) as f64 / 1e3),
             None => Ok(()),
         }
     }
@@ -118,17 +121,23 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
     command.args(arguments.raft.then_some("--raft"));
     command.args(arguments.streams.then_some("--streams"));
     command.args(arguments.long_queues.then_some("--long-queues"));
+    command.args(arguments.one_fault.then_some("--one-fault"));
     let output = command.output().map_err(|error| error.to_string())?;
     let text = String::from_utf8_lossy(&output.stdout);
     let Some(line) = text.lines().last().filter(|_| output.status.success()) else {
-        return Err(format!("seed {seed}: {} {}", output.status, text.trim()));
+        let is_explained = output.status.code() == Some(1);
+        return Err(if is_explained {
+            text.trim().to_owned()
+        } else {
+            format!("seed {seed}: {}", output.status)
+        });
     };
     serde_json::from_str(line).map_err(|error| format!("seed {seed}: {error}: {text}"))
 }
 
 /// Runs one seed in this process and prints the outcome.
 fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
-    let Arguments { copies, raft, streams, long_queues, .. } = *arguments;
+    let Arguments { copies, raft, streams, long_queues, one_fault, .. } = *arguments;
     let bug = arguments.bug.as_deref();
     let has_incarnations = bug != Some("no_incarnation");
     if let Some(name) = bug.filter(|_| has_incarnations) {
@@ -139,6 +148,7 @@ fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
         seeded_bugs::put_in(*bug);
     }
     let outcome = run_fresh(seed, move || match () {
+        () if one_fault => copies::one_fault::run(seed, raft),
         () if copies => copies::run(seed, Mode::Copies),
         () if streams => copies::run(seed, Mode::Streams),
         () if long_queues => copies::run(seed, Mode::LongQueues),

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+
 use crate::hash::{FNV_OFFSET, fnv};
 
 /// The zone and the host of a node. An unknown one is shared with no other node.
@@ -20,7 +22,7 @@ impl Location {
     }
 
     pub(super) fn shares_zone(&self, other: &Self) -> bool {
-        self.zone.is_some() && self.zone == other.zone
+        self.zone.is_some() && self.zone == other.zone && !seeded_bugs::has(Bug::ZoneIgnored)
     }
 
     pub(super) fn shares_host(&self, other: &Self) -> bool {

@@ -18,7 +18,8 @@ use flockmq_runtime::tasks::Tasks;
 use flockmq_server::{self as server, Acceptor, Listener};
 use flockmq_storage::{self as storage, Memory, Moment, Recovered, Store};
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::sync::Notify;
+use tokio::time::{advance, sleep, timeout};
 use tracing::{Instrument as _, error_span};
 
 use super::Mode;
@@ -40,18 +41,35 @@ pub const STREAM: &str = "ring";
 /// The memory for replicas in a run with long queues.
 const SMALL_COPY_BYTES: usize = 256 << 10;
 
-/// The time for which a stopping node waits until a peer has fetched its stream.
+/// The time for which a stopping node waits until peers have fetched the sessions of its clients and its stream.
 const HANDOVER_MAX: Duration = Duration::from_millis(1_500);
+
+/// The pause between two looks of a node that drains or stops.
+const DRAIN_TICK: Duration = Duration::from_millis(20);
+
+/// The length of a step for a machine that is [hurried](Machine::hurry).
+pub const LONG_STEP: Duration = Duration::from_millis(40);
+
+/// The configuration of a run's machines.
+pub struct Setup {
+    pub mode: Mode,
+    pub nodes: usize,
+    pub copies: usize,
+    pub has_disks: bool,
+    /// The zone of each node, or none at all.
+    pub zones: Vec<&'static str>,
+    /// Set in Raft mode.
+    pub raft: Option<RaftSettings>,
+}
 
 /// One machine of the cluster.
 pub struct Machine {
     node: NodeAt,
     seeds: Vec<String>,
-    copies: usize,
-    has_disk: bool,
-    mode: Mode,
-    /// Set in Raft mode.
-    raft: Option<RaftSettings>,
+    setup: Arc<Setup>,
+    /// Wakes the node for a connection or an operator's command.
+    called: Notify,
+    hurried: Notify,
     state: Mutex<State>,
 }
 
@@ -63,6 +81,7 @@ struct State {
     replaced: u128,
     /// The incarnation that has last written the disk; 0 if it is new.
     data_of: u64,
+    process: Option<Arc<simulated::Node>>,
     running: Option<Running>,
     backlog: Vec<ServerEnd>,
     /// All connections of this incarnation.
@@ -78,6 +97,7 @@ struct State {
     /// Whether the node hands over its sessions before it leaves.
     is_draining: bool,
     has_left: bool,
+    must_restart: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -91,7 +111,6 @@ struct Running {
     broker: Arc<Broker>,
     cluster: Arc<Cluster>,
     metrics: Arc<Metrics>,
-    process: Arc<simulated::Node>,
 }
 
 fn moment() -> Moment {
@@ -126,15 +145,18 @@ async fn obey(cluster: Arc<Cluster>, order: Order) {
 
 impl Machine {
     /// A machine with an empty disk, or without one.
-    pub fn new(
-        node: NodeAt,
-        seeds: Vec<String>,
-        copies: usize,
-        has_disk: bool,
-        mode: Mode,
-        raft: Option<RaftSettings>,
-    ) -> Self {
-        Self { node, seeds, copies, has_disk, mode, raft, state: Mutex::default() }
+    pub fn new(node: NodeAt, seeds: Vec<String>, setup: Arc<Setup>) -> Self {
+        Self { node, seeds, setup, called: Notify::new(), hurried: Notify::new(), state: Mutex::default() }
+    }
+
+    /// Advances its clock by [`LONG_STEP`] in the next step.
+    pub fn hurry(&self) {
+        self.hurried.notify_one();
+    }
+
+    /// Whether its node has stopped itself in order to start anew.
+    pub fn must_restart(&self) -> bool {
+        self.state.lock().must_restart
     }
 
     /// The ID of its current or next node.
@@ -148,12 +170,14 @@ impl Machine {
         if state.running.is_some() && !state.is_leaving {
             state.backlog.push(socket);
             state.streams.push(Arc::clone(stream));
+            self.called.notify_one();
         }
     }
 
     /// Tells the node to shut down.
     pub fn leave(&self) {
         self.state.lock().is_leaving = true;
+        self.called.notify_one();
     }
 
     /// Tells the node to hand over its sessions, and then to shut down.
@@ -177,6 +201,7 @@ impl Machine {
     /// Tells the node to forget another one, as soon as it can.
     pub fn forget(&self, node: NodeId) {
         self.state.lock().to_forget = Some(node);
+        self.called.notify_one();
     }
 
     /// An error while the node lists the other one.
@@ -207,7 +232,7 @@ impl Machine {
 
     /// Whether it closes its clients without a lease.
     pub fn closes_isolated(&self) -> bool {
-        self.raft.as_ref().is_some_and(|raft| raft.isolated == Isolated::Close)
+        self.setup.raft.as_ref().is_some_and(|raft| raft.isolated == Isolated::Close)
     }
 
     /// The group as its node sees it.
@@ -236,10 +261,11 @@ impl Machine {
     /// Stops or resumes the node's tasks.
     pub fn set_paused(&self, is_paused: bool) {
         self.state.lock().is_paused = is_paused;
-        match self.running() {
-            Ok(running) if is_paused => running.process.pause(),
-            Ok(running) => running.process.resume(),
-            Err(_) => {}
+        let process = self.state.lock().process.clone();
+        match process {
+            Some(process) if is_paused => process.pause(),
+            Some(process) => process.resume(),
+            None => {}
         }
     }
 
@@ -262,9 +288,24 @@ impl Machine {
         let standbys = &status.copies.standbys;
         let is_complete = live.len() == ids.len()
             && ids.iter().all(|id| live.contains(id))
-            && (status.copies.present, standbys.len()) == (self.copies, self.copies - 1)
+            && (status.copies.present, standbys.len()) == (self.setup.copies, self.setup.copies - 1)
             && standbys.iter().all(|standby| ids.contains(&standby.id));
-        if is_complete { Ok(()) } else { Err(format!("node{} reports {status:?}", self.node)) }
+        if is_complete {
+            Ok(())
+        } else {
+            Err(format!("node{} sees {} nodes and {:?}", self.node, live.len(), status.copies))
+        }
+    }
+
+    /// The machines that its node's standbys run on.
+    pub fn standbys(&self, machines: &[Arc<Self>]) -> Vec<NodeAt> {
+        let standbys =
+            self.running().map(|it| it.cluster.admin().status().copies.standbys).unwrap_or_default();
+        machines
+            .iter()
+            .filter(|machine| standbys.iter().any(|it| it.id == machine.id()))
+            .map(|it| it.node)
+            .collect()
     }
 
     /// An error unless the node knows that all live nodes have the same routes.
@@ -299,20 +340,37 @@ impl Machine {
     /// Runs one incarnation until the simulation crashes the host.
     pub async fn run(self: Arc<Self>) -> turmoil::Result {
         let (process, span) = (simulated::Node::new(|_| simulated::Fate::Sent), error_span!("", self.node));
-        process.run(self.live(Arc::clone(&process))).instrument(span).await
+        self.state.lock().process = Some(Arc::clone(&process));
+        #[expect(clippy::disallowed_methods, reason = "the clock is no task of the node")]
+        tokio::spawn(Arc::clone(&self).keep_time());
+        process.run(self.live()).instrument(span).await
     }
 
-    async fn live(&self, process: Arc<simulated::Node>) -> turmoil::Result {
+    async fn keep_time(self: Arc<Self>) {
+        const WORK_TIME: Duration = Duration::from_millis(1);
+        loop {
+            self.hurried.notified().await;
+            // The simulated clock advances only when every task has done its work.
+            sleep(WORK_TIME).await;
+            advance(LONG_STEP - WORK_TIME).await;
+        }
+    }
+
+    async fn live(&self) -> turmoil::Result {
         let incarnation = clock::unix_ms();
+        let data_of = std::mem::replace(&mut self.state.lock().data_of, incarnation);
         let mut settings = cluster::Settings {
-            copies: self.copies,
-            keeps_sessions: self.has_disk,
-            data_of: std::mem::replace(&mut self.state.lock().data_of, incarnation),
-            consistency: if self.raft.is_some() { Consistency::Raft } else { Consistency::Gossip },
-            raft: self.raft.clone().unwrap_or_default(),
+            copies: self.setup.copies,
+            keeps_sessions: self.setup.has_disks,
+            data_of,
+            // A node notes that it is alive at its start, and most runs end before the next note.
+            data_until_ms: data_of,
+            zone: self.setup.zones.get(self.node).map(|zone| (*zone).to_owned()),
+            consistency: if self.setup.raft.is_some() { Consistency::Raft } else { Consistency::Gossip },
+            raft: self.setup.raft.clone().unwrap_or_default(),
             ..wiring::cluster_settings(self.seeds[self.node].clone(), &self.seeds)?
         };
-        if self.mode == Mode::LongQueues {
+        if self.setup.mode == Mode::LongQueues {
             settings.copy_bytes_max = SMALL_COPY_BYTES;
         }
         let identity = Identity { id: self.id(), incarnation, name: format!("node{}", self.node) };
@@ -328,7 +386,7 @@ impl Machine {
             Some(store),
             session::Settings::default(),
         ));
-        if self.mode == Mode::Streams {
+        if self.setup.mode == Mode::Streams {
             broker.streams().configure(vec![StreamSettings {
                 name: STREAM.to_owned(),
                 source: TopicFilter::parse("to/#")?,
@@ -339,15 +397,31 @@ impl Machine {
         }
         broker.recovery().settle_ownership(&mut recovered).await;
         broker.recovery().recover(clock::now(), recovered);
-        if self.mode == Mode::Streams {
+        if self.setup.mode == Mode::Streams {
             broker.start_workers(&format!("node{}", self.node), &tasks);
         }
         wiring::start(&cluster, &broker, &tasks);
         let shared = server::Shared::start(Arc::clone(&broker), Arc::clone(&metrics), &tasks);
         let acceptor = Acceptor::new(shared, Listener::new(DEVICES_ADDRESS.into()), &Arc::default());
+        let running = Running { broker, cluster, metrics };
+        tokio::select! {
+                    biased;
+                    _ = running.cluster.membership().renewal() => {
+        self.state.lock().is_leaving = true;
+        running.broker.shutdown(clock::now());
+        sleep(2 * COMMIT_TIME).await;
+        self.state.lock().must_restart = true;
+                    }
+                    () = self.serve(&running, &acceptor, &tasks) => self.shut_down(&running.broker, &running.cluster).await,
+                }
+        std::future::pending().await
+    }
+
+    /// Accepts connections and commands until the node is told to leave.
+    async fn serve(&self, running: &Running, acceptor: &Acceptor, tasks: &Tasks) {
+        let Running { broker, cluster, .. } = running;
         broker.caught_up().await;
-        self.state.lock().running =
-            Some(Running { broker: Arc::clone(&broker), cluster: Arc::clone(&cluster), metrics, process });
+        self.state.lock().running = Some(running.clone());
         let mut reports_at = clock::now();
         while !self.state.lock().is_leaving {
             if let Some(raft) = cluster.raft().filter(|_| reports_at <= clock::now()) {
@@ -355,33 +429,39 @@ impl Machine {
                 self.state.lock().raft_status = Some(raft.operator().status());
             }
             if let Some(order) = self.state.lock().order.take() {
-                tasks.spawn("operator", obey(Arc::clone(&cluster), order));
+                tasks.spawn("operator", obey(Arc::clone(cluster), order));
             }
             let backlog = std::mem::take(&mut self.state.lock().backlog);
             backlog.into_iter().for_each(|socket| acceptor.accept(Box::new(socket), DEVICES_ADDRESS.into()));
             if let Some(id) = self.state.lock().to_forget.take() {
-                tasks.spawn("operator", forget(Arc::clone(&cluster), id));
+                tasks.spawn("operator", forget(Arc::clone(cluster), id));
             }
-            sleep(CLIENT_STEP).await;
+            _ = timeout(REPORT_PAUSE, self.called.notified()).await;
         }
         self.state.lock().backlog.clear();
-        self.shut_down(&broker, &cluster).await;
-        std::future::pending().await
     }
 
+    /// Follows `Node::stop`.
     async fn shut_down(&self, broker: &Arc<Broker>, cluster: &Arc<Cluster>) {
         if self.state.lock().is_draining {
             let mut drain = broker.start_drain(Arc::clone(cluster), clock::now());
             while !drain.turn(clock::now()).done {
-                sleep(CLIENT_STEP).await;
+                sleep(DRAIN_TICK).await;
             }
         }
-        broker.shutdown(clock::now());
-        let workers = broker.workers().stop().await;
+        _ = timeout(HANDOVER_MAX, broker.clients().all_last_packets()).await;
+        if 0 < cluster.standby().status().delayed {
+            cluster.standby().stay_for_adoption();
+        }
+        let mut sessions = broker.shutdown(clock::now());
+        sessions.extend(broker.workers().stop().await);
         cluster.takeover().start_draining();
         let until = clock::now() + HANDOVER_MAX;
-        while clock::now() < until && workers.iter().any(|worker| broker.takeover().has(worker)) {
-            sleep(CLIENT_STEP).await;
+        while clock::now() < until
+            && !cluster.membership().heirs().is_empty()
+            && sessions.iter().any(|client| broker.takeover().has(client))
+        {
+            sleep(DRAIN_TICK).await;
         }
         cluster.leave(LEAVE_GRACE).await;
         sleep(2 * COMMIT_TIME).await;
@@ -389,7 +469,7 @@ impl Machine {
     }
 
     fn open_store(&self, tasks: &Tasks, metrics: &Arc<Metrics>) -> turmoil::Result<(Arc<Store>, Recovered)> {
-        if !self.has_disk {
+        if !self.setup.has_disks {
             return Ok((Arc::new(Store::in_memory(moment, Arc::clone(metrics))), Recovered::default()));
         }
         let disk = Box::new(self.state.lock().disk.clone());

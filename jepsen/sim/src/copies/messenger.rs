@@ -1,11 +1,10 @@
-//! A persistent client that publishes ascending numbers to the next one in a ring, and checks those that it gets.
+//! A persistent client that publishes ascending numbers in its [`Role`], and checks those that it gets.
 //!
-//! In some runs each gets the numbers of all, so that a message has sessions on several nodes.
 //! Even messengers publish at QoS 1 and odd ones at QoS 2. All keep their side of the session across connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,9 +14,10 @@ use flockmq_mqtt::codec::{
 };
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
-use tracing::debug;
 
+use super::journal::{Journal, label};
 use super::machine::Machine;
+use super::retained::Write;
 use super::visitor::ONCE_TOPIC;
 use crate::history::NodeAt;
 use crate::line::{V5, each_packet};
@@ -32,6 +32,12 @@ const WINDOW: usize = 3;
 /// The chances, in each millisecond, of a message and of a voluntary disconnect.
 const PUBLISHES: f64 = 0.02;
 const ROAMS: f64 = 0.000_4;
+/// The factor on the chance of a message while the clients are not busy.
+const IDLE_PUBLISHES: f64 = 0.15;
+/// The factor on the chance of a disconnect while an impatient client is busy.
+const BUSY_ROAMS: f64 = 2.5;
+/// The share of its connections that an impatient client leaves open when it moves.
+const VANISHES: f64 = 0.25;
 /// Longest pause after a lost connection, and after a voluntary disconnect.
 const RETRY_MS_MAX: u64 = 200;
 const AWAY_MS_MAX: u64 = 4_000;
@@ -51,13 +57,36 @@ pub enum Manner {
     Settling,
 }
 
+/// The present step of the run.
+#[derive(Clone, Copy)]
+pub struct Step {
+    pub now: Duration,
+    pub length: Duration,
+    pub manner: Manner,
+    /// Whether the clients publish at their full rate.
+    pub is_busy: bool,
+}
+
+/// The topics of a messenger.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// Publishes to the next one in a ring. With `hears_all`, each message has sessions on several nodes.
+    Ring { count: usize, hears_all: bool },
+    /// Publishes to a shared subscription, and is one of its members.
+    Member,
+    /// Writes and deletes retained messages.
+    Retainer,
+}
+
 /// One client.
 pub struct Messenger {
     number: usize,
-    next: usize,
-    hears_all: bool,
-    /// The milliseconds between two steps.
-    step_ms: f64,
+    role: Role,
+    /// Whether it also leaves before its CONNACK, or without closing its connection.
+    is_impatient: bool,
+    pub journal: Journal,
+    /// A retainer's messages, by number.
+    writes: Vec<Write>,
     node: NodeAt,
     stream: Option<Arc<Stream>>,
     /// The time of the next attempt to connect.
@@ -68,8 +97,8 @@ pub struct Messenger {
     served_by: Option<NodeAt>,
     is_disturbed: bool,
     is_padding: bool,
-    /// The numbers that may overtake earlier ones: the first that it sent to another node during a fault. The two nodes
-    /// each spool for a subscriber that neither can reach.
+    /// The numbers that may overtake earlier ones: the first that it sent to another node during a partition or
+    /// several faults. The two nodes each spool for a subscriber that neither can reach.
     overtaking: Range<usize>,
     /// The messages that may come twice, because they were unacknowledged when their publisher left a node that was cut
     /// off. `None` in runs whose clients stay with such a node.
@@ -83,7 +112,8 @@ pub struct Messenger {
     published: usize,
     /// The unfinished messages by number, each with whether its PUBREC has come.
     pending: BTreeMap<usize, bool>,
-    unreleased: BTreeSet<PacketId>,
+    /// The labels of the QoS 2 messages that wait for their PUBREL.
+    unreleased: BTreeMap<PacketId, String>,
     /// The numbers that have arrived, by topic.
     arrived: BTreeMap<String, BTreeSet<usize>>,
     /// The numbers of the visitors whose messages have arrived, with repetitions.
@@ -116,13 +146,14 @@ pub fn pause_after(is_roaming: bool, rng: &mut SmallRng) -> Duration {
 }
 
 impl Messenger {
-    /// One of `count` messengers, about to connect.
-    pub fn new(number: usize, count: usize, hears_all: bool, step: Duration) -> Self {
+    /// A messenger that is about to connect.
+    pub fn new(number: usize, role: Role) -> Self {
         Self {
             number,
-            next: (number + 1) % count,
-            hears_all,
-            step_ms: step.as_millis() as f64,
+            role,
+            is_impatient: false,
+            journal: Journal::new(format!("messenger{number}")),
+            writes: Vec::new(),
             node: 0,
             stream: None,
             away_until: Duration::ZERO,
@@ -137,12 +168,36 @@ impl Messenger {
             late_until: Duration::ZERO,
             published: 0,
             pending: BTreeMap::new(),
-            unreleased: BTreeSet::new(),
+            unreleased: BTreeMap::new(),
             arrived: BTreeMap::new(),
             visitors: Vec::new(),
             deliveries: 0,
             history: DefaultHasher::new(),
         }
+    }
+
+    /// Lets it also leave before its CONNACK, or without closing its connection.
+    pub fn impatient(self) -> Self {
+        Self { is_impatient: true, ..self }
+    }
+
+    pub fn role(&self) -> Role {
+        self.role
+    }
+
+    /// Its retained messages, by number.
+    pub fn writes(&self) -> &[Write] {
+        &self.writes
+    }
+
+    /// Whether this message has arrived here.
+    pub fn has(&self, topic: &str, number: usize) -> bool {
+        self.arrived.get(topic).is_some_and(|it| it.contains(&number))
+    }
+
+    /// Whether it publishes at QoS 2.
+    pub fn sends_once(&self) -> bool {
+        self.qos() == Qos::ExactlyOnce
     }
 
     /// The number of its messages.
@@ -152,7 +207,7 @@ impl Messenger {
 
     /// Whether it publishes at QoS 2 to this node.
     pub fn sends_once_to(&self, node: NodeAt) -> bool {
-        self.node == node && self.qos() == Qos::ExactlyOnce
+        self.node == node && self.sends_once()
     }
 
     /// The number of messages that it got, with repetitions.
@@ -170,7 +225,7 @@ impl Messenger {
         self.history.finish()
     }
 
-    /// Tells it whether a fault is on.
+    /// Tells it whether a partition or several faults are on, in which its messages may overtake each other.
     pub fn set_disturbed(&mut self, is_disturbed: bool) {
         self.is_disturbed = is_disturbed;
     }
@@ -193,6 +248,11 @@ impl Messenger {
     /// Tells it that a node is back which its clients were free to leave.
     pub fn on_return_of(&mut self, node: NodeAt, silent_until: Duration) {
         self.returned = Some((node, silent_until));
+    }
+
+    /// Ends the exemption of [`Self::on_return_of`], so that it does not excuse the next fault.
+    pub fn forget_return(&mut self) {
+        self.returned = None;
     }
 
     /// Tells it that a node has restarted and may have been adopted, while another one kept a spool for it.
@@ -222,34 +282,38 @@ impl Messenger {
 
     /// An error unless the sender's messages are all acknowledged and have all arrived here, if they are for this one.
     pub fn has_all_of(&self, sender: &Self) -> Result<(), String> {
-        if !sender.pending.is_empty() {
-            return Err(format!("messenger{} has no answer to {:?}", sender.number, sender.pending));
+        if let Some(number) = sender.pending.keys().next() {
+            return Err(format!(
+                "messenger{} has no answer to {}",
+                sender.number,
+                label(&sender.topic(), *number)
+            ));
         }
-        self.has_count_of(sender, sender.published..=sender.published)
+        self.has_first_of(sender, sender.published)?;
+        match self.arrived.get(&sender.topic()).and_then(|it| it.range(sender.published..).next()) {
+            Some(number) => Err(format!("nobody has sent {}", label(&sender.topic(), *number))),
+            None => Ok(()),
+        }
     }
 
     /// An error unless this many of the sender's messages have arrived here, if they are for this one.
     pub fn has_first_of(&self, sender: &Self, count: usize) -> Result<(), String> {
-        self.has_count_of(sender, count..=usize::MAX)
-    }
-
-    fn has_count_of(&self, sender: &Self, counts: RangeInclusive<usize>) -> Result<(), String> {
-        let (number, arrived) = (self.number, self.arrived.get(&sender.topic()).map_or(0, BTreeSet::len));
-        let is_addressed = self.hears_all || sender.next == number;
-        match is_addressed && !counts.contains(&arrived) {
-            true => Err(format!("messenger{number} has {arrived} of {} messages", counts.start())),
-            false => Ok(()),
+        let is_addressed = match (self.role, sender.role) {
+            (Role::Ring { hears_all, .. }, Role::Ring { count, .. }) => {
+                hears_all || (sender.number + 1) % count == self.number
+            }
+            _ => false,
+        };
+        let topic = sender.topic();
+        match (0..count).find(|number| is_addressed && !self.has(&topic, *number)) {
+            Some(number) => Err(format!("messenger{} lacks {}", self.number, label(&topic, number))),
+            None => Ok(()),
         }
     }
 
     /// Goes on as far as it can without waiting.
-    pub fn step(
-        &mut self,
-        now: Duration,
-        manner: Manner,
-        machines: &[Arc<Machine>],
-        rng: &mut SmallRng,
-    ) -> Result<(), String> {
+    pub fn step(&mut self, step: Step, machines: &[Arc<Machine>], rng: &mut SmallRng) -> Result<(), String> {
+        let Step { now, length, manner, is_busy } = step;
         let Some(stream) = self.stream.clone() else {
             if self.away_until <= now {
                 if manner != Manner::Staying {
@@ -260,20 +324,35 @@ impl Messenger {
             return Ok(());
         };
         let (bytes, mut outcome) = (stream.take(), Ok(()));
-        (now, &bytes).hash(&mut self.history);
+        if !bytes.is_empty() {
+            (now, &bytes).hash(&mut self.history);
+        }
         each_packet(&bytes, |packet| outcome = outcome.clone().and(self.on_packet(now, packet)))?;
         outcome.map_err(|problem| format!("messenger{} at node{} {problem}", self.number, self.node))?;
-        let is_roaming = self.is_accepted && roams(manner, self.step_ms, rng);
+        let step_ms = length.as_millis() as f64;
+        let haste = if self.is_impatient && is_busy { BUSY_ROAMS } else { 1.0 };
+        let is_roaming = (self.is_accepted || self.is_impatient) && roams(manner, step_ms * haste, rng);
+        let pace = if is_busy { 1.0 } else { IDLE_PUBLISHES };
         if is_roaming || stream.is_over() {
-            debug!(at = ?now, messenger = self.number, is_roaming, "disconnected");
-            stream.close(now);
+            let vanishes = is_roaming && self.is_impatient && self.is_accepted && rng.random_bool(VANISHES);
+            if vanishes {
+                self.note(now, None, "vanishes");
+            } else {
+                self.note(now, None, if is_roaming { "closes" } else { "is closed" });
+                stream.close(now);
+            }
+            // A long absence would keep it out of most of a short run.
+            let is_roaming = is_roaming && (!self.is_impatient || rng.random_bool(0.4));
             self.away_until = now + pause_after(is_roaming, rng);
             (self.stream, self.is_accepted) = (None, false);
         } else if manner != Manner::Settling
             && self.is_accepted
             && self.pending.len() < WINDOW
-            && rng.random_bool(PUBLISHES * self.step_ms)
+            && rng.random_bool((PUBLISHES * pace * step_ms).min(1.0))
         {
+            if self.role == Role::Retainer {
+                self.writes.push(Write::after(&self.writes, rng));
+            }
             self.pending.insert(self.published, false);
             self.publish(now, self.published, false);
             self.published += 1;
@@ -282,7 +361,19 @@ impl Messenger {
         Ok(())
     }
 
+    fn note(&mut self, now: Duration, message: Option<String>, text: &str) {
+        self.journal.note(now, message, format!("{text} at node{}", self.node));
+    }
+
+    /// Records an answer to one of its messages, and returns that message's number.
+    fn note_answer(&mut self, now: Duration, id: PacketId, text: &str) -> Option<usize> {
+        let number = self.pending.keys().copied().find(|number| packet_id(*number) == id)?;
+        self.note(now, Some(label(&self.topic(), number)), text);
+        Some(number)
+    }
+
     fn connect(&mut self, now: Duration, machine: &Machine) {
+        self.note(now, None, "connects");
         machine.connect(self.stream.insert(Arc::default()));
         let name = format!("messenger{}", self.number);
         let properties = ConnectProperties { session_expiry: Some(u32::MAX), ..ConnectProperties::default() };
@@ -294,21 +385,37 @@ impl Messenger {
         if self.number.is_multiple_of(2) { Qos::AtLeastOnce } else { Qos::ExactlyOnce }
     }
 
-    /// The topic of its messages.
+    /// The topic of its messages. A retainer adds a level.
     pub fn topic(&self) -> String {
-        format!("to/{}", self.next)
+        match self.role {
+            Role::Ring { count, .. } => format!("to/{}", (self.number + 1) % count),
+            Role::Member => format!("jobs/{}", self.number),
+            Role::Retainer => format!("state/{}", self.number),
+        }
     }
 
-    fn publish(&self, now: Duration, number: usize, dup: bool) {
+    fn filter(&self) -> String {
+        match self.role {
+            Role::Ring { hears_all: true, .. } => "to/+".to_owned(),
+            Role::Ring { .. } | Role::Retainer => format!("to/{}", self.number),
+            Role::Member => "$share/group/jobs/+".to_owned(),
+        }
+    }
+
+    fn publish(&mut self, now: Duration, number: usize, dup: bool) {
         let mark = if self.overtaking.contains(&number) { OVERTAKES } else { "" };
         let padding = " ".repeat(if self.is_padding { PADDED_BYTES } else { 0 });
-        let (topic, payload) = (self.topic(), format!("{number}{mark}{padding}"));
-        let (qos, packet_id) = (self.qos(), Some(packet_id(number)));
-        debug!(at = ?now, messenger = self.number, number, dup, "publishes");
-        self.send(
-            now,
-            &Packet::Publish(Publish { dup, qos, packet_id, ..Publish::new(&topic, payload.as_bytes()) }),
-        );
+        let (mut topic, mut payload) = (self.topic(), format!("{number}{mark}{padding}"));
+        self.note(now, Some(label(&topic, number)), if dup { "is sent again" } else { "is sent" });
+        if let Some(write) = self.writes.get(number) {
+            topic = format!("{topic}/{}", write.level);
+            if write.is_deletion {
+                payload.clear();
+            }
+        }
+        let (qos, packet_id, retain) = (self.qos(), Some(packet_id(number)), self.role == Role::Retainer);
+        let publish = Publish { dup, qos, packet_id, retain, ..Publish::new(&topic, payload.as_bytes()) };
+        self.send(now, &Packet::Publish(publish));
     }
 
     fn send(&self, now: Duration, packet: &Packet<'_>) {
@@ -321,29 +428,44 @@ impl Messenger {
             Packet::ConnAck(answer) if answer.reason == SUCCESS => {
                 self.on_accepted(now, answer.session_present)?
             }
+            Packet::ConnAck(answer) => self.note(now, None, &format!("is refused ({:?})", answer.reason)),
+            Packet::Disconnect(end) => self.note(now, None, &format!("gets DISCONNECT ({:?})", end.reason)),
             Packet::SubAck(_) => self.is_subscribed = true,
-            Packet::PubAck(PubAck { packet_id: id, .. }) | Packet::PubComp(PubComp { packet_id: id, .. }) => {
-                self.pending.retain(|number, _| packet_id(*number) != *id);
+            Packet::PubAck(PubAck { packet_id: id, reason, .. })
+            | Packet::PubComp(PubComp { packet_id: id, reason, .. }) => {
+                if let Some(number) = self.note_answer(now, *id, &format!("is completed ({reason:?})")) {
+                    self.pending.remove(&number);
+                }
             }
             Packet::PubRec(answer) => {
-                let meant =
-                    self.pending.iter_mut().filter(|(number, _)| packet_id(**number) == answer.packet_id);
-                meant.for_each(|(_, is_received)| *is_received = true);
+                let text = format!("gets PUBREC ({:?})", answer.reason);
+                if let Some(number) = self.note_answer(now, answer.packet_id, &text) {
+                    self.pending.insert(number, true);
+                }
                 self.send(now, &Packet::PubRel(PubRel::new(answer.packet_id, SUCCESS)));
             }
             Packet::PubRel(release) => {
-                self.unreleased.remove(&release.packet_id);
+                if let Some(message) = self.unreleased.remove(&release.packet_id) {
+                    self.note(now, Some(message), "is released");
+                }
                 self.send(now, &Packet::PubComp(PubComp::new(release.packet_id, SUCCESS)));
             }
-            Packet::Publish(Publish { packet_id: Some(id), qos, topic, payload, .. }) => {
+            Packet::Publish(Publish { packet_id: Some(id), qos, topic, payload, dup, .. }) => {
                 let (number, may_overtake) = read_payload(payload)?;
-                debug!(at = ?now, messenger = self.number, number, topic, id = id.get(), "gets");
+                let message = label(topic, number);
+                let holder =
+                    self.unreleased.get(id).map(|it| format!(", still in use for {it}")).unwrap_or_default();
+                self.note(
+                    now,
+                    Some(message.clone()),
+                    &format!("arrives (DUP {dup}, id {}{holder})", id.get()),
+                );
                 if *qos == Qos::AtLeastOnce {
                     self.send(now, &Packet::PubAck(PubAck::new(*id, SUCCESS)));
                 } else {
                     self.send(now, &Packet::PubRec(PubRec::new(*id, SUCCESS)));
                 }
-                if *qos == Qos::AtLeastOnce || self.unreleased.insert(*id) {
+                if *qos == Qos::AtLeastOnce || self.unreleased.insert(*id, message).is_none() {
                     self.on_message(now, topic, number, *qos, may_overtake)?;
                 }
             }
@@ -353,7 +475,7 @@ impl Messenger {
     }
 
     fn on_accepted(&mut self, now: Duration, has_session: bool) -> Result<(), String> {
-        debug!(at = ?now, messenger = self.number, node = self.node, has_session, "accepted");
+        self.note(now, None, "is accepted");
         self.is_accepted = true;
         let connected_at = self.away_until;
         if let Some((node, silent_until)) = self.returned {
@@ -374,17 +496,17 @@ impl Messenger {
             return Err("has lost its session".to_owned());
         }
         if !self.is_subscribed {
-            let filter = &if self.hears_all { "to/+".to_owned() } else { format!("to/{}", self.number) };
+            let filter = &self.filter();
             let options = SubscribeOptions::with_qos(Qos::ExactlyOnce);
             let filters = [filter, ONCE_TOPIC].map(|filter| SubscribeFilter { filter, options }).to_vec();
             let user = UserProperties::default();
             let subscribe = Subscribe { packet_id: packet_id(0), subscription_id: None, user, filters };
             self.send(now, &Packet::Subscribe(subscribe));
         }
-        for (number, is_received) in &self.pending {
+        for (number, is_received) in self.pending.clone() {
             match is_received {
-                true => self.send(now, &Packet::PubRel(PubRel::new(packet_id(*number), ReasonCode::Success))),
-                false => self.publish(now, *number, true),
+                true => self.send(now, &Packet::PubRel(PubRel::new(packet_id(number), ReasonCode::Success))),
+                false => self.publish(now, number, true),
             }
         }
         Ok(())
@@ -409,10 +531,11 @@ impl Messenger {
             resent.contains(&(topic.to_owned(), number))
         });
         if !arrived.insert(number) && qos == Qos::ExactlyOnce && !is_resent {
-            return Err(format!("got {number} of {topic} twice at QoS 2"));
+            return Err(format!("got {} twice at QoS 2", label(topic, number)));
         }
-        if 0 < number && !may_overtake && self.late_until <= now && !arrived.contains(&(number - 1)) {
-            return Err(format!("got {number} of {topic} before {}", number - 1));
+        let is_ordered = self.role != Role::Member && !may_overtake && self.late_until <= now;
+        if is_ordered && 0 < number && !arrived.contains(&(number - 1)) {
+            return Err(format!("got {} before {}", label(topic, number), label(topic, number - 1)));
         }
         Ok(())
     }

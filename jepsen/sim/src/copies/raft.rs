@@ -9,11 +9,10 @@ use flockmq_cluster::{Compression, Isolated, RaftSettings, RaftStatus};
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
-use tracing::debug;
 
 use super::contenders::Contenders;
 use super::machine::Machine;
-use super::messenger::{Manner, Messenger, SILENCE};
+use super::messenger::{Manner, Messenger, Role, SILENCE};
 use super::{FAULT_MS_MAX, LOOK_PAUSE, MESSENGERS, Mode, World};
 use crate::entropy;
 use crate::history::NodeAt;
@@ -127,10 +126,7 @@ pub fn settings(rng: &mut SmallRng) -> RaftSettings {
 pub fn run(seed: u64) -> Result<Outcome, String> {
     entropy::seed(seed);
     let mut world = World::new(seed, Mode::Raft);
-    let outcome = world.run_raft();
-    let World { machines, faults, .. } = &world;
-    let (nodes, closes) = (machines.len(), machines[0].closes_isolated());
-    outcome.map_err(|problem| format!("seed {seed} ({nodes} nodes, close {closes}, {faults:?}): {problem}"))
+    world.run_raft().map_err(|problem| world.explain(seed, &problem))
 }
 
 impl World {
@@ -139,11 +135,11 @@ impl World {
     }
 
     fn run_raft(&mut self) -> Result<Outcome, String> {
-        self.visits.is_on = false;
         self.checks().contenders.are_exclusive = self.machines[0].closes_isolated();
         self.wait_for_group("the founding")?;
-        self.messengers =
-            (0..MESSENGERS).map(|number| Messenger::new(number, MESSENGERS, false, self.tick)).collect();
+        self.messengers = (0..MESSENGERS)
+            .map(|number| Messenger::new(number, Role::Ring { count: MESSENGERS, hears_all: false }))
+            .collect();
         self.wait("the subscriptions", Self::is_everybody_connected)?;
         self.checks().contenders.are_on = true;
         let mut healed_in = Duration::ZERO;
@@ -168,34 +164,29 @@ impl World {
         self.wait("the last messages", Self::is_everything_delivered)?;
         self.check_sessions()?;
         self.wait("one claim for each session", Self::has_no_stray_claims)?;
-        let messages = self.messengers.iter().map(Messenger::published).sum();
-        let deliveries = self.messengers.iter().map(Messenger::deliveries).sum();
-        let fingerprint =
-            self.messengers.iter().fold(0, |sum: u64, it| sum.rotate_left(7) ^ it.fingerprint());
-        let (faults, simulated) = (self.faults.clone(), self.sim.elapsed());
-        Ok(Outcome { fingerprint, messages, deliveries, promised: messages, faults, healed_in, simulated })
+        Ok(self.outcome(healed_in))
     }
 
     fn disturb_group(&mut self) -> Result<(), String> {
         let fault = FAULTS.choose(&mut self.rng).copied().unwrap_or(Fault::Crash);
         // Messengers may change sides only if a node that is cut off stops acknowledging.
-        let may_roam = self.machines[0].closes_isolated() && matches!(fault, Fault::Pause | Fault::Isolate);
-        let is_single_death =
-            matches!(fault, Fault::Destroy | Fault::Crash | Fault::Leave | Fault::LoseLog | Fault::Transfer);
+        let may_roam = self.machines[0].closes_isolated() && fault == Fault::Isolate;
+        let is_single =
+            !matches!(fault, Fault::Isolate | Fault::Blackout | Fault::Amnesia | Fault::LoseQuorum);
         if may_roam {
             self.messengers.iter_mut().for_each(Messenger::allow_changes_of_side);
-        } else if !is_single_death {
+        } else if !is_single {
             self.manner = Manner::Staying;
             self.wait("the connections", Self::is_everybody_connected)?;
             self.pass_up_to(500)?;
         }
         self.wait_for_group("the group before a fault")?;
-        *self.faults.entry(format!("{fault:?}")).or_default() += 1;
         let nodes = self.victims(fault == Fault::Amnesia)?;
         let node = nodes[0];
         let left = may_roam.then_some(node);
-        self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(true));
-        debug!(at = ?self.sim.elapsed(), ?fault, ?nodes, "fault");
+        self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(!is_single));
+        self.messengers.iter_mut().filter(|_| is_single).for_each(Messenger::forget_return);
+        self.count_fault(&fault, &nodes);
         match fault {
             Fault::Destroy => self.kill(&nodes[..1], false),
             Fault::Crash => self.kill(&nodes[..1], true),
@@ -205,7 +196,7 @@ impl World {
                 self.wait("the shutdown", |world| world.machines[node].has_left())?;
                 self.kill(&nodes[..1], true)
             }
-            Fault::Pause => self.hold(left, |world, is_on| world.machines[node].set_paused(is_on)),
+            Fault::Pause => self.hold(None, |world, is_on| world.set_paused(node, is_on)),
             Fault::Isolate => self.hold(left, |world, is_on| world.set_cut(node, is_on)),
             Fault::CutPair => {
                 self.hold(None, |world, is_on| world.set_cut_between(&nodes[..1], &nodes[1..2], is_on))
@@ -307,7 +298,7 @@ impl World {
     }
 
     /// An error unless all nodes have leases and copies, and the group has as many voters as it should.
-    fn is_group_whole(&self) -> Result<(), String> {
+    pub(super) fn is_group_whole(&self) -> Result<(), String> {
         let voters = self.machines.len() - (1 - self.machines.len() % 2);
         for machine in &self.machines {
             let status = machine.raft_status()?;

@@ -14,6 +14,7 @@ use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use tracing::debug;
 
+use super::journal::label;
 use super::machine::{Machine, STREAM};
 use super::messenger::{Manner, Messenger, pause_after, read_payload, roams};
 use crate::history::NodeAt;
@@ -109,7 +110,9 @@ impl Reader {
         let topic = sender.topic();
         let has = |number: &usize| self.session.arrived.get(&topic).is_some_and(|it| it.contains(number));
         match (0..sender.published()).find(|number| self.reads(&topic) && !has(number)) {
-            Some(number) => Err(format!("{} at node{} lacks {number} of {topic}", self.name, self.node)),
+            Some(number) => {
+                Err(format!("{} at node{} lacks {}", self.name, self.node, label(&topic, number)))
+            }
             None => Ok(()),
         }
     }
@@ -239,7 +242,8 @@ impl Reader {
         let position: u64 = position.and_then(|(_, text)| text.parse().ok()).ok_or("got no position")?;
         debug!(at = ?now, self.name, number, topic, position, id = ?publish.packet_id, publish.dup, "gets");
         self.deliveries += 1;
-        let wrong = |problem: &str| Err(format!("got {number} of {topic} at position {position} {problem}"));
+        let wrong =
+            |problem: &str| Err(format!("got {} at position {position} {problem}", label(topic, number)));
         if !self.reads(topic) {
             return wrong("without asking for it");
         }

@@ -55,15 +55,17 @@ impl World {
     pub(super) fn stream_faults(&self) -> Vec<Fault> {
         let mut kinds = [[Fault::Destroy; 4].as_slice(), &[Fault::Drain; 2]].concat();
         kinds.extend([Fault::DestroyAndForget, Fault::Leave, Fault::Pause, Fault::Isolate]);
-        kinds.extend([Fault::Crash, Fault::Crash, Fault::Blackout].into_iter().filter(|_| self.has_disks));
-        kinds.extend((self.copies == 3).then_some(Fault::DestroyTwo));
+        kinds.extend(
+            [Fault::Crash, Fault::Crash, Fault::Blackout].into_iter().filter(|_| self.setup.has_disks),
+        );
+        kinds.extend((self.setup.copies == 3).then_some(Fault::DestroyTwo));
         kinds
     }
 
     /// Chooses the node for the next fault.
     pub(super) fn stream_victim(&mut self, fault: Fault) -> Result<NodeAt, String> {
         self.wait("the stream", |world| world.stream_node().map(drop))?;
-        self.readers.was_split |= matches!(fault, Fault::Pause | Fault::Isolate);
+        self.readers.was_split |= fault == Fault::Isolate;
         match self.readers.all.choose(&mut self.rng) {
             Some(reader) if !self.rng.random_bool(AT_THE_STREAM) => Ok(reader.node()),
             _ => {

@@ -28,6 +28,8 @@ pub struct Visits {
     rng: SmallRng,
     /// Whether this run has visitors.
     pub is_on: bool,
+    /// Whether the present fault is a single one, which excuses nothing.
+    pub is_strict: bool,
     visitors: Vec<Visitor>,
     /// The times at which a delayed message may be published more than once.
     doubtful: Vec<Range<Duration>>,
@@ -40,7 +42,7 @@ impl Visits {
     pub fn new(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed ^ 0x7151);
         let is_on = rng.random_bool(RUNS_WITH_VISITS);
-        Self { rng, is_on, visitors: Vec::new(), doubtful: Vec::new(), split: Vec::new() }
+        Self { rng, is_on, is_strict: true, visitors: Vec::new(), doubtful: Vec::new(), split: Vec::new() }
     }
 
     /// Connects a visitor with a Will.
@@ -79,9 +81,11 @@ impl Visits {
         self.visitors.iter().for_each(|visitor| visitor.vanish(now));
     }
 
-    /// Allows delayed messages that are due in this time to come more than once.
+    /// Allows delayed messages that are due in this time to come more than once, unless the fault is a single one.
     pub fn doubt(&mut self, time: Range<Duration>) {
-        self.doubtful.push(time.start.saturating_sub(DUE_MARGIN)..time.end + DUE_MARGIN);
+        if !self.is_strict {
+            self.doubtful.push(time.start.saturating_sub(DUE_MARGIN)..time.end + DUE_MARGIN);
+        }
     }
 
     /// Allows the latest Will to come twice, since its two holders may be on different sides.

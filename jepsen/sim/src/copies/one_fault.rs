@@ -1,0 +1,348 @@
+//! A run with the default copies and exactly one fault. Clients move at any moment, and no check has an exemption.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use flockmq_cluster::{Isolated, RaftSettings};
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::journal::label;
+use super::machine::{LONG_STEP, Setup};
+use super::messenger::{Manner, Messenger, Role};
+use super::{Mode, World};
+use crate::entropy;
+use crate::history::NodeAt;
+use crate::world::{Outcome, name};
+
+const RING: usize = 4;
+const MEMBERS: usize = 3;
+const RETAINERS: usize = 2;
+/// The lengths of a step, of which a seed takes one.
+const TICKS_MS: [u64; 6] = [3, 5, 8, 10, 10, 10];
+/// The step of runs with a frozen clock, by which that clock still advances in each [`LONG_STEP`].
+const FROZEN_TICK_MS: u64 = 2;
+/// The time before and after each start and end of a fault in which the clients are busy.
+const RUSH: Duration = Duration::from_millis(300);
+/// The time that each slice of a starved node waits.
+const STARVED_MS: RangeInclusive<u64> = 50..=1_500;
+/// The number of seeds of which one has a pause of minutes. Such a run costs as much as ten others.
+const LONG_PAUSE_EVERY: u64 = 100;
+const LONG_PAUSES_S: [u64; 4] = [70, 70, 130, 330];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    /// A node dies, and returns with its disk if it has one.
+    Crash,
+    /// A node dies with its disk, and a new one takes its address.
+    Destroy,
+    /// The two nodes of one zone die with their disks.
+    DestroyZone,
+    /// A node shuts down and starts again.
+    Leave,
+    /// A node hands its sessions to the others, and is replaced.
+    Drain,
+    /// A node's tasks stop for seconds.
+    Pause,
+    /// A node's tasks stop for minutes.
+    LongPause,
+    /// A node's tasks stop, and its monotonic clock almost does, as on a suspended machine.
+    Freeze,
+    /// A node runs only for a few steps at a time.
+    Starve,
+    /// The traffic between two nodes is held or lost. Both reach the rest.
+    Stall,
+    /// All nodes shut down, and start again in any order.
+    FullStop,
+}
+
+/// Seeds take these in turn, so that a short range has them all.
+const FAULTS: [Fault; 17] = [
+    Fault::Pause,
+    Fault::Crash,
+    Fault::Destroy,
+    Fault::Stall,
+    Fault::Freeze,
+    Fault::Starve,
+    Fault::FullStop,
+    Fault::Leave,
+    Fault::Drain,
+    Fault::DestroyZone,
+    Fault::Pause,
+    Fault::Crash,
+    Fault::Destroy,
+    Fault::Stall,
+    Fault::Freeze,
+    Fault::Starve,
+    Fault::Pause,
+];
+
+/// Runs one seed. The calling thread must be fresh.
+///
+/// # Errors
+///
+/// An invariant was violated.
+pub fn run(seed: u64, is_raft: bool) -> Result<Outcome, String> {
+    entropy::seed(seed);
+    let mut rng = SmallRng::seed_from_u64(seed ^ 0x1FA017 ^ u64::from(is_raft) << 40);
+    let fault = match FAULTS[seed as usize % FAULTS.len()] {
+        _ if seed % LONG_PAUSE_EVERY == FAULTS.len() as u64 => Fault::LongPause,
+        // A zone with half of the nodes may have the quorum.
+        Fault::DestroyZone if is_raft => Fault::Destroy,
+        fault => fault,
+    };
+    let setup = draw_setup(fault, is_raft, &mut rng);
+    let tick_ms =
+        if fault == Fault::Freeze { FROZEN_TICK_MS } else { TICKS_MS[rng.random_range(0..TICKS_MS.len())] };
+    let mut world = World::with(seed, rng, setup, Duration::from_millis(tick_ms));
+    world.run_one_fault(fault).map_err(|problem| world.explain(seed, &problem))
+}
+
+fn draw_setup(fault: Fault, is_raft: bool, rng: &mut SmallRng) -> Setup {
+    let nodes = [2, 2, 3, 3, 3, 3, 3, 4][rng.random_range(0..8_usize)];
+    let nodes = match fault {
+        Fault::DestroyZone => 4,
+        // The only link of two nodes is a partition.
+        Fault::Stall => nodes.max(3),
+        // Two nodes have one voter, whose lost disk needs an operator.
+        Fault::Destroy if is_raft => nodes.max(3),
+        _ => nodes,
+    };
+    let isolated = if rng.random_bool(0.3) { Isolated::Close } else { Isolated::Serve };
+    let mut zones = if fault == Fault::DestroyZone { vec!["a", "a", "b", "b"] } else { Vec::new() };
+    zones.shuffle(rng);
+    Setup {
+        mode: Mode::OneFault,
+        nodes,
+        copies: 2,
+        has_disks: rng.random_bool(0.8) || is_raft || fault == Fault::FullStop,
+        zones,
+        raft: is_raft.then(|| RaftSettings { isolated, ..RaftSettings::default() }),
+    }
+}
+
+impl World {
+    fn run_one_fault(&mut self, fault: Fault) -> Result<Outcome, String> {
+        self.wait("the start", Self::is_whole)?;
+        self.add_messengers();
+        self.wait("the subscriptions", Self::is_everybody_connected)?;
+        self.manner = Manner::Roaming;
+        self.rush()?;
+        self.pass_up_to(300)?;
+        self.wait("the copies before the fault", Self::is_whole)?;
+        self.inflict(fault)?;
+        self.rush()?;
+        let healed_in = RUSH + self.wait("the copies after the fault", Self::is_whole)?;
+        self.rush()?;
+        self.manner = Manner::Settling;
+        self.wait("the last messages", Self::is_everything_delivered)?;
+        self.wait("the group's messages", Self::has_group_all)?;
+        // A merge of two sessions may bring repetitions.
+        self.check_sessions()?;
+        self.pass(RUSH)?;
+        self.check_retained()?;
+        self.has_group_none_twice()?;
+        Ok(self.outcome(healed_in))
+    }
+
+    fn is_whole(&self) -> Result<(), String> {
+        if self.raft.is_some() { self.is_group_whole() } else { self.has_standbys() }
+    }
+
+    fn add_messengers(&mut self) {
+        let hears_all = self.rng.random_bool(0.2);
+        let mut roles = vec![Role::Ring { count: RING, hears_all }; RING];
+        for (role, count) in [(Role::Member, MEMBERS), (Role::Retainer, RETAINERS)] {
+            if self.rng.random_bool(0.4) {
+                roles.extend(vec![role; count]);
+            }
+        }
+        let messenger = |(number, role)| Messenger::new(number, role).impatient();
+        self.messengers = roles.into_iter().enumerate().map(messenger).collect();
+    }
+
+    /// Lets [`RUSH`] pass with busy clients, which stay busy for as long again.
+    fn rush(&mut self) -> Result<(), String> {
+        self.busy_until = self.now() + 2 * RUSH;
+        self.pass(RUSH)
+    }
+
+    fn inflict(&mut self, fault: Fault) -> Result<(), String> {
+        let mut nodes: Vec<NodeAt> = (0..self.machines.len()).collect();
+        nodes.shuffle(&mut self.rng);
+        let node = nodes[0];
+        self.count_fault(&fault, &nodes);
+        self.busy_until = self.now() + RUSH;
+        match fault {
+            Fault::Crash => self.replace(&[node], self.setup.has_disks),
+            Fault::Destroy => {
+                if self.rng.random_bool(0.5) {
+                    self.aim_at(node)?;
+                }
+                self.replace(&[node], false)
+            }
+            Fault::DestroyZone => {
+                nodes.retain(|other| self.setup.zones[*other] == self.setup.zones[node]);
+                self.replace(&nodes, false)
+            }
+            Fault::Leave => {
+                self.machines[node].leave();
+                self.wait("the shutdown", |world| world.machines[node].has_left())?;
+                self.replace(&[node], self.setup.has_disks)
+            }
+            Fault::Drain => {
+                self.machines[node].drain();
+                self.wait("the drain", |world| world.machines[node].has_left())?;
+                self.replace(&[node], false)
+            }
+            Fault::Pause => self.pause(node, Self::last),
+            Fault::LongPause => self.pause(node, Self::last_for_minutes),
+            Fault::Freeze => self.pause(node, |world| world.in_long_steps(&nodes[1..], Self::last)),
+            Fault::Starve => self.starve(node),
+            Fault::Stall => self.stall(node, nodes[1]),
+            Fault::FullStop => self.stop_all(nodes),
+        }
+    }
+
+    /// Draws the length of a fault. Many end at about the time of the adoption, which Raft mode begins later.
+    fn draw_length(&mut self) -> Duration {
+        let ms_max = if self.raft.is_some() { 8_000 } else { 6_000 };
+        let range = [0..=1_000, 2_200..=3_600, 0..=ms_max, 3_000..=ms_max];
+        let range = range[self.rng.random_range(0..range.len())].clone();
+        Duration::from_millis(self.rng.random_range(range))
+    }
+
+    /// Lets the time of a fault pass.
+    fn last(&mut self) -> Result<(), String> {
+        let time = self.draw_length();
+        self.pass(time.saturating_sub(RUSH))?;
+        self.busy_until = self.now() + RUSH;
+        self.pass(time.min(RUSH))
+    }
+
+    /// Lets minutes pass, in the middle of which the clients rest.
+    fn last_for_minutes(&mut self) -> Result<(), String> {
+        self.last()?;
+        self.manner = Manner::Settling;
+        let time = Duration::from_secs(LONG_PAUSES_S[self.rng.random_range(0..LONG_PAUSES_S.len())]);
+        let nodes: Vec<NodeAt> = (0..self.machines.len()).collect();
+        self.in_long_steps(&nodes, |world| world.pass(time))?;
+        self.manner = Manner::Roaming;
+        self.last()
+    }
+
+    /// Makes each step last [`LONG_STEP`] for the clients and these nodes. The clocks of other nodes fall behind.
+    fn in_long_steps(
+        &mut self,
+        nodes: &[NodeAt],
+        pass: impl FnOnce(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
+        // The network counts short steps, so every segment must arrive with the next one.
+        self.sim.set_max_message_latency(Duration::from_millis(1));
+        self.pass(Duration::from_millis(self.latency_ms_max))?;
+        self.journal.note(self.now(), None, format!("steps of {LONG_STEP:?} for the nodes {nodes:?}"));
+        self.hurried = nodes.to_vec();
+        pass(self)?;
+        self.hurried.clear();
+        self.sim.set_max_message_latency(Duration::from_millis(self.latency_ms_max));
+        Ok(())
+    }
+
+    fn replace(&mut self, nodes: &[NodeAt], keeps_disk: bool) -> Result<(), String> {
+        nodes.iter().for_each(|node| self.crash(*node, keeps_disk));
+        self.last()?;
+        nodes.iter().for_each(|node| self.start(*node));
+        Ok(())
+    }
+
+    fn pause(
+        &mut self,
+        node: NodeAt,
+        pass: impl FnOnce(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
+        self.set_paused(node, true);
+        pass(self)?;
+        self.set_paused(node, false);
+        Ok(())
+    }
+
+    fn starve(&mut self, node: NodeAt) -> Result<(), String> {
+        let until = self.now() + Duration::from_secs(2) + self.draw_length();
+        while self.now() < until {
+            let time = match self.rng.random_bool(0.15) {
+                true => self.draw_length(),
+                false => Duration::from_millis(self.rng.random_range(STARVED_MS)),
+            };
+            self.pause(node, |world| world.pass(time))?;
+            let slice = self.tick * self.rng.random_range(1..=6_u32);
+            self.pass(slice)?;
+        }
+        Ok(())
+    }
+
+    fn stall(&mut self, one: NodeAt, other: NodeAt) -> Result<(), String> {
+        let (one, other) = (&*name(one), &*name(other));
+        let manner = match self.rng.random_range(0..4) {
+            0 => {
+                self.sim.partition(one, other);
+                "loses everything"
+            }
+            1 => {
+                self.sim.partition_oneway(one, other);
+                "loses everything in this direction"
+            }
+            _ => {
+                self.sim.hold(one, other);
+                "holds everything"
+            }
+        };
+        self.journal.note(self.now(), None, format!("the link from {one} to {other} {manner}"));
+        self.last()?;
+        self.sim.release(one, other);
+        self.journal.note(self.now(), None, "the link works".to_owned());
+        Ok(())
+    }
+
+    /// Stops the nodes together or one after the other. Half of the runs start them in the same order.
+    fn stop_all(&mut self, mut nodes: Vec<NodeAt>) -> Result<(), String> {
+        let at_once = if self.rng.random_bool(0.3) { nodes.len() } else { 1 };
+        for group in nodes.chunks(at_once) {
+            group.iter().for_each(|node| self.machines[*node].leave());
+            for node in group {
+                self.wait("a shutdown", |world| world.machines[*node].has_left())?;
+                self.crash(*node, true);
+            }
+            self.pass_up_to(700)?;
+        }
+        if self.rng.random_bool(0.5) {
+            nodes.shuffle(&mut self.rng);
+        }
+        for node in nodes {
+            self.pass_up_to(3_000)?;
+            self.start(node);
+        }
+        Ok(())
+    }
+
+    fn has_group_all(&self) -> Result<(), String> {
+        let lost = self.find_job(|_, times| times == 0);
+        lost.map_or(Ok(()), |job| Err(format!("no member has got {job}")))
+    }
+
+    fn has_group_none_twice(&self) -> Result<(), String> {
+        let repeated = self.find_job(|sender, times| sender.sends_once() && 1 < times);
+        repeated.map_or(Ok(()), |job| Err(format!("several members have got {job} at QoS 2")))
+    }
+
+    /// Finds a message of the group by its sender and the number of members that have got it.
+    fn find_job(&self, is_meant: impl Fn(&Messenger, usize) -> bool) -> Option<String> {
+        let members = || self.messengers.iter().filter(|it| it.role() == Role::Member);
+        members().find_map(|sender| {
+            let topic = sender.topic();
+            let times = |number| members().filter(|it| it.has(&topic, number)).count();
+            let number = (0..sender.published()).find(|number| is_meant(sender, times(*number)))?;
+            Some(label(&topic, number))
+        })
+    }
+}

@@ -24,7 +24,7 @@ use super::journals::{Certain, all_certain, write_again};
 use super::keys::{Keys, TABLE_BYTES_MAX};
 use super::record::number_of;
 use super::reserve::Reserve;
-use super::sweep::Sweeper;
+use super::sweep::{Sweeper, discarded_by};
 
 pub(super) const STORE_DIRECTORY: &str = "store";
 pub(super) const MARK_FILE: &str = "last-commit";
@@ -154,7 +154,9 @@ impl Disk {
         let is_measured = self.garbage.is_measured();
         let opened = self.opened()?;
         opened.await_workers()?;
-        let Opened { database, keys, .. } = opened;
+        let Opened { sweeper, database, keys, .. } = opened;
+        // An entry that cannot be read must still be deleted.
+        sweeper.on_discarded(guarded(|| discarded_by(batch, keys, number)).unwrap_or(0));
         let removed = if is_measured { keys.sizes_of(batch)? } else { 0 };
         let mut write = database.batch().durability(Some(mode));
         for (key, value) in batch.iter() {
@@ -242,10 +244,8 @@ impl Engine for Disk {
         outcome
     }
 
-    fn on_discarded(&mut self, bytes: u64) {
-        if let Some(opened) = &mut self.opened {
-            opened.sweeper.on_discarded(bytes);
-        }
+    fn is_sweeping(&self) -> bool {
+        self.opened.as_ref().is_some_and(|opened| opened.sweeper.is_running())
     }
 
     fn tend(&mut self) -> Condition {

@@ -59,8 +59,10 @@ pub trait Engine: Send {
     /// values.
     fn commit(&mut self, batch: &Batch, sync: bool) -> Result<(), EngineError>;
 
-    /// Notes that old entries of this size are deleted, at the latest by the next commit.
-    fn on_discarded(&mut self, _bytes: u64) {}
+    /// Whether maintenance runs in the background, so that [`Engine::tend`] is needed even without a commit.
+    fn is_sweeping(&self) -> bool {
+        false
+    }
 
     /// Runs a maintenance step and returns the store's status. Call it after each commit and periodically.
     fn tend(&mut self) -> Condition {

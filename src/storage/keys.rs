@@ -177,6 +177,15 @@ impl Keys {
         batch.iter().map(size_of).sum()
     }
 
+    /// The size of an entry, or 0 if it is still in the memtable, where its deletion leaves nothing behind.
+    pub(super) fn flushed_size_of(&self, key: &[u8]) -> Result<u64, EngineError> {
+        let home = self.home(key);
+        if home.tree.active_memtable().get(key, fjall::SeqNo::MAX).is_some() {
+            return Ok(0);
+        }
+        Ok(home.size_of(key)?.map_or(0, |value| key.len() as u64 + u64::from(value)))
+    }
+
     /// Deletes tables that were merged into others. fjall does that only when there is a new memtable.
     pub(super) fn delete_old_tables(&self, database: &Database) -> Result<(), EngineError> {
         for keyspace in self.keyspaces() {

@@ -25,10 +25,6 @@ impl QueueStore for Store {
         self.push(Write::Ended { session });
     }
 
-    fn on_removed(&self, bytes: usize) {
-        self.on_discarded(bytes as u64);
-    }
-
     fn disk_state(&self) -> DiskState {
         match () {
             () if self.is_full() => DiskState::Full,
@@ -81,7 +77,5 @@ mod tests {
         assert!(recovered.sessions.is_empty() && snapshot.staged().unwrap().number() < store.new_session());
         writer.write();
         assert_eq!(disk.len(), empty);
-        drop(snapshot);
-        assert!(10_000 < first.take_discarded(), "a dropped queue counts towards the next sweep");
     }
 }

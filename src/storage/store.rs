@@ -86,8 +86,6 @@ pub struct Store {
     is_short: AtomicBool,
     pub(super) backlog: Backlog,
     pub(super) last_session: AtomicU64,
-    /// The bytes of [`Store::on_discarded`] that the writer has not taken.
-    discarded: AtomicU64,
     clock: fn() -> Moment,
     pub(super) counters: StorageMetrics,
 }
@@ -200,7 +198,6 @@ impl Store {
             on_entries: OnceLock::new(),
             open: Mutex::new(Open { ticket: 1, ..Open::default() }),
             arrived: Condvar::new(),
-            discarded: AtomicU64::new(0),
             committed: AtomicU64::new(0),
             written: AtomicU64::new(0),
             is_failing: AtomicBool::new(false),
@@ -319,15 +316,6 @@ impl Store {
     #[must_use]
     pub fn clock(&self) -> fn() -> Moment {
         self.clock
-    }
-
-    /// Reports the size of long-stored messages whose deletion has been written, so that the engine frees their space.
-    pub fn on_discarded(&self, bytes: u64) {
-        self.discarded.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    pub(super) fn take_discarded(&self) -> u64 {
-        self.discarded.swap(0, Ordering::Relaxed)
     }
 
     /// Runs `call` when the next commit succeeds or fails, which may free room in the backlog. Runs it at

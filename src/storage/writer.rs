@@ -71,7 +71,6 @@ impl Writer {
     pub fn run(mut self) {
         loop {
             let is_closed = self.collect();
-            self.engine.on_discarded(self.store.take_discarded());
             self.write();
             if is_closed && (self.is_failing || self.store.open.lock().writes.is_empty()) {
                 return;
@@ -106,7 +105,7 @@ impl Writer {
                     // An error here recurs in the commit, which reports it.
                     _ = self.in_step(Self::take_up);
                 }
-                (false, true) if self.condition.shortage.is_some() => {
+                (false, true) if self.condition.shortage.is_some() || self.engine.is_sweeping() => {
                     if self.store.arrived.wait_for(&mut open, RETRY_PAUSE).timed_out() {
                         return false;
                     }

@@ -311,9 +311,6 @@ impl<'a> Keeper<'a> {
             }
             self.tail.retain(|kept| ended.iter().all(|it| it.extent != kept.extent));
             self.remove(ended.iter().map(|it| it.place).collect())?;
-            if let Some(store) = self.log.context.disk() {
-                store.on_discarded(ended.iter().map(|it| it.weight as u64).sum());
-            }
             let count: u64 = ended.iter().map(|it| it.extent.count()).sum();
             self.stream.counters.removed.inc_by(count);
             removed += count;

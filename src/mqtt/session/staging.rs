@@ -20,9 +20,6 @@ pub trait QueueStore: Send + Sync {
     /// Deletes everything under this number.
     fn delete_queue(&self, number: u64);
 
-    /// Reports the size of removed messages, so that the store frees their space.
-    fn on_removed(&self, _bytes: usize) {}
-
     /// Whether more messages can be written now.
     fn disk_state(&self) -> DiskState;
 }
@@ -96,7 +93,6 @@ impl StagedQueue {
 
     pub(crate) fn on_removed(&self, bytes: usize) {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        self.store.on_removed(bytes);
     }
 
     pub(crate) fn write(&self, changes: Vec<Change>) {
@@ -110,7 +106,6 @@ impl Drop for StagedQueue {
     fn drop(&mut self) {
         if !*self.is_claimed.get_mut() {
             self.store.delete_queue(self.number);
-            self.store.on_removed(self.bytes());
         }
     }
 }

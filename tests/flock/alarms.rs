@@ -97,7 +97,7 @@ fn a_node_names_its_expiring_certificate_its_limit_and_its_unwritable_file() {
 
 /// Waits for an alarm that has a remedy, and `words` in its text or in that remedy.
 #[track_caller]
-fn wait_alarm(node: &Node, name: &str, severity: &str, words: &str) {
+pub(crate) fn wait_alarm(node: &Node, name: &str, severity: &str, words: &str) {
     let ask = || {
         let answer = http::get(node.http(), "/api/v1/alarms").ok();
         answer.and_then(|it| serde_json::from_str::<Value>(&it.body).ok()).unwrap_or_default()

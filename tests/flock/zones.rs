@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::alarms::wait_alarm;
 use crate::raft::{sleeper, wake};
 use crate::standbys::{destroy, with_copies};
 use crate::support::flock::Flock;
@@ -34,6 +35,7 @@ fn status_warns_of_copies_in_one_zone() {
     let flock = start(&[&machine, &machine]);
     let alarm = || flock.nodes[0].status().nodes[0].alarm.clone();
     wait_until("an alarm", PATIENCE, alarm, |it| it.contains("share a zone"));
+    wait_alarm(&flock.nodes[0], "copies_share_zone", "warning", "node2");
 }
 
 fn start(zones: &[&str]) -> Flock {

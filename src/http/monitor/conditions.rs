@@ -254,7 +254,7 @@ pub(super) fn recent_losses(seconds: &Series, now_ms: u64) -> Vec<(String, u32)>
 
 fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Condition>) {
     let (name, lead) = (&own.name, format!("{}: ", own.name));
-    // Missing copies have an alarm of their own.
+    // Copies have alarms of their own.
     let of_copies = state.cluster.as_ref().map_or("", |cluster| cluster.standby().advice());
     if own.state == "forgotten" {
         found.push(advice("node", own, &lead, &own.reason).critical());
@@ -281,6 +281,11 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
         let remedy = "Stop no further node. Bring the missing one back, start one more, or give the others \
                       room on their disks or a higher `sessions.max_copy_bytes`.";
         found.push(Condition::warning("copies_below", own, text, remedy).after(SETTLING));
+    }
+    if state.cluster.as_ref().is_some_and(|cluster| cluster.standby().shares_zone()) {
+        let text = format!("Copies of the sessions of {name} share a zone, and could be lost together.");
+        let remedy = "Start a node with another `node.zone`, or bring the missing one back.";
+        found.push(Condition::warning("copies_share_zone", own, text, remedy).after(SETTLING));
     }
     for it in state.changes.identity.iter().flat_map(|it| it.status()).filter(|it| it.state == "down") {
         let text =

@@ -384,6 +384,12 @@ impl StandbyDriver {
         ))
     }
 
+    /// Whether two copies of this node's sessions are in one zone.
+    #[must_use]
+    pub fn shares_zone(&self) -> bool {
+        self.sender.shares_zone()
+    }
+
     /// Operator advice if copies have been missing for a while or share a zone; otherwise empty.
     #[must_use]
     pub fn advice(&self) -> &'static str {

@@ -172,6 +172,19 @@ fn standby_without_a_disk_drops_only_the_longest_queue_and_its_owner_brings_it_b
 }
 
 #[test]
+fn delayed_message_stays_with_the_adopter_of_a_partial_copy() {
+    let mut flock = start(2, 1);
+    connect(&flock.nodes[0], "device").publish("$delayed/3600/device/alarm", b"", 1);
+    leave_queue(&flock.nodes[0], "archive", 0..LONG);
+    wait_partial(&flock.nodes[0]);
+    flock.nodes[0].kill();
+    wait_metric(&flock.nodes[1], "flockmq_adopted_sessions_total", |count| count == 2.0);
+    flock.nodes[0].restart();
+    flock.nodes[0].wait_ready();
+    assert_eq!([0, 1].map(|node| flock.nodes[node].metric("flockmq_delayed")), [0.0, 1.0]);
+}
+
+#[test]
 fn standby_gets_a_long_queue_again_when_its_full_disk_has_room() {
     let mut flock = Flock::empty();
     let directory = flock.directory().join("node2");

@@ -15,6 +15,7 @@ impl Recovery {
     pub async fn settle_ownership(&self, recovered: &mut Recovered) {
         let Some(store) = &self.context.store else { return };
         let (mut verdict, mut is_adopted) = (None, false);
+        let mut delayed_through = None;
         if let Some(cluster) = &self.context.cluster {
             cluster.standby().recover(&recovered.adoptions);
             if let Some(Coverage { life, from: Some(seq) }) = recovered.coverage {
@@ -22,26 +23,32 @@ impl Recovery {
                 verdict = cluster.standby().await_verdict(covered_from).await;
                 is_adopted = cluster.standby().knows_own_adoption(covered_from);
             }
-            if let Some(Coverage { life, .. }) = recovered.coverage {
+            if let Some(Coverage { life, from }) = recovered.coverage {
                 // A further adoption could only bring back messages that have been delivered, or overtake older ones.
                 let has_everything = verdict.is_some() || store.is_synced();
                 cluster.standby().settle(if has_everything { life } else { 0 }).await;
+                if from.is_none() && !recovered.delayed.is_empty() {
+                    cluster.standby().await_adoptions(life).await;
+                }
+                delayed_through = cluster.standby().adopted_delayed(life);
             }
         }
         let _transaction = self.context.transaction();
         match self.context.cluster.as_ref().filter(|cluster| 1 < cluster.copies()) {
             Some(cluster) => store.replicate(cluster.identity().incarnation),
-            // From now on the disk has things that no replica has.
+            // From now on the disk has things that no replica has, and no record of the last incarnation applies to it.
             None => recovered
                 .coverage
                 .iter()
-                .for_each(|it| _ = store.push(Write::Coverage(Coverage { from: None, ..*it }))),
+                .for_each(|it| _ = store.push(Write::Coverage(Coverage { life: it.life + 1, from: None }))),
         }
         if let Some(verdict) = verdict {
             self.drop_adopted(store, recovered, verdict);
         } else if is_adopted {
             // The adopter is not running yet. Sessions merge when it does, but delayed messages would come twice.
-            drop_delayed(store, recovered);
+            drop_delayed(store, recovered, u64::MAX);
+        } else if let Some(through) = delayed_through {
+            drop_delayed(store, recovered, through);
         }
     }
 
@@ -55,7 +62,7 @@ impl Recovery {
             let epoch = Stamp { node: NodeId::new(0), ..epoch };
             self.late_messages.note_moved(&session.client, epoch, session.snapshot, &peers);
         }
-        drop_delayed(store, recovered);
+        drop_delayed(store, recovered, u64::MAX);
         if let Some(cluster) = &self.context.cluster {
             for (from, place) in recovered.taken.drain(..) {
                 cluster.forwarding().recover_taken_by_adopted(NodeId::new(from), place);
@@ -71,8 +78,9 @@ impl Recovery {
     }
 }
 
-fn drop_delayed(store: &Store, recovered: &mut Recovered) {
-    for (serial, ..) in recovered.delayed.drain(..) {
+/// Drops the delayed messages up to this serial number.
+fn drop_delayed(store: &Store, recovered: &mut Recovered, through: u64) {
+    for (serial, ..) in recovered.delayed.extract_if(.., |(serial, ..)| *serial <= through) {
         store.push(Write::Undelayed { serial });
     }
 }

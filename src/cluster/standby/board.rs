@@ -19,13 +19,36 @@ pub struct Adopted {
     pub owner: NodeId,
     /// Its incarnation, and the last batch of its log that the adopter had.
     pub position: LogPosition,
-    /// The highest position of a spooled message in that log.
+    /// The highest position of a spooled message in that log. The record of a partial replica uses it otherwise.
     pub spooled_through: LogPosition,
     /// The time of the adoption, in seconds since 1970. The oldest records are forgotten first.
     pub unix_seconds: u64,
 }
 
 impl Adopted {
+    /// The record for a replica that lacked queued messages. No coverage begins at its batch 0, so the owner keeps its
+    /// sessions and spools. Earlier releases relay only these fields, so `spooled_through` carries a revision and the serial
+    /// number up to which the adopter has the delayed messages: 0 once it has given them back.
+    pub(super) fn partial(owner: NodeId, log: LogPosition, delayed_through: u64, unix_seconds: u64) -> Self {
+        let revision = log.seq.saturating_mul(2) | u64::from(delayed_through == 0);
+        let spooled_through = LogPosition { incarnation: revision, seq: delayed_through };
+        Self { owner, position: LogPosition { seq: 0, ..log }, spooled_through, unix_seconds }
+    }
+
+    /// The last delayed message of this incarnation that the adopter of a partial replica has.
+    pub(super) fn delayed_through(&self, life: u64) -> Option<u64> {
+        (self.position == LogPosition { incarnation: life, seq: 0 }).then_some(self.spooled_through.seq)
+    }
+
+    /// The order of the records of one owner: by incarnation, then by the adopted batch.
+    fn revision(&self) -> (u64, u64) {
+        let LogPosition { incarnation, seq } = self.position;
+        (
+            incarnation,
+            if seq == 0 { self.spooled_through.incarnation } else { seq.saturating_mul(2).saturating_add(2) },
+        )
+    }
+
     /// Whether the adopted replica had at least this position of the same incarnation.
     pub(super) fn covers(&self, from: LogPosition) -> bool {
         self.position.incarnation == from.incarnation && from <= self.position
@@ -92,7 +115,7 @@ impl Board {
 
     /// Returns true if the record is new, and recent enough to be kept.
     pub(super) fn add(&mut self, adopted: Adopted) -> bool {
-        if self.get(adopted.owner).is_some_and(|known| adopted.position <= known.position) {
+        if self.get(adopted.owner).is_some_and(|known| adopted.revision() <= known.revision()) {
             return false;
         }
         let before = self.adopted.clone();
@@ -124,6 +147,24 @@ mod tests {
         assert!(other.merge(&board) && !other.merge(&board));
         assert_eq!(other.get(adopted(1, 0, 0).owner), Some(adopted(1, 6, 9)));
         assert_eq!(Board::decode(b"\xff"), Board::default());
+    }
+
+    #[test]
+    fn partial_adoption_claims_delayed_messages_until_it_gives_them_back() {
+        let (mut board, Adopted { owner, position, .. }) = (Board::default(), adopted(1, 5, 0));
+        let mut claim_after = |seq, through| {
+            board.add(Adopted::partial(owner, LogPosition { seq, ..position }, through, 10));
+            let record = board.get(owner).unwrap();
+            assert!(
+                !record.covers(LogPosition { seq: 1, ..position }) && record.delayed_through(7).is_none()
+            );
+            record.delayed_through(position.incarnation).unwrap()
+        };
+        assert_eq!(
+            [(5, 3), (5, 0), (5, 3), (6, 4)].map(|(seq, through)| claim_after(seq, through)),
+            [3, 0, 0, 4]
+        );
+        assert!(board.add(adopted(1, 6, 10)), "a whole replica of the same length wins");
     }
 
     #[test]

@@ -86,6 +86,8 @@ struct Adoption {
     progressed_at: Instant,
     /// The last time that the owner has asked for its sessions.
     asked_at: Option<Instant>,
+    /// Whether the replica lacked queued messages.
+    is_partial: bool,
     is_done: bool,
 }
 
@@ -143,6 +145,7 @@ impl Adopter {
                 ticket: 0,
                 progressed_at: began,
                 asked_at: None,
+                is_partial: 0 < replica.missing(),
                 is_done: false,
             };
             self.state.lock().by_owner.insert(owner.0, adoption);
@@ -160,7 +163,7 @@ impl Adopter {
             "adopting the sessions of a node that is gone"
         );
         let ticket = host.begin_adoption(owner.0, seq, delayed);
-        let missing = replica.missing();
+        let (missing, delayed_through) = (replica.missing(), replica.delayed_through());
         if 0 < missing {
             error!(
                 owner = self.context.name_of(owner.0),
@@ -182,9 +185,10 @@ impl Adopter {
         self.admit(host, owner).await;
         if has_disk {
             let unix_seconds = unix_ms() / 1_000;
-            // No coverage begins at batch 0, so the owner keeps its sessions when it returns.
-            let position = LogPosition { seq: if missing == 0 { seq } else { 0 }, ..position };
-            self.records.add(Adopted { owner: owner.0, position, spooled_through, unix_seconds });
+            self.records.add(match missing {
+                0 => Adopted { owner: owner.0, position, spooled_through, unix_seconds },
+                _ => Adopted::partial(owner.0, position, delayed_through, unix_seconds),
+            });
         }
         self.change(owner.0, |adoption| adoption.is_done = true);
         self.raft.iter().for_each(|raft| raft.on_adopted(owner.0, owner.1));
@@ -425,7 +429,7 @@ impl Adopter {
     /// Lets clients have their sessions, and waits until these are as safe as this node's others.
     async fn admit(&self, host: &dyn StandbyHost, owner: Life) {
         // The owner may have come back before the sessions were there to be told.
-        host.set_owner_alive(owner.0, self.is_heard(owner));
+        self.set_owner_alive(host, owner.0, self.is_heard(owner));
         loop {
             let sessions = host.admit(now(), owner.0, SESSIONS_PER_TURN);
             if sessions.is_empty() {
@@ -502,6 +506,14 @@ impl Adopter {
         }
     }
 
+    /// A living owner gets its delayed messages back, so no record may make it drop them at its next start.
+    fn set_owner_alive(&self, host: &dyn StandbyHost, owner: NodeId, is_alive: bool) {
+        if is_alive && let Some((true, position)) = self.change(owner, |it| (it.is_partial, it.position)) {
+            self.records.add(Adopted::partial(owner, position, 0, unix_ms() / 1_000));
+        }
+        host.set_owner_alive(owner, is_alive);
+    }
+
     fn change<T>(&self, owner: NodeId, act: impl FnOnce(&mut Adoption) -> T) -> Option<T> {
         self.state.lock().by_owner.get_mut(&owner).map(act)
     }
@@ -510,7 +522,7 @@ impl Adopter {
     pub(super) fn on_handshake(&self, peer: NodeId) {
         let Some(life) = self.change(peer, |adoption| adoption.position.incarnation) else { return };
         if self.membership.with_peers(|peers| peers.get(peer).is_some_and(|it| it.incarnation == life)) {
-            self.context.standby_host().inspect(|host| host.set_owner_alive(peer, true));
+            self.context.standby_host().inspect(|host| self.set_owner_alive(*host, peer, true));
         }
     }
 

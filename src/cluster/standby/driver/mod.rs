@@ -201,6 +201,17 @@ impl StandbyDriver {
         self.records.knows_own_adoption(covered_from)
     }
 
+    /// Learns of the adoptions of an incarnation of this node that had no coverage. Call after [`Self::settle`].
+    pub async fn await_adoptions(&self, life: u64) {
+        self.records.await_adoptions(life).await;
+    }
+
+    /// The serial number up to which the adopter of a partial replica has this incarnation's delayed messages.
+    #[must_use]
+    pub fn adopted_delayed(&self, life: u64) -> Option<u64> {
+        self.records.adopted_delayed(life)
+    }
+
     /// Makes this node stay after its goodbye until it has learnt of its adoption.
     pub fn stay_for_adoption(&self) {
         self.stays_for_adoption.store(self.context.settings.keeps_sessions, Ordering::Relaxed);

@@ -130,12 +130,27 @@ impl Records {
         is_advertised.then(|| board.encode_settled(pending, settled))
     }
 
+    /// The serial number up to which the adopter of a partial replica has this incarnation's delayed messages.
+    pub(super) fn adopted_delayed(&self, life: u64) -> Option<u64> {
+        self.board.lock().get(self.context.me())?.delayed_through(life)
+    }
+
+    /// Reads gossip until all running nodes are heard, and none is adopting this incarnation.
+    pub(super) async fn await_adoptions(&self, life: u64) {
+        // No record covers this position, so none ends the wait early.
+        self.await_record(LogPosition { incarnation: life, seq: u64::MAX }).await;
+    }
+
     /// Asks gossip whether a replica of this node with at least this position has been adopted. Waits while a running
     /// node has such a replica, since this start makes it adopt.
     pub(super) async fn await_verdict(&self, covered_from: LogPosition) -> Option<Verdict> {
+        self.settle(0).await;
+        self.await_record(covered_from).await
+    }
+
+    async fn await_record(&self, covered_from: LogPosition) -> Option<Verdict> {
         let (settings, me, began) = (&self.context.settings, self.context.me(), now());
         let least = settings.join_grace.max(ROUNDS_MIN * settings.gossip_interval);
-        self.settle(0).await;
         let (mut heartbeats, mut heard) = (BTreeMap::new(), BTreeMap::new());
         loop {
             let (members, now) = (self.gossip.members().await, now());

@@ -41,6 +41,12 @@ impl Replica {
         self.long_queues().map(|(_, queue)| queue.missing()).sum()
     }
 
+    /// The highest serial number of a delayed message. A full replica lacks none up to it, even if it is not whole.
+    #[must_use]
+    pub fn delayed_through(&self) -> u64 {
+        self.delayed_through
+    }
+
     /// The sessions that lack messages because of [`Replica::cut`].
     pub fn cut_sessions(&self) -> impl Iterator<Item = u64> {
         self.cut.iter().copied()

@@ -38,6 +38,7 @@ pub struct Replica {
     /// The sessions of each client. A session that has moved away can linger beside a new one.
     numbers: BTreeSet<(ClientId, u64)>,
     delayed: BTreeMap<u64, (Instant, Later)>,
+    delayed_through: u64,
     spooled: BTreeMap<(u128, LogPosition), Spooled>,
     spooled_through: LogPosition,
     taken: BTreeMap<u128, LogPosition>,
@@ -201,6 +202,7 @@ impl Replica {
                 let later = Later { message: message_at(messages, message)?, author: author.map(Arc::from) };
                 let due = at(left_ms).ok_or(MalformedBatch("delay"))?;
                 self.delayed.entry(serial).or_insert((due, later));
+                self.delayed_through = self.delayed_through.max(serial);
             }
             Record::Undelayed(serial) => {
                 self.delayed.remove(&serial).inspect(|(_, later)| self.memory.release(&later.message));

@@ -36,9 +36,9 @@ use last_publishes::LastPublishes;
 pub(super) use moving::{Moving, end_of};
 use parking_lot::Mutex;
 pub(super) use persistence::{Kept, ReadSlot, on_disk};
+pub(super) use replays::Replay;
 #[cfg(test)]
 pub(super) use replays::TURN_VISITS_MAX;
-pub(super) use replays::{Replay, payload_hash};
 pub(super) use roster::Roster;
 pub(super) use state::{ClientState, PendingWill, is_withheld};
 pub(super) use timers::Due;

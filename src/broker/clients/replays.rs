@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as Slot;
-use std::hash::BuildHasher as _;
 use std::sync::Arc;
 use std::time::Instant;
 
 use flockmq_auth::Rights;
 use flockmq_cluster::{NodeId, Stamp};
 use flockmq_mqtt::codec::Qos;
-use flockmq_mqtt::message::{Body, Message, ReadAhead, StoredMessage};
+use flockmq_mqtt::message::{Body, ReadAhead, StoredMessage};
 use flockmq_mqtt::session::{Change, Outbox, Outstanding, Session, Subscription};
 use flockmq_mqtt::topic::{Step, SubscriptionFilter, TopicFilter, TopicName};
 
@@ -24,9 +23,6 @@ pub(crate) const TURN_VISITS_MAX: usize = 1_024;
 
 /// Maximum messages sent per turn. Sending one costs about as much as scanning a few dozen topics.
 const TURN_MESSAGES_MAX: usize = 128;
-
-/// Most topics that one replay leaves out because a stream has sent their retained messages.
-const STREAMED_MAX: usize = 100_000;
 
 /// The replay that one subscription still has to get.
 #[derive(Clone, Debug)]
@@ -49,8 +45,6 @@ pub(crate) struct Replay {
     fetch: Option<SharedFetch>,
     /// The cursor in the fetched messages, set once the local ones are done.
     fetched: Option<Fetching>,
-    /// The [`payload_hash`] of the last retained message of each topic that has come from a stream.
-    streamed: BTreeMap<TopicName, u64>,
 }
 
 /// The last fetched topic that was processed.
@@ -118,7 +112,6 @@ impl Replay {
             next: None,
             fetch,
             fetched: None,
-            streamed: BTreeMap::new(),
         }
     }
 
@@ -154,7 +147,7 @@ impl Replay {
         session: &mut Session,
         out: &mut Outbox,
         store: &RetainedTable,
-        rights: Option<&Rights>,
+        (rights, readers): (Option<&Rights>, &Readers),
         allowance: &mut Allowance,
     ) -> Result<bool, Qos> {
         let Some(fetch) = &self.fetch else { return Ok(true) };
@@ -168,8 +161,9 @@ impl Replay {
             // On equal timestamps the local copy was already sent; a message deleted locally must not be
             // sent.
             let is_newest = store.stamp(topic).is_none_or(|here| here < stamp);
-            let is_wanted =
-                is_newest && !is_streamed(&self.streamed, message) && !is_withheld(rights, topic.as_ref());
+            let is_wanted = is_newest
+                && !readers.has_sent_retained(&self.filter, message)
+                && !is_withheld(rights, topic.as_ref());
             if is_wanted {
                 let ids = self.subscription_id.as_slice();
                 if !session.deliver_retained(now, message, self.qos_max, ids, out) {
@@ -204,6 +198,9 @@ impl Default for Replays {
 impl Replays {
     /// Adds a replay, in place of the one that is under way for the same subscription.
     pub(crate) fn put(&mut self, replay: Replay) {
+        if !replay.is_resumed {
+            self.readers.forget_retained(&replay.filter);
+        }
         self.touched.push(replay.filter.clone());
         self.pending.insert(replay.filter.clone(), replay);
         self.pause = Pause::Turn;
@@ -222,11 +219,9 @@ impl Replays {
         self.pending.is_empty() && self.readers.is_empty()
     }
 
-    /// Leaves a retained message out of a subscription's replay, because a stream has sent it.
-    pub(crate) fn leave_out(&mut self, filter: &SubscriptionFilter, topic: TopicName, hash: u64) {
-        if let Some(replay) = self.pending.get_mut(filter).filter(|it| it.streamed.len() < STREAMED_MAX) {
-            replay.streamed.insert(topic, hash);
-        }
+    /// Whether a subscription has still to get retained messages.
+    pub(crate) fn is_pending(&self, filter: &SubscriptionFilter) -> bool {
+        self.pending.contains_key(filter)
     }
 
     /// Cancels a subscription's replay.
@@ -323,7 +318,7 @@ impl Replays {
         #[cfg(test)]
         let before = self.allowance.visits;
         self.pause = Pause::Turn;
-        let allowance = &mut self.allowance;
+        let (allowance, exclusions) = (&mut self.allowance, (self.rights.as_deref(), &self.readers));
         while 0 < allowance.visits {
             // A replay that waits for peers does not block the others.
             let ready = self.pending.iter().find(|(_, replay)| replay.may_begin());
@@ -332,7 +327,7 @@ impl Replays {
             let Slot::Occupied(mut entry) = self.pending.entry(filter) else { break };
             let replay = entry.get_mut();
             if replay.fetched.is_some() {
-                match replay.advance_fetched(now, session, out, store, self.rights.as_deref(), allowance) {
+                match replay.advance_fetched(now, session, out, store, exclusions, allowance) {
                     Ok(true) => {
                         entry.remove();
                         continue;
@@ -393,7 +388,7 @@ impl Replays {
                         }
                     }
                 };
-                if is_streamed(&replay.streamed, message) {
+                if self.readers.has_sent_retained(&replay.filter, message) {
                     continue;
                 }
                 let ids = replay.subscription_id.as_slice();
@@ -409,7 +404,7 @@ impl Replays {
                 replay.next = Some(topic.clone());
                 break;
             }
-            match replay.advance_fetched(now, session, out, store, self.rights.as_deref(), allowance) {
+            match replay.advance_fetched(now, session, out, store, exclusions, allowance) {
                 Ok(true) => {
                     entry.remove();
                 }
@@ -451,13 +446,4 @@ impl Replays {
 fn waking(wire: &Arc<dyn Wire>) -> Box<dyn FnOnce() + Send> {
     let wire = Arc::clone(wire);
     Box::new(move || wire.wake())
-}
-
-/// The mark by which a topic's retained message is known among its stored ones.
-pub(crate) fn payload_hash(payload: &[u8]) -> u64 {
-    foldhash::quality::FixedState::default().hash_one(payload)
-}
-
-fn is_streamed(streamed: &BTreeMap<TopicName, u64>, message: &Message) -> bool {
-    streamed.get(message.topic()).is_some_and(|hash| *hash == payload_hash(message.payload()))
 }

@@ -13,11 +13,11 @@ use flockmq_runtime::workers::{
 };
 
 use super::feed::{Feed, spawn};
-use super::index::digest;
 use super::keeper::Keeper;
 use super::settings::{Retention, StreamSettings};
 use super::stream::{StreamRequest, bridge_name};
 use crate::clients::Attached;
+use crate::clients::readers::digest;
 
 /// The room for messages that wait for their positions, beyond which publishers are refused.
 const UNSEALED_BYTES_MAX: usize = 64 << 20;

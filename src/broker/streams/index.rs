@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::segment::Extent;
-use crate::clients::readers::Cursor;
+use crate::clients::readers::{Cursor, digest};
 
 /// The segments of each run, in the order of their positions and times.
 #[derive(Default)]
@@ -155,6 +155,23 @@ impl Outline {
         cursor.marks().iter().any(|(run, position)| oldest.run <= *run && self.end_of(*run) < *position)
     }
 
+    /// The cursor of a reader that has passed all messages.
+    pub(super) fn last_cursor(&self) -> Cursor {
+        let mut cursor = Cursor::default();
+        self.runs.iter().for_each(|it| cursor.advance(it.run, it.end));
+        cursor
+    }
+
+    /// The part before a cursor. A run keeps its last position even if that has ended, so that a reader counts the miss.
+    pub(super) fn until(&self, cursor: &Cursor) -> Self {
+        let mut outline = self.clone();
+        for extent in &mut outline.runs {
+            extent.end = extent.end.min(cursor.position(extent.run));
+            extent.first = extent.first.min(extent.end.saturating_sub(1));
+        }
+        outline
+    }
+
     /// The position behind the last message of a run.
     pub(super) fn end_of(&self, run: u64) -> u64 {
         self.runs.iter().find(|it| it.run == run).map_or(0, |it| it.end)
@@ -176,11 +193,6 @@ impl Seek {
     pub(super) fn is_behind(self, extent: Extent) -> bool {
         extent.end <= self.position || extent.last_us < self.since_us
     }
-}
-
-/// FNV-1a.
-pub(super) fn digest(bytes: impl Iterator<Item = u8>) -> u64 {
-    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 #[cfg(test)]

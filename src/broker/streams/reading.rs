@@ -25,7 +25,9 @@ const AWAY_MAX: Duration = Duration::from_secs(3);
 /// The longest time for which a reader from the other side of a partition waits for the merge.
 const MERGE_WAIT: Duration = Duration::from_secs(5);
 /// The time after the end of the past in which the live copy of a stored message is recognised.
-const SEAM_TIME: Duration = Duration::from_secs(10);
+const SEAM_TIME: Duration = Duration::from_secs(30);
+/// The interval at which a reader looks whether its seam is still needed after that time.
+const SEAM_POLL: Duration = Duration::from_secs(1);
 
 /// One reader of a connected client. Its methods return `None` once either has ended.
 pub(super) struct Reading {
@@ -83,20 +85,33 @@ impl Reading {
 
     /// Sends the past of an ordinary subscription, and then lets its live messages pass.
     async fn catch_up(&self) -> Option<()> {
-        if let Some(configured) = self.configured() {
-            self.send_past(&configured.feed).await?;
+        if self.look(|it| it.seam.finished_us())?.is_none() {
+            if let Some(configured) = self.configured() {
+                self.send_past(&configured.feed).await?;
+            }
+            self.change(|it| {
+                it.goes_first = false;
+                it.seam.finish(clock::unix_us());
+            })?;
         }
-        self.change(|it| (it.is_done, it.goes_first) = (true, false))?;
-        sleep(SEAM_TIME).await;
+        let age_us = clock::unix_us().saturating_sub(self.look(|it| it.seam.finished_us())??);
+        sleep(SEAM_TIME.saturating_sub(Duration::from_micros(age_us))).await;
+        // A held session awaits live copies from another node, and the retained messages follow the past.
+        let filter = &self.handle.name.subscription;
+        while self.with_state(|it| Some(it.session.is_held() || it.replays.as_ref()?.is_pending(filter)))? {
+            sleep(SEAM_POLL).await;
+        }
         self.with_state(|state| state.replays.as_mut().map(|it| it.readers.remove(&self.handle.name.key)))
     }
 
     async fn send_past(&self, feed: &Arc<Feed>) -> Option<()> {
         let (_counted, outlines) = (Counted::new(feed), feed.outlines(self.table.tasks.get()?));
         let name = &self.handle.name;
-        let past = self.patiently(feed.settled()).await?;
+        let settled = self.patiently(feed.settled()).await?;
+        let end = self.change(|it| it.seam.end_at(settled.last_cursor()))?;
+        let past = settled.until(&end.cursor);
         let mut sending = Sending::new(name, self.context.cluster.is_some());
-        sending.ends_by_time = self.look(|it| it.seam.is_incomplete)?;
+        sending.ends_by_time = end.is_by_time;
         let streams = self.table.all.load_full();
         sending.others = streams
             .iter()
@@ -190,16 +205,16 @@ impl Reading {
     }
 
     /// Changes and stores the reader.
-    fn change(&self, change: impl FnOnce(&mut Reader)) -> Option<()> {
-        self.with_state(|state| {
+    fn change<T>(&self, change: impl FnOnce(&mut Reader) -> T) -> Option<T> {
+        let result = self.with_state(|state| {
             let (all, key) = (&mut state.replays.as_mut()?.readers, &self.handle.name.key);
-            change(all.get_mut(key)?);
+            let result = change(all.get_mut(key)?);
             all.touch(key);
             readers::align(state, clock::now());
-            Some(())
+            Some(result)
         })?;
         self.attached.client.flush();
-        Some(())
+        Some(result)
     }
 
     fn with_state<T>(&self, act: impl FnOnce(&mut ClientState) -> Option<T>) -> Option<T> {

@@ -7,13 +7,12 @@ use flockmq_mqtt::codec::{Qos, RetainHandling};
 use flockmq_mqtt::message::{MessageId, Publication, Tag};
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{Copies, Delivery, Subscription};
-use flockmq_mqtt::topic::{TopicFilter, TopicName};
+use flockmq_mqtt::topic::TopicFilter;
 
-use super::index::digest;
 use super::segment::{Record, Segment};
 use super::settings::Retention;
-use crate::clients::readers::{Reader, ReaderKind, ReaderName};
-use crate::clients::{ClientState, is_withheld, payload_hash};
+use crate::clients::readers::{Reader, ReaderKind, ReaderName, digest};
+use crate::clients::{ClientState, is_withheld};
 
 /// The pending output at which a reader stops. A slow client therefore costs little, and live messages find room.
 const OUTBOX_BYTES_MAX: usize = 32 << 10;
@@ -89,7 +88,7 @@ impl<'a> Sending<'a> {
             missed: reader.cursor.reach(if is_past { from.first.min(self.end) } else { from.first }),
             stop: Stop::End,
         };
-        let (mut properties, mut retained) = (Vec::new(), Vec::<(TopicName, u64)>::new());
+        let mut properties = Vec::new();
         let unreadable = segment.consume(|position, record| {
             if self.end <= position {
                 return false;
@@ -116,7 +115,7 @@ impl<'a> Sending<'a> {
                     return false;
                 }
                 if publication.retain && stands_for_retained {
-                    retained.push((publication.topic.into(), payload_hash(publication.payload)));
+                    reader.seam.on_retained(publication.topic.as_str(), publication.payload);
                 }
                 return true;
             }
@@ -155,15 +154,12 @@ impl<'a> Sending<'a> {
                 reader.seam.on_stored(tag);
             }
             if retain && stands_for_retained {
-                retained.push((publication.topic.into(), payload_hash(publication.payload)));
+                reader.seam.on_retained(publication.topic.as_str(), publication.payload);
             }
             true
         });
         sent.missed += unreadable;
         reader.cursor.advance(from.run, segment.extent.first);
-        retained
-            .into_iter()
-            .for_each(|(topic, hash)| replays.leave_out(&self.name.subscription, topic, hash));
         self.unstored += segment.extent.first - from.first;
         let must_store = 0 < sent.messages + sent.missed || UNSTORED_MAX < self.unstored;
         if must_store && !seeded_bugs::has(Bug::StreamPositionStale) {

@@ -52,6 +52,7 @@ impl Replayer {
     /// Resumes the unfinished replays of a moved or recovered session.
     pub(crate) fn resume(&self, now: Instant, client: &Arc<Client>, mut outstanding: Vec<Outstanding>) {
         readers::resume(client, now, &mut outstanding);
+        readers::prune(client, now);
         let mut filters = Vec::with_capacity(outstanding.len());
         for outstanding in outstanding {
             let subscription = client.with_state(|state| state.session.subscription(&outstanding.filter));

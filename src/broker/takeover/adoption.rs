@@ -10,7 +10,7 @@ use flockmq_mqtt::session::{ClientId, Place, Snapshot};
 use flockmq_runtime::metrics::DropReason;
 
 use super::{Inheritance, Takeover};
-use crate::clients::{Burst, Client, ClientState};
+use crate::clients::{Burst, Client, ClientState, readers};
 
 impl Takeover {
     pub(crate) fn inheritance(&self) -> &Inheritance {
@@ -26,7 +26,7 @@ impl Takeover {
         clean_since: Option<Stamp>,
         mut snapshot: Snapshot,
     ) -> Arc<Client> {
-        let (subscriptions, outstanding) =
+        let (subscriptions, mut outstanding) =
             (snapshot.subscriptions.clone(), std::mem::take(&mut snapshot.outstanding));
         let client = self.arrive(now, id, epoch, snapshot);
         client.with_state(|state| {
@@ -38,6 +38,8 @@ impl Takeover {
             state.on_listed();
         });
         self.context.metrics.sessions.inc();
+        // The seams must see the first live message.
+        readers::resume(&client, now, &mut outstanding);
         self.subscribe.subscribe_again(&client, &subscriptions);
         self.replayer.resume(now, &client, outstanding);
         client

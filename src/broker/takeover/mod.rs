@@ -30,7 +30,7 @@ pub(super) use late_messages::{DedupWindow, LateMessages, LateQueues, MovedSessi
 pub(super) use strict::StrictClients;
 
 use super::access::Access;
-use super::clients::{Burst, Client, ClientState, Clients, Due, Moving, end_of};
+use super::clients::{Burst, Client, ClientState, Clients, Due, Moving, end_of, readers};
 use super::context::Context;
 use super::sessions::Lifecycle;
 use super::subscribe::{AutoSubscriber, Replayer, SubscribeHandler};
@@ -476,7 +476,7 @@ impl Takeover {
         mut snapshot: Snapshot,
     ) -> Result<(Arc<Client>, Option<LogPosition>), NotInstalled> {
         let subscriptions = snapshot.subscriptions.clone();
-        let outstanding = std::mem::take(&mut snapshot.outstanding);
+        let mut outstanding = std::mem::take(&mut snapshot.outstanding);
         let client = self.arrive(now, id, epoch, snapshot);
         let generation = client.generation();
         if !self.clients.insert(&client) {
@@ -493,6 +493,8 @@ impl Takeover {
             cluster.session_registry().note_session(id, epoch);
         }
         self.context.metrics.sessions.inc();
+        // The seams must see the first live message.
+        readers::resume(&client, now, &mut outstanding);
         let position = self.subscribe.subscribe_again(&client, &subscriptions);
         self.replayer.resume(now, &client, outstanding);
         self.clients.set_timers(&client, generation);
@@ -527,7 +529,7 @@ impl Takeover {
 
     /// Merges another session of the client, or a tail, into the local session. While the local session is
     /// arriving, messages that came directly stay last: the tail holds all earlier messages, in order.
-    fn join(&self, now: Instant, client: &Arc<Client>, other: Snapshot, place: Place) {
+    fn join(&self, now: Instant, client: &Arc<Client>, mut other: Snapshot, place: Place) {
         self.inheritance.note_merged(client.id(), &other);
         // The staged queue must outlive the changes that take its messages.
         let staged = other.staged().cloned();
@@ -542,6 +544,7 @@ impl Takeover {
                 Some(Moving::Leaving { .. } | Moving::Withdrawn { .. }) => (None, Place::Last),
                 None | Some(Moving::Gone) => (None, place),
             };
+            readers::intercept_merged(state, &mut other.queue);
             let (session, out) = state.session_and_outbox();
             let Joined { expected, direct: still_direct, came, added, doubled, left_out } =
                 session.join(other, arriving.unwrap_or_default(), place, out);

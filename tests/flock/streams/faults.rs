@@ -171,6 +171,31 @@ fn the_adopter_of_a_readers_session_has_its_position() {
 }
 
 #[test]
+fn the_past_of_an_ordinary_subscription_comes_once_through_a_move_and_an_adoption() {
+    let mut flock = start_with_standbys(true);
+    let [owner, second, third] = from_owner(&flock);
+    client(&flock.nodes[owner], "publisher").retain(HALL, b"0");
+    publish(&flock.nodes[owner], 1..BACKLOG);
+    let mut subscriber = Client::connect(flock.nodes[third].mqtt(), &persistent());
+    subscribe_from(&mut subscriber, HALL, 2, "earliest");
+    expect(&mut subscriber, 0..10);
+    publish(&flock.nodes[owner], BACKLOG..BACKLOG + 5);
+    let mut subscriber = subscriber.move_to(flock.nodes[second].mqtt(), &persistent());
+    expect(&mut subscriber, 10..20);
+    wait_copies(&flock, [second], 2);
+    destroy(&mut flock, second);
+    let adopted = || [owner, third].map(|it| flock.nodes[it].metric("flockmq_adopted_sessions_total"));
+    wait_until("the session is adopted", PATIENCE, adopted, |counts| counts.contains(&1.0));
+    let mut subscriber = subscriber.move_to(flock.nodes[third].mqtt(), &persistent());
+    expect(&mut subscriber, 20..BACKLOG + 5);
+    // The retained message would come again before one of these.
+    for number in BACKLOG + 5..BACKLOG + 8 {
+        publish(&flock.nodes[owner], number..number + 1);
+        expect(&mut subscriber, number..number + 1);
+    }
+}
+
+#[test]
 fn a_backup_has_the_stream_and_the_position_of_its_reader() {
     let (source, target) = (start_on_disk(1, SMALL_WINDOW), start_on_disk(2, SMALL_WINDOW));
     let file = source.directory().join("flock.backup").display().to_string();

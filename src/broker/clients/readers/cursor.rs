@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use flockmq_mqtt::topic::TopicName;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// The number of runs in which a cursor has a position. Earlier runs count as read.
@@ -65,16 +66,17 @@ impl Cursor {
     pub(crate) fn has_begun(&self) -> bool {
         self.reached.is_some()
     }
+}
 
-    /// The stored form. A session has a Topic Name for the progress of each replay, so no format changes.
-    pub(super) fn encode(&self) -> Option<TopicName> {
-        let bytes = postcard::to_extend(self, Vec::new()).ok()?;
-        TopicName::parse(&[VERSION, &URL_SAFE_NO_PAD.encode(bytes)].concat()).ok()
-    }
+/// The stored form of a cursor or a part of a seam. A session has a Topic Name for the progress of each replay, so no
+/// format changes.
+pub(super) fn encode(value: &impl Serialize) -> Option<TopicName> {
+    let bytes = postcard::to_extend(value, Vec::new()).ok()?;
+    TopicName::parse(&[VERSION, &URL_SAFE_NO_PAD.encode(bytes)].concat()).ok()
+}
 
-    pub(super) fn decode(stored: &TopicName) -> Option<Self> {
-        postcard::from_bytes(&URL_SAFE_NO_PAD.decode(stored.as_str().strip_prefix(VERSION)?).ok()?).ok()
-    }
+pub(super) fn decode<T: DeserializeOwned>(stored: &TopicName) -> Option<T> {
+    postcard::from_bytes(&URL_SAFE_NO_PAD.decode(stored.as_str().strip_prefix(VERSION)?).ok()?).ok()
 }
 
 #[cfg(test)]
@@ -87,7 +89,7 @@ mod tests {
     fn the_stored_cursor_does_not_change() {
         let mut cursor = Cursor::new(9, 0);
         cursor.advance(7, 3);
-        assert_eq!(cursor.encode().unwrap().as_str(), "1/CQABAwABBwM");
+        assert_eq!(encode(&cursor).unwrap().as_str(), "1/CQABAwABBwM");
     }
 
     proptest! {
@@ -100,7 +102,7 @@ mod tests {
                 prop_assert!(position <= cursor.position(run) && cursor.marks.len() <= MARKS_MAX);
                 prop_assert!((1..60).all(|run| before.position(run) <= cursor.position(run)));
             }
-            prop_assert_eq!(Cursor::decode(&cursor.encode().unwrap()), Some(cursor));
+            prop_assert_eq!(decode::<Cursor>(&encode(&cursor).unwrap()), Some(cursor));
         }
     }
 }

@@ -5,6 +5,7 @@
 
 mod cursor;
 mod name;
+mod pages;
 mod seam;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -15,10 +16,10 @@ use std::time::Instant;
 pub(crate) use cursor::Cursor;
 use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::message::{Message, MessageId, Tag};
-use flockmq_mqtt::session::{Change, Copies, Delivery, Outbox, Outstanding, Session};
-use flockmq_mqtt::topic::SubscriptionFilter;
-pub(crate) use name::{ReaderKind, ReaderName, shown, topics_of};
-use seam::Seam;
+use flockmq_mqtt::session::{Change, Copies, Delivery, Outbox, Outstanding, Queued, Session};
+use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
+pub(crate) use name::{ReaderKind, ReaderName, digest, shown, topics_of};
+use seam::{SEAM_PREFIX, Seam, SeamRecords};
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -29,7 +30,7 @@ use super::state::{ClientState, is_withheld};
 #[derive(Debug, Default)]
 pub(crate) struct Readers {
     all: BTreeMap<SubscriptionFilter, Reader>,
-    /// The readers that have advanced or ended since the changes were last taken.
+    /// The readers that have advanced or ended since the changes were last taken, and the records of ended seams.
     touched: Vec<SubscriptionFilter>,
     /// Live QoS 0 messages that wait for the past, and their size. Those of a higher QoS wait in the session's queue.
     deferred: VecDeque<Deferred>,
@@ -44,8 +45,6 @@ pub(crate) struct Reader {
     pub(crate) seam: Seam,
     /// Whether live and retained messages wait for this reader.
     pub(crate) goes_first: bool,
-    /// Whether the past is sent, so that only the seam is left.
-    pub(crate) is_done: bool,
     /// Whether the SUBACK has been sent.
     pub(crate) is_open: bool,
     /// The task for the present connection: its wake-up, and the guard that ends it.
@@ -80,25 +79,30 @@ impl Deferred {
 }
 
 impl Reader {
-    fn outstanding(&self) -> Option<Outstanding> {
-        (!self.is_done).then(|| Outstanding {
-            filter: self.name.key.clone(),
-            next: self.cursor.encode(),
-            until: None,
-        })
+    fn outstanding(&self) -> Outstanding {
+        Outstanding { filter: self.name.key.clone(), next: cursor::encode(&self.cursor), until: None }
+    }
+
+    /// Whether the reader's subscription also gets this topic live.
+    fn has_seam_for(&self, topic: TopicRef<'_>) -> bool {
+        self.name.kind != ReaderKind::Follow && self.name.topics.matches(topic)
     }
 }
 
 impl Readers {
     /// Adds a reader that waits for its SUBACK. One that is there keeps its cursor.
-    pub(crate) fn add(&mut self, name: ReaderName, cursor: Cursor) -> &mut Reader {
+    pub(crate) fn add(&mut self, name: ReaderName, cursor: Cursor) {
+        self.restore(name, cursor, &mut SeamRecords::new());
+    }
+
+    fn restore(&mut self, name: ReaderName, cursor: Cursor, seams: &mut SeamRecords) -> &mut Reader {
         self.touch(&name.key);
+        let seam = Seam::restore(&name.key, seams);
         self.all.entry(name.key.clone()).or_insert_with(|| Reader {
-            goes_first: name.kind != ReaderKind::Follow,
+            goes_first: name.kind != ReaderKind::Follow && seam.finished_us().is_none(),
             name,
             cursor,
-            seam: Seam::default(),
-            is_done: false,
+            seam,
             is_open: false,
             task: None,
         })
@@ -117,7 +121,7 @@ impl Readers {
     }
 
     pub(crate) fn remove(&mut self, key: &SubscriptionFilter) {
-        self.all.remove(key);
+        self.touched.extend(self.all.remove(key).into_iter().flat_map(|it| it.seam.into_keys()));
         self.touch(key);
     }
 
@@ -142,7 +146,19 @@ impl Readers {
     }
 
     pub(crate) fn outstanding(&self) -> impl Iterator<Item = Outstanding> {
-        self.all.values().filter_map(Reader::outstanding)
+        self.all.values().flat_map(|it| it.seam.outstanding().chain([it.outstanding()]))
+    }
+
+    /// Whether a subscription has had this retained message from a stream.
+    pub(super) fn has_sent_retained(&self, filter: &SubscriptionFilter, message: &Message) -> bool {
+        let mut readers = self.all.values().filter(|it| it.name.subscription == *filter);
+        readers.any(|it| it.seam.has_sent_retained(message.topic().as_str(), message.payload()))
+    }
+
+    /// Lets a repeated SUBSCRIBE get all retained messages.
+    pub(super) fn forget_retained(&mut self, filter: &SubscriptionFilter) {
+        let readers = self.all.values_mut().filter(|it| it.name.subscription == *filter);
+        readers.for_each(|it| it.seam.forget_retained());
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -161,27 +177,33 @@ impl Readers {
 
     pub(super) fn touch_all(&mut self) {
         self.touched = self.all.keys().cloned().collect();
+        self.all.values_mut().for_each(|it| it.seam.touch_all());
     }
 
     pub(super) fn forget_changes(&mut self) {
         self.touched.clear();
+        self.all.values_mut().for_each(|it| it.seam.forget_changes());
     }
 
     pub(super) fn take_changes(&mut self) -> Vec<Change> {
         let change = |key| {
-            let outstanding = self.all.get(&key).and_then(Reader::outstanding);
+            let outstanding = self.all.get(&key).map(Reader::outstanding);
             outstanding.map_or(Change::Replayed(key), Change::Outstanding)
         };
-        self.touched.drain(..).map(change).collect()
+        let mut changes: Vec<Change> = self.touched.drain(..).map(change).collect();
+        self.all.values_mut().for_each(|it| it.seam.take_changes(&mut changes));
+        changes
     }
 }
 
-/// Takes the cursors out of the replays of a moved or recovered session. A subscription to a stream that has none, because
-/// an earlier release has served the client, starts again at the earliest message.
+/// Takes the cursors and seams out of the replays of a moved or recovered session. A subscription to a stream that has no
+/// cursor, because an earlier release has served the client, starts again at the earliest message.
 pub(crate) fn resume(client: &Client, now: Instant, outstanding: &mut Vec<Outstanding>) {
+    let seams = outstanding.extract_if(.., |it| it.filter.filter.as_str().starts_with(SEAM_PREFIX));
+    let mut seams: SeamRecords = seams.filter_map(|it| Some((it.filter, it.next?))).collect();
     let mut found = Vec::new();
     outstanding.retain(|it| {
-        let cursor = || it.next.as_ref().and_then(Cursor::decode).unwrap_or_default();
+        let cursor = || it.next.as_ref().and_then(cursor::decode::<Cursor>).unwrap_or_default();
         ReaderName::of_key(&it.filter).map(|name| found.push((name, cursor()))).is_none()
     });
     let subscribed =
@@ -193,8 +215,7 @@ pub(crate) fn resume(client: &Client, now: Instant, outstanding: &mut Vec<Outsta
     client.with_state(|state| {
         found.retain(|(name, _)| state.session.has_subscription(&name.subscription));
         for (name, cursor) in found {
-            let reader = state.replays.get_or_insert_default().readers.add(name, cursor);
-            (reader.is_open, reader.seam.is_incomplete) = (true, true);
+            state.replays.get_or_insert_default().readers.restore(name, cursor, &mut seams).is_open = true;
         }
         align(state, now);
     });
@@ -210,7 +231,7 @@ pub(crate) fn prune(client: &Client, now: Instant) {
         let (replays, session, _) = state.replaying();
         let Readers { all, touched, .. } = &mut replays.readers;
         let ended = all.extract_if(.., |_, it| !session.has_subscription(&it.name.subscription));
-        touched.extend(ended.map(|(key, _)| key));
+        touched.extend(ended.flat_map(|(key, it)| it.seam.into_keys().into_iter().chain([key])));
         align(state, now);
     });
     client.flush();
@@ -230,11 +251,20 @@ pub(crate) fn align(state: &mut ClientState, now: Instant) {
 /// Ends the tasks of a connection that has ended. The deferred messages are counted as dropped.
 pub(super) fn on_gone(state: &mut ClientState, now: Instant) {
     let Some(replays) = &mut state.replays else { return };
-    replays.readers.all.retain(|_, reader| {
-        reader.task = None;
-        !reader.is_done
-    });
+    replays.readers.all.values_mut().for_each(|reader| reader.task = None);
     send_deferred(state, now);
+}
+
+/// Shows the live copies that another node has collected to the readers of the past, and removes those that have come from
+/// a stream already.
+pub(crate) fn intercept_merged(state: &mut ClientState, queue: &mut VecDeque<Queued>) {
+    let Some(replays) = &mut state.replays else { return };
+    queue.retain(|copy| {
+        let (tag, topic) =
+            (copy.id.map_or(copy.message.tag(), MessageId::tag), copy.message.topic().as_ref());
+        let mut readers = replays.readers.all.values_mut().filter(|it| it.has_seam_for(topic));
+        copy.share.is_some() || readers.all(|it| it.seam.on_live(tag))
+    });
 }
 
 /// Shows a live copy to the readers of the past. Returns true if it has come from a stream already, or is deferred.
@@ -249,8 +279,8 @@ pub(super) fn intercepts(
     let (replays, session, out) = state.replaying();
     let (readers, publication) = (&mut replays.readers, *copies.publication());
     let (tag, mut must_wait) = (copies.id().map_or(publication.tag, MessageId::tag), false);
-    for reader in readers.all.values_mut().filter(|it| it.name.kind != ReaderKind::Follow) {
-        if delivery.share.is_none() && reader.name.topics.matches(publication.topic) {
+    for reader in readers.all.values_mut() {
+        if delivery.share.is_none() && reader.has_seam_for(publication.topic) {
             if !reader.seam.on_live(tag) {
                 return true;
             }

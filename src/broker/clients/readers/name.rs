@@ -79,3 +79,8 @@ pub(crate) fn shown(filter: &SubscriptionFilter) -> String {
         None => filter.to_string(),
     }
 }
+
+/// FNV-1a, which all nodes and releases compute alike.
+pub(crate) fn digest(bytes: impl Iterator<Item = u8>) -> u64 {
+    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+}

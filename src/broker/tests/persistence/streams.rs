@@ -218,6 +218,29 @@ async fn stored_messages_fill_the_gaps_between_the_first_live_ones() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_seam_outlives_a_crash_before_the_past_is_sent() {
+    let disk = Memory::default();
+    let start = || {
+        let DiskNode { node, writer } = DiskNode::start_as(disk.clone(), Node::new(), Settings::default());
+        Site::start(node, Some(writer), true)
+    };
+    let mut site = start().await;
+    site.write(0..3, Qos::ExactlyOnce);
+    let reader = site.reader("reader");
+    reader.send_subscribe("t", SubscribeOptions::with_qos(Qos::ExactlyOnce), None);
+    // All messages get their times after the crash, so only the seam can tell which have come live.
+    site.write(3..6, Qos::ExactlyOnce);
+    site.writer.as_mut().unwrap().write();
+    site.tasks.stop();
+
+    let mut site = start().await;
+    let reader = site.reader("reader");
+    assert_eq!(site.read(&reader).await, numbered(0..6));
+    tokio::time::sleep(Duration::from_secs(31)).await;
+    assert!(!reader.client().state.lock().has_replays(), "the seam ends");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_retained_message_that_the_stream_lacks_follows_its_stored_predecessor() {
     let mut site = Site::start(Node::new(), None, true).await;
     for (payload, streams) in [(b"0", Vec::new()), (b"1", vec![stream(true)])] {

@@ -365,7 +365,8 @@ impl World {
         let sender = self.rng.random_range(0..MESSENGERS);
         let absent = (sender + 1) % MESSENGERS;
         self.wait("a messenger", |world| world.messengers[absent].is_served())?;
-        self.messengers[absent].stay_away(self.now(), Duration::MAX);
+        let now = self.now();
+        self.messengers[absent].stay_away(now, Duration::MAX);
         let spilled = |world: &Self| world.machines.iter().map(|it| it.spilled_copies()).sum::<u64>();
         let before = spilled(self);
         self.messengers[sender].set_padding(true);

@@ -74,8 +74,8 @@ pub enum Role {
     Ring { count: usize, hears_all: bool },
     /// Publishes to a shared subscription, and is one of its members.
     Member,
-    /// Writes and deletes retained messages.
-    Retainer,
+    /// Writes and deletes retained messages. A clean one sends its unfinished messages again in each new session.
+    Retainer { is_clean: bool },
 }
 
 /// One client.
@@ -350,7 +350,7 @@ impl Messenger {
             && self.pending.len() < WINDOW
             && rng.random_bool((PUBLISHES * pace * step_ms).min(1.0))
         {
-            if self.role == Role::Retainer {
+            if matches!(self.role, Role::Retainer { .. }) {
                 self.writes.push(Write::after(&self.writes, rng));
             }
             self.pending.insert(self.published, false);
@@ -376,13 +376,21 @@ impl Messenger {
         self.note(now, None, "connects");
         machine.connect(self.stream.insert(Arc::default()));
         let name = format!("messenger{}", self.number);
-        let properties = ConnectProperties { session_expiry: Some(u32::MAX), ..ConnectProperties::default() };
-        let connect = Connect { clean_start: false, keep_alive: 0, properties, ..Connect::new(V5, &name) };
+        let properties = ConnectProperties {
+            session_expiry: (!self.is_clean()).then_some(u32::MAX),
+            ..ConnectProperties::default()
+        };
+        let connect =
+            Connect { clean_start: self.is_clean(), keep_alive: 0, properties, ..Connect::new(V5, &name) };
         self.send(now, &Packet::Connect(connect));
     }
 
+    fn is_clean(&self) -> bool {
+        self.role == Role::Retainer { is_clean: true }
+    }
+
     fn qos(&self) -> Qos {
-        if self.number.is_multiple_of(2) { Qos::AtLeastOnce } else { Qos::ExactlyOnce }
+        if self.number.is_multiple_of(2) || self.is_clean() { Qos::AtLeastOnce } else { Qos::ExactlyOnce }
     }
 
     /// The topic of its messages. A retainer adds a level.
@@ -390,14 +398,14 @@ impl Messenger {
         match self.role {
             Role::Ring { count, .. } => format!("to/{}", (self.number + 1) % count),
             Role::Member => format!("jobs/{}", self.number),
-            Role::Retainer => format!("state/{}", self.number),
+            Role::Retainer { .. } => format!("state/{}", self.number),
         }
     }
 
     fn filter(&self) -> String {
         match self.role {
             Role::Ring { hears_all: true, .. } => "to/+".to_owned(),
-            Role::Ring { .. } | Role::Retainer => format!("to/{}", self.number),
+            Role::Ring { .. } | Role::Retainer { .. } => format!("to/{}", self.number),
             Role::Member => "$share/group/jobs/+".to_owned(),
         }
     }
@@ -413,7 +421,8 @@ impl Messenger {
                 payload.clear();
             }
         }
-        let (qos, packet_id, retain) = (self.qos(), Some(packet_id(number)), self.role == Role::Retainer);
+        let (qos, packet_id, retain) =
+            (self.qos(), Some(packet_id(number)), matches!(self.role, Role::Retainer { .. }));
         let publish = Publish { dup, qos, packet_id, retain, ..Publish::new(&topic, payload.as_bytes()) };
         self.send(now, &Packet::Publish(publish));
     }
@@ -492,7 +501,7 @@ impl Messenger {
             let first = self.pending.keys().next().copied().unwrap_or(self.published);
             self.overtaking = first..self.published + 1;
         }
-        if self.is_subscribed && !has_session {
+        if self.is_subscribed && !has_session && !self.is_clean() {
             return Err("has lost its session".to_owned());
         }
         if !self.is_subscribed {

@@ -153,7 +153,8 @@ impl World {
     fn add_messengers(&mut self) {
         let hears_all = self.rng.random_bool(0.2);
         let mut roles = vec![Role::Ring { count: RING, hears_all }; RING];
-        for (role, count) in [(Role::Member, MEMBERS), (Role::Retainer, RETAINERS)] {
+        let is_clean = self.rng.random_bool(0.3);
+        for (role, count) in [(Role::Member, MEMBERS), (Role::Retainer { is_clean }, RETAINERS)] {
             if self.rng.random_bool(0.4) {
                 roles.extend(vec![role; count]);
             }

@@ -28,7 +28,7 @@ impl Recovery {
                 let has_everything = verdict.is_some() || store.is_synced();
                 cluster.standby().settle(if has_everything { life } else { 0 }).await;
                 if from.is_none() && !recovered.delayed.is_empty() {
-                    cluster.standby().await_adoptions(life).await;
+                    cluster.standby().learn_adoptions(life).await;
                 }
                 delayed_through = cluster.standby().adopted_delayed(life);
             }

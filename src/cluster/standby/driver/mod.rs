@@ -202,8 +202,8 @@ impl StandbyDriver {
     }
 
     /// Learns of the adoptions of an incarnation of this node that had no coverage. Call after [`Self::settle`].
-    pub async fn await_adoptions(&self, life: u64) {
-        self.records.await_adoptions(life).await;
+    pub async fn learn_adoptions(&self, life: u64) {
+        self.records.learn_adoptions(life).await;
     }
 
     /// The serial number up to which the adopter of a partial replica has this incarnation's delayed messages.

@@ -136,7 +136,7 @@ impl Records {
     }
 
     /// Reads gossip until all running nodes are heard, and none is adopting this incarnation.
-    pub(super) async fn await_adoptions(&self, life: u64) {
+    pub(super) async fn learn_adoptions(&self, life: u64) {
         // No record covers this position, so none ends the wait early.
         self.await_record(LogPosition { incarnation: life, seq: u64::MAX }).await;
     }

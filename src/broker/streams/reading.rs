@@ -98,7 +98,11 @@ impl Reading {
         sleep(SEAM_TIME.saturating_sub(Duration::from_micros(age_us))).await;
         // A held session awaits live copies from another node, and the retained messages follow the past.
         let filter = &self.handle.name.subscription;
-        while self.with_state(|it| Some(it.session.is_held() || it.replays.as_ref()?.is_pending(filter)))? {
+        let is_needed = |state: &mut ClientState| {
+            let (replays, session, out) = state.replaying();
+            Some(session.queue_log(out).is_held() || replays.is_pending(filter))
+        };
+        while self.with_state(is_needed)? {
             sleep(SEAM_POLL).await;
         }
         self.with_state(|state| state.replays.as_mut().map(|it| it.readers.remove(&self.handle.name.key)))

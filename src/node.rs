@@ -10,7 +10,6 @@ mod http_files;
 mod identity_api;
 mod identity_sources;
 mod invitation;
-mod last_peers;
 mod managed_access;
 #[cfg(feature = "redis")]
 mod redis;

@@ -280,7 +280,8 @@ impl Broker {
         self.fetcher.on_tick(now);
         self.backups.on_tick(now);
         self.dedup_window.narrow_when_settled(now);
-        self.clients.holds().release_due(now);
+        let standby = self.context.cluster.as_ref().map(|cluster| cluster.standby());
+        self.clients.holds().release_due(now, |since| standby.is_some_and(|it| it.may_get_tail(now, since)));
         let mut burst = Burst::default();
         let mut is_more_due = expired == EXPIRED_MAX;
         loop {

@@ -1,5 +1,6 @@
 //! The context of all features: identity, settings, metrics, tasks, the clock of stamps, and the links. It calls no feature.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -25,6 +26,7 @@ use super::node_names::NodeNames;
 use super::settings::{Identity, Settings};
 use super::stamp::{Stamp, StampClock, TooFarAhead};
 use super::standby::StandbyHost;
+use super::takeover::awaited::AwaitedPeers;
 use super::takeover::sessions::Sessions;
 use crate::counters::{ClusterMetrics, CopiesMetrics, RaftMetrics};
 
@@ -64,6 +66,10 @@ pub struct Context {
     pub(super) queues: Arc<PeerQueues>,
     /// Whether the standbys lack messages of a staged queue that a session of this node has taken over.
     pub(super) is_supplying: AtomicBool,
+    /// The peers for which moves wait. No other lock is taken while this one is held.
+    pub(super) awaited: Mutex<AwaitedPeers>,
+    /// The peers of this node's last run, if its readiness waits for them.
+    pub(super) last_peers: OnceLock<BTreeSet<NodeId>>,
     inbound: OnceLock<Arc<dyn Inbound>>,
     /// The hybrid logical clock, which orders local writes after all observed timestamps.
     stamps: StampClock,
@@ -102,6 +108,8 @@ impl Context {
             names: NodeNames::default(),
             queues,
             is_supplying: AtomicBool::new(false),
+            awaited: Mutex::default(),
+            last_peers: OnceLock::new(),
             inbound: OnceLock::new(),
             message_seq: AtomicU64::new(0),
             warned_at: Mutex::default(),

@@ -27,6 +27,9 @@ const FLUSH_MARKERS_PAUSE: Duration = Duration::from_millis(200);
 impl PeerObserver for Cluster {
     fn on_peer(&self, event: PeerEvent) {
         let name = |peer| self.context.name_of(peer);
+        if matches!(event, PeerEvent::Live { .. } | PeerEvent::Down { .. } | PeerEvent::Left { .. }) {
+            self.standby.remember_peers();
+        }
         match event {
             PeerEvent::Dial { peer, address } => self.context.links.get_or_create(peer).dial(address),
             PeerEvent::Restarted { peer, incarnation } => {
@@ -143,6 +146,7 @@ impl Cluster {
         self.standby.on_round(members);
         let members = self.membership.on_members(now, members, || self.routing.returning());
         self.routing.on_round(now, &members);
+        self.standby.remember_peers();
         self.update_links();
         self.retained.on_round(now);
         self.membership.look_for_shared_names();

@@ -2,7 +2,6 @@
 
 mod raft;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::num::NonZeroU32;
@@ -87,8 +86,6 @@ pub struct Settings {
     pub data_of: u64,
     /// That incarnation's last liveness timestamp, in Unix milliseconds; 0 if unknown.
     pub data_until_ms: u64,
-    /// The peers that ran beside that incarnation at its end. The start waits for all of them, or for any ready node.
-    pub last_peers: BTreeSet<NodeId>,
     /// Time that a starting node waits for silent seeds before it reports ready.
     pub join_grace: Duration,
     /// Whether a starting node waits without a limit until it has met a peer, unless its seeds list only itself.
@@ -149,7 +146,6 @@ impl Default for Settings {
             copy_bytes_max: 256 << 20,
             data_of: 0,
             data_until_ms: 0,
-            last_peers: BTreeSet::new(),
             join_grace: Duration::from_secs(2),
             join_required: false,
             consistency: Consistency::Gossip,

@@ -156,14 +156,35 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts to accept and dial links. A second call does nothing.
-    pub fn start(self: &Arc<Self>, inbound: Arc<dyn Inbound>) {
+    /// Lets gossip run before [`Cluster::start`] in a cluster with TLS, where it needs the TCP port. Links still wait.
+    pub fn start_gossip(&self) {
+        if self.connections.tunnel.is_some() && self.context.inbound().is_none() {
+            self.context.endpoint.is_starting.send_replace(true);
+            self.listen();
+        }
+    }
+
+    /// Gossips with the node at this `host:port` as with a seed. Returns false if too many have been added.
+    pub async fn add_seed(&self, address: &str) -> bool {
+        self.gossip.join(address).await
+    }
+
+    fn listen(&self) {
         let Some(listener) = self.listener.lock().take() else { return };
-        self.context.start_joining(inbound);
         self.context.tasks.spawn("mesh-listener", run_listener(Arc::clone(&self.connections), listener));
         if let Some(tunnel) = self.connections.tunnel.clone() {
             self.context.tasks.spawn("mesh-tunnel", run_dialers(Arc::clone(&self.context), tunnel));
         }
+    }
+
+    /// Starts to accept and dial links. A second call does nothing.
+    pub fn start(self: &Arc<Self>, inbound: Arc<dyn Inbound>) {
+        if self.context.inbound().is_some() {
+            return;
+        }
+        self.context.start_joining(inbound);
+        self.context.endpoint.is_starting.send_replace(false);
+        self.listen();
         self.spawn("mesh-barriers", |this| async move { this.membership.run_barrier_timer().await });
         self.spawn("mesh-sync", |this| async move { this.routing.run_sync().await });
         self.spawn("mesh-sweeps", |this| async move { this.routing.run_sweeps().await });

@@ -88,7 +88,7 @@ async fn live() -> &'static str {
 }
 
 /// The readiness of a node, and problems of the cluster, which do not affect it.
-#[derive(Serialize, ToSchema)]
+#[derive(Default, Serialize, ToSchema)]
 struct ReadinessReport {
     /// Whether the node takes clients.
     ready: bool,
@@ -102,6 +102,19 @@ struct ReadinessReport {
     below_copies: bool,
     /// The nodes that are missing or have an alarm.
     peers: Vec<Concern>,
+}
+
+/// Answers for a node whose start is held up by this obstacle. The connection is closed, so that a later request reaches
+/// the API.
+pub(super) async fn while_starting(path: &str, obstacle: &str) -> Response {
+    let status = StatusCode::SERVICE_UNAVAILABLE;
+    let report = ReadinessReport { reasons: vec![obstacle.to_owned()], ..ReadinessReport::default() };
+    let response = match path {
+        "/health/live" => live().await.into_response(),
+        "/health/ready" => (status, Json(report)).into_response(),
+        _ => refuse(status, obstacle),
+    };
+    ([(header::CONNECTION, "close")], response).into_response()
 }
 
 /// Check that the node takes clients.

@@ -24,7 +24,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
-use super::answer::refuse;
+use super::answer::{refuse, while_starting};
 use super::gate::{Gate, Sender};
 use super::settings::{
     ANSWER_TIME_MAX, CONNECTION_TIME_MAX, CONNECTIONS_MAX, GOODBYE_TIME_MAX, HANDSHAKE_TIME_MAX,
@@ -35,11 +35,28 @@ use super::stream::{Closing, Streaming};
 /// The first byte of a TLS connection: the type of a handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;
 
+/// The source of the answers.
+#[derive(Clone)]
+pub(super) enum Responder {
+    Api(Arc<Gate>),
+    /// The node's start is held up by this obstacle.
+    Starting(&'static str),
+}
+
+impl Responder {
+    async fn answer(&self, sender: Sender, request: Request<Incoming>) -> Response {
+        match self {
+            Self::Api(gate) => gate.answer(sender, request).await,
+            Self::Starting(obstacle) => while_starting(request.uri().path(), obstacle).await,
+        }
+    }
+}
+
 /// Accepts until the tasks are asked to stop.
 pub(super) async fn accept(
-    listener: TcpListener,
+    listener: &TcpListener,
     certificates: Option<Arc<Certificates>>,
-    gate: Gate,
+    responder: Responder,
     tasks: Tasks,
 ) {
     let places = Places::without_grace(CONNECTIONS_MAX);
@@ -69,7 +86,7 @@ pub(super) async fn accept(
                 };
                 tasks.spawn(
                     "http-connection",
-                    open(stream, certificates.clone(), gate.clone(), tasks.clone(), presence),
+                    open(stream, certificates.clone(), responder.clone(), tasks.clone(), presence),
                 );
             }
             Err(error) => {
@@ -114,7 +131,7 @@ enum Opened {
 async fn open(
     stream: TcpStream,
     certificates: Option<Arc<Certificates>>,
-    gate: Gate,
+    responder: Responder,
     tasks: Tasks,
     presence: Presence,
 ) {
@@ -122,7 +139,7 @@ async fn open(
     let _ = stream.set_nodelay(true);
     let sender = Sender { address: presence.address, lacks_tls: false };
     let Some(certificates) = certificates else {
-        return converse(stream, sender, gate, tasks, presence).await;
+        return converse(stream, sender, responder, tasks, presence).await;
     };
     let opened = tokio::select! {
         opened = handshake(stream, &certificates) => opened,
@@ -131,9 +148,9 @@ async fn open(
         () = tasks.stopping().cancelled() => return,
     };
     match opened {
-        Ok(Opened::Tls(stream)) => converse(stream, sender, gate, tasks, presence).await,
+        Ok(Opened::Tls(stream)) => converse(stream, sender, responder, tasks, presence).await,
         Ok(Opened::Plain(stream)) => {
-            converse(stream, Sender { lacks_tls: true, ..sender }, gate, tasks, presence).await;
+            converse(stream, Sender { lacks_tls: true, ..sender }, responder, tasks, presence).await;
         }
         Err(error) => debug!(peer = %sender.address, %error, "TLS handshake at the HTTP port failed"),
     }
@@ -152,7 +169,7 @@ async fn handshake(stream: TcpStream, certificates: &Certificates) -> io::Result
 async fn converse(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     sender: Sender,
-    gate: Gate,
+    responder: Responder,
     tasks: Tasks,
     presence: Presence,
 ) {
@@ -163,7 +180,7 @@ async fn converse(
         .max_headers(HEADERS_MAX)
         .serve_connection(
             TokioIo::new(stream),
-            service_fn(|request| answer(&presence, &gate, sender, request)),
+            service_fn(|request| answer(&presence, &responder, sender, request)),
         );
     let mut connection = std::pin::pin!(connection);
     tokio::select! {
@@ -187,13 +204,13 @@ async fn converse(
 
 async fn answer(
     presence: &Presence,
-    gate: &Gate,
+    responder: &Responder,
     sender: Sender,
     mut request: Request<Incoming>,
 ) -> Result<Response, std::convert::Infallible> {
     presence.on_asked();
     request.extensions_mut().insert(presence.closing.clone());
-    let answered = tokio::time::timeout(ANSWER_TIME_MAX, gate.answer(sender, request)).await;
+    let answered = tokio::time::timeout(ANSWER_TIME_MAX, responder.answer(sender, request)).await;
     let mut response =
         answered.unwrap_or_else(|_| refuse(StatusCode::SERVICE_UNAVAILABLE, "the answer took too long"));
     match response.extensions().get::<Streaming>() {

@@ -66,6 +66,7 @@ use std::sync::Arc;
 pub use archives::{ArchiveKind, Archiver, LocalApi};
 pub use changes::{Changes, Reload, Reloaded};
 pub use configuration::{Configuration, Setting};
+use connection::Responder;
 pub use counters::HttpMetrics;
 pub use doctor::{Diagnosis, ExaminedNode, Examiner, Finding, Severity};
 use flockmq_runtime::net::TcpListener;
@@ -125,6 +126,13 @@ impl Server {
         self.address
     }
 
+    /// Answers health checks for a node whose start is held up by this obstacle, and refuses all other requests. Runs
+    /// until it is dropped, or the tasks are asked to stop.
+    pub async fn answer_probes(&self, obstacle: &'static str, tasks: &Tasks) {
+        let responder = Responder::Starting(obstacle);
+        connection::accept(&self.listener, self.certificates.clone(), responder, tasks.clone()).await;
+    }
+
     /// Answers until the tasks are asked to stop.
     pub fn start(self, state: State, tasks: &Tasks) {
         let state = State { readers: Readers::new(tasks.clone()), tasks: tasks.clone(), ..state };
@@ -135,10 +143,11 @@ impl Server {
         tasks.spawn("log-levels", log::expire_levels(tasks.clone()));
         tasks.spawn("trace-offers", traces::offer_to_newcomers(state.clone(), tasks.clone()));
         let gate = Gate::new(&state, self.host_names, tasks.clone());
-        tasks.spawn_essential(
-            "http",
-            connection::accept(self.listener, self.certificates, gate, tasks.clone()),
-        );
+        let (responder, own_tasks) = (Responder::Api(Arc::new(gate)), tasks.clone());
+        let (listener, certificates) = (self.listener, self.certificates);
+        tasks.spawn_essential("http", async move {
+            connection::accept(&listener, certificates, responder, own_tasks).await;
+        });
     }
 }
 

@@ -62,6 +62,10 @@ pub enum Bug {
     StaleReplica,
     /// An adoption leaves out the messages that the standby has on its disk.
     SpilledCopyLost,
+    /// Moves of sessions and publishers do not wait for a silent peer or its adoption.
+    AbsentPeerSkipped,
+    /// A starting node does not wait for the peers of its last run.
+    LoneStart,
     /// Standbys are chosen without regard to zones.
     ZoneIgnored,
     /// A client is let in before its claim is committed.
@@ -77,7 +81,7 @@ pub enum Bug {
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 33] = [
+pub const BUGS: [(Bug, &str); 35] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -105,6 +109,8 @@ pub const BUGS: [(Bug, &str); 33] = [
     (Bug::StaleAdopter, "stale_adopter"),
     (Bug::StaleReplica, "stale_replica"),
     (Bug::SpilledCopyLost, "spilled_copy_lost"),
+    (Bug::AbsentPeerSkipped, "absent_peer_skipped"),
+    (Bug::LoneStart, "lone_start"),
     (Bug::ZoneIgnored, "zone_ignored"),
     (Bug::EarlyClaim, "early_claim"),
     (Bug::LeaseIgnored, "lease_ignored"),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use flockmq_auth::Authenticator;
 use flockmq_bridges::{BridgeMetrics, Bridges, OpenedBridge};
 use flockmq_broker::Broker;
-use flockmq_cluster::{AccessRegistry, Cluster, Identity, Inbound, NodeId, Renewal};
+use flockmq_cluster::{AccessRegistry, Cluster, Identity, Inbound, LAST_PEERS_OBSTACLE, NodeId, Renewal};
 use flockmq_http as http;
 use flockmq_identity::OpenedSources;
 use flockmq_mqtt::session;
@@ -26,7 +26,7 @@ use super::doctor::NodeExaminer;
 use super::http_files::{self, HttpFiles};
 use super::identity_api::IdentityApi;
 use super::identity_sources::{self, ChainInForce};
-use super::invitation::{NodeInviter, keep_members};
+use super::invitation::{NodeInviter, keep_members, recorded_members};
 use super::managed_access::ManagedAccess;
 use super::reload::{self, ConfigInForce, Process, Reloader};
 use super::start_notes::{self, LOG_TARGET};
@@ -75,7 +75,12 @@ impl Node {
         access.start(&broker, &accounts, tasks).await;
         broker.workers().configure(base.bridges.replace(bridges));
         broker.streams().configure(config.streams.clone());
-        broker.recovery().settle_ownership(&mut recovered).await;
+        let http_certificates = http_files.certificates.map(|loaded| Certificates::new("http", loaded));
+        let http = http.with_tls(http_certificates.clone());
+        tokio::select! {
+            () = broker.recovery().settle_ownership(&mut recovered) => {}
+            () = base.attend_delayed_start(cluster.as_deref(), &http) => {}
+        }
         broker.recovery().recover(clock::now(), recovered);
         broker.start_workers(&identity.name, tasks);
         if let Some(exporter) = exporter {
@@ -89,7 +94,6 @@ impl Node {
         let listeners = running.start_listeners(server, &closing);
         base.bridges.on_listening();
         let tracer = listeners.tracer();
-        let http_certificates = http_files.certificates.map(|loaded| Certificates::new("http", loaded));
         http_certificates
             .iter()
             .chain(&cluster_certificates)
@@ -105,7 +109,7 @@ impl Node {
         let state = running.http_state(reloader.clone(), &changes, listeners);
         let state = state.with_archiver(archiver).with_changes(changes).with_tracer(tracer);
         let readiness = state.readiness();
-        http.with_tls(http_certificates).start(state.with_certificates(watcher.clone()), tasks);
+        http.start(state.with_certificates(watcher.clone()), tasks);
         watcher.start(tasks);
         start_notes::log(config, &mqtt_addresses, http_address);
         info!(target: LOG_TARGET, node = %identity.id, name = identity.name, "node started");
@@ -219,10 +223,6 @@ impl Base {
         }
         if let Some((backing, cluster)) = self.backing.as_ref().zip(cluster.as_ref()) {
             backing.attach(cluster, tasks);
-            let is_required = config.cluster.as_ref().is_some_and(|settings| settings.join_required);
-            if let Some(path) = config.data_dir.clone().filter(|_| is_required) {
-                tasks.spawn("peers", super::last_peers::record(path, Arc::clone(cluster), tasks.clone()));
-            }
         }
         Ok(cluster)
     }
@@ -234,9 +234,6 @@ impl Base {
         settings.keeps_sessions = self.backing.is_some();
         settings.copies = if settings.sessions { broker.sessions.copies } else { 1 };
         settings.copy_bytes_max = broker.sessions.copy_bytes_max;
-        if let Some(path) = self.config.data_dir.as_ref().filter(|_| settings.join_required) {
-            settings.last_peers = super::last_peers::read(path);
-        }
         settings.data_of = self.data_of;
         settings.certificates = certificates;
         settings.data_until_ms = self.backing.as_ref().map_or(0, Backing::alive_at);
@@ -255,6 +252,20 @@ impl Base {
         let (store, writer, recovered) = kept.map_err(|error| Backing::error(config, error))?;
         tasks.spawn_essential("storage", write(Arc::clone(&store), writer, tasks.clone()));
         Ok((Some(store), recovered))
+    }
+
+    /// Answers health checks once the start has to wait for other nodes, and looks for these. Never returns.
+    async fn attend_delayed_start(&self, cluster: Option<&Cluster>, http: &http::Server) {
+        if let Some(cluster) = cluster {
+            cluster.standby().start_delayed().await;
+            let search = async {
+                for address in self.config.data_dir.as_deref().map(recorded_members).unwrap_or_default() {
+                    cluster.add_seed(&address).await;
+                }
+            };
+            tokio::join!(search, http.answer_probes(LAST_PEERS_OBSTACLE, &self.tasks));
+        }
+        std::future::pending().await
     }
 
     fn build_broker(

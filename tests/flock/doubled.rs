@@ -12,9 +12,11 @@ use crate::support::{PATIENCE, wait_until};
 /// unless widened.
 const EARLY: u32 = 100;
 
-/// Three nodes that do not declare a paused peer down, but wait only briefly for its replies.
+/// Three nodes that do not declare a paused peer down, but wait only briefly for its replies. They keep one copy,
+/// because a standby would report the session, and the client would get no second one.
 fn patient_nodes() -> Flock {
     Flock::start_with(3, |_, spec| {
+        crate::standbys::with_copies(spec, 1);
         spec.cluster_lines
             .push_str("dead_after = \"60s\"\nsession_timeout = \"300ms\"\nsuback_timeout = \"100ms\"\n");
     })

@@ -118,6 +118,7 @@ mod terminal;
 mod tls;
 mod traces;
 mod typed;
+mod waits;
 mod wills;
 mod workers;
 mod zones;

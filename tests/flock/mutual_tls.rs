@@ -50,7 +50,7 @@ impl Files {
     }
 
     /// Makes a node's files and its configuration. The first of `authorities` issues its certificate.
-    fn equip(&self, spec: &mut Spec, authorities: &[&str]) {
+    pub(crate) fn equip(&self, spec: &mut Spec, authorities: &[&str]) {
         self.issue(&spec.name, authorities[0]);
         self.trust(&spec.name, authorities);
         let [cert, key, ca] = ["node.crt", "node.key", "ca.crt"].map(|file| self.of(&spec.name).join(file));

@@ -78,10 +78,10 @@ fn two_sessions_of_a_client_become_one_when_a_partition_heals() {
 }
 
 /// Two nodes are cut off from each other, and a third reaches both. Messages published at the third go to
-/// both sessions.
+/// both sessions. Only a flock without standbys lets the client begin the second one.
 #[test]
 fn session_merge_after_a_partial_partition_delivers_each_message_once() {
-    let Some((network, flock)) = three_nodes() else { return };
+    let Some((network, flock)) = three_nodes_with(1) else { return };
     let options = Options::new(Version::V5, "twofold").persistent();
     let mut client = Client::connect(flock.nodes[2].mqtt(), &options);
     client.subscribe("two/#", 2);

@@ -65,7 +65,7 @@ fn client(flock: &Flock, node: usize, name: &str) -> Client {
 }
 
 /// Creates an offline persistent session that is subscribed to `post/#`.
-fn sleeper(flock: &Flock, node: usize) -> Options {
+pub(crate) fn sleeper(flock: &Flock, node: usize) -> Options {
     let options = Options::new(Version::V5, "sleeper").persistent();
     let mut client = Client::connect(flock.nodes[node].mqtt(), &options);
     client.subscribe("post/#", 2);
@@ -74,7 +74,7 @@ fn sleeper(flock: &Flock, node: usize) -> Options {
 }
 
 /// Publishes the numbers at QoS 2, to a topic of this node's own.
-fn publish(flock: &Flock, node: usize, numbers: Range<u32>) {
+pub(crate) fn publish(flock: &Flock, node: usize, numbers: Range<u32>) {
     let mut publisher = client(flock, node, &format!("publisher{node}"));
     for number in numbers {
         publisher.publish(&format!("post/{node}"), number.to_string().as_bytes(), 2);
@@ -88,7 +88,7 @@ fn numbers(messages: &[Message]) -> Vec<u32> {
 
 /// Resumes the session, takes all its messages and disconnects. The end marker shows that the subscription works.
 #[track_caller]
-fn collect(flock: &Flock, node: usize, sleeper: &Options) -> Vec<u32> {
+pub(crate) fn collect(flock: &Flock, node: usize, sleeper: &Options) -> Vec<u32> {
     let mut subscriber = Client::connect(flock.nodes[node].mqtt(), sleeper);
     assert!(subscriber.session_present);
     client(flock, node, "end").publish("post/end", b"", 1);

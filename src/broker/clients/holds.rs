@@ -21,7 +21,7 @@ pub(crate) struct Holds {
 
 #[derive(Default)]
 struct State {
-    /// Each with the end of its wait for a tail; `None` if it waits only while copies are expected.
+    /// Each with the start of its wait for a tail; `None` if it waits only while copies are expected.
     held: BTreeMap<ClientId, (Arc<Client>, Option<Instant>)>,
     /// The sessions that have got their older messages since copies are expected.
     merged: BTreeSet<ClientId>,
@@ -45,7 +45,7 @@ impl Holds {
         if self.expectations.fetch_sub(1, Ordering::Release) == 1 {
             state.merged.clear();
             drop(state);
-            self.release_due(now);
+            self.release_due(now, |_| true);
         }
     }
 
@@ -58,13 +58,13 @@ impl Holds {
     }
 
     /// Holds a session that has arrived without its tail.
-    pub(crate) fn await_tail(&self, client: &Arc<Client>, until: Instant) {
-        self.state.lock().hold(client, Some(until));
+    pub(crate) fn await_tail(&self, client: &Arc<Client>, since: Instant) {
+        self.state.lock().hold(client, Some(since));
     }
 
     /// Whether the wait of [`Holds::await_tail`] goes on.
     pub(crate) fn awaits_tail(&self, id: &ClientId) -> bool {
-        self.state.lock().held.get(id).is_some_and(|(_, until)| until.is_some())
+        self.state.lock().held.get(id).is_some_and(|(_, since)| since.is_some())
     }
 
     /// Releases a session that has got its older messages.
@@ -80,13 +80,14 @@ impl Holds {
         }
     }
 
-    /// Releases the sessions that have nothing left to wait for. Call periodically.
-    pub(crate) fn release_due(&self, now: Instant) {
+    /// Releases the sessions that have nothing left to wait for. `may_get_tail` judges a wait for a tail by its start.
+    /// Call periodically.
+    pub(crate) fn release_due(&self, now: Instant, may_get_tail: impl Fn(Instant) -> bool) {
         let mut state = self.state.lock();
         if self.expects_copies() {
             return;
         }
-        let due = state.held.extract_if(.., |_, (_, until)| until.is_none_or(|until| until <= now));
+        let due = state.held.extract_if(.., |_, (_, since)| !since.is_some_and(&may_get_tail));
         let clients: Vec<Arc<Client>> = due.map(|(_, (client, _))| client).collect();
         clients.iter().for_each(|client| release(now, client));
         drop(state);
@@ -95,14 +96,14 @@ impl Holds {
 }
 
 impl State {
-    fn hold(&mut self, client: &Arc<Client>, until: Option<Instant>) {
+    fn hold(&mut self, client: &Arc<Client>, since: Option<Instant>) {
         match self.held.get_mut(client.id()) {
-            Some((known, known_until)) if Arc::ptr_eq(known, client) => {
-                *known_until = until.max(*known_until)
+            Some((known, known_since)) if Arc::ptr_eq(known, client) => {
+                *known_since = since.max(*known_since)
             }
             // A session that is leaving the table must not take the place of its successor.
             _ if client.with_state(|state| state.is_here() && state.session.hold_queue()) => {
-                self.held.insert(client.id().clone(), (Arc::clone(client), until));
+                self.held.insert(client.id().clone(), (Arc::clone(client), since));
             }
             _ => {}
         }

@@ -18,6 +18,11 @@ impl Recovery {
         let mut delayed_through = None;
         if let Some(cluster) = &self.context.cluster {
             cluster.standby().recover(&recovered.adoptions);
+            cluster.start_gossip();
+            let knows_sessions = !recovered.sessions.is_empty() || !recovered.wanted.is_empty();
+            if knows_sessions && recovered.coverage.is_some() && 1 < cluster.copies() {
+                cluster.standby().expect_last_peers();
+            }
             if let Some(Coverage { life, from: Some(seq) }) = recovered.coverage {
                 let covered_from = LogPosition { incarnation: life, seq };
                 verdict = cluster.standby().await_verdict(covered_from).await;
@@ -32,6 +37,7 @@ impl Recovery {
                 }
                 delayed_through = cluster.standby().adopted_delayed(life);
             }
+            cluster.standby().await_last_peers().await;
         }
         let _transaction = self.context.transaction();
         match self.context.cluster.as_ref().filter(|cluster| 1 < cluster.copies()) {

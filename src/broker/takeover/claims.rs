@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use flockmq_cluster::{self as cluster, Claimant, Claimed, Cluster, Demand, RaftClaim, Stamp, Unavailable};
+use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::session::{ClientId, Negotiated};
 
 use crate::access::Access;
 use crate::clients::{Client, Clients};
 use crate::context::Context;
 
-/// Most times that a claim is repeated because a standby knows of its session.
+/// Most times that a claim is repeated because a node knows of its session. The client is refused after that.
 const REPETITIONS_MAX: u8 = 2;
 
 /// A claim in progress. Dropping it ends the claim. Keep it until the client is connected, so that a competing
@@ -97,12 +98,19 @@ impl Repetition {
     /// Starts to wait for adoptions. `is_missing` if a claim has found nothing.
     fn inquire(&mut self, is_missing: bool) {
         let (cluster, client) = (Arc::clone(&self.wanted.cluster), self.wanted.client.clone());
-        self.inquiry = Some(Box::pin(async move {
+        let patience = self.wanted.demand.clean.then(|| cluster.standby().clean_start_patience());
+        let inquiry = async move {
             let is_found = !is_missing || cluster.standby().await_session(&client).await;
             if is_found && cluster.standby().expects_two_copies() {
                 cluster.standby().await_copies(&client).await;
             }
             is_found
+        };
+        self.inquiry = Some(Box::pin(async move {
+            match patience {
+                Some(patience) => tokio::time::timeout(patience, inquiry).await.unwrap_or(!is_missing),
+                None => inquiry.await,
+            }
         }));
     }
 }
@@ -171,17 +179,24 @@ impl Search {
                 Some(claim) => claim.settled().await,
                 None => Claimed::Settled,
             };
-            let Some(it) = self.repetition.as_mut().filter(|it| claimed == Claimed::Settled && 0 < it.left)
-            else {
-                return claimed;
-            };
+            let Some(it) = self.repetition.as_mut() else { return claimed };
+            let resumes = !it.wanted.demand.clean;
+            match claimed {
+                Claimed::Settled => {}
+                // The usual CONNACK of a loser has no Session Present, so the client would discard its own state.
+                Claimed::Lost if resumes => return Claimed::Unavailable(ReasonCode::SessionTakenOver.name()),
+                Claimed::Lost | Claimed::NotTheirs | Claimed::Unavailable(_) => return claimed,
+            }
             let standby = it.wanted.cluster.standby();
             let is_missing = standby.is_in_doubt() && it.wanted.clients.find(&it.wanted.client).is_none();
             // This node may have adopted the session while the claim waited for a second dead node.
             let is_early = self.asking.is_some()
                 && standby.has_unused(&it.wanted.client)
                 && standby.expects_two_copies();
-            if !is_missing && !is_early {
+            if it.left == 0 && is_missing && resumes {
+                return Claimed::Unavailable(Unavailable::SessionAway.as_str());
+            }
+            if it.left == 0 || !is_missing && !is_early {
                 return claimed;
             }
             it.inquire(is_missing);

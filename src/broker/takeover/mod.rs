@@ -41,8 +41,6 @@ use super::wills::Wills;
 const EXPECTED_QUEUED_MAX: usize = 4_096;
 /// Longest time after a CONNECT for which late messages wait for the session that they were collected for.
 const HISTORY_WAIT_MAX: Duration = Duration::from_secs(300);
-/// Longest time for which a session holds its queue for a tail, however long an adoption would take.
-const TAIL_WAIT_MAX: Duration = Duration::from_secs(8);
 
 /// Hands sessions to other nodes and installs those that arrive.
 pub struct Takeover {
@@ -332,11 +330,9 @@ impl Sessions for Takeover {
             });
             if is_whole {
                 self.clients.holds().on_merged(now, client.id());
-            } else if let Some(time) =
-                self.context.cluster.as_ref().and_then(|it| it.standby().adoption_time())
-            {
+            } else if self.context.cluster.as_ref().is_some_and(|it| it.standby().is_used()) {
                 // The tail comes from the old node or, if that has died, from its adopter.
-                self.clients.holds().await_tail(&client, now + time.min(TAIL_WAIT_MAX));
+                self.clients.holds().await_tail(&client, now);
             }
         }
     }

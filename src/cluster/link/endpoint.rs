@@ -34,6 +34,8 @@ pub(crate) struct Endpoint {
     /// The feature bits of `hello` with those of the features' frames.
     announced: OnceLock<u64>,
     has_secret: bool,
+    /// Set while a starting node accepts nothing but gossip.
+    pub(crate) is_starting: watch::Sender<bool>,
 }
 
 /// A connection whose other end is authenticated.
@@ -110,6 +112,7 @@ impl Endpoint {
             release,
             announced: OnceLock::new(),
             has_secret,
+            is_starting: watch::Sender::new(false),
         }
     }
 
@@ -154,7 +157,11 @@ impl Endpoint {
             }
         };
         let invited = |id| self.invitations.credentials(id);
-        let opened = handshake::accept(&mut socket, &own, invited).await.map_err(explained)?;
+        let mut is_starting = self.is_starting.subscribe();
+        // The wait cannot fail, because the endpoint holds the sender.
+        let started = async move { _ = is_starting.wait_for(|it| !*it).await };
+        let opened =
+            handshake::accept_once_started(&mut socket, &own, invited, started).await.map_err(explained)?;
         Ok(Connection { proof: proof.unwrap_or(Proof::Key(opened.key)), opened, socket })
     }
 

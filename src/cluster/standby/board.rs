@@ -1,6 +1,8 @@
 //! The record of adopted nodes, which travels by gossip: a node reads it before it opens any link, to learn whether
 //! the sessions on its disk are still its own.
 
+use std::collections::BTreeSet;
+
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::sorting::SortCold as _;
 use serde::{Deserialize, Serialize};
@@ -82,6 +84,16 @@ impl Board {
         let mut bytes = self.encode(pending);
         bytes.extend(settled.into_iter().flat_map(u64::to_be_bytes));
         bytes
+    }
+
+    /// Encodes the records for the store, followed by the running peers.
+    pub(super) fn encode_stored(&self, peers: &BTreeSet<NodeId>) -> Vec<u8> {
+        [self.encode(Vec::new()), postcard::to_stdvec(peers).unwrap_or_default()].concat()
+    }
+
+    /// Reads the peers of [`Board::encode_stored`]. The store of an earlier release has none.
+    pub(super) fn decode_peers(bytes: &[u8]) -> BTreeSet<NodeId> {
+        postcard::from_bytes::<(Self, BTreeSet<NodeId>)>(bytes).map(|(_, peers)| peers).unwrap_or_default()
     }
 
     /// Encodes the records, with these owners as pending.
@@ -175,6 +187,17 @@ mod tests {
             let bytes = board.encode_settled(Vec::new(), settled);
             assert_eq!((Board::decode(&bytes), Board::decode_settled(&bytes)), (board.clone(), settled));
         }
+    }
+
+    #[test]
+    fn running_peers_follow_the_stored_board_and_an_older_store_has_none() {
+        let (mut board, peers) = (Board::default(), BTreeSet::from([1, 2].map(NodeId::new)));
+        board.add(adopted(1, 5, 10));
+        let bytes = board.encode_stored(&peers);
+        assert_eq!((Board::decode(&bytes), Board::decode_peers(&bytes)), (board.clone(), peers));
+        assert!(
+            Board::decode_peers(&board.encode(Vec::new())).is_empty() && Board::decode_peers(&[]).is_empty()
+        );
     }
 
     #[test]

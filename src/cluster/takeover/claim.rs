@@ -1,10 +1,11 @@
 //! The new owner's side: a session is claimed, arrives, is installed, and gets its tail.
 
 mod arriving;
+mod patience;
 mod rivals;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use flockmq_mqtt::session::{ClientId, Snapshot};
 
@@ -57,6 +58,8 @@ pub(super) struct Claim {
     detours: u8,
     arrivals: BTreeMap<NodeId, Arrival>,
     pub(super) deadline: Instant,
+    /// The time by which the deadline has been postponed for awaited peers.
+    prolonged: Duration,
     /// The current waiter, which is told the outcome and then calls [`Takeover::finish`].
     waiter: Option<u64>,
     waiters: u64,
@@ -131,6 +134,7 @@ impl Claim {
             detours: 0,
             arrivals: BTreeMap::new(),
             deadline,
+            prolonged: Duration::ZERO,
             waiter: None,
             waiters: 0,
             has_said_more: false,
@@ -658,7 +662,6 @@ impl Takeover {
         is_over: bool,
         out: &mut Vec<Action>,
     ) {
-        self.hear_no_more(now, request, out);
         let Some(claim) = self.claims.get_mut(&request) else { return };
         claim.winner.take_if(|winner| *winner == peer);
         let was_awaited = claim.waiting.remove(&peer);

@@ -18,6 +18,8 @@ const FEATURE_OWNERS: u64 = 1 << 17;
 pub(super) const FEATURE_LACKING: u64 = 1 << 20;
 /// Feature bit: session requests state the client's mountpoint too.
 const FEATURE_TENANTS: u64 = 1 << 24;
+/// Feature bit: with standbys, the node's claims wait beyond `cluster.session_timeout` for a peer that it hears.
+pub(super) const FEATURE_PATIENCE: u64 = 1 << 31;
 
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[
@@ -26,7 +28,9 @@ pub(super) const KINDS: &[Kinds] = &[
     Kinds::control(REQ_BY..=NOT_THEIRS, "session")
         .needing(FEATURE_SESSIONS)
         .announced_by(FEATURE_OWNERS | FEATURE_TENANTS),
-    Kinds::control(LACKING..=LACKING, "session").needing(FEATURE_SESSIONS).announced_by(FEATURE_LACKING),
+    Kinds::control(LACKING..=LACKING, "session")
+        .needing(FEATURE_SESSIONS)
+        .announced_by(FEATURE_LACKING | FEATURE_PATIENCE),
 ];
 
 /// Maximum encoded size of one session list, excluding its last entry.

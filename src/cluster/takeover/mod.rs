@@ -9,6 +9,7 @@
 //! hands over what it has received.
 
 mod applicant;
+pub(super) mod awaited;
 mod claim;
 mod departure;
 pub mod driver;
@@ -26,6 +27,7 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::session::{ClientId, Snapshot};
 
+use self::awaited::AwaitedPeers;
 use self::claim::Claim;
 use self::departure::{Departure, Moved};
 use self::frame::{Applicant, SessionFrame};
@@ -148,7 +150,7 @@ pub enum Claimed {
     Lost,
     /// Another user has the session, and keeps it.
     NotTheirs,
-    /// Raft mode refuses the client, for this reason.
+    /// The client is refused for now, for this reason.
     Unavailable(&'static str),
 }
 
@@ -398,6 +400,9 @@ impl Takeover {
         self.fetches_waiting.retain(|fetch| fetch.at != peer);
         let asked: Vec<u64> = self.claims.keys().copied().collect();
         for request in asked {
+            if self.claims.get(&request).is_some_and(|claim| claim.arrives_from(peer)) {
+                self.hear_no_more(now, request, out);
+            }
             self.on_owner_gone(now, request, peer, is_over, out);
         }
         for (_, departure) in self.departures.iter_mut().filter(|(id, _)| id.to == peer) {
@@ -435,6 +440,11 @@ impl Takeover {
         for (id, departure) in self.departures.iter_mut().filter(|(id, _)| id.to == peer) {
             departure.repeat(*id, out);
         }
+    }
+
+    /// Postpones the timeouts of the claims that wait for these peers. Call before [`Takeover::on_timeout`].
+    pub(crate) fn prolong_claims(&mut self, now: Instant, awaited: &AwaitedPeers) {
+        self.claims.values_mut().for_each(|claim| claim.prolong(now, awaited));
     }
 
     /// Times out claims and departures, and announces late messages that are due.

@@ -29,10 +29,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 pub(crate) fn keep_members(data_dir: &Path, cluster: &Arc<Cluster>, tasks: &Tasks) {
     let Some(invited) = Invited::stored(data_dir) else { return };
     let path = invited.file().with_file_name(FILE);
-    // Without a readable file the node still has its seeds.
-    let bytes = read_at_most(&path, FILE_BYTES_MAX).ok().flatten().unwrap_or_default();
-    let recorded: Vec<String> =
-        String::from_utf8_lossy(&bytes).split_whitespace().take(ADDRESSES_MAX).map(str::to_owned).collect();
+    let recorded = recorded_members(data_dir);
     for address in &recorded {
         let (greeting, stopping) = (greet(address.clone(), Arc::clone(cluster)), tasks.stopping().clone());
         tasks.spawn("member-greeting", async move {
@@ -40,6 +37,13 @@ pub(crate) fn keep_members(data_dir: &Path, cluster: &Arc<Cluster>, tasks: &Task
         });
     }
     tasks.spawn("members", record(path, recorded, Arc::clone(cluster), tasks.clone()));
+}
+
+/// The addresses at which an invited node has last seen its peers. Without a readable file it still has its seeds.
+pub(crate) fn recorded_members(data_dir: &Path) -> Vec<String> {
+    let path = Invited::stored(data_dir).map(|invited| invited.file().with_file_name(FILE));
+    let bytes = path.and_then(|path| read_at_most(&path, FILE_BYTES_MAX).ok().flatten()).unwrap_or_default();
+    String::from_utf8_lossy(&bytes).split_whitespace().take(ADDRESSES_MAX).map(str::to_owned).collect()
 }
 
 /// Tries an address until this node has met the member there.

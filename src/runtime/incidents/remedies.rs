@@ -80,6 +80,7 @@ pub fn remedy(reason: &str) -> &'static str {
         "session_timeout" => {
             "its session was still with an earlier connection or another node at listener.connect_timeout: see `flockmq cluster status`"
         }
+        "session_away" => "its session is on a node that this one cannot reach: see `flockmq cluster status`",
         "source_refused" => "`flockmq auth try` shows what the sources say to this login",
         "auth_unavailable" => "`flockmq auth status` names the source that fails, and the cause",
         "MaximumConnectTime" => "the client must connect again with a new token",

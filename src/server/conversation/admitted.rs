@@ -211,7 +211,7 @@ impl Conversation {
         };
         tokio::select! {
             () = waiting => {}
-            () = self.connection.overdue() => return Err(self.on_overdue()),
+            () = self.connection.overdue() => return Err(self.on_session_overdue()),
         }
         let heard = match &*earlier {
             Earlier::Packets(last) => Some(last),
@@ -304,7 +304,7 @@ impl Conversation {
         let claimed = loop {
             tokio::select! {
                 claimed = claim.settled() => break claimed,
-                () = self.connection.overdue() => return Err(self.on_overdue()),
+                () = self.connection.overdue() => return Err(self.on_session_overdue()),
                 () = self.connection.hung_up(), if !has_left => {
                     has_left = true;
                     let claimant = Claimant { has_left: Some(clock::now()), ..self.claimant() };

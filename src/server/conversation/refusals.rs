@@ -128,6 +128,11 @@ impl Conversation {
         End::Ours
     }
 
+    /// Refuses a client whose session has not come within the connect timeout, so that it tries again.
+    pub(super) fn on_session_overdue(&self) -> End {
+        self.refuse_connect(ReasonCode::ServerUnavailable, self.timeout_cause("session_timeout"))
+    }
+
     /// Returns `cause`, unless the node has ended the handshake early because it stops.
     fn timeout_cause(&self, cause: &'static str) -> &'static str {
         if self.shared.tasks.stopping().is_cancelled() {

@@ -320,13 +320,27 @@ fn closed_as(error: io::Error, meaning: HandshakeError) -> HandshakeError {
 ///
 /// # Errors
 /// The handshake failed. The caller sets the deadline.
+#[cfg(test)]
 pub(crate) async fn accept(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &Credentials,
     invited: impl FnOnce(u64) -> Option<Credentials>,
 ) -> Result<Opened, HandshakeError> {
+    accept_once_started(io, own, invited, std::future::ready(())).await
+}
+
+/// Runs the acceptor's side. Only gossip is answered before `started` is ready.
+pub(crate) async fn accept_once_started(
+    io: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    own: &Credentials,
+    invited: impl FnOnce(u64) -> Option<Credentials>,
+    started: impl Future<Output = ()>,
+) -> Result<Opened, HandshakeError> {
     let mut received = [0; PREAMBLE_BYTES];
     io.read_exact(&mut received).await?;
+    if !matches!(check_preamble(&received, own), Ok((ConnectionKind::Gossip, _))) {
+        started.await;
+    }
     let of_invitation = match received {
         [_, _, _, _, _, _, INVITATION, _, id @ ..] if received.starts_with(&MAGIC) => {
             Some(invited(u64::from_be_bytes(id)).ok_or(HandshakeError::Invitation)?)

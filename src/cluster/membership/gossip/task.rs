@@ -24,6 +24,10 @@ use crate::routing::frame::RouteFrame;
 use crate::routing::table::Tail;
 use crate::seed_list::SeedList;
 
+/// The reason for which a node is not ready after a stop of its whole flock.
+pub const LAST_PEERS_OBSTACLE: &str =
+    "the peers of this node's last run may have newer sessions: it waits up to 30 s for them";
+
 /// Maximum number of changes in one gossiped delta; each takes at least 3 bytes.
 const CHANGES_PER_DELTA_MAX: usize = RECENT_BYTES_MAX / 3;
 
@@ -108,15 +112,14 @@ impl Rounds {
         let is_back = |id: &NodeId| {
             self.membership.with_peers(|peers| peers.get(*id).is_some_and(|it| it.state() == PeerState::Live))
         };
-        !self.context.settings.last_peers.iter().all(is_back) && !self.retained.has_ready_peer()
+        self.context.last_peers.get().is_some_and(|peers| !peers.iter().all(is_back))
+            && !self.retained.has_ready_peer()
     }
 
     fn missing_data(&self, grace_is_over: bool) -> Option<&'static str> {
         if self.lacks_last_peer() {
             if !self.context.is_join_over() {
-                return Some(
-                    "the peers of this node's last run may have newer sessions: it waits up to 30 s for them",
-                );
+                return Some(LAST_PEERS_OBSTACLE);
             }
             if !self.has_given_up.swap(true, Ordering::Relaxed) {
                 warn!("peers of this node's last run have not returned: it serves without their sessions");

@@ -33,6 +33,7 @@ use crate::standby::board::Adopted;
 use crate::standby::frame::{Answer, Question, Redirect};
 use crate::standby::origins::Origins;
 use crate::standby::{AdopterRank, StandbyHost};
+use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::driver::TakeoverDriver;
 
 /// Sessions that are installed before other tasks get their turn.
@@ -45,8 +46,6 @@ const REMINDER_PAUSE: Duration = Duration::from_secs(1);
 const TAKEN_BACK_AFTER: Duration = Duration::from_secs(5);
 /// Time for which an adoption is kept after its owner is forgotten or has started anew.
 const LINGER: Duration = Duration::from_secs(60);
-/// Longest time until an owner is declared down for which a CONNECT waits. Clients give up after about twice as long.
-const DUE_MAX: Duration = Duration::from_secs(5);
 
 /// The adopter's driver.
 pub(super) struct Adopter {
@@ -402,7 +401,7 @@ impl Adopter {
 
     /// Waits until the nodes that answer have passed on their spools for the owner, and have got the owner's own.
     async fn await_spools(&self, owner: NodeId, redirect: impl Fn() -> Question) {
-        let (settings, mut done) = (&self.context.settings, BTreeSet::from([owner]));
+        let mut done = BTreeSet::from([owner]);
         loop {
             let mut nodes = self.questions.audience();
             nodes.retain(|node| !done.contains(node));
@@ -412,10 +411,7 @@ impl Adopter {
             if nodes.iter().all(|node| done.contains(node)) && !self.relay.is_passing_on(Some(owner)) {
                 return;
             }
-            if self
-                .change(owner, |it| it.progressed_at)
-                .is_none_or(|at| at + settings.session_timeout <= now())
-            {
+            if self.change(owner, |it| it.progressed_at).is_none_or(|at| at + WAIT_MAX <= now()) {
                 warn!(
                     owner = self.context.name_of(owner),
                     "messages for adopted sessions are late, and will follow newer ones"
@@ -586,7 +582,7 @@ impl Adopter {
         };
         match adopting {
             Some(through) => Answer::Adopting(through),
-            None if !owners.iter().any(|owner| self.is_due_soon(*owner)) => Answer::No,
+            None if owners.is_empty() => Answer::No,
             None if owners.iter().all(has_spoken) => Answer::OwnerAlive,
             None => Answer::Wait,
         }
@@ -595,7 +591,7 @@ impl Adopter {
     /// Like [`Self::find`], but a copy that is about to be adopted counts even beside a session.
     pub(super) fn find_copy(&self, client: &ClientId) -> Answer {
         let (owners, adopting, is_here) = self.copies_of(client);
-        let is_awaited = |owner: &Life| !self.is_heard(*owner) && self.is_due_soon(*owner);
+        let is_awaited = |owner: &Life| !self.is_heard(*owner);
         match adopting.is_some() || owners.iter().any(is_awaited) {
             true => Answer::Wait,
             false if is_here && self.has_unused(client) => Answer::Unused,
@@ -615,13 +611,6 @@ impl Adopter {
         let is_collecting = |it: &&Adoption| it.collecting.contains(client);
         let adopting = self.state.lock().by_owner.values().find(is_collecting).map(|it| it.position.seq);
         (owners, adopting, self.context.with_sessions(|sessions| sessions.has(client)).unwrap_or_default())
-    }
-
-    /// Whether a client would wait long enough for the adoption of this owner, should it stay silent.
-    pub(super) fn is_due_soon(&self, owner: Life) -> bool {
-        let spoke_at = self.membership.with_peers(|peers| peers.get(owner.0).map(|it| it.last_sign));
-        spoke_at.is_none_or(|at| at + self.context.settings.dead_after <= now() + DUE_MAX)
-            || self.is_gone(owner)
     }
 
     /// Whether other nodes may hold a Will from before this client's session was adopted. True only once.

@@ -1,5 +1,6 @@
 //! Drives standbys: composes the owner's, the standby's and the adopter's drivers, and hands each frame to one of them.
 
+mod absences;
 mod adopter;
 mod comeback;
 mod inquiry;
@@ -23,6 +24,7 @@ use flockmq_runtime::net::clock::now;
 use flockmq_runtime::warn;
 use tokio::sync::Notify;
 
+use self::absences::Absences;
 use self::adopter::Adopter;
 use self::comeback::Comeback;
 use self::inquiry::Inquiry;
@@ -49,6 +51,7 @@ use crate::node_id::NodeId;
 use crate::raft::driver::RaftDriver;
 use crate::routing::driver::RoutingDriver;
 use crate::stamp::Stamp;
+use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::driver::TakeoverDriver;
 use crate::wills::driver::WillDriver;
 
@@ -57,6 +60,8 @@ const TICK: Duration = Duration::from_millis(20);
 const RETIRE_MAX: Duration = Duration::from_secs(10);
 /// Longest time for which forgetting a node waits for its adoption.
 const FORGET_WAIT_MAX: Duration = Duration::from_secs(4);
+/// Time after an absence or a timeout in which a claim may have missed a session.
+const DOUBT_MAX: Duration = Duration::from_secs(10);
 /// Operator advice while copies are missing.
 const SHORT_ADVICE: &str = "the sessions of this node have fewer copies than sessions.copies asks for: start more \
 nodes, upgrade older ones, give them room on a disk, or raise their sessions.max_copy_bytes";
@@ -78,6 +83,7 @@ pub struct StandbyDriver {
     adopter: Arc<Adopter>,
     comeback: Arc<Comeback>,
     tails: Tails,
+    absences: Absences,
     /// Wakes the clients that wait for their sessions when an adoption is complete.
     adopted: Notify,
     /// Woken after each frame about standbys, such as a confirmation of the log or the end of an adoption.
@@ -124,6 +130,13 @@ impl StandbyDriver {
                 questions: Arc::clone(&questions),
                 running: AtomicUsize::new(0),
             });
+            let absences = Absences {
+                context: Arc::clone(context),
+                membership: Arc::clone(membership),
+                takeover: Arc::clone(takeover),
+                questions: Arc::clone(&questions),
+                fetched_at: parking_lot::Mutex::default(),
+            };
             let tails = Tails {
                 context: Arc::clone(context),
                 forwarding: Arc::clone(forwarding),
@@ -143,6 +156,7 @@ impl StandbyDriver {
                 adopter,
                 comeback,
                 tails,
+                absences,
                 adopted: Notify::new(),
                 heard: Wakeup::default(),
                 is_used: AtomicBool::new(false),
@@ -168,19 +182,52 @@ impl StandbyDriver {
                     .on_tick(now, self.adopter.raft.as_ref().is_some_and(|raft| raft.needs_standbys()));
                 if is_used {
                     self.comeback.on_tick(now);
+                    self.absences.on_tick(now);
                     self.adopter.on_tick();
                     self.relay.on_tick(now);
                     self.replicas.on_tick(now, |owner| self.adopter.is_heard(owner));
                 }
             }
         };
-        let all = async { tokio::join!(ticks, self.sender.run_fills(), self.sender.run_supplies()) };
+        let all = async {
+            tokio::join!(ticks, self.absences.run(), self.sender.run_fills(), self.sender.run_supplies())
+        };
         self.context.stop.run_until_cancelled(all).await;
     }
 
     /// Restores the record of adopted nodes. Call before [`crate::Cluster::start`].
     pub fn recover(&self, adoptions: &[u8]) {
         self.records.recover(adoptions);
+    }
+
+    /// Makes the start wait for the peers of this node's last run, which may have newer states of its sessions. Call
+    /// after [`Self::recover`].
+    pub fn expect_last_peers(&self) {
+        self.records.expect_last_peers();
+    }
+
+    /// Waits until gossip hears all the expected peers, or one that has finished its start. Call after
+    /// [`Self::settle`], and before [`crate::Cluster::start`].
+    pub async fn await_last_peers(&self) {
+        self.records.await_last_peers().await;
+    }
+
+    /// Returns once the start has taken its usual time, and still waits for other nodes.
+    pub async fn start_delayed(&self) {
+        self.records.delayed.cancelled().await;
+    }
+
+    /// Stores which peers are running.
+    pub(crate) fn remember_peers(&self) {
+        if self.context.settings.copies == 1 && !self.context.settings.join_required {
+            return;
+        }
+        let membership = &self.membership;
+        // A starting node has not met its peers yet, and a stopping one takes nothing over from those that leave.
+        let is_serving = membership.has_been_ready() && !membership.is_draining() && !membership.is_leaving();
+        let mut running = membership.running_peers();
+        running.retain(|peer| self.context.links.get(*peer).is_some_and(|link| link.is_greeted()));
+        self.records.remember_peers(running, is_serving);
     }
 
     /// Finds out whether a replica of this node with at least this position has been adopted. Call before
@@ -225,10 +272,30 @@ impl StandbyDriver {
         }
     }
 
-    /// Whether a claim that has found no session may have missed one: its node is silent, or has just been adopted.
+    /// Whether a claim that has found no session may have missed one: its node is or was silent, or has just been
+    /// adopted.
     #[must_use]
     pub fn is_in_doubt(&self) -> bool {
-        self.is_used() && !(self.relay.fresh_adoptions().is_empty() && self.unadopted_peers().is_empty())
+        if !self.is_used() {
+            return false;
+        }
+        let had_absence = self.context.awaited.lock().had_absence(now(), DOUBT_MAX);
+        had_absence
+            || self.adopter.takeover.had_timeout(now(), DOUBT_MAX)
+            || !(self.relay.fresh_adoptions().is_empty() && self.unadopted_peers().is_empty())
+    }
+
+    /// Whether a tail that has been missing since then may still come, from its old node or from an adopter.
+    #[must_use]
+    pub fn may_get_tail(&self, now: Instant, since: Instant) -> bool {
+        let time = self.context.settings.session_timeout;
+        now < since + WAIT_MAX && (now < since + time || !self.absences.is_quiet(now, time))
+    }
+
+    /// Longest time for which a client with Clean Start waits for a session that it will only discard.
+    #[must_use]
+    pub fn clean_start_patience(&self) -> Duration {
+        2 * self.context.settings.session_timeout
     }
 
     /// Whether a session may be adopted twice, because two nodes are gone together or one has two adopters.
@@ -263,30 +330,29 @@ impl StandbyDriver {
         self.is_used.load(Ordering::Relaxed)
     }
 
-    /// The time within which a node that falls silent now is adopted; `None` if no node has standbys.
+    /// Longest time for which a move waits for the adoption of a silent node; `None` if no node has standbys.
     #[must_use]
     pub fn adoption_time(&self) -> Option<Duration> {
-        let settings = &self.context.settings;
-        self.is_used().then(|| settings.dead_after + 2 * settings.session_timeout)
+        self.is_used().then_some(WAIT_MAX)
     }
 
-    /// Waits while a standby has the client's session and its owner is silent. Returns true if another claim would
-    /// find the session.
+    /// Waits, without a limit, while a standby has the client's session and its owner is silent. Returns true if the
+    /// session is on a running node.
     pub async fn await_session(&self, client: &ClientId) -> bool {
         let (mut inquiry, began, mut waited_ms) = (self.inquiry(), now(), 0);
         loop {
             let question = Question::Session { client: client.as_str().to_owned(), waited_ms };
+            let may_be_hidden = self.absences.may_hide_a_session();
             let (answers, adopted) = inquiry.ask(&question).await;
             let has = |wanted| answers.contains(&Some(wanted));
-            // An adoption that has begun is never given up on, however many sessions it has.
-            let is_adopting = answers.iter().any(|answer| matches!(answer, Some(Answer::Adopting(_))));
+            let is_reported = answers.iter().any(|it| matches!(it, Some(Answer::Wait | Answer::Adopting(_))));
             // A node that is too busy to answer may be the standby.
-            let is_open = has(Answer::Wait) || answers.contains(&None);
-            if has(Answer::Done) || !(is_adopting || is_open) {
+            let is_open = may_be_hidden || answers.contains(&None);
+            if has(Answer::Done) || !is_reported && (!is_open || has(Answer::OwnerAlive)) {
                 return has(Answer::Done) || has(Answer::OwnerAlive);
             }
-            if !is_adopting && self.adoption_time().is_none_or(|time| began + time <= now()) {
-                warn!(%client, "the session of a client has not been adopted in time: it gets a new one, and both merge");
+            if !is_reported && began + WAIT_MAX <= now() {
+                warn!(%client, "a node has not said whether it has the session of a client, which gets a new one");
                 return false;
             }
             inquiry.pause(adopted).await;
@@ -302,12 +368,12 @@ impl StandbyDriver {
         // A claim would cancel the Will, and the client must not lose that by waiting.
         self.questions.tell(&self.questions.audience(), &Question::Connected(name, self.context.stamp()));
         let (mut inquiry, mut merging_since) = (self.inquiry(), now());
-        let until = now() + self.adoption_time().unwrap_or_default();
+        let until = now() + WAIT_MAX;
         while now() < until {
             let (answers, adopted) = inquiry.ask(&question).await;
             let count = |wanted| answers.iter().filter(|answer| **answer == wanted).count();
             let unused = count(Some(Answer::Unused));
-            let lacks_spools = 0 < unused && self.awaited_owners().into_iter().any(|it| self.is_due(it));
+            let lacks_spools = 0 < unused && !self.context.awaited.lock().absent().is_empty();
             if lacks_spools || 0 < count(Some(Answer::Wait)) + count(None) {
                 merging_since = now();
             } else if unused + count(Some(Answer::Done)) < 2
@@ -327,25 +393,19 @@ impl StandbyDriver {
     /// messages that wait for it.
     pub async fn await_adoptions(&self) {
         // The operator's command must not time out, so it proceeds in any case.
-        let adopted = self.heard.come_true(|| self.awaited_owners().is_empty());
+        let adopted = self.heard.come_true(|| !self.expects_adoptions());
         _ = tokio::time::timeout(FORGET_WAIT_MAX, adopted).await;
     }
 
-    /// Whether a client should wait for a silent owner's adoption. One that this node has never met may have died long
-    /// ago.
-    fn is_due(&self, owner: Life) -> bool {
-        self.context.links.get(owner.0).is_some_and(|link| link.is_greeted())
-            && self.adopter.is_due_soon(owner)
-    }
-
-    /// The silent peers whose adoption is running, or may still begin.
-    fn awaited_owners(&self) -> Vec<Life> {
-        let Some(time) = self.adoption_time() else { return Vec::new() };
-        let is_awaited = |((peer, _), silent_since): &(Life, Instant)| match self.relay.adoption_of(*peer) {
-            Some((_, redirect)) => !redirect.is_done,
-            None => now() < *silent_since + time && self.may_be_copied(*peer),
+    /// Whether the adoption of a silent peer is running, or may still begin.
+    fn expects_adoptions(&self) -> bool {
+        let running = self.membership.running_peers();
+        let is_expected = |&(peer, _): &(NodeId, Instant)| {
+            running.contains(&peer)
+                || self.relay.adoption_of(peer).is_some()
+                || self.context.awaited.lock().contains(peer)
         };
-        self.silent_peers(now()).into_iter().filter(is_awaited).map(|(owner, _)| owner).collect()
+        self.is_used() && self.unadopted_peers().iter().any(is_expected)
     }
 
     /// The peers that are not heard, each with its last sign of life.
@@ -479,6 +539,7 @@ impl Respondent for StandbyDriver {
                 match self.relay.on_redirect(from, redirect) {
                     Answer::Done if !redirect.is_done => self.tails.send(redirect.owner, from, reply),
                     Answer::Done => {
+                        self.absences.release((redirect.owner, redirect.position.incarnation), true);
                         self.adopter.takeover.on_peer_adopted(redirect.owner);
                         reply(Answer::Done);
                     }

@@ -1,22 +1,24 @@
-//! Spreads and stores the record of adopted nodes, and reads it for a node that starts.
+//! Spreads and stores the record of adopted nodes, and reads it for a node that starts. Also stores which peers are
+//! running, because only they can know of this node's adoption.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_runtime::net::clock::now;
-use flockmq_runtime::warn;
+use flockmq_runtime::{info, warn};
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 
 use super::replicas::Life;
 use crate::context::Context;
 use crate::membership::gossip::{Advertised, Member, Membership};
 use crate::node_id::NodeId;
 use crate::standby::board::{Adopted, Board};
+use crate::takeover::awaited::WAIT_MAX;
 
-/// Longest time for which a starting node waits for its standby to finish the adoption.
-const ADOPTION_MAX: Duration = Duration::from_secs(30);
 /// Fewest rounds of gossip after which a starting node assumes that it has heard of every running node.
 const ROUNDS_MIN: u32 = 8;
 
@@ -29,11 +31,47 @@ pub struct Verdict {
     pub peers: BTreeSet<NodeId>,
 }
 
+/// The progress of a start's wait for the peers of the last run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum LastPeers {
+    /// They have been heard, or are not needed.
+    #[default]
+    Done,
+    AwaitedSince(Instant),
+    GivenUp,
+}
+
+/// The members whose heartbeats a starting node has seen rise. Gossip also repeats the states of dead nodes.
+#[derive(Default)]
+struct Heartbeats {
+    last: BTreeMap<Life, u64>,
+    risen_at: BTreeMap<Life, Instant>,
+}
+
+impl Heartbeats {
+    /// The members whose heartbeat has risen within this time.
+    fn running<'a>(&mut self, now: Instant, within: Duration, members: &'a [Member]) -> Vec<&'a Member> {
+        let is_running = |member: &&Member| {
+            let life = (member.id, member.incarnation);
+            if self.last.insert(life, member.heartbeat).is_some_and(|known| known < member.heartbeat) {
+                self.risen_at.insert(life, now);
+            }
+            self.risen_at.get(&life).is_some_and(|at| now < *at + within)
+        };
+        members.iter().filter(is_running).collect()
+    }
+}
+
 /// This node's board.
 pub(super) struct Records {
     context: Arc<Context>,
     gossip: Arc<dyn Membership>,
     board: Mutex<Board>,
+    /// The running peers as the store has them. Lock order: after the board.
+    peers: Mutex<BTreeSet<NodeId>>,
+    last_peers: Mutex<LastPeers>,
+    /// Cancelled when the start has waited for longer than usual.
+    pub(super) delayed: CancellationToken,
     /// The adoption of this node that its data directory knows of.
     own: Mutex<Option<Adopted>>,
     /// Whether gossip has a value, which must be overwritten from then on.
@@ -51,6 +89,9 @@ impl Records {
             context: Arc::clone(context),
             gossip,
             board,
+            peers: Mutex::default(),
+            last_peers: Mutex::default(),
+            delayed: CancellationToken::new(),
             own,
             is_advertised,
             settled,
@@ -64,6 +105,70 @@ impl Records {
         let mut stored = Board::decode(bytes);
         *self.own.lock() = stored.remove(self.context.me());
         self.board.lock().merge(&stored);
+        *self.peers.lock() = Board::decode_peers(bytes);
+    }
+
+    /// Stores the running peers. Those that were stored before stay, unless the list `is_complete`.
+    pub(super) fn remember_peers(&self, mut running: BTreeSet<NodeId>, is_complete: bool) {
+        self.change(|_| {
+            let mut peers = self.peers.lock();
+            if !is_complete {
+                running.extend(peers.iter());
+            }
+            let is_changed = *peers != running;
+            *peers = running;
+            is_changed
+        });
+    }
+
+    pub(super) fn expect_last_peers(&self) {
+        if !seeded_bugs::has(Bug::LoneStart) {
+            *self.last_peers.lock() = LastPeers::AwaitedSince(now());
+        }
+    }
+
+    /// Waits for the expected peers. With `cluster.join_required`, the readiness then waits for links to them.
+    pub(super) async fn await_last_peers(&self) {
+        let (settings, mut heartbeats) = (&self.context.settings, Heartbeats::default());
+        loop {
+            let (members, now) = (self.gossip.members().await, now());
+            if !self.lacks_last_peers(now, &heartbeats.running(now, settings.dead_after, &members)) {
+                break;
+            }
+            tokio::time::sleep(settings.gossip_interval / 4).await;
+        }
+        if settings.join_required && *self.last_peers.lock() != LastPeers::GivenUp {
+            self.context.last_peers.get_or_init(|| self.peers.lock().clone());
+        }
+    }
+
+    /// Whether the wait for the peers of the last run goes on, given the running members.
+    fn lacks_last_peers(&self, now: Instant, running: &[&Member]) -> bool {
+        let mut state = self.last_peers.lock();
+        let LastPeers::AwaitedSince(since) = *state else { return false };
+        let others = || running.iter().filter(|it| it.id != self.context.me() && !it.advertised.leaving);
+        // A node advertises its board once it has read its store, and its routes once its own wait is over.
+        let is_back = |id: &NodeId| others().any(|it| it.id == *id && it.advertised.adoptions.is_some());
+        let missing: Vec<String> =
+            self.peers.lock().iter().filter(|id| !is_back(id)).map(|id| id.short()).collect();
+        if missing.is_empty() || others().any(|it| it.advertised.digest.is_some()) {
+            *state = LastPeers::Done;
+        } else if since + WAIT_MAX <= now {
+            warn!(
+                ?missing,
+                "peers of this node's last run have not returned: it serves without their sessions"
+            );
+            *state = LastPeers::GivenUp;
+        } else if since + ROUNDS_MIN * self.context.settings.gossip_interval <= now
+            && !self.delayed.is_cancelled()
+        {
+            info!(
+                ?missing,
+                "waiting up to 30 s for the peers of this node's last run, which may have newer sessions"
+            );
+            self.delayed.cancel();
+        }
+        matches!(*state, LastPeers::AwaitedSince(_))
     }
 
     /// Whether the data directory records the adoption of a replica with at least this position.
@@ -118,7 +223,8 @@ impl Records {
     fn change(&self, is_changed: impl FnOnce(&mut Board) -> bool) {
         let mut board = self.board.lock();
         if is_changed(&mut board) {
-            self.context.standby_host().inspect(|host| host.keep_adoptions(board.encode(Vec::new())));
+            let bytes = board.encode_stored(&self.peers.lock());
+            self.context.standby_host().inspect(|host| host.keep_adoptions(bytes));
         }
     }
 
@@ -142,7 +248,7 @@ impl Records {
     }
 
     /// Asks gossip whether a replica of this node with at least this position has been adopted. Waits while a running
-    /// node has such a replica, since this start makes it adopt.
+    /// node has such a replica, since this start makes it adopt, and while the peers of the last run are missing.
     pub(super) async fn await_verdict(&self, covered_from: LogPosition) -> Option<Verdict> {
         self.settle(0).await;
         self.await_record(covered_from).await
@@ -151,32 +257,28 @@ impl Records {
     async fn await_record(&self, covered_from: LogPosition) -> Option<Verdict> {
         let (settings, me, began) = (&self.context.settings, self.context.me(), now());
         let least = settings.join_grace.max(ROUNDS_MIN * settings.gossip_interval);
-        let (mut heartbeats, mut heard) = (BTreeMap::new(), BTreeMap::new());
+        let mut heartbeats = Heartbeats::default();
+        let board_of =
+            |member: &Member| Board::decode(member.advertised.adoptions.as_deref().unwrap_or_default());
         loop {
             let (members, now) = (self.gossip.members().await, now());
-            let mut is_pending = false;
-            for member in &members {
-                let life = (member.id, member.incarnation);
-                if heartbeats.insert(life, member.heartbeat).is_some_and(|known| known < member.heartbeat) {
-                    heard.insert(life, now);
-                }
-                let board = Board::decode(member.advertised.adoptions.as_deref().unwrap_or_default());
-                self.board.lock().merge(&board);
-                let is_running = heard.get(&life).is_some_and(|at| now < *at + settings.dead_after);
-                is_pending |= is_running && board.pending.contains(&(me, covered_from.incarnation));
-            }
-            let adopted = self.board.lock().get(me).filter(|it| it.covers(covered_from));
+            members.iter().for_each(|member| _ = self.board.lock().merge(&board_of(member)));
+            let running = heartbeats.running(now, settings.dead_after, &members);
+            let is_pending =
+                running.iter().any(|it| board_of(it).pending.contains(&(me, covered_from.incarnation)));
+            let lacks_peers = self.lacks_last_peers(now, &running);
+            let adopted = self.board.lock().get(me).filter(|it| !lacks_peers && it.covers(covered_from));
             if let Some(Adopted { spooled_through, .. }) = adopted {
                 let peers = members.iter().map(|member| member.id).filter(|id| *id != me).collect();
                 return Some(Verdict { spooled_through, peers });
             }
-            if began + ADOPTION_MAX <= now {
+            if is_pending && began + WAIT_MAX <= now {
                 warn!(
                     "a standby has not finished adopting this node's sessions: both go on, and the sessions merge"
                 );
                 return None;
             }
-            if !is_pending && began + least <= now {
+            if !is_pending && !lacks_peers && began + least.min(WAIT_MAX) <= now {
                 return None;
             }
             tokio::time::sleep(settings.gossip_interval / 4).await;

@@ -169,7 +169,7 @@ impl Takeover {
     }
 
     /// Merges the received tails without waiting for direct messages, because the client is being admitted.
-    pub(super) fn hear_no_more(&mut self, now: Instant, request: u64, out: &mut Vec<Action>) {
+    pub(in crate::takeover) fn hear_no_more(&mut self, now: Instant, request: u64, out: &mut Vec<Action>) {
         let Some(claim) = self.claims.get(&request) else { return };
         let hearing = claim.arrivals.iter().filter(|(_, arrival)| arrival.stage == Stage::Hearing);
         for from in hearing.map(|(from, _)| *from).collect::<Vec<_>>() {

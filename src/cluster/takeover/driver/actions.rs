@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
@@ -15,16 +15,10 @@ use super::TakeoverDriver;
 use crate::node_id::NodeId;
 use crate::routing::suback_barrier::Reach;
 use crate::stamp::Stamp;
+use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::frame::SessionFrame;
-use crate::takeover::late_messages::flush_marker::Terms;
 use crate::takeover::sessions::{LAST_PACKETS_WAIT_MAX, NotInstalled};
 use crate::takeover::{Action, Arrived, Claimed, Failure, Older, Takeover, TakeoverReply, TakeoverRequest};
-
-/// Maximum wait for a live peer to acknowledge a moved session's routes before the old node withdraws its
-/// own.
-const ROUTES_MAX: Duration = Duration::from_secs(30);
-/// Longest time for which the old node keeps a long queue until the standbys of the new one have it.
-const SUPPLY_MAX: Duration = Duration::from_secs(30);
 
 impl TakeoverDriver {
     pub(super) fn drive(&self, act: impl FnOnce(&mut Takeover, &mut Vec<Action>)) {
@@ -90,7 +84,7 @@ impl TakeoverDriver {
     fn install_session(&self, request: u64, client: ClientId, epoch: Stamp, arrived: Arrived) {
         debug!(%client, "session arrived");
         let is_staged = arrived.iter().any(|(_, snapshot)| snapshot.staged().is_some());
-        let supplied_by = is_staged.then(|| now() + SUPPLY_MAX);
+        let supplied_by = is_staged.then(|| now() + WAIT_MAX);
         supplied_by.inspect(|until| self.takeover.lock().prolong_installation(request, *until));
         let installed = self
             .context
@@ -103,7 +97,7 @@ impl TakeoverDriver {
         };
         match installed {
             Ok(Some(position)) => {
-                self.await_routes_everywhere(position, now() + ROUTES_MAX, Box::new(kept));
+                self.await_routes_everywhere(position, now() + WAIT_MAX, Box::new(kept));
             }
             Ok(None) => kept(self),
             Err(NotInstalled) => self.drive(|takeover, out| {
@@ -131,14 +125,15 @@ impl TakeoverDriver {
     fn hear_peers(&self, from: NodeId, request: u64) {
         let Some(this) = self.this.upgrade() else { return };
         // By now all peers have the session's new routes or have timed out.
-        let deadline = now() + self.context.settings.session_timeout / 2;
-        let terms = Terms { position: LogPosition::NONE, is_patient: false, deadline };
-        let mut peers = self.late_messages.answering_peers();
-        peers.remove(&from);
         let heard = move |_| {
             this.drive(|takeover, out| takeover.on_heard(now(), from, request, out));
         };
-        self.late_messages.raise_flush_marker_for(peers, terms, Box::new(heard));
+        self.late_messages.flush_for_move(
+            LogPosition::NONE,
+            Some(from),
+            self.is_patient_with(from),
+            Box::new(heard),
+        );
     }
 
     /// Adds a tail to its session, and tells `giver`, the node that still has a copy, whether it can drop that copy.
@@ -200,13 +195,16 @@ impl TakeoverDriver {
     }
 
     /// Takes a session from the broker once the packets already received from its client are handled. Answers
-    /// the peer once all other nodes have received the client's publishes. The peer gives up after its
-    /// `session_timeout`, so the first wait is limited to half of that, and both together to three quarters.
+    /// the peer once all other nodes have received the client's publishes. A peer without patience gives up after
+    /// `session_timeout`, so the first wait is limited to half of that, and for such a peer both to three quarters.
     fn yield_session(&self, takeover_request: TakeoverRequest) {
         debug!(client = %takeover_request.client, to = self.context.name_of(takeover_request.id.to), joins = takeover_request.joins, "session asked for");
         let last_packets =
             self.context.with_sessions(|sessions| sessions.last_packets(&takeover_request.client)).flatten();
-        let received_by = now() + self.context.settings.session_timeout * 3 / 4;
+        let received_by = match self.is_patient_with(takeover_request.id.to) {
+            true => now() + WAIT_MAX,
+            false => now() + self.context.settings.session_timeout * 3 / 4,
+        };
         let Some((last_packets, this)) = last_packets.zip(self.this.upgrade()) else {
             return self.yield_session_now(takeover_request, received_by);
         };
@@ -239,7 +237,7 @@ impl TakeoverDriver {
         self.publish_order.await_publishes(client, received_by, Box::new(answer));
     }
 
-    /// Runs `then` once every peer that shows signs of life has the routes of an arrived session. The old
+    /// Runs `then` once every peer that is alive or awaited has the routes of an arrived session. The old
     /// node withdraws its routes next, and a peer with neither set of routes would not forward the session's
     /// messages.
     fn await_routes_everywhere(
@@ -250,7 +248,14 @@ impl TakeoverDriver {
     ) {
         let Some(this) = self.this.upgrade() else { return };
         let done = move |reach: Reach| {
-            let is_worth_it = || this.membership.with_peers(|peers| peers.has_laggards(now(), position));
+            let is_worth_it = || {
+                let awaited = this.context.awaited.lock().all();
+                this.membership.with_peers(|peers| {
+                    let mut awaited = awaited.iter().filter_map(|peer| peers.get(*peer));
+                    peers.has_laggards(now(), position)
+                        || awaited.any(|peer| !peer.state().is_gone() && peer.acked < position)
+                })
+            };
             if reach.is_everybody() || until <= now() || this.context.stop.is_cancelled() || !is_worth_it() {
                 then(&this);
             } else {

@@ -38,12 +38,10 @@ impl TakeoverDriver {
         let missing = self.late_messages.missing();
         self.after_routes(position, move |this| {
             let late_messages = Arc::clone(&this.late_messages);
-            // This deadline gets the tail to the new node before that node lets the client proceed without
-            // it.
-            let deadline = now() + this.context.settings.session_timeout / 2;
-            let terms = Terms { position, is_patient: false, deadline };
-            late_messages.raise_flush_marker(
-                terms,
+            late_messages.flush_for_move(
+                position,
+                None,
+                this.is_patient_with(id.to),
                 Box::new(move |is_complete| {
                     let mut tail = if is_complete {
                         this.late_messages.end_collecting(id, epoch, missing.clone())
@@ -117,6 +115,11 @@ impl TakeoverDriver {
     /// over, so the sessions can leave this node's disk.
     pub(crate) fn on_peer_adopted(&self, peer: NodeId) {
         self.late_messages.on_peer_gone(peer, true);
+    }
+
+    /// Lets the moves go on that have waited for an absent peer. With `is_over`, none of its messages is on its way.
+    pub(crate) fn on_peer_released(&self, peer: NodeId, is_over: bool) {
+        self.late_messages.on_peer_released(peer, is_over);
     }
 
     /// Copies of the messages that sessions on this peer may lack, each with its session's client and epoch.

@@ -13,7 +13,7 @@ use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::frame::SessionFrame;
+use super::frame::{FEATURE_PATIENCE, SessionFrame};
 use super::late_messages::driver::LateMessageDriver;
 use super::publishers::driver::PublishOrder;
 use super::pulse::Pulse;
@@ -23,6 +23,7 @@ use super::sessions::Claimant;
 use super::{Claimed, Demand, MoveId, OLD_MIN, Search, Takeover, Ticket};
 use crate::context::{Context, DiskPacing, Wakeup};
 use crate::feature::{ControlWriter, Feature};
+use crate::frame::feature_bits::FEATURE_COPIED;
 use crate::frame::{ControlFrame, Kinds};
 use crate::link::handshake::Hello;
 use crate::link::session_sender::Missing;
@@ -131,9 +132,7 @@ impl TakeoverDriver {
     /// Like [`Self::hears_everybody`], with the time for which no claim may have timed out.
     #[must_use]
     pub fn has_heard_everybody_for(&self, now: Instant, time: Duration) -> bool {
-        let is_late = |at: Instant| now.saturating_duration_since(at) < time;
-        let was_unanswered = self.unanswered_at.lock().is_some_and(is_late);
-        !was_unanswered
+        !self.had_timeout(now, time)
             && self.routing.offline_interest().is_empty()
             && self.membership.with_peers(|peers| {
                 peers.iter().all(|(_, peer)| peer.state() == PeerState::Left || peer.link_up)
@@ -248,8 +247,28 @@ impl TakeoverDriver {
     pub(crate) fn on_tick(&self) {
         self.confirm_supplied();
         if !self.takeover.lock().is_idle() {
-            self.drive(|takeover, out| takeover.on_timeout(now(), out));
+            self.drive(|takeover, out| {
+                let now = now();
+                takeover.prolong_claims(now, &self.context.awaited.lock());
+                takeover.on_timeout(now, out);
+            });
         }
+    }
+
+    /// Whether a move between this node and the peer waits for absent nodes. Otherwise it keeps to
+    /// `cluster.session_timeout`, after which the new node lets the client in.
+    fn is_patient_with(&self, peer: NodeId) -> bool {
+        1 < self.context.settings.copies
+            && self
+                .context
+                .links
+                .get(peer)
+                .is_some_and(|it| it.has(FEATURE_PATIENCE) && it.has(FEATURE_COPIED))
+    }
+
+    /// Whether a claim has timed out within this time.
+    pub(crate) fn had_timeout(&self, now: Instant, within: Duration) -> bool {
+        self.unanswered_at.lock().is_some_and(|at| now.saturating_duration_since(at) < within)
     }
 
     /// Starts a claim if there are peers to ask.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::session::Snapshot;
 use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
@@ -17,6 +18,7 @@ use crate::node_id::NodeId;
 use crate::routing::driver::RoutingDriver;
 use crate::stamp::Stamp;
 use crate::takeover::MoveId;
+use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::frame::SessionFrame;
 
 /// Maximum time to collect late messages for a moved session from peers without a link.
@@ -58,15 +60,46 @@ impl LateMessageDriver {
         self.raise_flush_marker_for(self.answering_peers(), terms, done);
     }
 
+    /// Raises the flush marker of a move for all peers but one. With `awaits_absent` it also waits for silent peers, or
+    /// their adopters. Otherwise it ends before the new node lets the client in without the tail.
+    pub(crate) fn flush_for_move(
+        &self,
+        position: LogPosition,
+        except: Option<NodeId>,
+        awaits_absent: bool,
+        done: Done,
+    ) {
+        let time = if awaits_absent { WAIT_MAX } else { self.context.settings.session_timeout / 2 };
+        let terms = Terms { position, is_patient: false, deadline: now() + time };
+        let mut peers = self.answering_peers();
+        {
+            // The awaited peers are read under this lock, so that the marker misses no release.
+            let mut flush_markers = self.flush_markers.lock();
+            let mut required =
+                if awaits_absent { self.context.awaited.lock().all() } else { BTreeSet::new() };
+            if let Some(peer) = except {
+                peers.remove(&peer);
+                required.remove(&peer);
+            }
+            flush_markers.raise_requiring(peers, required, terms, done);
+        }
+        self.on_tick(false);
+    }
+
+    /// Handles a peer that is no longer awaited.
+    pub(crate) fn on_peer_released(&self, peer: NodeId, is_over: bool) {
+        self.flush_markers.lock().release(peer, is_over);
+    }
+
     /// The peers that answer flush markers.
-    pub(crate) fn answering_peers(&self) -> BTreeSet<NodeId> {
+    fn answering_peers(&self) -> BTreeSet<NodeId> {
         let peers: Vec<NodeId> = self.membership.with_peers(|peers| peers.present().collect());
         let answers =
             |peer: &NodeId| self.context.links.get(*peer).is_none_or(|link| link.may_move_sessions());
         peers.into_iter().filter(answers).collect()
     }
 
-    pub(crate) fn raise_flush_marker_for(&self, peers: BTreeSet<NodeId>, terms: Terms, done: Done) {
+    fn raise_flush_marker_for(&self, peers: BTreeSet<NodeId>, terms: Terms, done: Done) {
         let refused = self.flush_markers.lock().raise(peers, terms, done);
         if let Some(done) = refused {
             done(false);

@@ -40,6 +40,8 @@ struct FlushMarker {
     asked: BTreeSet<NodeId>,
     /// The position still to be received from each peer that has answered.
     awaited: BTreeMap<NodeId, Taken>,
+    /// Peers that are waited for even when they are gone, since their adopters or disks may have their spools.
+    required: BTreeSet<NodeId>,
     terms: Terms,
     done: Done,
 }
@@ -66,15 +68,34 @@ impl FlushMarkers {
     /// Adds a flush marker for these peers. Returns `None` on success, or the callback if there are too many
     /// patient markers.
     pub(crate) fn raise(&mut self, peers: BTreeSet<NodeId>, terms: Terms, done: Done) -> Option<Done> {
-        let flush_markers = if terms.is_patient { &mut self.patient } else { &mut self.waiting };
-        if terms.is_patient && PATIENT_MAX <= flush_markers.len() {
+        if terms.is_patient && PATIENT_MAX <= self.patient.len() {
             return Some(done);
         }
-        self.serial += 1;
-        let (asked, awaited) = (BTreeSet::new(), BTreeMap::new());
-        let flush_marker = FlushMarker { was_asked: false, unasked: peers, asked, awaited, terms, done };
-        flush_markers.insert(self.serial, flush_marker);
+        self.raise_requiring(peers, BTreeSet::new(), terms, done);
         None
+    }
+
+    /// Adds a flush marker that also waits for each `required` peer, until it answers or is [released](Self::release).
+    pub(crate) fn raise_requiring(
+        &mut self,
+        mut peers: BTreeSet<NodeId>,
+        required: BTreeSet<NodeId>,
+        terms: Terms,
+        done: Done,
+    ) {
+        let flush_markers = if terms.is_patient { &mut self.patient } else { &mut self.waiting };
+        self.serial += 1;
+        peers.extend(&required);
+        let (asked, awaited) = (BTreeSet::new(), BTreeMap::new());
+        let flush_marker =
+            FlushMarker { was_asked: false, unasked: peers, asked, awaited, required, terms, done };
+        flush_markers.insert(self.serial, flush_marker);
+    }
+
+    /// Requires a peer no longer. With `is_over`, the markers are complete without it.
+    pub(crate) fn release(&mut self, peer: NodeId, is_over: bool) {
+        self.all().for_each(|flush_marker| _ = flush_marker.required.remove(&peer));
+        if is_over { self.on_gone(peer) } else { self.on_down(peer) }
     }
 
     /// Returns the peers that can be asked now, each with the marker's number, and records them as asked.
@@ -145,12 +166,11 @@ impl FlushMarkers {
         }
     }
 
-    /// Stops waiting for a peer whose incarnation has ended.
+    /// Stops waiting for a peer whose incarnation has ended, unless it is required.
     pub(crate) fn on_gone(&mut self, peer: NodeId) {
-        for flush_marker in self.all() {
+        self.on_down(peer);
+        for flush_marker in self.all().filter(|it| !it.required.contains(&peer)) {
             flush_marker.unasked.remove(&peer);
-            flush_marker.asked.remove(&peer);
-            flush_marker.awaited.remove(&peer);
         }
     }
 
@@ -175,7 +195,9 @@ impl FlushMarkers {
             flush_marker.awaited.retain(|peer, through| !has_come(*peer, *through));
             let is_answered =
                 flush_marker.was_asked && flush_marker.asked.is_empty() && flush_marker.awaited.is_empty();
-            let is_awaited = |peer: &NodeId| flush_marker.terms.is_patient || is_expected(*peer);
+            let is_awaited = |peer: &NodeId| {
+                flush_marker.terms.is_patient || flush_marker.required.contains(peer) || is_expected(*peer)
+            };
             let is_up = is_answered && !flush_marker.unasked.iter().any(is_awaited);
             is_up || flush_marker.terms.deadline <= now
         };
@@ -280,6 +302,23 @@ mod tests {
         check(&mut flush_markers, now, &[], &end, None);
         assert!(flush_markers.ask(true, &BTreeMap::new()).is_empty());
         check(&mut flush_markers, now, &[], &end, Some(false));
+    }
+
+    #[test]
+    fn flush_marker_waits_for_a_required_peer_that_is_gone_until_it_is_released() {
+        for is_adopted in [false, true] {
+            let (mut flush_markers, now, end) = (FlushMarkers::default(), clock::now(), End::default());
+            let ended = Arc::clone(&end);
+            let done: Done = Box::new(move |is_complete| *ended.lock() = Some(is_complete));
+            let terms =
+                Terms { position: POSITION, is_patient: false, deadline: now + Duration::from_secs(1) };
+            flush_markers.raise_requiring(BTreeSet::new(), BTreeSet::from([node(1)]), terms, done);
+            ask(&mut flush_markers, &[1]);
+            flush_markers.on_gone(node(1));
+            check(&mut flush_markers, now, &[], &end, None);
+            flush_markers.release(node(1), is_adopted);
+            check(&mut flush_markers, now, &[], &end, Some(is_adopted));
+        }
     }
 
     #[test]

@@ -16,6 +16,7 @@ use crate::feature::Feature;
 use crate::link::Link;
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
+use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::session_registry::driver::RegistryDriver;
 
 /// Keeps a client's publishes in order when it reconnects at another node.
@@ -139,7 +140,7 @@ impl PublishOrder {
         let number = self.newest.fetch_add(1, Ordering::AcqRel) + 1;
         let links: Vec<_> = self.context.links.all();
         let links: Vec<(NodeId, LinkProgress)> =
-            links.iter().filter_map(|link| Some((link.peer, progress(link)?))).collect();
+            links.iter().filter_map(|link| Some((link.peer, progress(&self.context, link)?))).collect();
         self.change(|publishers| publishers.add_checkpoint(number, links));
         number
     }
@@ -147,7 +148,7 @@ impl PublishOrder {
     fn look_at_publishers(&self) {
         let awaited = self.publishers.lock().awaited_peers().into_iter();
         let links = awaited
-            .map(|peer| (peer, self.context.links.get(peer).and_then(|link| progress(&link))))
+            .map(|peer| (peer, self.context.links.get(peer).and_then(|link| progress(&self.context, &link))))
             .collect();
         let Progress { done, ended } = self.change(|publishers| publishers.look(now(), &links));
         self.forget_ended(ended);
@@ -180,11 +181,16 @@ impl Feature for PublishOrder {
     }
 }
 
-/// The link's send and acknowledgement positions; `None` if nothing can be sent to the peer now.
-fn progress(link: &Link) -> Option<LinkProgress> {
-    if !link.session_sender.is_open() {
-        return None;
-    }
-    let (last, received) = link.queue.read(|queue| (queue.last(), queue.received()));
+/// The link's send and acknowledgement positions; `None` if nothing for the peer is worth waiting for.
+///
+/// A spooled message for an awaited peer counts only when that peer or its adopter has stored it. An adopter takes the
+/// spools of different nodes in any order.
+fn progress(context: &Context, link: &Link) -> Option<LinkProgress> {
+    let (last, received, oldest) =
+        link.queue.read(|queue| (queue.last(), queue.received(), queue.spool.oldest()));
+    let stored = oldest
+        .filter(|(_, since)| now() < *since + WAIT_MAX && context.awaited.lock().contains(link.peer))
+        .map(|(number, _)| number - 1);
+    let received = link.session_sender.is_open().then_some(received).into_iter().chain(stored).min()?;
     Some(LinkProgress { numbering: link.numbering(), last, received })
 }

@@ -94,7 +94,6 @@ impl Awaited {
     }
 
     fn has_come(&self, link: Option<LinkProgress>) -> bool {
-        // A peer that has lost its link is not waited for.
         let Some(link) = link.filter(|link| link.numbering == self.numbering) else { return true };
         self.through <= link.received
     }
@@ -228,7 +227,7 @@ impl Publishers {
     }
 
     /// Advances the checkpoints. `links` has the progress of each of [`Publishers::awaited_peers`], or `None`
-    /// for a peer without a link.
+    /// for a peer that is not waited for.
     pub(crate) fn look(&mut self, now: Instant, links: &BTreeMap<NodeId, Option<LinkProgress>>) -> Progress {
         while let Some(first) = self.checkpoints.front_mut() {
             first.awaited.retain(|peer, awaited| links.get(peer).is_none_or(|link| !awaited.has_come(*link)));

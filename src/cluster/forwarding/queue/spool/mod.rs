@@ -505,6 +505,11 @@ impl Spool {
         newest.filter(|position| position.incarnation == self.incarnation).map_or(0, |position| position.seq)
     }
 
+    /// The number of the oldest entry, and the time at which it was appended.
+    pub(crate) fn oldest(&self) -> Option<(u64, Instant)> {
+        self.entries.front().map(|entry| (entry.number, entry.since))
+    }
+
     /// The number of the first entry not known to be sent on the current connection.
     pub(super) fn first_unsent(&self) -> Option<u64> {
         let sent = if self.is_open { self.sent } else { 0 };

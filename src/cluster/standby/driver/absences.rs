@@ -1,0 +1,106 @@
+//! Keeps the table of awaited peers: notes which are heard, and finds out when an absent one has nothing left to give.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_runtime::{debug, warn};
+use parking_lot::Mutex;
+
+use super::questions::Questions;
+use super::replicas::Life;
+use crate::context::Context;
+use crate::membership::driver::MembershipDriver;
+use crate::membership::peers::PeerState;
+use crate::standby::frame::{Answer, Question};
+use crate::takeover::driver::TakeoverDriver;
+
+/// Pause between two searches for the replicas of the peers that are gone.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The driver of the awaited peers.
+pub(super) struct Absences {
+    pub(super) context: Arc<Context>,
+    pub(super) membership: Arc<MembershipDriver>,
+    pub(super) takeover: Arc<TakeoverDriver>,
+    pub(super) questions: Arc<Questions>,
+    /// The last tick at which sessions were being fetched.
+    pub(super) fetched_at: Mutex<Option<Instant>>,
+}
+
+impl Absences {
+    pub(super) fn on_tick(&self, now: Instant) {
+        if self.takeover.is_fetching_sessions() {
+            *self.fetched_at.lock() = Some(now);
+        }
+        if seeded_bugs::has(Bug::AbsentPeerSkipped) {
+            return;
+        }
+        let linked = self.context.links.peers_with_sessions();
+        let heard: Vec<Life> = self.membership.with_peers(|peers| {
+            let known = linked.into_iter().filter_map(|id| Some((id, peers.get(id)?)));
+            known
+                .filter(|(_, it)| self.questions.is_heard(now, it))
+                .map(|(id, it)| (id, it.incarnation))
+                .collect()
+        });
+        let overdue = self.context.awaited.lock().on_tick(now, &heard);
+        for peer in overdue {
+            warn!(
+                peer = self.context.name_of(peer),
+                "a peer is neither heard nor adopted: clients move without waiting for it, and its messages may come late"
+            );
+            self.takeover.on_peer_released(peer, false);
+        }
+    }
+
+    /// Releases the peers that are gone and of which no reachable node has a replica. Runs until it is dropped.
+    pub(super) async fn run(&self) {
+        loop {
+            tokio::time::sleep(PAUSE).await;
+            let absent = self.context.awaited.lock().absent();
+            for owner in absent {
+                if self.is_gone(owner) && self.is_nowhere(owner).await && self.is_gone(owner) {
+                    self.release(owner, self.state(owner) != Some(PeerState::Down));
+                }
+            }
+        }
+    }
+
+    /// Stops waiting for an incarnation. With `is_over`, none of its messages is on its way.
+    pub(super) fn release(&self, owner: Life, is_over: bool) {
+        let was_awaited = self.context.awaited.lock().release(owner);
+        if was_awaited {
+            debug!(peer = self.context.name_of(owner.0), is_over, "an absent peer is no longer awaited");
+            self.takeover.on_peer_released(owner.0, is_over);
+        }
+    }
+
+    /// Whether no peer has been absent and no session has been fetched within this time.
+    pub(super) fn is_quiet(&self, now: Instant, time: Duration) -> bool {
+        let fetched_at = *self.fetched_at.lock();
+        fetched_at.is_none_or(|at| at + time <= now) && !self.context.awaited.lock().had_absence(now, time)
+    }
+
+    /// Whether so many running peers are silent that an owner and all its standbys may be among them.
+    pub(super) fn may_hide_a_session(&self) -> bool {
+        let (mut silent, audience) = (self.membership.running_peers(), self.questions.audience());
+        silent.retain(|peer| !audience.contains(peer) && self.context.awaited.lock().contains(*peer));
+        self.context.settings.copies.max(2) <= silent.len()
+    }
+
+    fn state(&self, (owner, _): Life) -> Option<PeerState> {
+        self.membership.with_peers(|peers| peers.get(owner).map(|it| it.state()))
+    }
+
+    /// A node that is starting again is not gone: it is about to send the spools on its disk.
+    fn is_gone(&self, owner: Life) -> bool {
+        self.state(owner).is_none_or(PeerState::is_gone)
+    }
+
+    async fn is_nowhere(&self, (owner, life): Life) -> bool {
+        let (nodes, patience) = (self.questions.audience(), self.context.settings.forward_timeout);
+        let answers = self.questions.ask(&nodes, &Question::Standing(owner, life), patience).await;
+        answers.iter().all(|(_, answer)| matches!(answer, Some(Answer::No | Answer::Adopted(_))))
+    }
+}

@@ -1,0 +1,111 @@
+//! The peers for which moves of sessions and publishers wait in a flock with copies. Sans-io.
+//!
+//! A peer is awaited while it is heard. It is *absent* once it falls silent, and stays awaited until its sessions and
+//! spools are known to be at an adopter or nowhere, for [`WAIT_MAX`] at most.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use crate::node_id::NodeId;
+
+/// Longest time for which a node waits for a peer instead of going on without its state.
+pub const WAIT_MAX: Duration = Duration::from_secs(30);
+/// Most time that one tick adds to an absence, so that a pause of this node uses up no wait.
+const TICK_MAX: Duration = Duration::from_millis(200);
+
+/// The awaited peers of one node.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AwaitedPeers {
+    peers: BTreeMap<NodeId, Awaited>,
+    ticked_at: Option<Instant>,
+    /// The last tick at which a peer was absent.
+    absence_at: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Awaited {
+    /// The incarnation that was heard last.
+    life: u64,
+    /// `None` while the peer is heard.
+    absent_for: Option<Duration>,
+}
+
+impl AwaitedPeers {
+    /// Takes the incarnations that are heard now. Returns the peers that have been absent for too long, and forgets them.
+    pub(crate) fn on_tick(&mut self, now: Instant, heard: &[(NodeId, u64)]) -> Vec<NodeId> {
+        let step = now.saturating_duration_since(self.ticked_at.replace(now).unwrap_or(now)).min(TICK_MAX);
+        for awaited in self.peers.values_mut() {
+            *awaited.absent_for.get_or_insert_default() += step;
+        }
+        self.peers.extend(heard.iter().map(|&(peer, life)| (peer, Awaited { life, absent_for: None })));
+        if heard.len() < self.peers.len() {
+            self.absence_at = Some(now);
+        }
+        self.peers.extract_if(.., |_, it| Some(WAIT_MAX) <= it.absent_for).map(|(peer, _)| peer).collect()
+    }
+
+    /// Stops waiting for an incarnation, unless a later one has been heard. Returns true if it was awaited.
+    pub(crate) fn release(&mut self, (peer, life): (NodeId, u64)) -> bool {
+        self.peers.get(&peer).is_some_and(|it| it.life <= life) && self.peers.remove(&peer).is_some()
+    }
+
+    pub(crate) fn contains(&self, peer: NodeId) -> bool {
+        self.peers.contains_key(&peer)
+    }
+
+    pub(crate) fn is_heard(&self, peer: NodeId) -> bool {
+        self.peers.get(&peer).is_some_and(|it| it.absent_for.is_none())
+    }
+
+    pub(crate) fn all(&self) -> BTreeSet<NodeId> {
+        self.peers.keys().copied().collect()
+    }
+
+    /// The incarnations that are awaited and silent.
+    pub(crate) fn absent(&self) -> Vec<(NodeId, u64)> {
+        self.peers
+            .iter()
+            .filter(|(_, it)| it.absent_for.is_some())
+            .map(|(peer, it)| (*peer, it.life))
+            .collect()
+    }
+
+    /// Whether any peer has been absent within this time.
+    pub(crate) fn had_absence(&self, now: Instant, within: Duration) -> bool {
+        self.absence_at.is_some_and(|at| now < at + within)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use flockmq_runtime::net::clock;
+
+    use super::*;
+
+    const PEER: NodeId = NodeId::new(1);
+
+    #[test]
+    fn absence_is_counted_in_ticks_up_to_the_limit() {
+        let (mut peers, mut now) = (AwaitedPeers::default(), clock::now());
+        peers.on_tick(now, &[(PEER, 5)]);
+        assert!(peers.is_heard(PEER) && !peers.had_absence(now, WAIT_MAX));
+        // The first tick follows a long pause of this node.
+        now += 10 * WAIT_MAX;
+        for _ in 1..WAIT_MAX.as_millis() / TICK_MAX.as_millis() {
+            assert!(peers.on_tick(now, &[]).is_empty());
+            assert_eq!(peers.absent(), [(PEER, 5)]);
+            now += TICK_MAX;
+        }
+        assert_eq!(peers.on_tick(now, &[]), [PEER]);
+        assert!(!peers.contains(PEER) && peers.had_absence(now, TICK_MAX));
+    }
+
+    #[test]
+    fn adoption_of_an_earlier_incarnation_ends_no_wait() {
+        let (mut peers, now) = (AwaitedPeers::default(), clock::now());
+        peers.on_tick(now, &[(PEER, 5)]);
+        peers.on_tick(now, &[]);
+        assert!(!peers.release((PEER, 4)) && peers.contains(PEER));
+        assert!(peers.release((PEER, 5)) && !peers.contains(PEER));
+    }
+}

@@ -1,0 +1,73 @@
+//! The cases in which a claim waits beyond its timeout.
+
+use std::time::{Duration, Instant};
+
+use super::{Claim, Phase, Stage};
+use crate::node_id::NodeId;
+use crate::takeover::awaited::{AwaitedPeers, WAIT_MAX};
+
+/// Time after which a prolonged claim is judged again.
+const STEP: Duration = Duration::from_millis(100);
+
+impl Claim {
+    /// Postpones a timeout that would let the client in without its session or its tail. A silent peer's answer is
+    /// not awaited, because its standby can say whether it has the session.
+    pub(in crate::takeover) fn prolong(&mut self, now: Instant, awaited: &AwaitedPeers) {
+        if now < self.deadline || WAIT_MAX <= self.prolonged {
+            return;
+        }
+        let is_waiting = match self.phase {
+            Phase::Asking => self.waiter.is_some() && self.waiting.iter().any(|peer| awaited.is_heard(*peer)),
+            Phase::Installing | Phase::AwaitingTail => {
+                self.arrivals.iter().any(|(peer, it)| it.stage != Stage::Closed && awaited.contains(*peer))
+            }
+            Phase::Settled => false,
+        };
+        if is_waiting {
+            (self.deadline, self.prolonged) = (now + STEP, self.prolonged + STEP);
+        }
+    }
+
+    /// Whether this peer has begun to send a session.
+    pub(in crate::takeover) fn arrives_from(&self, peer: NodeId) -> bool {
+        self.arrivals.contains_key(&peer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use flockmq_mqtt::session::{ClientId, Snapshot};
+    use flockmq_runtime::net::clock;
+
+    use super::*;
+    use crate::stamp::Stamp;
+    use crate::takeover::claim::Arrival;
+
+    const PEER: NodeId = NodeId::new(1);
+
+    /// The time by which a claim that waits for the peer is prolonged.
+    fn prolongation(phase: Phase, has_client: bool, awaited: &AwaitedPeers) -> Duration {
+        let (began, epoch) = (clock::now(), Stamp { time: 1, node: PEER });
+        let mut claim = Claim::new(ClientId::parse("device", 64).unwrap(), epoch, began);
+        (claim.phase, claim.waiter) = (phase, has_client.then_some(1));
+        claim.waiting.insert(PEER);
+        let arrival = Arrival { epoch, snapshot: Snapshot::default(), bytes: 0, stage: Stage::AwaitingTail };
+        claim.arrivals.insert(PEER, arrival);
+        (0..1_000).for_each(|_| claim.prolong(claim.deadline, awaited));
+        claim.deadline - began
+    }
+
+    #[test]
+    fn claim_waits_for_the_answer_of_a_heard_peer_and_the_tail_of_an_awaited_one() {
+        let mut awaited = AwaitedPeers::default();
+        let cases = [(Phase::Asking, true), (Phase::Asking, false), (Phase::AwaitingTail, false)];
+        let all = |awaited: &AwaitedPeers| {
+            cases.map(|(phase, has_client)| prolongation(phase, has_client, awaited))
+        };
+        assert_eq!(all(&awaited), [Duration::ZERO; 3]);
+        awaited.on_tick(clock::now(), &[(PEER, 1)]);
+        assert_eq!(all(&awaited), [WAIT_MAX, Duration::ZERO, WAIT_MAX]);
+        awaited.on_tick(clock::now(), &[]);
+        assert_eq!(all(&awaited), [Duration::ZERO, Duration::ZERO, WAIT_MAX]);
+    }
+}

@@ -1,0 +1,84 @@
+//! With copies, a client waits or is refused while a node that has its session or its messages is out of reach.
+
+use crate::network::{Network, Traffic};
+use crate::standbys::{collect, publish, sleeper, start, wait_copies};
+use crate::support::flock::Flock;
+use crate::support::mqtt::{Client, Options, Version};
+use crate::support::node::Node;
+use crate::support::{PATIENCE, wait_for};
+
+const SERVER_UNAVAILABLE: u8 = 0x88;
+
+/// Connects again after each refusal.
+#[track_caller]
+fn admitted(node: &Node, options: &Options) -> Client {
+    wait_for("the client is accepted", PATIENCE, || Client::try_connect(node.mqtt(), options).ok())
+}
+
+/// Both nodes spool for the dead one, and its adopter takes their spools in any order.
+fn check_publisher_that_moves(mut flock: Flock, options: &Options) {
+    wait_copies(&flock, 0..3, 2);
+    let sleeper = sleeper(&flock, 0);
+    flock.wait_route("post/#", &["node1"]);
+    flock.nodes[0].kill();
+    for (number, node) in [1, 2, 1].into_iter().enumerate() {
+        let mut publisher = admitted(&flock.nodes[node], options);
+        publisher.publish("post/valve", number.to_string().as_bytes(), 2);
+        publisher.disconnect();
+    }
+    assert_eq!(collect(&flock, 1, &sleeper), [0, 1, 2]);
+}
+
+#[test]
+fn publisher_that_moves_while_the_subscribers_node_is_dead_keeps_its_order() {
+    check_publisher_that_moves(start(3, 2, false), &Options::new(Version::V5, "controller").persistent());
+}
+
+#[test]
+fn clean_publisher_waits_until_the_adopter_has_its_spooled_messages() {
+    check_publisher_that_moves(start(3, 2, false), &Options::new(Version::V5, "controller"));
+}
+
+/// The paused node is never declared down, so nobody adopts its session.
+#[test]
+fn client_is_refused_while_a_standby_reports_its_session_at_a_silent_node() {
+    let flock = Flock::start_with(2, |node, spec| {
+        spec.cluster_lines.push_str("dead_after = \"10m\"\nsession_timeout = \"300ms\"\n");
+        if node == 1 {
+            spec.listener_lines.push_str("connect_timeout = \"3s\"\n");
+        }
+    });
+    wait_copies(&flock, 0..2, 2);
+    let sleeper = sleeper(&flock, 0);
+    publish(&flock, 0, 0..10);
+    flock.nodes[0].pause();
+    assert_eq!(Client::refusal(flock.nodes[1].mqtt(), &sleeper), Some(SERVER_UNAVAILABLE));
+    admitted(&flock.nodes[1], &Options::new(Version::V5, "stranger")).disconnect();
+    flock.nodes[0].resume();
+    flock.wait_converged(2);
+    admitted(&flock.nodes[0], &sleeper).die();
+    assert_eq!(collect(&flock, 0, &sleeper), Vec::from_iter(0..10));
+}
+
+/// The third node hears the owner, so nobody adopts it.
+#[test]
+fn client_is_refused_at_a_node_that_has_no_link_to_its_session() {
+    let Some(network) = Network::new(3) else { return };
+    let flock = Flock::start_with(3, |node, spec| {
+        network.place(node, spec);
+        if node == 0 {
+            spec.listener_lines.push_str("connect_timeout = \"3s\"\n");
+        }
+    });
+    wait_copies(&flock, 0..3, 2);
+    let sleeper = sleeper(&flock, 2);
+    publish(&flock, 1, 0..10);
+    network.cut(Traffic::Tcp, &[0], &[2]);
+    flock.wait_state(0, "node3", &["suspect"]);
+    assert_eq!(Client::refusal(flock.nodes[0].mqtt(), &sleeper), Some(SERVER_UNAVAILABLE));
+    publish(&flock, 1, 10..20);
+    network.heal();
+    flock.wait_converged(3);
+    admitted(&flock.nodes[1], &sleeper).die();
+    assert_eq!(collect(&flock, 1, &sleeper), Vec::from_iter(0..20));
+}

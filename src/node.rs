@@ -23,6 +23,7 @@ use std::io::{BufRead, Write};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub use bridges::probe_bridge;
@@ -60,6 +61,9 @@ const DRAINED_LINGER: Duration = Duration::from_secs(2);
 const RETURN_MAX: Duration = Duration::from_millis(1_500);
 /// Time that a stopping node waits for its links and tasks.
 const STOP_GRACE: Duration = Duration::from_secs(5);
+
+/// The restarts of this process's node because it was sealed. Each incarnation has new metrics, which begin with this.
+static SEALED_RESTARTS: AtomicU64 = AtomicU64::new(0);
 
 /// A running node.
 pub struct Node {
@@ -115,7 +119,7 @@ impl Node {
         self.leave.cancelled().await;
     }
 
-    /// Waits until the node must restart to rejoin its cluster, because it was forgotten or another process
+    /// Waits until the node must restart to rejoin its cluster, because it was forgotten or sealed, or another process
     /// has its identity.
     pub async fn renewal(&self) -> Renewal {
         match &self.cluster {
@@ -196,7 +200,11 @@ impl Node {
         info!("stopping: clients");
         // Handle the packets already received. The timeout keeps a client that never stops sending from
         // delaying shutdown.
-        _ = tokio::time::timeout(LAST_PACKETS_WAIT_MAX, self.broker.clients().all_last_packets()).await;
+        if self.cluster.as_ref().is_some_and(|cluster| cluster.standby().is_superseded()) {
+            SEALED_RESTARTS.fetch_add(1, Ordering::Relaxed);
+        } else {
+            _ = tokio::time::timeout(LAST_PACKETS_WAIT_MAX, self.broker.clients().all_last_packets()).await;
+        }
         // Delayed messages would be published by this node too, if it were the first to start again.
         if let Some(cluster) = self.cluster.as_ref().filter(|it| 0 < it.standby().status().delayed) {
             cluster.standby().stay_for_adoption();
@@ -341,7 +349,9 @@ pub fn all_metrics() -> Metrics {
     let metrics = Metrics::new();
     flockmq_storage::StorageMetrics::new(&metrics);
     flockmq_cluster::ClusterMetrics::new(&metrics);
-    flockmq_cluster::CopiesMetrics::new(&metrics);
+    flockmq_cluster::CopiesMetrics::new(&metrics)
+        .sealed_restarts
+        .inc_by(SEALED_RESTARTS.load(Ordering::Relaxed));
     flockmq_cluster::RaftMetrics::new(&metrics);
     flockmq_broker::BrokerMetrics::new(&metrics);
     flockmq_server::ServerMetrics::new(&metrics);

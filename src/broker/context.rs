@@ -1,6 +1,7 @@
 //! The handles that every feature of the broker needs: metrics, cluster and store. Knows no feature.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use flockmq_cluster::{self as cluster, Cluster, NodeId, RaftDriver, Stamp};
@@ -24,6 +25,8 @@ pub(super) struct Context {
     /// The events that bridges want. Clients reach the queue through `metrics`, which saves each a pointer.
     pub(super) events: Arc<EventQueue>,
     pub(super) backup_watch: Arc<BackupWatch>,
+    /// The ticket of the last [`Context::note_unrepeatable`].
+    unrepeatable: Arc<AtomicU64>,
     /// `None` on a node that stands alone.
     pub(super) cluster: Option<Arc<Cluster>>,
     /// The store of what must outlive the process, on a disk or at standbys; `None` if there is neither.
@@ -40,6 +43,7 @@ impl Context {
             counters: Arc::new(BrokerMetrics::new(&metrics)),
             events: Arc::clone(metrics.extension::<Arc<EventQueue>>()),
             backup_watch: Arc::default(),
+            unrepeatable: Arc::default(),
             metrics,
             cluster,
             store,
@@ -75,6 +79,26 @@ impl Context {
     /// Returns the ticket that acknowledgements of the current transaction must wait for.
     pub(super) fn ticket(&self) -> Ticket {
         self.store.as_ref().map_or(Ticket::default(), |store| store.ticket())
+    }
+
+    /// Notes that this node cannot settle with an adopter that lacks the current transaction.
+    pub(super) fn note_unrepeatable(&self) {
+        self.unrepeatable.fetch_max(self.ticket().number(), Ordering::AcqRel);
+    }
+
+    pub(super) fn has_unrepeatable_after(&self, batch: u64) -> bool {
+        batch < self.unrepeatable.load(Ordering::Acquire)
+    }
+
+    /// Whether this node takes no input, because it may have been adopted during a pause.
+    pub(super) fn is_frozen(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| cluster.context().is_frozen())
+    }
+
+    pub(super) async fn thawed(&self) {
+        if let Some(cluster) = self.cluster.as_ref().filter(|_| self.is_frozen()) {
+            cluster.context().thawed().await;
+        }
     }
 
     /// Drops `held` once the current transaction is on disk.

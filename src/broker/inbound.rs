@@ -171,6 +171,10 @@ impl InboundBurst for PeerBurst<'_> {
         if self.is_sound(publication) {
             let publication = &self.receive(now, id, publication);
             self.broker.dispatcher.take_spooled_delivery(now, id, share, publication, &mut self.burst);
+            if publication.qos == flockmq_mqtt::message::Qos::ExactlyOnce {
+                // An adopter could give the message to another member.
+                self.broker.context.note_unrepeatable();
+            }
         }
         self.ticket = self.ticket.max(self.broker.context.ticket().number());
     }

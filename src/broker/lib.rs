@@ -269,6 +269,9 @@ impl Broker {
                 self.backpressure.resume(now, Bottleneck::Store, usize::MAX);
             }
         }
+        if self.is_frozen() {
+            return false;
+        }
         let _transaction = self.context.transaction();
         let in_doubt = self.wall_clock.doubted_before(now).is_some();
         let expired = self.retained.expire(now, in_doubt);
@@ -325,6 +328,12 @@ impl Broker {
     pub fn shutdown(&self, now: Instant) -> Vec<ClientId> {
         let _transaction = self.context.transaction();
         self.clients.start_stopping();
+        if self.context.cluster.as_ref().is_some_and(|cluster| cluster.standby().is_superseded()) {
+            for client in self.clients.all() {
+                self.lifecycle.close_superseded(now, &client, ReasonCode::ServerShuttingDown);
+            }
+            return Vec::new();
+        }
         // Workers go on until `Workers::stop`, to pass on the last events.
         let clients = self.clients.select(|_, client| !client.is_worker());
         let is_coming = |client: &&Arc<Client>| {
@@ -354,6 +363,17 @@ impl Broker {
         if let Some(cluster) = &self.context.cluster {
             cluster.caught_up().await;
         }
+    }
+
+    /// Whether nothing may be read from clients, because this node may have been adopted during a pause.
+    #[must_use]
+    pub fn is_frozen(&self) -> bool {
+        self.context.is_frozen()
+    }
+
+    /// Waits until this node is not frozen, or stops.
+    pub async fn thawed(&self) {
+        self.context.thawed().await;
     }
 
     /// Returns the reason why the store cannot be written, if any.

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::forwarding::peer_queue::QueueLimits;
 use super::forwarding::peer_queues::PeerQueues;
 use super::forwarding::spool_store::SpoolStore;
+use super::freeze::Freeze;
 use super::inbound::{Inbound, RaftHost};
 use super::link::endpoint::Endpoint;
 use super::link::table::{Connect, Links};
@@ -70,6 +71,7 @@ pub struct Context {
     pub(super) awaited: Mutex<AwaitedPeers>,
     /// The peers of this node's last run, if its readiness waits for them.
     pub(super) last_peers: OnceLock<BTreeSet<NodeId>>,
+    pub(super) freeze: Freeze,
     inbound: OnceLock<Arc<dyn Inbound>>,
     /// The hybrid logical clock, which orders local writes after all observed timestamps.
     stamps: StampClock,
@@ -110,6 +112,7 @@ impl Context {
             is_supplying: AtomicBool::new(false),
             awaited: Mutex::default(),
             last_peers: OnceLock::new(),
+            freeze: Freeze::new(),
             inbound: OnceLock::new(),
             message_seq: AtomicU64::new(0),
             warned_at: Mutex::default(),
@@ -161,6 +164,17 @@ impl Context {
     /// Whether the startup wait for retained messages has timed out.
     pub(super) fn is_join_over(&self) -> bool {
         Some(JOIN_MAX) <= self.grace_age()
+    }
+
+    /// Whether this node may have been adopted during a pause, and must take no input until it knows.
+    #[must_use]
+    pub fn is_frozen(&self) -> bool {
+        self.freeze.is_frozen()
+    }
+
+    /// Waits until this node is not frozen, or stops.
+    pub async fn thawed(&self) {
+        self.stop.run_until_cancelled(self.freeze.thawed()).await;
     }
 
     /// The broker, once the cluster has started.

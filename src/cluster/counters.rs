@@ -74,6 +74,10 @@ flockmq_runtime::metrics! {
         refused: Counter = "replicas_refused", "Replicas dropped because of sessions.max_copy_bytes";
         adoptions: Counter = "adoptions", "Nodes whose sessions this node has adopted";
         adopted_sessions: Counter = "adopted_sessions", "Sessions that this node has adopted";
+        seals: Counter = "seals", "Silent nodes that this node has sealed in order to adopt them";
+        pauses: Counter = "own_pauses", "Pauses of this node after which it could have been adopted";
+        given_up: Counter = "sessions_given_up", "Sessions that had moved to other nodes during a pause of this one";
+        sealed_restarts: Counter = "sealed_restarts", "Restarts within this process because the node was sealed";
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Instant;
 use super::frame::feature_bits::FEATURES;
 use super::frame::{FrameError, Kinds};
 use super::intake::Intake;
+use super::link::endpoint::Connection;
 use super::link::handshake::{Hello, StreamKind};
 use super::link::{Link, LinkError};
 use super::node_id::NodeId;
@@ -52,6 +53,9 @@ pub(super) trait Feature: Send + Sync {
 
     /// A peer has proven itself on a new connection of any kind.
     fn on_handshake(&self, _peer: NodeId) {}
+
+    /// Takes the connection of a peer that has sealed this node, if this feature answers it.
+    fn on_settlement(&self, _connection: &mut Option<Connection>) {}
 
     /// The control connection that this node dialed is up.
     fn on_control_up(&self, _peer: NodeId) {}

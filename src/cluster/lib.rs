@@ -20,6 +20,7 @@ mod events;
 mod feature;
 pub mod forwarding;
 pub mod frame;
+mod freeze;
 mod hash;
 mod health;
 mod inbound;
@@ -508,6 +509,10 @@ impl Cluster {
     /// by gossip, waits for acknowledgements, and stops. With standbys, first waits until no session depends on this
     /// node for a copy.
     pub async fn leave(&self, grace: Duration) {
+        if self.standby.is_superseded() {
+            self.context.stop.cancel();
+            return self.gossip.stop().await;
+        }
         if let Some(raft) = &self.raft {
             raft.leave().await;
         }

@@ -62,6 +62,10 @@ pub enum Bug {
     StaleReplica,
     /// An adoption leaves out the messages that the standby has on its disk.
     SpilledCopyLost,
+    /// An owner releases batches that no other node has confirmed, and nobody seals it.
+    LoneRelease,
+    /// A sealed owner keeps the sessions that clients have used elsewhere.
+    MovedSessionKept,
     /// Moves of sessions and publishers do not wait for a silent peer or its adoption.
     AbsentPeerSkipped,
     /// A starting node does not wait for the peers of its last run.
@@ -81,7 +85,7 @@ pub enum Bug {
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 35] = [
+pub const BUGS: [(Bug, &str); 37] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -109,6 +113,8 @@ pub const BUGS: [(Bug, &str); 35] = [
     (Bug::StaleAdopter, "stale_adopter"),
     (Bug::StaleReplica, "stale_replica"),
     (Bug::SpilledCopyLost, "spilled_copy_lost"),
+    (Bug::LoneRelease, "lone_release"),
+    (Bug::MovedSessionKept, "moved_session_kept"),
     (Bug::AbsentPeerSkipped, "absent_peer_skipped"),
     (Bug::LoneStart, "lone_start"),
     (Bug::ZoneIgnored, "zone_ignored"),

@@ -237,6 +237,9 @@ impl Conversation {
             let is_working = self.has_backlog && is_reading;
             let wants = if is_working { Wants { bytes: false, turn: true, ..wants } } else { wants };
             let input = self.connection.next(wants).await;
+            if self.shared.broker.is_frozen() {
+                Box::pin(self.shared.broker.thawed()).await;
+            }
             match input {
                 Input::Readable => {
                     let (mut burst, read, must_wait) = self.read_burst();
@@ -276,7 +279,10 @@ impl Conversation {
         let input = tokio::select! {
             input = self.connection.next(Wants { bytes: false, ..wants }) => input,
             () = self.connection.hung_up() => return Err(self.on_hung_up().await),
-            () = tokio::time::sleep_until(until.into()) => return self.in_burst(Self::release),
+            () = tokio::time::sleep_until(until.into()) => {
+                self.shared.broker.thawed().await;
+                return self.in_burst(Self::release);
+            }
         };
         match input {
             Input::Writable => self.on_writable(is_reading),

@@ -57,9 +57,14 @@ impl Uncopied {
         is_first
     }
 
+    /// The first ticket that the standbys have not confirmed.
+    fn first(&self) -> Option<u64> {
+        self.closed.front().map(|(first, _)| *first).or(self.since)
+    }
+
     /// The last ticket that need not wait for the standbys.
     pub(super) fn copied_through(&self, committed: u64) -> u64 {
-        let first = self.closed.front().map(|(first, _)| *first).or(self.since);
+        let first = self.first();
         let barrier = self.barrier.filter(|(commit, _)| committed < *commit);
         first.map_or(u64::MAX, |first| first - 1).min(barrier.map_or(u64::MAX, |(_, last)| last))
     }
@@ -76,6 +81,15 @@ impl Store {
     #[must_use]
     pub fn is_replicated(&self) -> bool {
         self.life.get().is_some()
+    }
+
+    /// Whether the disk is failing, and the standbys have everything from before its failure.
+    #[must_use]
+    pub fn is_failing_but_copied(&self) -> bool {
+        self.is_failing() && {
+            let open = self.open.lock();
+            open.uncopied.first().is_none_or(|first| open.failed_at < first)
+        }
     }
 
     pub(super) fn tell_entries(&self) {
@@ -164,6 +178,22 @@ impl Log for Store {
         }
         self.tell_entries();
     }
+
+    fn request_batch(&self) -> u64 {
+        let ticket = {
+            let open = &mut *self.open.lock();
+            if self.is_logging() {
+                open.uncopied.open_batch(open.ticket);
+            }
+            open.ticket
+        };
+        self.tell_entries();
+        ticket
+    }
+
+    fn on_superseded(&self, through: u64) {
+        self.set_coverage(&mut self.open.lock(), Some(through));
+    }
 }
 
 impl Write {
@@ -247,6 +277,16 @@ mod tests {
         assert!(store.turns.try_write().is_some());
         let _transaction = store.turn();
         assert!(store.turns.try_write().is_none());
+    }
+
+    #[test]
+    fn requested_batch_is_later_than_every_closed_one() {
+        let store = logging_store();
+        store.push(Write::Ended { session: 1 });
+        let (earlier, _) = store.take_batch().unwrap();
+        let requested = store.request_batch();
+        let (number, entries) = store.take_batch().unwrap();
+        assert!(earlier < requested && requested <= number && entries.is_empty());
     }
 
     #[test]

@@ -110,6 +110,8 @@ pub(super) struct Open {
     pub(super) is_closed: bool,
     /// The error of the last commit, if it failed.
     obstacle: Option<String>,
+    /// The ticket that was open when the commits began to fail.
+    pub(super) failed_at: u64,
     shortage: Option<Room>,
 }
 
@@ -482,9 +484,11 @@ impl Store {
 
     /// Records a failed commit and runs the callbacks that want to know of failures.
     pub(super) fn on_refusal(&self, error: &EngineError) {
-        self.is_failing.store(true, Ordering::Relaxed);
         let (calls, impatient) = {
             let mut open = self.open.lock();
+            if !self.is_failing.swap(true, Ordering::Relaxed) {
+                open.failed_at = open.ticket;
+            }
             open.obstacle = Some(error.to_string());
             (std::mem::take(&mut open.curious), std::mem::take(&mut open.impatient))
         };

@@ -181,6 +181,7 @@ impl AdminPublisher {
     /// Waits until the links to peers have room for the message: the same backpressure as for a client's
     /// message.
     pub async fn room_for(&self, announcement: &Announcement) {
+        self.context.thawed().await;
         let Announcement { topic, qos, retain, .. } = announcement;
         let rewritten = self.topics.look_up_rewrite(None, topic.as_ref()).ok().flatten();
         let topic = rewritten.as_ref().unwrap_or(topic).as_ref();

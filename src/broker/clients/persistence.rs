@@ -169,6 +169,14 @@ impl ClientState {
         self.kept.as_ref().is_some_and(|kept| kept.session.is_some())
     }
 
+    /// Whether the session has changed after this batch of the log, or an answer to its client still waits for a peer.
+    pub(crate) fn is_ahead_of(&self, batch: u64) -> bool {
+        let awaits_peer = |kept: &Kept| self.outbox.is_held() && !kept.durability_wait.is_kept();
+        self.kept
+            .as_deref()
+            .is_some_and(|kept| batch < kept.latest.max(kept.awaited).number() || awaits_peer(kept))
+    }
+
     /// Returns the store and the session's number in it.
     pub(crate) fn stored(&self) -> Option<(&Arc<Store>, u64)> {
         let kept = self.kept.as_ref()?;

@@ -63,6 +63,8 @@ pub(crate) struct ClientState {
     pub(crate) clean_since: Option<Box<Stamp>>,
     /// The session began while a node was unreachable, and no older session has been merged into it since.
     pub(crate) may_lack_history: bool,
+    /// The session was adopted, and its owner takes it back. No client may use it meanwhile.
+    pub(crate) is_reserved: bool,
     /// The session is on its way from or to another node.
     pub(crate) moving: Option<Box<Moving>>,
     /// Ids of messages whose duplicates are still expected after a move.
@@ -140,6 +142,7 @@ impl ClientState {
             epoch: Stamp { time: 0, node: NodeId::new(0) },
             clean_since: None,
             may_lack_history: false,
+            is_reserved: false,
             moving: None,
             expected: None,
             replays: None,

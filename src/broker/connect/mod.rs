@@ -33,7 +33,8 @@ pub enum NotYet {
     NotTheirs,
     /// The client has another connection whose last packets are not handled: see [`Clients::last_packets`].
     Unheard,
-    /// The node has begun to stop since the client was admitted. Peers may be adopting its sessions.
+    /// The node has begun to stop since the client was admitted. Peers may be adopting its sessions. Also the answer for an
+    /// adopted session that goes back to its owner.
     Stopping,
     /// The node runs in Raft mode and has no lease.
     NoLease,
@@ -320,6 +321,9 @@ impl Connector {
         let taken = client.with_state(|state| {
             if !state.is_here() {
                 return Ok((Err(state.generation), None, None));
+            }
+            if state.is_reserved {
+                return Err(if has_claimed { NotYet::Stopping } else { NotYet::OnItsWay });
             }
             if !has_claimed && !state.is_at_rest() {
                 return Err(NotYet::OnItsWay);

@@ -66,6 +66,10 @@ impl SpoolStore for DiskSpool {
         self.context.store.as_ref().is_some_and(|store| store.is_failing())
     }
 
+    fn is_failing_but_copied(&self) -> bool {
+        self.context.store.as_ref().is_some_and(|store| store.is_failing_but_copied())
+    }
+
     fn is_full(&self) -> bool {
         self.context.store.as_ref().is_some_and(|store| store.is_full())
     }

@@ -211,6 +211,7 @@ impl DelayedMessages {
                 // Push under the lock: the message may be due at once, and its removal must be written after
                 // it.
                 store.push(Write::Delayed { serial, due, later });
+                self.context.note_unrepeatable();
             }
             kept
         });
@@ -303,6 +304,7 @@ impl DelayedMessages {
             );
             if let Some(store) = &self.context.store {
                 forget_when_kept(Arc::clone(store), burst.links().take_durability_wait(), place);
+                self.context.note_unrepeatable();
             }
         }
         from.is_none() && self.queue.lock().is_due(now)
@@ -410,6 +412,12 @@ impl DelayedMessages {
                 self.forget_delayed(*place);
             }
         });
+    }
+
+    /// Drops all messages, because an adopter has them.
+    pub(crate) fn give_up(&self) {
+        let places: Vec<DueKey> = self.queue.lock().waiting.keys().copied().collect();
+        self.give_back(&places);
     }
 
     /// Drops the messages due by `until`, which an earlier incarnation of this node has published. Returns

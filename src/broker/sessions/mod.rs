@@ -280,6 +280,13 @@ impl Lifecycle {
         self.wills.replicate(now, client.id());
     }
 
+    /// Closes a connection without its Will. The peers have taken this node for dead, and dealt with the Will.
+    pub(super) fn close_superseded(&self, now: Instant, client: &Client, reason: ReasonCode) {
+        if client.with_state(|state| state.detach(now, Closing::Ended, Some(reason))).is_some() {
+            self.context.metrics.connections.dec();
+        }
+    }
+
     /// Records that the session is about to expire, unless its client has reconnected.
     fn note_expired(&self, now: Instant, client: &Client, generation: Generation) {
         let subscriptions = client.with_state(|state| {

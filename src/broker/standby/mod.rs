@@ -8,8 +8,10 @@ use std::time::Instant;
 
 use flockmq_cluster::{Filler, NodeId, Sessions as _, Stamp, StandbyHost, adopted_epoch};
 use flockmq_mqtt::message::{Message, MessageId};
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{ClientId, QueueStore, ReadCopy, Snapshot};
 use flockmq_mqtt::session_log::{Later, Log, SessionCopy};
+use flockmq_runtime::debug;
 use flockmq_runtime::metrics::DropReason;
 use flockmq_storage::Write;
 use parking_lot::Mutex;
@@ -99,6 +101,7 @@ impl StandbyHost for Standby {
 
     fn begin_adoption(&self, owner: NodeId, through: u64, delayed: Vec<(Instant, Later)>) -> u64 {
         let _transaction = self.context.transaction();
+        self.takeover.end_reservation(owner);
         self.takeover.inheritance().forget(owner);
         let adoption = Adoption {
             through,
@@ -185,6 +188,36 @@ impl StandbyHost for Standby {
         self.takeover.epoch_of(client).is_some_and(|epoch| self.takeover.inheritance().has(client, epoch))
     }
 
+    fn reserve_unused(&self, owner: NodeId) -> Vec<ClientId> {
+        self.takeover.reserve_unused(owner)
+    }
+
+    fn is_reserved(&self, client: &ClientId) -> bool {
+        self.clients.find(client).is_some_and(|client| client.state.lock().is_reserved)
+    }
+
+    fn end_reservation(&self, owner: NodeId) {
+        self.takeover.end_reservation(owner);
+    }
+
+    fn keep_delayed(&self, owner: NodeId) {
+        self.adoption(owner).inspect(|adoption| adoption.delayed.lock().clear());
+    }
+
+    fn give_up(&self, now: Instant, through: u64, moved: &BTreeSet<ClientId>) -> bool {
+        let mut clients: Vec<Arc<Client>> = moved.iter().filter_map(|id| self.clients.find(id)).collect();
+        clients.retain(|_| !seeded_bugs::has(Bug::MovedSessionKept));
+        let ahead = clients.iter().find(|client| client.state.lock().is_ahead_of(through));
+        if ahead.is_some() || self.context.has_unrepeatable_after(through) {
+            debug!(client = ahead.map(|it| it.id().as_str()), through, "the adopter lacks work of this node");
+            return false;
+        }
+        clients.iter().for_each(|client| self.takeover.give_up(now, client));
+        let _transaction = self.context.transaction();
+        self.delayed.give_up();
+        true
+    }
+
     fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {
         self.takeover.inheritance().set_owner_alive(owner, is_alive);
         if is_alive {
@@ -202,6 +235,7 @@ impl StandbyHost for Standby {
 
     fn end_adoption(&self, now: Instant, owner: NodeId, is_superseded: bool) -> Vec<(ClientId, Stamp)> {
         let _adoption = self.adoptions.lock().remove(&owner);
+        self.takeover.end_reservation(owner);
         let mut sessions = self.takeover.inheritance().forget(owner);
         if is_superseded {
             sessions.drain(..).for_each(|(client, epoch)| self.takeover.end_unused(now, &client, epoch));

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use flockmq_cluster::{Sessions as _, Stamp};
+use flockmq_cluster::{NodeId, Sessions as _, Stamp};
+use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::message::{MessageId, Tag};
 use flockmq_mqtt::session::{ClientId, Place, Snapshot};
 use flockmq_runtime::metrics::DropReason;
@@ -156,6 +157,38 @@ impl Takeover {
         self.lifecycle.end_duplicate(now, client, generation, &mut burst);
         burst.flush(&self.context);
         Some((epoch, snapshot))
+    }
+
+    /// Keeps clients from the owner's adopted sessions that none has used. Returns the others.
+    pub(crate) fn reserve_unused(&self, owner: NodeId) -> Vec<ClientId> {
+        let reserve = |id: &ClientId, epoch| {
+            self.clients.find(id).is_some_and(|client| {
+                let mut state = client.state.lock();
+                state.is_reserved = state.epoch == epoch
+                    && state.is_here()
+                    && state.moving.is_none()
+                    && !state.has_been_connected();
+                state.is_reserved
+            })
+        };
+        let sessions = self.inheritance.sessions(owner).into_iter();
+        let moved: Vec<ClientId> =
+            sessions.filter(|(id, epoch)| !reserve(id, *epoch)).map(|(id, _)| id).collect();
+        self.inheritance.note_moved(owner, &moved);
+        moved
+    }
+
+    pub(crate) fn end_reservation(&self, owner: NodeId) {
+        for client in self.inheritance.sessions(owner).iter().filter_map(|(id, _)| self.clients.find(id)) {
+            client.state.lock().is_reserved = false;
+        }
+    }
+
+    /// Drops a session that has gone on at an adopter, and closes its connection unread.
+    pub(crate) fn give_up(&self, now: Instant, client: &Arc<Client>) {
+        let _transaction = self.context.transaction();
+        self.lifecycle.close_superseded(now, client, ReasonCode::SessionTakenOver);
+        self.dissolve(now, client, ClientState::is_here);
     }
 
     /// Ends an adopted session that still has this epoch, because its owner runs and has not asked for it.

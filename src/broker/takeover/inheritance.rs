@@ -35,6 +35,21 @@ impl Inheritance {
         self.0.lock().values().any(|it| it.sessions.get(client).is_some_and(|(adopted, _)| *adopted == epoch))
     }
 
+    /// The owner's sessions, with their epochs at the adoption.
+    pub(super) fn sessions(&self, owner: NodeId) -> Vec<(ClientId, Stamp)> {
+        let all = self.0.lock();
+        let sessions = all.get(&owner).into_iter().flat_map(|it| &it.sessions);
+        sessions.map(|(client, (epoch, _))| (client.clone(), *epoch)).collect()
+    }
+
+    /// Notes that the owner gives these sessions up, so that none of them counts as unused again.
+    pub(super) fn note_moved(&self, owner: NodeId, clients: &[ClientId]) {
+        let mut all = self.0.lock();
+        let Some(inherited) = all.get_mut(&owner) else { return };
+        let no_epoch = Stamp { time: 0, node: owner };
+        inherited.sessions.extend(clients.iter().map(|client| (client.clone(), (no_epoch, Vec::new()))));
+    }
+
     pub(crate) fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {
         self.0.lock().entry(owner).or_default().is_owner_alive = is_alive;
     }

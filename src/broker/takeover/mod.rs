@@ -98,7 +98,8 @@ impl Sessions for Takeover {
             }
             let is_old =
                 request.epoch <= state.epoch && (request.joins || !seeded_bugs::has(Bug::OldClaimWins));
-            if is_old {
+            // A claim for a reserved session stays unanswered, and its client tries again.
+            if is_old || state.is_reserved && !request.joins {
                 return (TakeoverReply::Newer(state.epoch), false, None, state.generation);
             }
             let continues = !request.clean && state.session.is_persistent();

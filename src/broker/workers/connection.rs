@@ -94,6 +94,7 @@ impl WorkerSession for WorkerConnection {
     async fn send(&self, steps: Vec<ToBroker>) -> Result<(), SessionClosed> {
         let mut steps = steps.into_iter().peekable();
         loop {
+            self.context().thawed().await;
             self.duty()?;
             let mut burst = Burst::default();
             let taken = self.take_burst(&mut steps, &mut burst);

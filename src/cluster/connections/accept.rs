@@ -108,6 +108,13 @@ async fn run(connections: &Connections, stream: TcpStream, from: SocketAddr, str
         ConnectionKind::Stream(kind) => run_stream(connections, kind, connection).await,
         ConnectionKind::Renewal => connections.proofs.renew(connection).await,
         ConnectionKind::Gossip => gossip::run_accepted(connections, from, connection).await,
+        ConnectionKind::Settlement => {
+            let is_forgotten = connections
+                .membership
+                .refuses(connection.opened.peer.node, connection.opened.peer.incarnation);
+            let mut connection = (!is_forgotten).then_some(connection);
+            connections.features.iter().for_each(|feature| feature.on_settlement(&mut connection));
+        }
         ConnectionKind::Invitation => {
             let (context, Connection { opened, socket, .. }) = (&connections.context, connection);
             if let Err(error) = context.endpoint.invitations.serve(opened, socket, from, &context.tasks).await
@@ -132,7 +139,11 @@ async fn run_stream(connections: &Connections, kind: StreamKind, connection: Con
                 let mut writer = Writer::new(write_half, opened.sealer);
                 control::send_away(&opened.peer, &mut reader, &mut writer).await;
             }
-        } else if !connections.membership.is_forgotten() {
+        } else if !connections.membership.is_forgotten()
+            && !connections
+                .membership
+                .with_peers(|it| it.is_sealed(opened.peer.node, opened.peer.incarnation))
+        {
             connections.context.count_rejected("mesh_stale");
         }
         return;
@@ -147,9 +158,10 @@ async fn run_stream(connections: &Connections, kind: StreamKind, connection: Con
         }
     };
     let error = tokio::select! {
+        biased;
+        () = place.cancelled() => return,
         error = ended => error,
         error = lease.hold_accepted(&connections.context, &connections.proofs) => error,
-        () = place.cancelled() => return,
     };
     let error = dial::report(connections, &error);
     debug!(peer = connections.context.name_of(link.peer), ?kind, %error, "accepted link ended");

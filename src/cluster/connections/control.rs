@@ -397,8 +397,7 @@ async fn fill(
     timeout(connections.context.settings.dead_after, reader.fill())
         .await
         .map_err(|_| LinkError::Silent)??;
-    connections.membership.on_sign(link.peer);
-    Ok(())
+    connections.on_read(link.peer)
 }
 
 async fn send(

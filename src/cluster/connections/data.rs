@@ -108,7 +108,7 @@ async fn read_acks(
         tokio::select! {
             filled = reader.fill() => {
                 filled?;
-                connections.membership.on_sign(link.peer);
+                connections.on_read(link.peer)?;
             }
             () = tokio::time::sleep(patience) => {
                 let (is_greeted, still) = link.queue.read(|queue| (queue.is_connected(), queue.awaited()));
@@ -214,7 +214,7 @@ async fn read_publishes(
                 continue;
             }
         }
-        connections.membership.on_sign(intake.from.node);
+        connections.on_read(intake.from.node)?;
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::renewal::Lease;
 use super::{Connections, control, data};
 use crate::link::endpoint::{Connection, DialError};
-use crate::link::handshake::{Opened, StreamKind};
+use crate::link::handshake::{Hello, Opened, StreamKind};
 use crate::link::socket::Socket;
 use crate::link::stream::{Reader, Writer};
 use crate::link::{HANDSHAKE_MAX, Link, LinkError};
@@ -118,6 +118,10 @@ async fn connect(
         return Err(DialError::Objection(objection));
     }
     if !connections.on_hello(&connection.opened.peer) {
+        let Hello { node, incarnation, .. } = connection.opened.peer;
+        if connections.membership.with_peers(|peers| peers.is_sealed(node, incarnation)) {
+            return Err(DialError::Objection("the peer was adopted, and has not settled with its adopter"));
+        }
         return Err(DialError::OlderLife);
     }
     link.agreed_on(connection.opened.version);
@@ -139,9 +143,10 @@ async fn run_connection(
         }
     };
     let error = tokio::select! {
+        biased;
+        () = life.cancelled() => return "the peer's incarnation ended".to_owned(),
         error = ended => error,
         error = lease.hold_dialed(&connections.context, address) => error,
-        () = life.cancelled() => return "the peer's incarnation ended".to_owned(),
     };
     report(connections, &error)
 }

@@ -20,8 +20,8 @@ use self::renewal::AcceptedProofs;
 use super::context::Context;
 use super::feature::{Feature, Features};
 use super::forwarding::driver::ForwardingDriver;
-use super::link::Link;
 use super::link::handshake::{Hello, StreamKind};
+use super::link::{Link, LinkError};
 use super::membership::driver::MembershipDriver;
 use super::membership::gossip::tunnel::Tunnel;
 use super::node_id::NodeId;
@@ -109,6 +109,14 @@ impl Connections {
             self.features.iter().for_each(|feature| feature.on_handshake(hello.node));
         }
         is_welcome
+    }
+
+    /// Handles a read from a peer. After an error the bytes must stay unread.
+    fn on_read(&self, peer: NodeId) -> Result<(), LinkError> {
+        if self.context.freeze.is_overdue() {
+            return Err(LinkError::Paused);
+        }
+        if self.membership.on_sign(peer) { Ok(()) } else { Err(LinkError::Sealed) }
     }
 
     /// Handles an established outgoing control stream. `claim` is the peer's digest of its own routes.

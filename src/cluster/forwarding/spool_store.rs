@@ -40,6 +40,11 @@ pub trait SpoolStore: Send + Sync {
     /// Whether the store is currently refusing all writes.
     fn is_failing(&self) -> bool;
 
+    /// Whether the store is failing, and the standbys have everything from before its failure.
+    fn is_failing_but_copied(&self) -> bool {
+        self.is_failing()
+    }
+
     /// Whether the store is so full that incoming spooled messages must wait at their senders.
     fn is_full(&self) -> bool;
 }

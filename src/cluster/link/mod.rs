@@ -63,6 +63,10 @@ pub(super) enum LinkError {
         "the peer has proven only a secret or certificate that this node no longer accepts: finish its rotation"
     )]
     Retired,
+    #[error("this node was paused")]
+    Paused,
+    #[error("the peer was adopted, and has not settled with its adopter")]
+    Sealed,
 }
 
 impl LinkError {
@@ -71,6 +75,7 @@ impl LinkError {
         match self {
             Self::Stream(StreamError::Record(RecordError)) => Some("mesh_record"),
             Self::Stream(_) | Self::Silent | Self::Outdated | Self::Cut | Self::Refused => None,
+            Self::Paused | Self::Sealed => None,
             Self::Frame(_) | Self::Misplaced(_) => Some("mesh_frame"),
             Self::Snapshot(_) => Some("mesh_snapshot"),
             Self::Retired => Some("mesh_retired"),

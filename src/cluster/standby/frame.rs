@@ -4,6 +4,7 @@ use bytes::Bytes;
 use flockmq_mqtt::log_position::LogPosition;
 use serde::{Deserialize, Serialize};
 
+pub use super::seal::Seal;
 use crate::frame::feature_bits::FEATURE_SESSIONS;
 use crate::frame::{
     CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, PIECE_BYTES_MAX, append, get, put, write,
@@ -13,6 +14,9 @@ use crate::stamp::Stamp;
 
 /// Feature bit: the node can be a standby, and passes spooled messages on to an adopter.
 pub(super) const FEATURE_STANDBY: u64 = 1 << 18;
+
+/// Feature bit: the node knows [`Question::Seal`], and settles when it is sealed.
+pub(super) const FEATURE_SEAL: u64 = 1 << 25;
 
 /// Feature bit: the node knows [`Question::Zone`].
 pub(super) const FEATURE_ZONE: u64 = 1 << 27;
@@ -27,7 +31,7 @@ pub(super) const WANTED_MAX: usize = 1 << 16;
 pub(super) const KINDS: &[Kinds] = &[
     Kinds::control(LOG..=ANSWER, "standby")
         .needing(FEATURE_SESSIONS)
-        .announced_by(FEATURE_STANDBY | FEATURE_ZONE),
+        .announced_by(FEATURE_STANDBY | FEATURE_ZONE | FEATURE_SEAL),
     Kinds::control(SHORTAGE..=SHORTAGE, "standby").needing(FEATURE_SESSIONS).announced_by(FEATURE_SHORTAGE),
 ];
 
@@ -147,6 +151,8 @@ pub enum Question {
     Copy(String),
     /// The sender's `node.zone`. It is sent first on each connection, and not answered.
     Zone(Option<String>),
+    /// Asks the receiver to keep a seal, and for the last batch that it has taken from the owner.
+    Seal(Seal),
 }
 
 /// The tail of a session that was moving to an adopted node.

@@ -54,6 +54,28 @@ pub trait StandbyHost: Send + Sync {
     /// Whether the client's session was adopted by this node, and has not been used since.
     fn is_unused(&self, client: &ClientId) -> bool;
 
+    /// Keeps clients from the adopted sessions that none has used, because the owner takes them back. Returns the others.
+    fn reserve_unused(&self, _owner: NodeId) -> Vec<ClientId> {
+        Vec::new()
+    }
+
+    /// Whether [`StandbyHost::reserve_unused`] keeps the client from its session.
+    fn is_reserved(&self, _client: &ClientId) -> bool {
+        false
+    }
+
+    /// Ends [`StandbyHost::reserve_unused`].
+    fn end_reservation(&self, _owner: NodeId) {}
+
+    /// Makes the owner's delayed messages this node's own for good.
+    fn keep_delayed(&self, _owner: NodeId) {}
+
+    /// Drops these sessions and all delayed messages, which an adopter has `through` this batch. Returns false and
+    /// drops nothing if later work would then be lost or repeated.
+    fn give_up(&self, _now: Instant, _through: u64, _moved: &BTreeSet<ClientId>) -> bool {
+        false
+    }
+
     /// Reports whether the adopted incarnation runs after all, with everything that its log had.
     fn set_owner_alive(&self, owner: NodeId, is_alive: bool);
 

@@ -8,6 +8,7 @@ mod host;
 mod location;
 mod origins;
 mod room;
+mod seal;
 mod streams;
 
 use flockmq_mqtt::log_position::LogPosition;

@@ -40,4 +40,12 @@ pub trait Log: Send + Sync {
 
     /// Notes that every replica that gets the next batch has everything acknowledged.
     fn on_covered(&self);
+
+    /// Makes a batch due even without entries. Returns a number that it reaches, and that no earlier batch does.
+    fn request_batch(&self) -> u64 {
+        0
+    }
+
+    /// Notes that the replica through this batch has everything acknowledged, and takes this node's place.
+    fn on_superseded(&self, _through: u64) {}
 }

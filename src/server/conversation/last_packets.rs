@@ -62,6 +62,7 @@ impl Conversation {
         self.takes_all = true;
         let mut left = if throttle.is_some() { LIMITED_LAST_BYTES_MAX } else { LAST_BYTES_MAX };
         let handled = loop {
+            self.shared.broker.thawed().await;
             match self.in_burst(|this, now, burst| this.handle_some(now, burst, &mut left)) {
                 Ok(true) => {
                     if self.may_have_questions() {

@@ -130,7 +130,7 @@ const ROWS: &[Folder] = &[
     // The ground on which every driver stands. It calls no driver.
     folder("feature", &[]),
     folder("intake", &["forwarding"]),
-    folder("context", &["standby", "takeover", "forwarding", "node_names"]),
+    folder("context", &["standby", "takeover", "forwarding", "node_names", "freeze"]),
     folder("inbound", &["standby", "takeover", "membership", "retained", "shared", "bans", "forwarding"]),
     folder("link", &["takeover", "forwarding", "routing"]),
     // The features' state machines, queues and frames.
@@ -156,6 +156,7 @@ const ROWS: &[Folder] = &[
     folder("rendezvous", &[]),
     folder("stamp", &[]),
     folder("hash", &[]),
+    folder("freeze", &[]),
     folder("node_names", &[]),
     folder("node_id", &[]),
 ];

@@ -56,6 +56,8 @@ pub(crate) enum ConnectionKind {
     Gossip,
     /// Fetches the settings for a new node, with the key of a token.
     Invitation,
+    /// Asks a sealed node to settle with its adopter.
+    Settlement,
 }
 
 impl From<StreamKind> for ConnectionKind {
@@ -424,6 +426,7 @@ fn preamble(kind: impl Into<ConnectionKind>, own: &Credentials) -> [u8; PREAMBLE
         ConnectionKind::Renewal => 3,
         ConnectionKind::Gossip => 4,
         ConnectionKind::Invitation => INVITATION,
+        ConnectionKind::Settlement => 6,
     };
     bytes[8..].copy_from_slice(&own.cluster_hash);
     bytes
@@ -453,6 +456,7 @@ fn check_preamble(
         3 => Ok((ConnectionKind::Renewal, version)),
         4 if own.is_in_tls => Ok((ConnectionKind::Gossip, version)),
         INVITATION => Ok((ConnectionKind::Invitation, version)),
+        6 => Ok((ConnectionKind::Settlement, version)),
         _ => Err(HandshakeError::Preamble),
     }
 }

@@ -5,7 +5,7 @@ pub(crate) mod lifecycle;
 mod readiness;
 pub(crate) mod twins;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
@@ -175,9 +175,22 @@ impl MembershipDriver {
         }
     }
 
-    /// Something arrived from the peer.
-    pub(crate) fn on_sign(&self, peer: NodeId) {
-        self.change_peers(|peers, events| peers.on_sign(now(), peer, events));
+    /// Something arrived from the peer. Returns false if the peer is sealed.
+    pub(crate) fn on_sign(&self, peer: NodeId) -> bool {
+        self.change_peers(|peers, events| {
+            peers.on_sign(now(), peer, events);
+            peers.get(peer).is_none_or(|it| !peers.is_sealed(peer, it.incarnation))
+        })
+    }
+
+    /// Sets the incarnations that get no link.
+    pub(crate) fn set_sealed(&self, sealed: BTreeMap<NodeId, u64>) {
+        self.state.lock().peers.set_sealed(sealed);
+    }
+
+    /// The sealed peers that have shown a sign of life since the last call.
+    pub(crate) fn take_sealed_signs(&self) -> BTreeSet<NodeId> {
+        self.state.lock().peers.take_sealed_signs()
     }
 
     fn on_bye(&self, peer: NodeId, incarnation: u64) {

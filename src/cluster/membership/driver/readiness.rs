@@ -121,7 +121,7 @@ impl MembershipDriver {
     }
 
     /// Requests a restart of the node. Only the first request is signalled and logged.
-    pub(super) fn start_anew(&self, renewal: Renewal) {
+    pub(crate) fn start_anew(&self, renewal: Renewal) {
         let is_first = self.renewal.send_if_modified(|known| known.replace(renewal).is_none());
         if is_first {
             error!(?renewal, "this node restarts to rejoin its cluster");

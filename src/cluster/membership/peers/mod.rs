@@ -116,6 +116,10 @@ pub(crate) struct Peers {
     /// Replaced or expired peers, with the stale incarnation and heartbeat that gossip still repeats.
     gone: BTreeMap<NodeId, (u64, u64)>,
     forgotten: Forgotten,
+    /// The sealed incarnation of each adopted node. It gets no link, and its signs of life do not count.
+    sealed: BTreeMap<NodeId, u64>,
+    /// The sealed peers that have shown a sign of life.
+    sealed_signs: BTreeSet<NodeId>,
     /// Each node's last ended incarnation that was in sync with this node.
     lived: BTreeMap<NodeId, Lived>,
     /// The first heartbeat seen from each earlier incarnation of a node that is not a peer yet.
@@ -141,6 +145,8 @@ impl Peers {
             returning: BTreeSet::new(),
             gone: BTreeMap::new(),
             forgotten: Forgotten::default(),
+            sealed: BTreeMap::new(),
+            sealed_signs: BTreeSet::new(),
             lived: BTreeMap::new(),
             overheard: BTreeMap::new(),
             is_over: false,
@@ -255,7 +261,7 @@ impl Peers {
     /// Handles a node that authenticated on an incoming or outgoing link.
     ///
     /// Returns false if the incarnation is older than the known one, is newer while the known one is still
-    /// running, or is forgotten, or if the table is full.
+    /// running, or is forgotten or sealed, or if the table is full.
     pub(crate) fn on_hello(
         &mut self,
         now: Instant,
@@ -273,7 +279,19 @@ impl Peers {
         }
         name.clone_into(&mut peer.name);
         self.on_sign(now, id, events);
-        true
+        !self.is_sealed(id, incarnation)
+    }
+
+    pub(crate) fn set_sealed(&mut self, sealed: BTreeMap<NodeId, u64>) {
+        self.sealed = sealed;
+    }
+
+    pub(crate) fn is_sealed(&self, id: NodeId, incarnation: u64) -> bool {
+        self.sealed.get(&id) == Some(&incarnation)
+    }
+
+    pub(crate) fn take_sealed_signs(&mut self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut self.sealed_signs)
     }
 
     /// Ensures that the peer is known with at least this incarnation. Returns false if it is refused.
@@ -318,6 +336,10 @@ impl Peers {
     /// Something arrived from the peer.
     pub(crate) fn on_sign(&mut self, now: Instant, id: NodeId, events: &mut Vec<PeerEvent>) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
+        if self.sealed.get(&id) == Some(&peer.incarnation) {
+            self.sealed_signs.insert(id);
+            return;
+        }
         peer.last_sign = now.max(peer.last_sign);
         peer.was_heard = true;
         if peer.is_down && !peer.has_left {

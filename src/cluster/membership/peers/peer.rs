@@ -158,6 +158,16 @@ impl Peer {
         matches!(self.state(), PeerState::Suspect | PeerState::Down)
     }
 
+    /// Whether its process is known to have ended: it has said goodbye, or nothing listens at its address.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_left || self.is_nobody_there && !self.link_up
+    }
+
+    /// Whether it has shown a sign of life within this time, on a link or by gossip.
+    pub(crate) fn is_heard_within(&self, now: Instant, time: Duration) -> bool {
+        self.was_heard && !self.state().is_gone() && now.saturating_duration_since(self.last_sign) < time
+    }
+
     /// Whether the peer is running and its routes are still worth waiting for.
     pub(super) fn is_awaited(&self, now: Instant) -> bool {
         let is_there = self.was_heard && !(self.is_nobody_there || self.is_down || self.has_left);

@@ -20,6 +20,7 @@ use super::questions::{Questions, Reply};
 use super::records::Records;
 use super::relay::{Relay, id_of};
 use super::replicas::{Life, Replicas};
+use super::sealer::{Sealer, Unsealed};
 use super::spreader::Spreader;
 use crate::context::Context;
 use crate::frame::feature_bits::FEATURE_DISK;
@@ -32,6 +33,7 @@ use crate::stamp::Stamp;
 use crate::standby::board::Adopted;
 use crate::standby::frame::{Answer, Question, Redirect};
 use crate::standby::origins::Origins;
+use crate::standby::seal::{Seal, SealStage};
 use crate::standby::{AdopterRank, StandbyHost};
 use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::driver::TakeoverDriver;
@@ -57,6 +59,7 @@ pub(super) struct Adopter {
     pub(super) replicas: Arc<Replicas>,
     pub(super) relay: Arc<Relay>,
     pub(super) records: Arc<Records>,
+    pub(super) sealer: Arc<Sealer>,
     pub(super) raft: Option<Arc<RaftDriver>>,
     /// Lock order: after the replicas.
     pub(super) state: Mutex<Adoptions>,
@@ -132,7 +135,7 @@ impl Adopter {
             peer.map_or((now(), false), |peer| (peer.last_sign, peer.state() == PeerState::Left))
         });
         let has_disk = self.context.links.get(owner.0).is_none_or(|link| link.has(FEATURE_DISK));
-        let is_chosen = self.vote(owner, has_disk).await;
+        let (is_chosen, seal) = self.vote_and_seal(owner, has_disk).await;
         let began = now();
         let announce = |replica: &Replica, seq| {
             let adoption = Adoption {
@@ -151,8 +154,12 @@ impl Adopter {
         };
         let taken = is_chosen.then(|| self.replicas.take(owner, announce)).flatten();
         self.state.lock().voting.remove(&owner);
-        let Some(((mut replica, seq), host)) = taken.zip(self.context.standby_host()) else { return };
+        let Some(((mut replica, seq), host)) = taken.zip(self.context.standby_host()) else {
+            return seal.into_iter().for_each(|seal| self.sealer.advance(seal.at(SealStage::Lifted)));
+        };
         let position = LogPosition { incarnation: owner.1, seq };
+        let advance_seal =
+            |stage| seal.into_iter().for_each(|it| self.sealer.advance(Seal { position, stage, ..it }));
         let sessions = replica.sessions();
         let Contents { delayed, spooled, spooled_through, taken } = replica.take_contents();
         info!(
@@ -190,15 +197,40 @@ impl Adopter {
             });
         }
         self.change(owner.0, |adoption| adoption.is_done = true);
+        // The owner must give up nothing for a replica that lacks messages.
+        advance_seal(if missing == 0 { SealStage::Adopted } else { SealStage::Lifted });
         self.raft.iter().for_each(|raft| raft.on_adopted(owner.0, owner.1));
         self.context.copies_counters.adoptions.inc();
         self.context.copies_counters.adopted_sessions.inc_by(sessions as u64);
         info!(owner = self.context.name_of(owner.0), sessions, took = ?now().saturating_duration_since(began), "sessions adopted");
         let sessions = self.stand_in(host, owner, position, began, || redirect(true)).await;
+        advance_seal(SealStage::Orphaned);
         if !sessions.is_empty() {
             let Self { context, membership, takeover, questions, .. } = self;
             Spreader { context, membership, takeover, questions }.spread(sessions).await;
         }
+    }
+
+    /// Returns whether this node is to adopt, and the seal if the owner needs one.
+    async fn vote_and_seal(&self, owner: Life, has_disk: bool) -> (bool, Option<Seal>) {
+        let began = now();
+        while self.vote(owner, has_disk).await {
+            match self.sealer.seal(owner, now().saturating_duration_since(began)).await {
+                Ok(seal) => return (true, seal),
+                Err(Unsealed::InDoubt) => sleep(VOTE_PAUSE).await,
+                Err(Unsealed::Behind) => {
+                    if self.context.may_warn() {
+                        let owner = self.context.name_of(owner.0);
+                        warn!(
+                            owner,
+                            "the replica of a silent node is behind: its adoption waits for its return"
+                        );
+                    }
+                    sleep(REMINDER_PAUSE).await;
+                }
+            }
+        }
+        (false, None)
     }
 
     /// Returns true once this node is the one to adopt, and false if nobody needs to any more.
@@ -592,7 +624,8 @@ impl Adopter {
     pub(super) fn find_copy(&self, client: &ClientId) -> Answer {
         let (owners, adopting, is_here) = self.copies_of(client);
         let is_awaited = |owner: &Life| !self.is_heard(*owner);
-        match adopting.is_some() || owners.iter().any(is_awaited) {
+        let is_reserved = self.context.standby_host().is_some_and(|host| host.is_reserved(client));
+        match is_reserved || adopting.is_some() || owners.iter().any(is_awaited) {
             true => Answer::Wait,
             false if is_here && self.has_unused(client) => Answer::Unused,
             false if is_here => Answer::Done,

@@ -18,6 +18,7 @@ use crate::link::Link;
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
 use crate::standby::frame::{Answer, FEATURE_STANDBY, Question};
+use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::driver::TakeoverDriver;
 
 /// Pause between two questions, and between two looks at the merges.
@@ -26,8 +27,6 @@ const PAUSE: Duration = Duration::from_millis(10);
 const REMINDER_PAUSE: Duration = Duration::from_millis(500);
 /// Longest wait for a node that does not answer.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
-/// Longest time for which one return holds messages back.
-const HOLD_MAX: Duration = Duration::from_secs(30);
 
 /// The owner's driver for its own return.
 pub(super) struct Comeback {
@@ -61,6 +60,15 @@ impl Comeback {
                 .with_peers(|peers| peers.get(link.peer).filter(|it| it.link_up).map(|it| it.last_sign));
             let heard_at = &mut link.state::<Mutex<Contact>>().lock().heard_at;
             *heard_at = heard_at.filter(|at| self.is_recent(now, *at)).map(|at| at.max(sign.unwrap_or(at)));
+        }
+    }
+
+    /// Notes that each peer without a link may have taken this node for dead, whatever its own clock says.
+    pub(super) fn forget_contacts(&self) {
+        for link in self.context.links.all() {
+            if !self.membership.with_peers(|peers| peers.get(link.peer).is_some_and(|it| it.link_up)) {
+                link.state::<Mutex<Contact>>().lock().heard_at = None;
+            }
         }
     }
 
@@ -98,7 +106,7 @@ impl Comeback {
     }
 
     async fn run(&self, peer: NodeId) {
-        let until = (now() + HOLD_MAX).into();
+        let until = (now() + WAIT_MAX).into();
         let adopter = timeout_at(until, self.find_adopter(peer)).await.unwrap_or(Some(peer));
         self.takeover.resume_fetches();
         let release = || self.context.standby_host().inspect(|host| host.stop_expecting_copies(now()));

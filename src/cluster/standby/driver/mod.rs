@@ -9,7 +9,10 @@ mod questions;
 mod records;
 mod relay;
 mod replicas;
+mod resumption;
+mod sealer;
 mod sender;
+mod settling;
 mod spreader;
 mod tails;
 
@@ -33,16 +36,19 @@ use self::records::Records;
 pub use self::records::Verdict;
 use self::relay::{MetAt, Relay};
 use self::replicas::{Life, Replicas};
+use self::resumption::Resumption;
+use self::sealer::Sealer;
 use self::sender::LogSender;
 use self::tails::Tails;
 use super::CopiesStatus;
-use super::frame::{Answer, FEATURE_STANDBY, FEATURE_ZONE, Progress, Question, StandbyFrame};
+use super::frame::{Answer, FEATURE_SEAL, FEATURE_STANDBY, FEATURE_ZONE, Progress, Question, StandbyFrame};
 use crate::context::{Context, Wakeup};
 use crate::feature::{ControlWriter, Feature};
 use crate::forwarding::driver::ForwardingDriver;
 use crate::forwarding::queue::spool::SpooledMessage;
 use crate::frame::feature_bits::{FEATURE_COPIED, FEATURE_DISK};
 use crate::frame::{ControlFrame, Kinds};
+use crate::link::endpoint::Connection;
 use crate::link::handshake::Hello;
 use crate::link::{Link, LinkError};
 use crate::membership::driver::MembershipDriver;
@@ -76,7 +82,9 @@ pub struct StandbyDriver {
     forwarding: Arc<ForwardingDriver>,
     wills: Arc<WillDriver>,
     questions: Arc<Questions>,
-    sender: LogSender,
+    sender: Arc<LogSender>,
+    sealer: Arc<Sealer>,
+    resumption: Arc<Resumption>,
     replicas: Arc<Replicas>,
     relay: Arc<Relay>,
     records: Arc<Records>,
@@ -111,6 +119,15 @@ impl StandbyDriver {
             let questions = Questions::new(context, membership, this.clone());
             let (replicas, records) = (Replicas::new(context), Records::new(context, gossip));
             let relay = Relay::new(context, membership, routing, forwarding, &questions);
+            let sender = Arc::new(LogSender::new(context, membership, address));
+            let sealer = Arc::new(Sealer {
+                context: Arc::clone(context),
+                membership: Arc::clone(membership),
+                questions: Arc::clone(&questions),
+                replicas: Arc::clone(&replicas),
+                sender: Arc::clone(&sender),
+                state: parking_lot::Mutex::default(),
+            });
             let adopter = Arc::new(Adopter {
                 context: Arc::clone(context),
                 membership: Arc::clone(membership),
@@ -120,6 +137,7 @@ impl StandbyDriver {
                 replicas: Arc::clone(&replicas),
                 relay: Arc::clone(&relay),
                 records: Arc::clone(&records),
+                sealer: Arc::clone(&sealer),
                 raft,
                 state: parking_lot::Mutex::default(),
             });
@@ -137,6 +155,14 @@ impl StandbyDriver {
                 questions: Arc::clone(&questions),
                 fetched_at: parking_lot::Mutex::default(),
             };
+            let resumption = Arc::new(Resumption {
+                context: Arc::clone(context),
+                membership: Arc::clone(membership),
+                sender: Arc::clone(&sender),
+                comeback: Arc::clone(&comeback),
+                is_superseded: AtomicBool::new(false),
+                state: parking_lot::Mutex::default(),
+            });
             let tails = Tails {
                 context: Arc::clone(context),
                 forwarding: Arc::clone(forwarding),
@@ -149,7 +175,9 @@ impl StandbyDriver {
                 forwarding: Arc::clone(forwarding),
                 wills: Arc::clone(wills),
                 questions,
-                sender: LogSender::new(context, membership, address),
+                sender,
+                sealer,
+                resumption,
                 replicas,
                 relay,
                 records,
@@ -177,6 +205,7 @@ impl StandbyDriver {
                 let is_idle = !is_used && self.context.settings.copies == 1;
                 tokio::time::sleep(if is_idle { self.context.settings.heartbeat_interval } else { TICK })
                     .await;
+                self.resumption.on_tick();
                 let now = now();
                 self.sender
                     .on_tick(now, self.adopter.raft.as_ref().is_some_and(|raft| raft.needs_standbys()));
@@ -184,6 +213,7 @@ impl StandbyDriver {
                     self.comeback.on_tick(now);
                     self.absences.on_tick(now);
                     self.adopter.on_tick();
+                    self.sealer.on_tick(now);
                     self.relay.on_tick(now);
                     self.replicas.on_tick(now, |owner| self.adopter.is_heard(owner));
                 }
@@ -193,6 +223,12 @@ impl StandbyDriver {
             tokio::join!(ticks, self.absences.run(), self.sender.run_fills(), self.sender.run_supplies())
         };
         self.context.stop.run_until_cancelled(all).await;
+    }
+
+    /// Whether this incarnation has left everything to its adopter. It must then stop as if it were killed.
+    #[must_use]
+    pub fn is_superseded(&self) -> bool {
+        self.resumption.is_superseded()
     }
 
     /// Restores the record of adopted nodes. Call before [`crate::Cluster::start`].
@@ -298,11 +334,14 @@ impl StandbyDriver {
         2 * self.context.settings.session_timeout
     }
 
-    /// Whether a session may be adopted twice, because two nodes are gone together or one has two adopters.
+    /// Whether a session may exist twice: two nodes are gone together, one has two adopters, or one has returned.
     #[must_use]
     pub fn expects_two_copies(&self) -> bool {
         if !self.is_used() {
             return false;
+        }
+        if self.sealer.is_handing_back() {
+            return true;
         }
         let (silent, mut adoptions) = (self.unadopted_peers(), self.relay.fresh_adoptions());
         // An adoption has merged by now, unless a node was already silent then.
@@ -562,6 +601,7 @@ impl Respondent for StandbyDriver {
             }
             Question::Redirected(owner) => reply(self.relay.end_redirect(owner)),
             Question::Zone(zone) => self.sender.on_zone(from, zone),
+            Question::Seal(seal) => reply(self.sealer.on_seal(seal)),
             Question::Load => {
                 reply(Answer::Sessions(self.context.metrics.sessions.get().try_into().unwrap_or_default()));
             }
@@ -590,6 +630,9 @@ impl Feature for StandbyDriver {
         let owner = (from.node, from.incarnation);
         match StandbyFrame::decode(kind, body)? {
             StandbyFrame::Log { stream, before, piece } => {
+                if !self.sealer.admits(link, from.incarnation, &piece) {
+                    return Err(LinkError::Sealed);
+                }
                 if self.replicas.on_piece(link, from, stream, before, piece)? {
                     link.wake_control();
                 }
@@ -618,6 +661,9 @@ impl Feature for StandbyDriver {
         if is_used && peer.features & FEATURE_ZONE != 0 {
             self.questions.tell(&[link.peer], &Question::Zone(self.context.settings.zone.clone()));
         }
+        if peer.features & FEATURE_SEAL != 0 {
+            self.sealer.on_connection(link.peer);
+        }
         Some(Box::new(StandbyWriter {
             driver: self,
             link,
@@ -627,6 +673,10 @@ impl Feature for StandbyDriver {
             told_cut: None,
             is_dismissed: false,
         }))
+    }
+
+    fn on_settlement(&self, connection: &mut Option<Connection>) {
+        connection.take().into_iter().for_each(|connection| self.resumption.on_call(connection));
     }
 
     fn on_handshake(&self, peer: NodeId) {
@@ -685,6 +735,11 @@ impl Drop for StandbyWriter<'_> {
     fn drop(&mut self) {
         self.driver.questions.set_open(self.link, false);
     }
+}
+
+/// The number of ticks in this time; at least two.
+fn ticks(time: Duration) -> u32 {
+    u32::try_from(time.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX).max(2)
 }
 
 fn spooled_entry(peer: NodeId, message: &SpooledMessage) -> Entry {

@@ -15,13 +15,14 @@ use flockmq_runtime::{info, warn};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{TICK, spooled_entry};
+use super::{spooled_entry, ticks};
 use crate::context::Context;
+use crate::frame::feature_bits::FEATURE_SESSIONS;
 use crate::frame::{ControlFrame, FrameError, PIECE_BYTES_MAX};
 use crate::link::Link;
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
-use crate::standby::frame::{FEATURE_STANDBY, Progress, Shortage};
+use crate::standby::frame::{FEATURE_SEAL, FEATURE_STANDBY, Progress, Shortage};
 use crate::standby::location::Location;
 use crate::standby::streams::{CopiesStatus, Patience, Settled, Streams};
 use crate::standby::{FillStep, Filler};
@@ -56,13 +57,13 @@ pub(super) struct LogSender {
     supply_progressed: Notify,
     /// The time since which copies are missing, and whether that has been logged.
     short_since: Mutex<Option<(Instant, bool)>>,
+    /// The latest sign of life from any peer, as of the last tick.
+    last_sign: Mutex<Option<Instant>>,
 }
 
 impl LogSender {
     pub(super) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>, address: &str) -> Self {
         let settings = &context.settings;
-        let ticks =
-            |time: Duration| u32::try_from(time.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX).max(2);
         let patience = Patience {
             silent_ticks: ticks(settings.forward_timeout),
             lost_ticks: ticks(settings.forward_timeout + settings.dead_after),
@@ -80,6 +81,7 @@ impl LogSender {
             progressed: Notify::new(),
             supply_progressed: Notify::new(),
             short_since: Mutex::default(),
+            last_sign: Mutex::default(),
         }
     }
 
@@ -140,16 +142,20 @@ impl LogSender {
         self.links.load().iter().filter(|_| !self.is_flushed()).for_each(|link| link.wake_control());
         let reachable = self.reachable(now);
         let locations = self.locations(&reachable);
-        let (standbys, has_changed) = self.drive(|streams| {
+        let last_sign = self.membership.with_peers(|peers| peers.iter().map(|(_, it)| it.last_sign).max());
+        let has_heard = std::mem::replace(&mut *self.last_sign.lock(), last_sign) != last_sign;
+        let sealers = self.possible_sealers();
+        let (standbys, needs_log, has_changed) = self.drive(|streams| {
             let was_complete = streams.is_complete();
             if !keeps_standbys {
                 streams.set_locations(locations);
                 streams.on_tick(now, &reachable);
+                streams.count_solitude(&sealers, has_heard);
             }
-            (streams.peers().collect::<Vec<_>>(), was_complete != streams.is_complete())
+            (streams.peers().collect::<Vec<_>>(), streams.needs_log(), was_complete != streams.is_complete())
         });
-        if log.is_logging() == standbys.is_empty() {
-            log.set_logging(!standbys.is_empty());
+        if log.is_logging() != needs_log {
+            log.set_logging(needs_log);
         }
         let links: Vec<Arc<Link>> =
             standbys.iter().filter_map(|peer| self.context.links.get(*peer)).collect();
@@ -158,6 +164,8 @@ impl LogSender {
             before.iter().for_each(|link| link.queue.is_standby.store(false, Ordering::Relaxed));
             links.iter().for_each(|link| link.queue.is_standby.store(true, Ordering::Relaxed));
             self.links.store(Arc::new(links));
+            // Even an idle owner must get ahead of a replica that it has given up.
+            log.request_batch();
             self.context.links.wake_control();
         }
         self.progressed.notify_one();
@@ -181,6 +189,41 @@ impl LogSender {
             }
         }
         reachable
+    }
+
+    /// The peers that may be running and could seal this node. There are none beside a peer that knows no seals.
+    fn possible_sealers(&self) -> Vec<(NodeId, u64)> {
+        let peers: Vec<(NodeId, u64, bool)> = self.membership.with_peers(|peers| {
+            let running = peers.iter().filter(|(_, peer)| !peer.has_ended());
+            running.map(|(id, peer)| (id, peer.incarnation, peer.state().is_gone())).collect()
+        });
+        let mut sealers = Vec::with_capacity(peers.len());
+        for (peer, life, is_gone) in peers {
+            let Some(link) = self.context.links.get(peer) else { continue };
+            if link.has(FEATURE_SEAL) && !seeded_bugs::has(Bug::LoneRelease) {
+                sealers.push((peer, life));
+            } else if !is_gone && link.has(FEATURE_SESSIONS) {
+                return Vec::new();
+            }
+        }
+        sealers
+    }
+
+    pub(super) fn is_alone(&self) -> bool {
+        self.streams.lock().is_alone()
+    }
+
+    pub(super) fn on_answer(&self) {
+        self.streams.lock().on_answer();
+    }
+
+    /// Sends a new batch. Returns a number for [`Self::has_released`].
+    pub(super) fn probe(&self) -> u64 {
+        self.log.get().map_or(0, |log| log.request_batch())
+    }
+
+    pub(super) fn has_released(&self, batch: u64) -> bool {
+        self.streams.lock().has_released(batch)
     }
 
     /// The locations of these peers and of this node.

@@ -1,6 +1,8 @@
 //! The owner's side: the choice of standbys, the batches on their way to each, and the watermark for
 //! acknowledgements.
 
+mod solitude;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -8,6 +10,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use self::solitude::Solitude;
 use super::frame::{Piece, Progress, Shortage, StandbyFrame, WANTED_MAX};
 use super::location::Location;
 use crate::hash::ring_position;
@@ -25,7 +28,7 @@ const FILL_WINDOW_BYTES: usize = 1 << 20;
 /// The limits of the streams. Times are counted in ticks, so that a pause of this node is not held against others.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Patience {
-    /// Ticks without progress after which acknowledgements stop waiting for a standby.
+    /// Ticks without progress after which another node's confirmations count in place of a standby's.
     pub(super) silent_ticks: u32,
     /// Ticks without progress after which the standby is replaced.
     pub(super) lost_ticks: u32,
@@ -91,9 +94,14 @@ pub(super) struct Streams {
     last_stream: u64,
     last_batch: u64,
     released: u64,
+    /// The last batch that any peer has confirmed.
+    confirmed: u64,
+    solitude: Solitude,
     is_covered: bool,
-    /// A standby has been removed or has fallen silent since the last [`Streams::settle`].
+    /// A standby has been removed or has fallen silent since the last release.
     has_lost: bool,
+    /// A replica has come to lack queued messages since the last [`Streams::settle`].
+    has_gaps: bool,
     /// Every node that should be a standby is a full one.
     is_complete: bool,
     /// This node is leaving, so nothing is acknowledged without its standbys.
@@ -148,8 +156,11 @@ impl Streams {
             last_stream: 0,
             last_batch: 0,
             released: 0,
+            confirmed: 0,
+            solitude: Solitude::new(patience.lost_ticks.saturating_sub(patience.silent_ticks).max(2)),
             is_covered: false,
             has_lost: false,
+            has_gaps: false,
             is_complete: false,
             is_final: false,
             needs_fill: false,
@@ -206,25 +217,67 @@ impl Streams {
         self.is_complete =
             wanted.iter().all(|(peer, _)| self.streams.get(peer).is_some_and(|it| self.is_current(it)));
         let is_spare = |peer: &NodeId, stream: &Stream| {
-            wanted.iter().all(|(wanted, _)| wanted != peer) && (self.is_complete || !stream.is_full)
+            wanted.iter().all(|(wanted, _)| wanted != peer)
+                && (self.is_complete || !(stream.is_full || stream.is_silent))
         };
         let spare: Vec<NodeId> =
             self.streams.iter().filter(|(peer, it)| is_spare(peer, it)).map(|it| *it.0).collect();
-        spare.into_iter().for_each(|peer| self.remove(peer));
+        for peer in spare {
+            if self.is_silent(peer) {
+                self.shunned.insert(peer, now + SILENT_PAUSE);
+            }
+            self.remove(peer);
+        }
+    }
+
+    /// Counts a tick towards going on alone. `running` are the peers that could seal this node, with their incarnations,
+    /// and `has_heard` tells whether any peer has shown a sign of life since the last tick.
+    pub(super) fn count_solitude(&mut self, running: &[(NodeId, u64)], has_heard: bool) {
+        let may_be_sealed = running.iter().any(|peer| self.is_willing(peer) || self.has(peer.0));
+        let has_standby = self.streams.values().any(|it| 0 < it.confirmed && !it.is_silent);
+        self.solitude.on_tick(may_be_sealed, has_heard, has_standby);
+    }
+
+    /// Notes that a peer has answered without a confirmation, as one does that has sealed this node.
+    pub(super) fn on_answer(&mut self) {
+        self.solitude.on_answer();
+    }
+
+    /// Whether batches are released that no peer has confirmed.
+    pub(super) fn is_alone(&self) -> bool {
+        self.solitude.is_alone()
+    }
+
+    /// Whether entries must be collected, so that acknowledgements wait for them.
+    pub(super) fn needs_log(&self) -> bool {
+        !self.streams.is_empty() || !self.is_alone()
+    }
+
+    /// Whether anything in this batch or a later one may have been acknowledged.
+    pub(super) fn has_released(&self, batch: u64) -> bool {
+        batch <= self.released || self.is_alone()
+    }
+
+    fn is_willing(&self, peer: &(NodeId, u64)) -> bool {
+        !self.retiring.contains(peer) && !self.refused.contains_key(&peer.0)
+    }
+
+    fn is_silent(&self, peer: NodeId) -> bool {
+        self.streams.get(&peer).is_some_and(|stream| stream.is_silent)
     }
 
     /// Chooses among the willing nodes: those that answer, then those with room, then by zone, then by host, then the
     /// next on the ring.
     fn choose(&self, reachable: &[(NodeId, u64)]) -> Vec<(NodeId, u64)> {
-        let is_willing =
-            |it: &(NodeId, u64)| !self.retiring.contains(it) && !self.refused.contains_key(&it.0);
-        let mut willing: Vec<(NodeId, u64)> = reachable.iter().copied().filter(is_willing).collect();
+        let mut willing: Vec<(NodeId, u64)> =
+            reachable.iter().copied().filter(|it| self.is_willing(it)).collect();
         let own = ring_position(self.me);
         let mut chosen: Vec<(NodeId, u64)> = Vec::new();
         while chosen.len() + 1 < self.copies {
             let rank = |&(peer, _): &(NodeId, u64)| {
                 let holders = || chosen.iter().map(|(holder, _)| *holder);
                 (
+                    self.is_silent(peer),
                     self.shunned.contains_key(&peer),
                     // Nothing is gained by replacing one node without room by another.
                     self.cramped.get(&peer).map(|_| !self.streams.get(&peer).is_some_and(|it| it.is_full)),
@@ -316,6 +369,8 @@ impl Streams {
             stream.bytes -= batch.bytes.len();
             stream.next = stream.next.0.checked_sub(1).map_or((0, 0), |index| (index, stream.next.1));
             (stream.confirmed, stream.idle_ticks, stream.is_silent) = (batch.number, 0, false);
+            self.confirmed = self.confirmed.max(batch.number);
+            self.solitude.on_confirmed();
         }
         stream.is_full |= progress.is_full;
     }
@@ -326,7 +381,7 @@ impl Streams {
             |it: &&mut Stream| (it.life, it.id, self.life) == (life, shortage.stream, shortage.life);
         let Some(stream) = self.streams.get_mut(&peer).filter(is_meant) else { return };
         stream.is_cut = shortage.is_cut;
-        self.has_lost |= shortage.is_cut;
+        self.has_gaps |= shortage.is_cut;
         if !shortage.is_cut {
             self.cramped.remove(&peer);
         } else if !self.is_supplying() {
@@ -339,7 +394,7 @@ impl Streams {
     pub(super) fn request_supply(&mut self, sessions: impl IntoIterator<Item = u64>) {
         for session in sessions {
             self.unsupplied.insert(session);
-            (self.supplied_through, self.has_lost) = (u64::MAX, true);
+            (self.supplied_through, self.has_gaps) = (u64::MAX, true);
         }
     }
 
@@ -367,10 +422,14 @@ impl Streams {
 
     /// Returns what the changes since the last call mean for the log.
     pub(super) fn settle(&mut self) -> Settled {
-        let is_uncovered = std::mem::take(&mut self.has_lost) && std::mem::take(&mut self.is_covered);
         let awaited = self.streams.values().filter(|stream| !stream.is_silent || self.is_final);
         let through = awaited.map(|stream| self.through(stream)).min().unwrap_or(self.last_batch);
+        let through = if self.is_alone() { through } else { through.min(self.confirmed) };
         let released = (self.released < through).then_some(through);
+        // A lost standby has everything acknowledged until the next release.
+        let is_passed = (released.is_some() || !self.needs_log()) && std::mem::take(&mut self.has_lost);
+        let is_uncovered =
+            (std::mem::take(&mut self.has_gaps) || is_passed) && std::mem::take(&mut self.is_covered);
         self.released = self.released.max(through);
         let is_covered =
             !self.is_covered && !self.streams.is_empty() && self.streams.values().all(|it| self.covers(it));

@@ -32,6 +32,7 @@ impl Owner {
     fn tick(&mut self) -> Settled {
         let reachable = Vec::from_iter(self.peers.iter().map(|peer| (*peer, LIFE)));
         self.streams.on_tick(self.now, &reachable);
+        self.streams.count_solitude(&reachable, true);
         self.streams.settle()
     }
 
@@ -101,13 +102,57 @@ fn new_connection_gets_the_unconfirmed_batches_again() {
 #[test]
 fn silent_standby_ends_the_coverage_until_it_has_caught_up() {
     let mut owner = Owner::new(2);
+    owner.peers.truncate(1);
     (0..2).for_each(|_| owner.push(1));
-    assert_eq!([owner.tick(), owner.tick()], [Settled::default(); 2]);
+    assert_eq!([(); 4].map(|()| owner.tick()), [Settled::default(); 4]);
     assert_eq!(owner.tick(), Settled { is_uncovered: true, is_covered: false, released: Some(3) });
     assert!(!owner.confirm(0, 2).is_covered, "it lacks an acknowledged batch");
     assert_eq!((owner.streams.status().present, owner.streams.status().standbys[0].state), (1, "behind"));
     assert!(owner.confirm(0, 3).is_covered);
     assert_eq!(owner.streams.status().present, 2);
+}
+
+#[test]
+fn next_node_confirms_in_place_of_a_silent_standby_while_it_fills() {
+    let mut owner = Owner::new(2);
+    owner.push(1);
+    (0..PATIENCE.silent_ticks).for_each(|_| assert_eq!(owner.tick(), Settled::default()));
+    assert_eq!(owner.standbys(), [0, 1]);
+    owner.push(1);
+    let settled = owner.report(1, Progress { through: 3, ..Progress::default() });
+    assert_eq!(settled, Settled { is_uncovered: true, is_covered: false, released: Some(3) });
+    owner.confirm(1, 3);
+    (0..2).for_each(|_| _ = owner.tick());
+    assert_eq!(owner.standbys(), [1], "the silent one is not chosen again at once");
+}
+
+#[test]
+fn sealed_owner_releases_nothing_and_keeps_its_coverage() {
+    let mut owner = Owner::new(2);
+    owner.push(1);
+    for _ in 0..10 * PATIENCE.lost_ticks {
+        owner.streams.on_tick(owner.now, &[]);
+        owner.streams.count_solitude(&[(owner.peers[0], LIFE)], false);
+        owner.streams.on_answer();
+        assert_eq!(owner.streams.settle(), Settled::default());
+    }
+    assert!(owner.standbys().is_empty() && owner.streams.needs_log() && !owner.streams.has_released(2));
+}
+
+#[test]
+fn owner_goes_on_at_once_if_no_peer_could_adopt_it() {
+    let ways: [fn(&mut Owner); 2] = [
+        |owner| owner.peers.clear(),
+        |owner| _ = owner.report(0, Progress { is_refused: true, ..Progress::default() }),
+    ];
+    for way in ways {
+        let mut owner = Owner::new(2);
+        owner.peers.truncate(1);
+        owner.push(1);
+        way(&mut owner);
+        assert_eq!(owner.tick(), Settled { is_uncovered: true, is_covered: false, released: Some(2) });
+        assert!(!owner.streams.needs_log());
+    }
 }
 
 #[test]

@@ -1,0 +1,198 @@
+//! The owner's side of a seal: freezes after a pause, gives up the sessions that have moved, and thaws.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::net::clock::now;
+use flockmq_runtime::{debug, info, warn};
+use parking_lot::Mutex;
+
+use super::comeback::Comeback;
+use super::sender::LogSender;
+use super::settling::Settling;
+use super::{TICK, ticks};
+use crate::context::Context;
+use crate::link::LinkError;
+use crate::link::endpoint::Connection;
+use crate::membership::driver::MembershipDriver;
+use crate::membership::peers::PeerState;
+use crate::membership::twins::Renewal;
+use crate::node_id::NodeId;
+use crate::standby::seal::{Seal, SealStage, Settlement};
+use crate::takeover::awaited::WAIT_MAX;
+
+/// Shortest gap between two ticks that counts as a pause, however short `cluster.dead_after` is.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+
+/// The owner's driver for its own pauses and seals.
+pub(super) struct Resumption {
+    pub(super) context: Arc<Context>,
+    pub(super) membership: Arc<MembershipDriver>,
+    pub(super) sender: Arc<LogSender>,
+    pub(super) comeback: Arc<Comeback>,
+    /// This incarnation has given up everything, and must neither thaw nor release a batch.
+    pub(super) is_superseded: AtomicBool,
+    /// Held during a settlement, so that the node cannot thaw meanwhile. Never taken in a transaction.
+    pub(super) state: Mutex<ResumptionState>,
+}
+
+#[derive(Default)]
+pub(super) struct ResumptionState {
+    frozen: Option<Frozen>,
+    /// The number of each adopter's last ended seal, and the answer that has ended it.
+    ended: BTreeMap<NodeId, (u64, Settlement)>,
+}
+
+struct Frozen {
+    /// A batch from after the pause. Its release shows that this node is not sealed.
+    probe: u64,
+    ticks: u32,
+    /// Ticks since that release.
+    released_ticks: u32,
+}
+
+impl Resumption {
+    pub(super) fn is_superseded(&self) -> bool {
+        self.is_superseded.load(Ordering::Acquire)
+    }
+
+    /// Notices a pause, and thaws once a standby has answered and the routes are in step.
+    pub(super) fn on_tick(&self) {
+        // Taken first, so that a pause within this call is noticed by the next.
+        let (now, dead_after) = (now(), self.context.settings.dead_after);
+        let mut state = self.state.lock();
+        if self.context.freeze.is_overdue() {
+            warn!("this node was paused: its clients wait until it knows whether its sessions were adopted");
+            self.context.copies_counters.pauses.inc();
+            state.frozen = None;
+            self.freeze(&mut state);
+            // Frames that have waited in the sockets may since have gone to an adopter.
+            self.context.links.all().iter().for_each(|link| link.restart_connections());
+        }
+        if self.is_superseded() {
+            self.sender.on_answer();
+        } else if let Some(frozen) = &mut state.frozen {
+            frozen.ticks += 1;
+            frozen.released_ticks += u32::from(self.sender.has_released(frozen.probe));
+            let is_in_step = self.membership.with_peers(|peers| {
+                peers
+                    .iter()
+                    .all(|(_, it)| it.state() == PeerState::Live || it.state().is_gone() || it.has_ended())
+            });
+            if 0 < frozen.released_ticks && is_in_step || ticks(dead_after) <= frozen.released_ticks {
+                info!("this node reads from its clients again");
+                state.frozen = None;
+            } else {
+                self.redial();
+            }
+        }
+        let deadline = (!self.sender.is_alone()).then(|| now + PAUSE_MIN.max(dead_after * 3 / 4));
+        self.context.freeze.on_tick(state.frozen.is_some() || self.is_superseded(), deadline);
+    }
+
+    fn freeze(&self, state: &mut ResumptionState) {
+        self.context.freeze.begin();
+        self.sender.on_answer();
+        if state.frozen.as_ref().is_none_or(|it| self.sender.has_released(it.probe)) {
+            state.frozen = Some(Frozen { probe: self.sender.probe(), ticks: 0, released_ticks: 0 });
+        }
+    }
+
+    fn redial(&self) {
+        self.context.links.all().iter().for_each(|link| link.hurry());
+    }
+
+    /// Answers a node that has sealed this one.
+    pub(super) fn on_call(self: &Arc<Self>, connection: Connection) {
+        let this = Arc::clone(self);
+        self.context.tasks.spawn("mesh-settlement", async move {
+            if let Some(Err(error)) = this.context.stop.run_until_cancelled(this.answer(connection)).await {
+                error.reason().into_iter().for_each(|reason| this.context.count_rejected(reason));
+                debug!(%error, "a settlement has been broken off");
+            }
+        });
+    }
+
+    async fn answer(&self, connection: Connection) -> Result<(), LinkError> {
+        let caller = connection.opened.peer.node;
+        let mut settling = Settling::new(connection);
+        let seal: Seal = settling.receive().await?;
+        let has_names = caller == seal.adopter && seal.stage == SealStage::Adopted;
+        let settlement = self.on_seal(&mut self.state.lock(), &seal, has_names);
+        debug!(caller = self.context.name_of(caller), ?seal, ?settlement, "this node is sealed");
+        settling.send(&settlement).await?;
+        if settlement == Settlement::Frozen && has_names {
+            let mut moved = BTreeSet::new();
+            loop {
+                let mut clients = settling.receive_clients().await?;
+                if clients.is_empty() {
+                    break;
+                }
+                clients.retain(|client| self.context.with_sessions(|it| it.has(client)) == Some(true));
+                moved.extend(clients);
+            }
+            // Lets the bursts end that had begun before the freeze.
+            tokio::time::sleep(TICK).await;
+            settling.send(&self.settle(&seal, &moved)).await?;
+        }
+        self.redial();
+        Ok(())
+    }
+
+    /// Freezes, unless the seal can end at once.
+    fn on_seal(&self, state: &mut ResumptionState, seal: &Seal, has_names: bool) -> Settlement {
+        if self.is_superseded() || seal.position.incarnation != self.context.identity.incarnation {
+            return Settlement::Restarting;
+        }
+        let is_ahead = self.sender.has_released(seal.position.seq.saturating_add(1))
+            || state.frozen.as_ref().is_some_and(|it| ticks(WAIT_MAX) <= it.ticks);
+        match state.ended.get(&seal.adopter).copied().filter(|(number, _)| *number == seal.number) {
+            // The adopter has missed the answer, and further sessions may have moved since.
+            Some((_, Settlement::Settled)) if has_names && !is_ahead => {}
+            Some((_, settlement)) => return settlement,
+            None if is_ahead => return self.end(state, seal, Settlement::Ahead),
+            None => {}
+        }
+        self.freeze(state);
+        if seal.stage == SealStage::Orphaned { self.restart(state, seal) } else { Settlement::Frozen }
+    }
+
+    fn settle(&self, seal: &Seal, moved: &BTreeSet<ClientId>) -> Settlement {
+        let state = &mut *self.state.lock();
+        let settlement = self.on_seal(state, seal, true);
+        let Some(host) = self.context.standby_host().filter(|_| settlement == Settlement::Frozen) else {
+            return settlement;
+        };
+        if !host.give_up(now(), seal.position.seq, moved) {
+            return self.restart(state, seal);
+        }
+        let (adopter, sessions) = (self.context.name_of(seal.adopter), moved.len());
+        info!(adopter, sessions, "this node was adopted, and has given up the sessions that have moved");
+        self.context.copies_counters.given_up.inc_by(sessions as u64);
+        self.end(state, seal, Settlement::Settled)
+    }
+
+    fn end(&self, state: &mut ResumptionState, seal: &Seal, settlement: Settlement) -> Settlement {
+        state.ended.retain(|adopter, _| self.context.links.get(*adopter).is_some());
+        state.ended.insert(seal.adopter, (seal.number, settlement));
+        self.comeback.forget_contacts();
+        settlement
+    }
+
+    fn restart(&self, state: &mut ResumptionState, seal: &Seal) -> Settlement {
+        let Some(log) = self.context.standby_host().and_then(|host| host.log()) else {
+            return self.end(state, seal, Settlement::Ahead);
+        };
+        warn!(
+            adopter = self.context.name_of(seal.adopter),
+            "this node restarts because it is sealed, and cannot tell its own state from its adopter's"
+        );
+        self.is_superseded.store(true, Ordering::Release);
+        log.on_superseded(seal.position.seq);
+        self.membership.start_anew(Renewal::LaterLife { above: seal.position.incarnation });
+        Settlement::Restarting
+    }
+}

@@ -273,6 +273,7 @@ impl Broker {
             return false;
         }
         let _transaction = self.context.transaction();
+        self.backpressure.on_serving(now);
         let in_doubt = self.wall_clock.doubted_before(now).is_some();
         let expired = self.retained.expire(now, in_doubt);
         if expired > 0 {

@@ -75,7 +75,7 @@ impl Broker {
         let workers =
             Arc::new(Workers::new(context, clients, retained, topics, &fan_out.capture, &sessions.lifecycle));
         Self {
-            standby: Standby::new(context, clients, delayed, &sessions.takeover),
+            standby: Standby::new(context, clients, delayed, &sessions.takeover, &delivery.dispatcher),
             streams: Arc::new(Streams::new(context, clients, topics, &fan_out.capture, &workers)),
             workers,
             claims: Claims::new(context, clients, access),
@@ -209,7 +209,7 @@ impl Delivery {
         let Tables {
             context, catch_up, retained, subscriptions, clients, wall_clock, topics, access, ..
         } = tables;
-        let dispatcher = Arc::new(Dispatcher::new(context, subscriptions));
+        let dispatcher = Arc::new(Dispatcher::new(context, subscriptions, clients, catch_up));
         let fetcher = Arc::new(Fetcher::new(context, catch_up, retained, settings.has_client_topics));
         let replayer = Arc::new(Replayer::new(context, catch_up, retained, clients, &fetcher));
         let subscribe =

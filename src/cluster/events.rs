@@ -35,6 +35,9 @@ impl PeerObserver for Cluster {
             PeerEvent::Restarted { peer, incarnation } => {
                 info!(peer = name(peer), peer_id = peer.short(), incarnation, "peer known");
                 let link = self.context.links.get_or_create(peer);
+                if self.standby.on_peer_restarted(&link, incarnation) {
+                    self.connections.drop_buffered(&link);
+                }
                 link.restart_connections();
                 link.set_ahead(false);
                 self.takeover.on_peer_gone(peer, true);
@@ -66,6 +69,7 @@ impl PeerObserver for Cluster {
                 self.takeover.on_peer_gone(peer, false);
                 self.shared.on_peer_gone(peer);
                 self.wills.on_peer_down(peer);
+                self.retained.on_peer_away(peer);
                 self.connections.give_up_volatile(peer);
                 self.context.links.get_or_create(peer).restart_connections();
             }
@@ -74,6 +78,7 @@ impl PeerObserver for Cluster {
                 self.takeover.on_peer_gone(peer, true);
                 self.shared.on_peer_gone(peer);
                 self.wills.on_peer_left(peer);
+                self.retained.on_peer_away(peer);
                 self.routing.keep_offline_interest(peer);
                 self.routing.drop_routes(peer);
                 self.context.links.get_or_create(peer).hang_up();
@@ -195,6 +200,7 @@ impl Cluster {
         self.remove_link(peer);
         self.raft.iter().for_each(|raft| raft.on_peer_ended(peer));
         self.forwarding.forget_queue(peer);
+        self.retained.adopt_copies(peer);
         self.routing.drop_offline_interest(peer);
         self.routing.forget_wanted(peer, LogPosition::MAX);
     }

@@ -119,6 +119,11 @@ pub trait Members: Send + Sync {
 
     /// Reports that these groups newly have a ready member on another node.
     fn on_open(&self, now: Instant, shares: &[SubscriptionFilter]);
+
+    /// Whether a member may hold a QoS 2 message that an adopter of this node has given to another member.
+    fn has_doubtful_deliveries(&self) -> bool {
+        false
+    }
 }
 
 /// The publishes from one read of a link. Dropping the burst ends it and flushes the affected clients.
@@ -136,8 +141,8 @@ pub trait InboundBurst: Send {
         0
     }
 
-    /// Delivers a message that was spooled for a shared subscription while this node was offline and no other
-    /// node had members. One member must get it, on whichever node the members are now.
+    /// Delivers a message that was spooled for a shared subscription. One member must get it, on
+    /// whichever node the members are now.
     fn on_spooled_for_group(
         &mut self,
         now: Instant,

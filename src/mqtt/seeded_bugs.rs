@@ -62,6 +62,12 @@ pub enum Bug {
     StaleReplica,
     /// An adoption leaves out the messages that the standby has on its disk.
     SpilledCopyLost,
+    /// An adopter confirms the redirected messages of shared subscriptions, and gives them to no member.
+    ShareNotRedirected,
+    /// A retained message is acknowledged before a second node has it.
+    RetainedUncopied,
+    /// A retained PUBLISH that has waited out a pause in its socket gets a fresh stamp.
+    StaleRetainedWins,
     /// An owner releases batches that no other node has confirmed, and nobody seals it.
     LoneRelease,
     /// A sealed owner keeps the sessions that clients have used elsewhere.
@@ -85,7 +91,7 @@ pub enum Bug {
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 37] = [
+pub const BUGS: [(Bug, &str); 40] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -113,6 +119,9 @@ pub const BUGS: [(Bug, &str); 37] = [
     (Bug::StaleAdopter, "stale_adopter"),
     (Bug::StaleReplica, "stale_replica"),
     (Bug::SpilledCopyLost, "spilled_copy_lost"),
+    (Bug::ShareNotRedirected, "share_not_redirected"),
+    (Bug::RetainedUncopied, "retained_uncopied"),
+    (Bug::StaleRetainedWins, "stale_retained_wins"),
     (Bug::LoneRelease, "lone_release"),
     (Bug::MovedSessionKept, "moved_session_kept"),
     (Bug::AbsentPeerSkipped, "absent_peer_skipped"),

@@ -236,7 +236,14 @@ impl Conversation {
             // output has read it.
             let is_working = self.has_backlog && is_reading;
             let wants = if is_working { Wants { bytes: false, turn: true, ..wants } } else { wants };
-            let input = self.connection.next(wants).await;
+            let input = if duty == Duty::AwaitWakeUp && self.may_be_stale() {
+                match Box::pin(self.next_or_hang_up(wants)).await {
+                    Ok(input) => input,
+                    Err(end) => return end,
+                }
+            } else {
+                self.connection.next(wants).await
+            };
             if self.shared.broker.is_frozen() {
                 Box::pin(self.shared.broker.thawed()).await;
             }

@@ -39,6 +39,8 @@ pub(crate) enum Bottleneck {
     Store,
     /// The outgoing queue to this peer.
     Peer(NodeId),
+    /// The time after a pause of this node in which a retained message may be stale.
+    StaleInput,
 }
 
 impl Bottleneck {
@@ -47,6 +49,7 @@ impl Bottleneck {
         match self {
             Self::Store => "store",
             Self::Peer(_) => "link",
+            Self::StaleInput => "pause",
         }
     }
 }
@@ -169,6 +172,14 @@ impl Backpressure {
         generation: Generation,
         publish: &Publish<'_>,
     ) -> Option<Bottleneck> {
+        if publish.retain
+            && let Some(cluster) = &self.context.cluster
+        {
+            let epoch = client.state.lock().epoch;
+            if cluster.retained().suspects(epoch) {
+                return Some(Bottleneck::StaleInput);
+            }
+        }
         let is_store_behind = self.is_bottleneck(Bottleneck::Store);
         let cluster = self.context.cluster.as_ref().filter(|cluster| cluster.forwarding().is_congested());
         if !is_store_behind && cluster.is_none() {
@@ -203,9 +214,26 @@ impl Backpressure {
         forwarding.congested(topic, qos, retain).or_else(of_workers).map(Bottleneck::Peer)
     }
 
+    /// Whether this node has just paused. The last packets of a waiting client that hangs up must then be handled at
+    /// once, so that its retained messages are backdated.
+    #[must_use]
+    pub fn suspects_input(&self) -> bool {
+        self.context.cluster.as_ref().is_some_and(|cluster| cluster.retained().has_just_paused())
+    }
+
+    /// Resumes the publishers of retained messages once the node has run for long enough after a pause.
+    pub(crate) fn on_serving(&self, now: Instant) {
+        let Some(cluster) = &self.context.cluster else { return };
+        cluster.retained().on_serving();
+        if !self.suspects_input() {
+            self.resume(now, Bottleneck::StaleInput, usize::MAX);
+        }
+    }
+
     pub(crate) fn is_bottleneck(&self, bottleneck: Bottleneck) -> bool {
         match bottleneck {
             Bottleneck::Store => self.context.store.as_ref().is_some_and(|store| store.is_behind()),
+            Bottleneck::StaleInput => self.suspects_input(),
             Bottleneck::Peer(peer) => {
                 self.context.cluster.as_ref().is_some_and(|it| it.forwarding().is_congested_to(peer))
             }

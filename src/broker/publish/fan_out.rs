@@ -78,11 +78,19 @@ impl FanOut {
     ) -> Reached {
         let (id, publication) = &self.accept(now, publication);
         // Retain before delivering: a replay must not send an older message after this one.
-        let stamp = if publication.retain { self.retained.retain(now, publication) } else { None };
+        let stamp = if publication.retain { self.retain(now, publication, publisher) } else { None };
         if self.context.events.wants(EventKind::MessagePublish) {
             return self.capture_and_send(now, *id, publication, publisher, stamp, burst);
         }
         self.send(now, *id, publication, stamp, burst)
+    }
+
+    fn retain(&self, now: Instant, publication: &Publication<'_>, publisher: Publisher<'_>) -> Option<Stamp> {
+        let epoch = match publisher {
+            Publisher::Connected(client) if self.context.cluster.is_some() => Some(client.state.lock().epoch),
+            Publisher::Connected(_) | Publisher::Absent(_) => None,
+        };
+        self.retained.retain_for(now, publication, epoch)
     }
 
     /// Sends a message to everybody who wants it. `stamp` is the one with which it was retained, if it was.

@@ -69,11 +69,8 @@ impl Recovery {
             self.late_messages.note_moved(&session.client, epoch, session.snapshot, &peers);
         }
         drop_delayed(store, recovered, u64::MAX);
-        if let Some(cluster) = &self.context.cluster {
-            for (from, place) in recovered.taken.drain(..) {
-                cluster.forwarding().recover_taken_by_adopted(NodeId::new(from), place);
-            }
-        }
+        // The adopted copy may lack the unconfirmed messages, so they are taken again and follow their sessions.
+        recovered.taken.clear();
         for spooled in recovered.spooled.extract_if(.., |spooled| spooled_through < spooled.place) {
             store.push(Write::Unspooled { peer: spooled.peer, place: spooled.place });
         }

@@ -10,7 +10,7 @@ use flockmq_runtime::warn;
 use super::Recovery;
 
 /// Messages retained within this time before the node went down are kept, since they may not have been
-/// replicated. Does not apply to a restored backup, after which the node ran on.
+/// replicated. Does not apply to a node with standbys, nor to a restored backup, after which the node ran on.
 const LAST_WORDS_MS: u64 = 60_000;
 
 impl Recovery {
@@ -26,7 +26,8 @@ impl Recovery {
         let mut retained = 0;
         // In fetch mode no peer has this node's retained messages.
         if !self.retained.settings().is_fetched() {
-            let last_words_ms = if is_restored { 0 } else { LAST_WORDS_MS };
+            let has_standbys = self.context.cluster.as_ref().is_some_and(|cluster| 1 < cluster.copies());
+            let last_words_ms = if is_restored || has_standbys { 0 } else { LAST_WORDS_MS };
             retained = self.retained.let_go_before(until_ms.saturating_sub(last_words_ms));
             self.retained.update_gauges();
         }

@@ -2,6 +2,7 @@
 //! allow.
 
 mod catch_up;
+mod copies;
 mod late_will;
 mod readings;
 
@@ -12,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, Guard};
 pub(super) use catch_up::CatchUp;
+use copies::RetainedCopies;
 use flockmq_cluster::retained::{Fetch, Lookup, News, Replica};
 use flockmq_cluster::{Arrival, NodeId, RetainedStore, Stamp};
 use flockmq_mqtt::message::{
@@ -90,6 +92,8 @@ pub(super) struct RetainedTable {
     own: usize,
     /// In a cluster: when each of the clients' messages was written or deleted, and where.
     replica: Option<Replica>,
+    /// In fetch mode: the messages of the nodes whose standby this one is.
+    copies: RetainedCopies,
     /// Fetches in progress, which must be told of live messages.
     fetches: Vec<(TopicFilter, Weak<Mutex<Fetch>>)>,
     /// List length at which finished fetches are purged.
@@ -141,6 +145,7 @@ impl Retained {
             version: 0,
             own: 0,
             replica: me.map(Replica::new),
+            copies: RetainedCopies::default(),
             fetches: Vec::new(),
             fetches_max: 0,
             disk: context.disk().cloned(),
@@ -264,14 +269,33 @@ impl Retained {
         publication: &Publication<'_>,
         stamp: impl FnOnce() -> Option<Stamp>,
     ) -> Result<Option<Stamp>, Full> {
+        self.write(now, publication, false, |_| stamp())
+    }
+
+    /// Like [`Retained::set`]. A write that `may_be_stale` changes nothing if the topic has a newer one.
+    fn write(
+        &self,
+        now: Instant,
+        publication: &Publication<'_>,
+        may_be_stale: bool,
+        stamp: impl FnOnce(&RetainedTable) -> Option<Stamp>,
+    ) -> Result<Option<Stamp>, Full> {
         let mut store = self.store.write();
+        if !publication.payload.is_empty() {
+            store.check(publication, &self.settings())?;
+        }
+        let stamp = stamp(&store);
+        if let Some(stamp) = stamp {
+            let known = store.replica.as_ref().and_then(|replica| replica.get(publication.topic.as_str()));
+            if may_be_stale && known.is_some_and(|(known, _)| stamp < known) {
+                return Ok(Some(stamp));
+            }
+            store.copies.supersede(publication.topic, stamp);
+        }
         if publication.payload.is_empty() {
-            let stamp = stamp();
             store.clear(now, publication.topic, stamp);
             return Ok(stamp);
         }
-        store.check(publication, &self.settings())?;
-        let stamp = stamp();
         store.version += 1;
         let version = store.version;
         store.insert(publication.to_message(), version, stamp);
@@ -301,6 +325,7 @@ impl Retained {
     /// Drops the topic's local message if it is older than the one that a peer now holds with this timestamp.
     pub(super) fn on_moved(&self, topic: TopicRef<'_>, stamp: Stamp) {
         let mut store = self.store.write();
+        store.copies.supersede(topic, stamp);
         let known = store.replica.as_ref().and_then(|replica| replica.get(topic.as_str()));
         if known.is_some_and(|(known, is_dead)| !is_dead && known < stamp) {
             self.context.backup_watch.on_displaced(topic);
@@ -320,6 +345,7 @@ impl Retained {
     ) -> Taken {
         let (topic, is_dead) = (publication.topic, publication.payload.is_empty());
         let mut store = self.store.write();
+        store.copies.supersede(topic, stamp);
         if arrival == Arrival::Live || is_dead {
             store.tell_fetches(topic, stamp);
         }
@@ -440,8 +466,26 @@ impl Retained {
     /// Retains a message, or counts the failure. In a cluster, returns the timestamp with which peers must
     /// replicate the change. Reserved topics stay local.
     pub(super) fn retain(&self, now: Instant, publication: &Publication<'_>) -> Option<Stamp> {
+        self.retain_for(now, publication, None)
+    }
+
+    /// Like [`Retained::retain`]. `epoch` is the start of the connection on which the message has come, if on any.
+    pub(super) fn retain_for(
+        &self,
+        now: Instant,
+        publication: &Publication<'_>,
+        epoch: Option<Stamp>,
+    ) -> Option<Stamp> {
         let cluster = self.context.cluster.as_ref().filter(|_| !publication.topic.is_reserved());
-        let kept = self.set(now, publication, || cluster.map(|cluster| cluster.context().stamp()));
+        let kept = self.write(now, publication, epoch.is_some(), |store| {
+            let cluster = cluster?;
+            let Some(epoch) = epoch else { return Some(cluster.context().stamp()) };
+            Some(
+                cluster
+                    .retained()
+                    .stamp_publish(epoch, store.written_elsewhere(publication, cluster.identity().id)),
+            )
+        });
         if kept.is_err() {
             self.context.metrics.dropped(DropReason::RetainedFull).inc();
             self.tell_full(now, publication);
@@ -465,8 +509,14 @@ impl Retained {
                 .cluster
                 .as_ref()
                 .is_some_and(|cluster| cluster.retained().keeps_own_retained(from));
-        match self.take(now, publication, stamp, arrival, keeps_own) {
-            Taken::Changed if arrival == Arrival::Repair => {
+        let taken = self.take(now, publication, stamp, arrival, keeps_own);
+        let is_standby =
+            || self.context.cluster.as_ref().is_some_and(|it| it.retained().keeps_copies_for(from));
+        if keeps_own && !publication.payload.is_empty() && is_standby() {
+            self.keep_copy(now, from, publication, stamp);
+        }
+        match taken {
+            Taken::Changed if arrival == Arrival::Repair && !keeps_own => {
                 self.context.counters.retained_repaired.inc();
             }
             Taken::Changed | Taken::Unchanged => {}
@@ -527,6 +577,14 @@ impl RetainedStore for Retained {
 
     fn read_messages(&self, wanted: Vec<Wanted>, then: Box<dyn FnOnce() + Send>) -> Arc<Reading> {
         self.store.read().ask(wanted, then)
+    }
+
+    fn drop_copies(&self, owner: NodeId) {
+        self.forget_owner(owner);
+    }
+
+    fn adopt_copies(&self, now: Instant, owner: NodeId) -> usize {
+        self.adopt_owner(now, owner)
     }
 
     fn note(&self, change: &mut dyn FnMut(&mut Replica)) {
@@ -650,6 +708,13 @@ impl RetainedTable {
     /// When the topic's message was written or deleted, where that is known.
     pub(super) fn stamp(&self, topic: &TopicName) -> Option<Stamp> {
         Some(self.replica.as_ref()?.get(topic.as_str())?.0)
+    }
+
+    /// The stamp of the topic's message, if the same publisher has written it at another node.
+    fn written_elsewhere(&self, publication: &Publication<'_>, me: NodeId) -> Option<Stamp> {
+        let topic = publication.topic.as_str();
+        let (stamp, _) = self.replica.as_ref()?.get(topic).filter(|(stamp, _)| stamp.node != me)?;
+        (self.messages.get(topic)?.message.publisher() == publication.publisher).then_some(stamp)
     }
 
     /// Tells the matching fetches that a live message or deletion supersedes their results up to this

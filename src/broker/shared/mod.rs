@@ -1,23 +1,27 @@
 //! Dispatches each shared subscription message to one member, and redispatches it if that member leaves.
 
+mod deferred;
 mod redispatch;
 mod remote;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 use std::time::Instant;
 
+use deferred::DeferredMember;
 use flockmq_cluster::Rejections;
 use flockmq_mqtt::message::Receipt;
-use flockmq_mqtt::session::{Copies, Delivery, Returned, Room};
+use flockmq_mqtt::session::{ClientId, Copies, Delivery, Returned, Room};
 use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::metrics::{Departure, DropReason};
 use parking_lot::Mutex;
 use redispatch::Redispatch;
 pub(super) use remote::{DispatchState, Foreseen};
 
-use super::clients::{Burst, Client, ClientState, Offered};
+use super::clients::{Burst, Client, ClientState, Clients, Offered};
 use super::context::Context;
+use super::retained::CatchUp;
 use super::subscriptions::{Placed, Sink, Subscriptions, Target};
 
 /// Maximum messages of one member that are redispatched in a batch.
@@ -44,16 +48,28 @@ impl Ask<'_> {
 pub(super) struct Dispatcher {
     context: Context,
     subscriptions: Arc<Subscriptions>,
+    clients: Arc<Clients>,
+    catch_up: Arc<CatchUp>,
     /// Members of shared subscriptions whose remaining messages are being redispatched.
     redispatches: Mutex<Vec<Redispatch>>,
+    /// Offline members that keep their messages for now.
+    deferred: Mutex<BTreeMap<ClientId, DeferredMember>>,
 }
 
 impl Dispatcher {
-    pub(super) fn new(context: &Context, subscriptions: &Arc<Subscriptions>) -> Self {
+    pub(super) fn new(
+        context: &Context,
+        subscriptions: &Arc<Subscriptions>,
+        clients: &Arc<Clients>,
+        catch_up: &Arc<CatchUp>,
+    ) -> Self {
         Self {
             context: context.clone(),
             subscriptions: Arc::clone(subscriptions),
             redispatches: Mutex::default(),
+            clients: Arc::clone(clients),
+            catch_up: Arc::clone(catch_up),
+            deferred: Mutex::default(),
         }
     }
 
@@ -206,6 +222,11 @@ impl Dispatcher {
     }
 
     fn give_back(&self, now: Instant, client: &Arc<Client>, share: &SubscriptionFilter, burst: &mut Burst) {
+        if self.defers(now, client, share) {
+            return;
+        }
+        // The messages leave this session and enter the next, or a spool, together.
+        let _transaction = self.context.transaction();
         // There may be hundreds of thousands of messages; leave the rest to later ticks so that other work is
         // not starved.
         let max = if burst.is_spent() { 0 } else { RETURNED_AT_ONCE };

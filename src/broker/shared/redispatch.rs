@@ -46,6 +46,7 @@ impl Dispatcher {
     /// Redispatches the next batch of each member and starts further reads. Returns true if more is ready
     /// now.
     pub(crate) fn continue_redispatch(&self, now: Instant, burst: &mut Burst) -> bool {
+        self.release_deferred(now, burst);
         let under_way = std::mem::take(&mut *self.redispatches.lock());
         let mut has_more = false;
         for mut redispatch in under_way {

@@ -1,9 +1,8 @@
 //! Shared subscriptions with members on several nodes: exactly one member, on any node, is given each
 //! message.
 //!
-//! The publishing node chooses the target node and keeps the message until the target reports an outcome. If
-//! the member or its node leaves, the node that made the choice redispatches the message among the remaining
-//! members.
+//! The publishing node chooses the target node. A message for members whose sessions have copies travels by the
+//! spool. Any other is kept until the target reports an outcome, and is redispatched if the member or its node leaves.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -29,6 +28,8 @@ pub(crate) struct DispatchState {
     tried: Rejections,
     /// Held until the delivery has an outcome.
     pub(super) receipt: Option<Arc<Receipt>>,
+    /// Whether the publisher has its acknowledgement, so that nobody else would send the message again.
+    is_acknowledged: bool,
 }
 
 impl Dispatcher {
@@ -42,7 +43,11 @@ impl Dispatcher {
         dispatch_state: DispatchState,
         burst: &mut Burst,
     ) {
-        let DispatchState { mut tried, mut receipt } = dispatch_state;
+        let DispatchState { mut tried, mut receipt, is_acknowledged } = dispatch_state;
+        let qos = copies.publication().qos;
+        // Only an order can be refused, which a message needs that has not fitted into any queue here.
+        let may_spool =
+            !is_acknowledged || tried.of(cluster.identity().id).is_none_or(|room| Room::Away < room);
         let (share, me) = (&group.share, cluster.identity().id);
         let has_own = self.subscriptions.has_members(share);
         let chooser = self.subscriptions.chooser();
@@ -53,11 +58,28 @@ impl Dispatcher {
             pick(chooser, message_key, copies.publication().qos, me, &snapshot, &tried)
         {
             if node != me {
-                let order =
-                    SharedDelivery { share: Arc::clone(share), message: copies.message(), tried, receipt };
-                match cluster.shared().deliver(now, node, least, order, burst.links()) {
-                    Ok(()) => return,
-                    Err(order) => SharedDelivery { tried, receipt, .. } = order,
+                if may_spool && cluster.shared().is_spooled(node, share, qos) {
+                    if cluster.shared().deliver_spooled(
+                        node,
+                        share,
+                        &copies.message(),
+                        is_acknowledged,
+                        burst.links(),
+                    ) {
+                        receipt.into_iter().for_each(|receipt| self.context.drop_when_written(receipt));
+                        return;
+                    }
+                } else {
+                    let order = SharedDelivery {
+                        share: Arc::clone(share),
+                        message: copies.message(),
+                        tried,
+                        receipt,
+                    };
+                    match cluster.shared().deliver(now, node, least, order, burst.links()) {
+                        Ok(()) => return,
+                        Err(order) => SharedDelivery { tried, receipt, .. } = order,
+                    }
                 }
                 // The node is unreachable, so the capacity of its members is irrelevant.
                 was_tried = true;
@@ -127,9 +149,8 @@ impl Dispatcher {
         }
     }
 
-    /// Accepts a message that was spooled for this node's members of a group. If there are none, spools it
-    /// for another node that has members, so that it is always on some disk. A node with members never passes
-    /// it on, or it could circulate forever.
+    /// Accepts a message that was spooled for this node's members of a group. If none has room, spools it for another
+    /// node in the same transaction.
     pub(crate) fn take_spooled_delivery(
         &self,
         now: Instant,
@@ -140,11 +161,25 @@ impl Dispatcher {
     ) {
         let Some(cluster) = &self.context.cluster else { return };
         let mut copies = Copies::new(*publication, now, 1).named(Some(id));
-        if let Some(placed) = self.place(now, &mut copies, share, Ask::FORCED, burst) {
-            return self.on_placed(now, placed, share, || cluster.shared().has_ready(share), burst);
+        // The sender has added the message to its estimate of the load, and gets no outcome that would subtract it.
+        cluster.shared().retell(share);
+        if let Some(placed) =
+            self.place(now, &mut copies, share, Ask { least: Room::Away, receipt: None }, burst)
+        {
+            return self.on_placed(now, placed, share, || self.has_connected_elsewhere(share), burst);
         }
-        let group = cluster.routing().remote_group(share);
-        let reason = match group.nodes.first().copied().or(group.away) {
+        let (group, me) = (cluster.routing().remote_group(share), cluster.identity().id);
+        // A node that reports room must not spool the message onwards, or it could circulate for ever.
+        let is_full = self.subscriptions.best_room(share, publication.qos) == Room::Full;
+        let roomiest = cluster.shared().roomiest(&group).filter(|_| is_full);
+        if roomiest.is_none() && self.subscriptions.has_members(share) {
+            let mut state = DispatchState { is_acknowledged: true, ..DispatchState::default() };
+            state.tried.note(me, Room::Away);
+            return self.deliver_in_cluster(now, cluster, &mut copies, &group, state, burst);
+        }
+        // A node that has just started may lack the group's routes, so it leaves the choice to the sender.
+        let sender = Some(NodeId::new(id.node)).filter(|it| *it != me && !self.catch_up.is_done());
+        let reason = match roomiest.or(group.nodes.first().copied()).or(group.away).or(sender) {
             Some(node) if cluster.shared().spool_for_group(node, share, &copies.message(), burst.links()) => {
                 return;
             }
@@ -165,8 +200,10 @@ impl Dispatcher {
     ) {
         let Returned { share, message, receipt } = returned;
         let group = cluster.routing().remote_group(&share);
-        let mut copies = Copies::of(&message, now);
-        self.deliver_in_cluster(now, cluster, &mut copies, &group, DispatchState { tried, receipt }, burst);
+        // Two copies of a session are merged by the ids of their messages.
+        let mut copies = Copies::of(&message, now).named(Some(cluster.shared().rename(now, message.tag())));
+        let state = DispatchState { tried, receipt, is_acknowledged: true };
+        self.deliver_in_cluster(now, cluster, &mut copies, &group, state, burst);
     }
 
     /// Whether a member at another node is believed to be connected.
@@ -214,6 +251,7 @@ impl Members for Dispatcher {
         let mut burst = Burst::default();
         burst.links().promise_room(); // These messages are already in memory.
         for SharedDelivery { share, message, tried, receipt } in orders {
+            let _transaction = self.context.transaction();
             let returned = Returned { share, message, receipt };
             self.redispatch_in_cluster(now, cluster, returned, tried, &mut burst);
         }
@@ -256,9 +294,18 @@ impl Members for Dispatcher {
         burst.flush(&self.context);
     }
 
+    fn has_doubtful_deliveries(&self) -> bool {
+        let states = self.subscriptions.group_states();
+        states.iter().flat_map(|(share, _)| self.subscriptions.members(share)).any(|member| {
+            member.options.qos == Qos::ExactlyOnce
+                && member.client.with_state(|state| state.session.is_persistent() && 0 < state.session.load())
+        })
+    }
+
     fn on_open(&self, now: Instant, shares: &[SubscriptionFilter]) {
         let mut burst = Burst::default();
         for share in shares {
+            let _transaction = self.context.transaction();
             self.on_joined(now, share, &mut burst);
         }
         burst.flush(&self.context);

@@ -20,6 +20,7 @@ use self::fill::Fill;
 use super::clients::{Client, Clients};
 use super::context::{Context, cluster_stamp};
 use super::publish::{DelayedMessages, DueKey};
+use super::shared::Dispatcher;
 use super::takeover::{LateQueues, MovedSessions, Takeover};
 
 /// This node as an owner with standbys, and as an adopter.
@@ -28,6 +29,7 @@ pub(super) struct Standby {
     clients: Arc<Clients>,
     delayed: Arc<DelayedMessages>,
     takeover: Arc<Takeover>,
+    dispatcher: Arc<Dispatcher>,
     adoptions: Mutex<BTreeMap<NodeId, Arc<Adoption>>>,
 }
 
@@ -49,12 +51,14 @@ impl Standby {
         clients: &Arc<Clients>,
         delayed: &Arc<DelayedMessages>,
         takeover: &Arc<Takeover>,
+        dispatcher: &Arc<Dispatcher>,
     ) -> Self {
         Self {
             context: context.clone(),
             clients: Arc::clone(clients),
             delayed: Arc::clone(delayed),
             takeover: Arc::clone(takeover),
+            dispatcher: Arc::clone(dispatcher),
             adoptions: Mutex::default(),
         }
     }
@@ -181,6 +185,7 @@ impl StandbyHost for Standby {
         let _transaction = self.context.transaction();
         let mut collecting = adoption.collecting.lock();
         let clients = std::iter::from_fn(|| collecting.pop_first()).take(count_max);
+        let clients = clients.inspect(|(_, client)| self.dispatcher.on_adopted(now, client));
         clients.map(|(id, client)| (id, self.takeover.admit(now, &client))).collect()
     }
 

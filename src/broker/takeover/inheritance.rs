@@ -84,7 +84,7 @@ impl Inheritance {
                     // A message for a group goes to one member only.
                     let is_sent_too =
                         !(is_shared || it.redirected.contains(&id.node) || it.merged.contains(&id));
-                    is_sent_too || logged.contains(&id) || it.received.contains(&id)
+                    is_sent_too || logged.contains(&id) || !is_shared && it.received.contains(&id)
                 });
             }
         }

@@ -80,7 +80,7 @@ impl Connections {
     pub(super) fn drop_buffered(&self, link: &Link) {
         let (dropped, last) =
             self.forwarding.change(&link.queue, |queue| (queue.drop_volatile(), queue.last()));
-        link.queue.received.reach(last);
+        link.queue.on_received(last);
         link.queue.wake();
         let Some(dropped) = dropped else { return };
         self.context.metrics.black_box.record_link_loss(now(), link.peer.as_u128());

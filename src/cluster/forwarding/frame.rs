@@ -70,8 +70,7 @@ pub struct Entrust<'a> {
     pub publish: Publish<'a>,
 }
 
-/// A spooled message for one member of a shared subscription, published while the receiver was offline and no
-/// other node had members.
+/// A spooled message for one member of a shared subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntrustShared<'a> {
     /// As in [`Entrust`].

@@ -27,8 +27,6 @@ struct Positions {
     /// The ticket and position to wait for after the current wait ends.
     next: Option<(u64, LogPosition)>,
     is_waiting: bool,
-    /// The position up to which messages for shared subscriptions are repetitions.
-    shared_through: LogPosition,
 }
 
 impl Incoming {
@@ -36,17 +34,6 @@ impl Incoming {
     pub(crate) fn recover(&self, taken: LogPosition) {
         *self.positions.lock() =
             Positions { progress: Progress::recovered(taken), kept: taken, ..Positions::default() };
-    }
-
-    /// Like [`Self::recover`], but the sessions that got those messages have been dropped for an adopted copy. That copy
-    /// may lack the unconfirmed ones, so they are taken again. They follow the sessions, which know a repetition by its id.
-    pub(crate) fn recover_adopted(&self, taken: LogPosition) {
-        self.positions.lock().shared_through = taken;
-    }
-
-    /// Whether a member of its shared subscription has had this message. A second member could not detect the repetition.
-    pub(crate) fn has_shared(&self, position: LogPosition) -> bool {
-        position <= self.positions.lock().shared_through
     }
 
     /// Whether to accept a spooled message from the peer. If so, advances the received position.

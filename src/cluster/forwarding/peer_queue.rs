@@ -33,8 +33,10 @@ pub(crate) struct PeerQueue {
     pub(crate) volatile_congestion: Congestion,
     /// Whether publishers wait for room for durable entries.
     pub(crate) durable_congestion: Congestion,
-    /// Entries up to this number were received by the peer, or are no longer awaited.
+    /// Entries up to this number were received by the peer, or the peer is down.
     pub(crate) received: Arc<Watermark>,
+    /// Like `received`, but a timeout advances it too. Only deliveries to members without copies wait for it.
+    pub(crate) received_or_overdue: Arc<Watermark>,
     /// This incarnation's durable entries up to this position are stored by the peer, on this node's disk, or
     /// no longer needed.
     pub(crate) durable: Arc<Watermark>,
@@ -46,6 +48,8 @@ pub(crate) struct PeerQueue {
     pub(crate) adopted_life: AtomicU64,
     /// The peer is a standby of this node.
     pub(crate) is_standby: AtomicBool,
+    /// The number of the stream in which the peer sends its log to this node; 0 if this node is not its standby.
+    pub(crate) log_stream: AtomicU64,
     /// The received watermark and the last entry at recent calls of [`PeerQueue::end_waits`].
     looks: Mutex<VecDeque<(u64, u64)>>,
     wake: Arc<Notify>,
@@ -77,11 +81,13 @@ impl PeerQueue {
             volatile_congestion: Congestion::new(limits.volatile, Arc::clone(congested)),
             durable_congestion: Congestion::new(limits.durable, Arc::clone(congested)),
             received: Arc::default(),
+            received_or_overdue: Arc::default(),
             durable: Arc::default(),
             incoming: Arc::default(),
             is_adopted: AtomicBool::new(false),
             adopted_life: AtomicU64::new(0),
             is_standby: AtomicBool::new(false),
+            log_stream: AtomicU64::new(0),
             looks: Mutex::default(),
             wake: Arc::default(),
         }
@@ -124,7 +130,13 @@ impl PeerQueue {
         self.volatile_congestion.is_on() || self.durable_congestion.is_on()
     }
 
-    /// Times out waits for the received watermark after `looks_max` calls. If the peer received nothing in that
+    /// Ends the waits for the entries up to this number.
+    pub(crate) fn on_received(&self, through: u64) {
+        self.received.reach(through);
+        self.received_or_overdue.reach(through);
+    }
+
+    /// Times out waits for `received_or_overdue` after `looks_max` calls. If the peer received nothing in that
     /// time, all waits end at once. Call at regular intervals.
     pub(crate) fn end_waits(&self, looks_max: usize) {
         let (received, last) = self.read(|queue| (queue.received(), queue.last()));
@@ -135,7 +147,7 @@ impl PeerQueue {
         };
         if let Some((received_then, last_then)) = old {
             let is_stuck = received <= received_then && received_then < last_then;
-            self.received.reach(if is_stuck { last } else { last_then });
+            self.received_or_overdue.reach(if is_stuck { last } else { last_then });
         }
     }
 

@@ -256,8 +256,7 @@ impl Link {
     /// messages.
     pub(super) fn keeps_sessions(&self) -> bool {
         let awaits_adopter = || {
-            !self.queue.is_adopted.load(Ordering::Acquire)
-                || self.queue.read(|queue| queue.spool.has_unshared())
+            !self.queue.is_adopted.load(Ordering::Acquire) || self.queue.read(|queue| !queue.spool.is_empty())
         };
         self.has(FEATURE_DISK) || self.has(FEATURE_COPIED) && awaits_adopter()
     }

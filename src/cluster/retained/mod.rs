@@ -15,12 +15,14 @@ mod digest;
 pub mod driver;
 mod fetch;
 pub mod frame;
+mod pause;
 mod repair;
 mod replica;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use flockmq_mqtt::message::{Reading, StoredMessage, Wanted};
 use flockmq_mqtt::topic::{TopicFilter, TopicName};
@@ -30,6 +32,7 @@ pub use self::digest::{BUCKETS, Hashes, bucket_of};
 pub use self::fetch::{Fetch, NoRoom, Room};
 pub use self::repair::{Ask, Repair};
 pub use self::replica::{ABSENCE_MAX, Missing, News, Replica};
+use super::node_id::NodeId;
 use super::stamp::Stamp;
 
 /// Finds the message behind an entry that is not a deletion.
@@ -57,6 +60,14 @@ pub trait RetainedStore: Send + Sync {
 
     /// Runs a short update of the replica's bookkeeping about peers. Must not be used to change messages.
     fn note(&self, change: &mut dyn FnMut(&mut Replica));
+
+    /// Drops the copies that this node keeps of a peer's messages in fetch mode.
+    fn drop_copies(&self, _owner: NodeId) {}
+
+    /// Makes the copies of a peer's messages this node's own, and returns their number.
+    fn adopt_copies(&self, _now: Instant, _owner: NodeId) -> usize {
+        0
+    }
 }
 
 /// The way in which an entry arrived from a peer.

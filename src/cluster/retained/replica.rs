@@ -5,9 +5,12 @@
 //! some time on that peer's clock, any earlier write by that peer that is absent here must have been
 //! overwritten or deleted. A late copy of it is then recognised as stale without a tombstone. So a tombstone
 //! is collected once its bucket has matched that of every known node since the deletion.
+//!
+//! A node can still return with an older disk than the one that had matched. The latest collected tombstones are
+//! therefore archived, and count again whenever a peer starts.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::time::{Duration, Instant};
 
@@ -20,6 +23,8 @@ use crate::stamp::Stamp;
 
 /// Maximum number of tombstones. Beyond it, the bucket's oldest is dropped even if some node has not seen it.
 const DEAD_MAX: usize = 1_000_000;
+/// Memory of one bucket's archived tombstones. Beyond it, the oldest are dropped.
+const ARCHIVE_BYTES_MAX: usize = 16 << 10;
 /// Maximum number of nodes whose clocks are tracked.
 const NODES_MAX: usize = 1_024;
 /// Minimum lifetime of a tombstone, even if all nodes have seen it, since older values may still be in
@@ -86,6 +91,8 @@ struct Bucket {
     hash: u64,
     /// Deletions up to this time were collected here.
     collected: u64,
+    /// The latest collected tombstones, oldest first.
+    archive: VecDeque<(TopicName, Stamp)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -249,6 +256,17 @@ impl Replica {
         }
     }
 
+    /// Restores the archived tombstones, because a node has started that may have the deleted messages on its disk.
+    pub fn recall_deletions(&mut self, now: Instant) {
+        for at in 0..BUCKETS {
+            for (topic, stamp) in std::mem::take(&mut self.buckets[at].archive).into_iter().rev() {
+                if self.get(topic.as_str()).is_none() {
+                    self.bury(now, &topic, stamp);
+                }
+            }
+        }
+    }
+
     /// Forgets the deletions of one bucket that every one of `peers` has seen, or that are too old. Returns how many.
     pub fn collect(&mut self, now: Instant, bucket: u8, peers: &[NodeId]) -> usize {
         let at = usize::from(bucket);
@@ -257,15 +275,20 @@ impl Replica {
         let bucket = &mut self.buckets[at];
         let before = bucket.entries.len();
         let mut collected = bucket.collected;
-        bucket.entries.retain(|_, mark| {
+        bucket.entries.retain(|topic, mark| {
             let Some(since) = mark.dead_since else { return true };
             let age = now.saturating_duration_since(since);
             let is_seen = SETTLE <= age && mark.stamp.time <= seen_until;
             if is_seen {
                 collected = collected.max(mark.stamp.time);
             }
-            !is_seen && age < DEAD_AGE_MAX
+            let stays = !is_seen && age < DEAD_AGE_MAX;
+            if !stays {
+                bucket.archive.push_back((topic.clone(), mark.stamp));
+            }
+            stays
         });
+        bucket.trim_archive();
         bucket.collected = collected;
         let dropped = before - bucket.entries.len();
         self.dead -= dropped;
@@ -322,5 +345,20 @@ impl Replica {
 
     fn bucket(&self, topic: &str) -> &Bucket {
         &self.buckets[usize::from(bucket_of(topic))]
+    }
+}
+
+impl Bucket {
+    fn trim_archive(&mut self) {
+        let mut bytes = 0;
+        let fits = |(topic, _): &&(TopicName, Stamp)| {
+            bytes += size_of::<(TopicName, Stamp)>() + topic.as_str().len();
+            bytes <= ARCHIVE_BYTES_MAX
+        };
+        let excess = self.archive.len() - self.archive.iter().rev().take_while(fits).count();
+        if 0 < excess {
+            self.archive.drain(..excess);
+            self.archive.shrink_to_fit();
+        }
     }
 }

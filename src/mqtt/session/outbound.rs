@@ -133,12 +133,22 @@ impl Outbound {
     }
 
     pub(super) fn take_shared(&mut self) -> Vec<Returned> {
+        let mut taken = self.take_unacknowledged(&|_| true);
+        taken.extend(self.take_queued(usize::MAX, |_| true));
+        taken
+    }
+
+    /// Removes the matching shared messages that are in flight at QoS 1.
+    pub(super) fn take_unacknowledged(
+        &mut self,
+        wanted: &dyn Fn(&SubscriptionFilter) -> bool,
+    ) -> Vec<Returned> {
         let mut taken = Vec::new();
         let Self { journal, history, steps, .. } = self;
         self.inflight.retain_mut(|entry| {
             let Stage::Published(pending) = &mut entry.stage else { return true };
             let returned = if pending.qos == Qos::AtLeastOnce {
-                pending.give_back(|_| true, history, steps)
+                pending.give_back(wanted, history, steps)
             } else {
                 None
             };
@@ -150,7 +160,6 @@ impl Outbound {
             is_kept
         });
         self.recount();
-        taken.extend(self.take_queued(usize::MAX, |_| true));
         taken
     }
 

@@ -77,6 +77,11 @@ impl Session {
         self.outbound.take_waiting(share, max)
     }
 
+    /// Takes back the messages of one shared subscription that are in flight at QoS 1. The client must be offline.
+    pub fn take_unacknowledged(&mut self, share: &SubscriptionFilter) -> Vec<Returned> {
+        self.outbound.take_unacknowledged(&|of| of == share)
+    }
+
     /// Removes the shared subscription messages of an ending session for redispatch, oldest first: the unsent
     /// ones and unacknowledged QoS 1. In-flight QoS 2 messages stay and end with the session [MQTT5-4.8.2-5].
     pub fn take_shared(&mut self) -> Vec<Returned> {

@@ -8,7 +8,7 @@ use std::time::Instant;
 use flockmq_broker::{Attached, Burst};
 use flockmq_runtime::net::clock;
 
-use super::{Conversation, End, SCRATCH};
+use super::{Conversation, End, Input, SCRATCH, Wants};
 
 /// Most bytes read from a connection before it is taken over. Larger than a socket buffer under the usual
 /// system limits.
@@ -38,6 +38,20 @@ impl Conversation {
         match self.handle_arrived().await {
             Ok(()) => End::Network,
             Err(end) => end,
+        }
+    }
+
+    /// Whether the waiting packets may have been sent during a pause of this node.
+    pub(super) fn may_be_stale(&self) -> bool {
+        self.has_backlog && self.shared.broker.backpressure().suspects_input()
+    }
+
+    /// Waits for input without reading. Handles the last packets of a client that has hung up.
+    pub(super) async fn next_or_hang_up(&mut self, wants: Wants) -> Result<Input, End> {
+        tokio::select! {
+            biased;
+            () = self.connection.hung_up() => Err(self.on_hung_up().await),
+            input = self.connection.next(wants) => Ok(input),
         }
     }
 

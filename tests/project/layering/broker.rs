@@ -29,7 +29,7 @@ pub(crate) const BROKER: Folders = Folders {
             &["takeover", "wills", "publish", "capture", "shared", "bans", "retained", "backup_watch"],
         ),
         folder("recovery", &["takeover", "wills", "publish", "subscribe", "bans", "persistence", "retained"]),
-        folder("standby", &["takeover", "publish"]),
+        folder("standby", &["takeover", "publish", "shared"]),
         folder(
             "connect",
             &["takeover", "sessions", "wills", "subscribe", "shared", "access", "topics", "bans"],
@@ -44,7 +44,7 @@ pub(crate) const BROKER: Folders = Folders {
         folder("capture", &["subscribe", "shared", "subscriptions", "topics"]),
         folder("grants", &["subscribe", "access", "topics"]),
         folder("subscribe", &["shared", "subscriptions", "access", "persistence", "retained"]),
-        folder("shared", &["subscriptions", "strategy"]),
+        folder("shared", &["subscriptions", "strategy", "retained"]),
         folder("subscriptions", &["strategy"]),
         folder("access", &["topics"]),
         folder("topics", &[]),

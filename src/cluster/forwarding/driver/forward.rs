@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use flockmq_mqtt::message::{DurabilityWait, Keep, MessageId, Publication, Qos, Step, Steps, Tag};
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::topic::TopicRef;
 use flockmq_runtime::metrics::{DropReason, Metrics};
 use flockmq_runtime::net::clock::now;
@@ -44,6 +45,8 @@ pub struct Touched {
     durability_wait: DurabilityWait,
     /// Every live node, whatever its routes.
     live: NodeSet,
+    /// The nodes for which the last message was spooled.
+    spooled: NodeSet,
     /// Determines how much queue capacity this publisher's messages may use.
     pub(crate) claim: Claim,
     frame: Vec<u8>,
@@ -218,6 +221,7 @@ impl ForwardingDriver {
     ) -> (usize, usize) {
         let (mut copies, mut wanted, mut message) = (0, 0, None);
         let durable = std::mem::take(&mut touched.durable);
+        touched.spooled.clear();
         for node in durable.iter() {
             let Some(Some(link)) = links.get(node.index()) else { continue };
             let is_wanted = touched.nodes.contains(node);
@@ -233,6 +237,7 @@ impl ForwardingDriver {
             if self.spool(link, id, purpose.clone(), message, claim, &mut touched.durability_wait) {
                 copies += 1;
                 wanted += usize::from(is_wanted || !is_live);
+                touched.spooled.insert(node);
                 touched.touch(link);
             } else if is_wanted && link.queue.read(Queue::is_connected) {
                 // The peer stores nothing, perhaps due to a disk fault. Its clients still get a volatile entry.
@@ -284,7 +289,7 @@ impl ForwardingDriver {
     }
 
     /// Whether the peer's routes are still those of an incarnation whose sessions are at an adopter.
-    fn has_adopted_routes(&self, link: &Link) -> bool {
+    pub(crate) fn has_adopted_routes(&self, link: &Link) -> bool {
         let life = link.queue.adopted_life.load(Ordering::Acquire);
         if life == 0 {
             return false;
@@ -306,7 +311,10 @@ impl ForwardingDriver {
         let is_for_disk = |node| qos == Qos::ExactlyOnce || !live.contains(node);
         durable.iter().any(is_for_disk)
             || !self.routing.offline_interest().peers(topic).is_empty()
-            || self.routing.remote_groups(topic, qos).iter().any(|group| group.away.is_some())
+            || self.routing.remote_groups(topic, qos).iter().any(|group| {
+                let is_spooled = |node: &NodeId| self.routing.has_copied_members(*node, &group.share, qos);
+                group.away.is_some() || qos == Qos::ExactlyOnce && group.nodes.iter().any(is_spooled)
+            })
     }
 
     /// Forwards a retained message or deletion with this timestamp to every live peer, regardless of routes.
@@ -344,12 +352,21 @@ impl ForwardingDriver {
         for node in touched.durable.iter().filter(|node| !touched.nodes.contains(*node)) {
             touched.live.remove(node);
         }
+        let needs_copy = publication.qos != Qos::AtMostOnce
+            && 1 < self.context.settings.copies
+            && !seeded_bugs::has(Bug::RetainedUncopied);
+        if needs_copy {
+            let (spooled, for_subscribers) = self.spool_copies(id, publication, stamp, &links, touched);
+            (copies, wanted) = (copies + spooled, wanted + for_subscribers);
+        }
+        let lacks_copy = needs_copy && touched.spooled.is_empty();
         let (live, nodes) = (std::mem::take(&mut touched.live), std::mem::take(&mut touched.nodes));
         for node in live.iter() {
             let Some(Some(link)) = links.get(node.index()) else { continue };
             let is_wanted = nodes.contains(node);
             let keeps_own = self.context.settings.retained_fetch && link.keeps_own_retained();
-            if keeps_own && !is_wanted && !publication.payload.is_empty() {
+            let is_standby = link.queue.is_standby.load(Ordering::Relaxed);
+            if keeps_own && !is_wanted && !is_standby && !publication.payload.is_empty() {
                 // Losing the invalidation is harmless: the peer's older message loses to the newer one in any
                 // fetch.
                 if link.queue.push_uncounted(&touched.moved_frame, Claim::Rest).is_ok() {
@@ -373,8 +390,8 @@ impl ForwardingDriver {
                 }
                 continue;
             };
-            // A standby's own table of retained messages is the second copy.
-            if publication.qos != Qos::AtMostOnce && link.queue.is_standby.load(Ordering::Relaxed) {
+            // No spool has room, so the second copy is the one in the standby's memory.
+            if lacks_copy && is_standby {
                 touched.durability_wait.add(Arc::clone(&link.queue.received) as Arc<dyn Keep>, number);
             }
             copies += 1;
@@ -385,6 +402,54 @@ impl ForwardingDriver {
         touched.give_back_memory();
         self.count_forwarded(copies, dropped, touched);
         wanted
+    }
+
+    /// Spools a retained message for the live standbys, or else for any one live peer, and removes these from the direct
+    /// recipients. Returns the number of copies, and how many of them are for subscribers.
+    fn spool_copies(
+        &self,
+        id: MessageId,
+        publication: &Publication<'_>,
+        stamp: Stamp,
+        links: &[Option<Arc<Link>>],
+        touched: &mut Touched,
+    ) -> (usize, usize) {
+        let (mut copies, mut wanted, mut message) = (0, 0, None);
+        let mut live = std::mem::take(&mut touched.live);
+        for is_substitute in [false, true] {
+            for node in live.iter() {
+                let Some(Some(link)) = links.get(node.index()) else { continue };
+                let is_meant = match is_substitute {
+                    false => link.queue.is_standby.load(Ordering::Relaxed),
+                    true => touched.spooled.is_empty() && link.is_greeted(),
+                };
+                if !is_meant || link.queue.is_adopted.load(Ordering::Acquire) {
+                    continue;
+                }
+                // A copy that is only to be retained is on no subscriber's way.
+                let is_wanted = touched.nodes.contains(node);
+                let tag = if is_wanted { publication.tag } else { Tag::NONE };
+                let copy = match is_wanted {
+                    true => publication.to_message(),
+                    false => Arc::clone(
+                        message.get_or_insert_with(|| Publication { tag, ..*publication }.to_message()),
+                    ),
+                };
+                touched.note(link.peer, tag, Step::Spooled);
+                // Publishers do not wait for a substitute's spool, so it promises them no room.
+                let claim = Some(if is_substitute { Claim::Rest } else { touched.claim });
+                if self.spool(link, id, Purpose::Retain(stamp), &copy, claim, &mut touched.durability_wait) {
+                    (copies, wanted) = (copies + 1, wanted + usize::from(is_wanted));
+                    touched.spooled.insert(node);
+                    touched.touch(link);
+                }
+            }
+        }
+        for node in touched.spooled.iter() {
+            live.remove(node);
+        }
+        touched.live = live;
+        (copies, wanted)
     }
 
     fn count_forwarded(&self, copies: usize, dropped: u64, touched: &mut Touched) {

@@ -83,9 +83,20 @@ impl ForwardingDriver {
             is_shared
         };
         let links = self.context.links.by_index();
+        if retain && self.context.settings.retained_fetch {
+            let is_full = |link: &&Arc<Link>| {
+                link.queue.is_standby.load(Ordering::Relaxed) && link.queue.is_congested()
+            };
+            if let Some(standby) =
+                links.iter().flatten().find(is_full).filter(|it| self.routing.table().is_live(it.peer))
+            {
+                return Some(standby.peer);
+            }
+        }
         let is_full = |node: NodeIdx| {
             let link = links.get(node.index())?.as_ref()?;
-            let is_kept = qos != Qos::AtMostOnce && durable.contains(node);
+            let is_copy = retain && link.queue.is_standby.load(Ordering::Relaxed);
+            let is_kept = qos != Qos::AtMostOnce && (is_copy || durable.contains(node));
             let congestion =
                 if is_kept { &link.queue.durable_congestion } else { &link.queue.volatile_congestion };
             congestion.is_on().then_some(link.peer)
@@ -167,7 +178,7 @@ impl ForwardingDriver {
             self.context.metrics.black_box.record_for_peer(now(), queue.peer.as_u128(), &steps);
         }
         self.on_gone(queue.peer, gone);
-        queue.received.reach(received);
+        queue.on_received(received);
         queue.durable.reach(durable);
         result
     }

@@ -40,7 +40,7 @@ pub(super) fn take_spooled(intake: &mut Intake<'_>, spooled: &Entrust<'_>) {
 
 pub(super) fn take_spooled_for_group(intake: &mut Intake<'_>, spooled: &EntrustShared<'_>) {
     let EntrustShared { position, before, share, filter, publish } = spooled;
-    if !intake.takes(*position, *before) || intake.link.queue.incoming.has_shared(*position) {
+    if !intake.takes(*position, *before) {
         return;
     }
     let from = intake.from.node;

@@ -75,6 +75,13 @@ impl ForwardingDriver {
             && self.context.spool_store().is_some_and(|store| is_for_own_disk(store, &spooled.message))
     }
 
+    /// Persists a peer's spool in the current transaction.
+    pub(crate) fn store_now(&self, queue: &Arc<PeerQueue>) {
+        if let Some(spool_store) = self.context.spool_store() {
+            queue.with(|entries| self.store(spool_store, queue, &mut entries.spool, now()));
+        }
+    }
+
     /// Persists the messages spooled up to `since` that are not stored yet. Messages that wait for the commit
     /// are sent afterwards.
     fn store(&self, spool_store: &dyn SpoolStore, queue: &Arc<PeerQueue>, spool: &mut Spool, since: Instant) {
@@ -92,15 +99,13 @@ impl ForwardingDriver {
     /// The first messages for an adopted peer's sessions that may be sent: about `bytes_max`.
     pub(crate) fn spooled_for_sessions(&self, peer: NodeId, bytes_max: usize) -> Vec<SpooledMessage> {
         let Some(queue) = self.context.queues.get(peer) else { return Vec::new() };
-        queue.read(|it| {
-            it.spool.unshared(bytes_max).take_while(|it| !self.is_held(&queue, it)).cloned().collect()
-        })
+        queue.with(|it| it.spool.offer_to_adopter(bytes_max, |spooled| self.is_held(&queue, spooled)))
     }
 
     /// Whether [`Self::spooled_for_sessions`] has any message.
     pub(crate) fn has_spooled_for_sessions(&self, peer: NodeId) -> bool {
         let Some(queue) = self.context.queues.get(peer) else { return false };
-        queue.read(|it| it.spool.unshared(0).next().is_some_and(|first| !self.is_held(&queue, first)))
+        queue.read(|it| it.spool.first_for_adopter().is_some_and(|first| !self.is_held(&queue, first)))
     }
 
     /// Removes the messages of [`Self::spooled_for_sessions`] that the adopter has stored.
@@ -254,10 +259,9 @@ impl ForwardingDriver {
         self.context.queues.get_or_create(peer).incoming.recover(taken);
     }
 
-    /// Like [`Self::recover_taken`], for a node whose sessions have been adopted.
-    pub fn recover_taken_by_adopted(&self, peer: NodeId, taken: LogPosition) {
-        self.context.queues.get_or_create(peer).incoming.recover_adopted(taken);
-    }
+    /// Does nothing: a node whose sessions have been adopted starts without positions.
+    #[deprecated(note = "the adopter's watermark detects the repetitions")]
+    pub fn recover_taken_by_adopted(&self, _peer: NodeId, _taken: LogPosition) {}
 
     /// Whether a peer's spool lacks room for a message with a topic of this length.
     pub(crate) fn is_spool_full(&self, peer: NodeId, topic_len: usize) -> bool {

@@ -2,6 +2,7 @@
 //! answers requests, and collects tombstones that every node has seen.
 
 mod answers;
+mod copies;
 mod link;
 mod stream;
 
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 
 use self::link::RetainedLink;
 use super::frame::{FINGERPRINTS_MAX, PrivateFetch, PrivateSubscribe, RetainedDigest};
+use super::pause::PauseWatch;
 use super::{Ask, BUCKETS, Hashes, Repair, RetainedStore};
 use crate::context::Context;
 use crate::membership::driver::MembershipDriver;
@@ -50,6 +52,8 @@ pub struct RetainedDriver {
     fetch_seq: AtomicU64,
     /// Rounds so far.
     rounds: AtomicU64,
+    /// Lock order: after the store.
+    pause: Mutex<PauseWatch>,
 }
 
 impl RetainedDriver {
@@ -61,6 +65,7 @@ impl RetainedDriver {
             repair: Mutex::new(Repair::new(first, ASK_ENTRIES_MAX)),
             fetch_seq: AtomicU64::new(first),
             rounds: AtomicU64::default(),
+            pause: Mutex::default(),
         })
     }
 
@@ -97,6 +102,32 @@ impl RetainedDriver {
         self.membership.open_peers(|id, _| id).into_iter().any(|id| self.retained_agrees(id) == Some(true))
     }
 
+    /// Notes that the broker serves its clients. Call several times a second.
+    pub fn on_serving(&self) {
+        if !seeded_bugs::has(Bug::StaleRetainedWins) {
+            self.pause.lock().on_tick(now(), self.context.stamp());
+        }
+    }
+
+    /// Whether this node has just paused, so that input from its clients may be stale.
+    #[must_use]
+    pub fn has_just_paused(&self) -> bool {
+        self.pause.lock().is_on()
+    }
+
+    /// Whether a retained PUBLISH must wait, because its connection began at `epoch`, before a recent pause ended.
+    #[must_use]
+    pub fn suspects(&self, epoch: Stamp) -> bool {
+        self.pause.lock().suspects(now(), self.context.stamp(), epoch)
+    }
+
+    /// The stamp for a retained PUBLISH of the connection that began at `epoch`; an old one if the packet may be stale.
+    /// `elsewhere` is the stamp of the topic's message, if the same client has written it at another node.
+    #[must_use]
+    pub fn stamp_publish(&self, epoch: Stamp, elsewhere: Option<Stamp>) -> Stamp {
+        self.pause.lock().stamp(now(), self.context.stamp(), epoch, elsewhere)
+    }
+
     fn store(&self) -> Option<&dyn RetainedStore> {
         self.context.inbound()?.retained()
     }
@@ -109,7 +140,8 @@ impl RetainedDriver {
         }
         self.store()?.look_at(&mut |replica, _| {
             // Take the timestamp under the lock, so the hashes include all earlier local writes.
-            digest = Some((self.context.stamp().time, Box::new(replica.hashes())));
+            let time = self.pause.lock().settled_time(now(), self.context.stamp());
+            digest = Some((time, Box::new(replica.hashes())));
         });
         let (time, hashes) = digest?;
         let is_ready = self.membership.has_been_ready() && !self.membership.is_leaving();
@@ -215,17 +247,6 @@ impl RetainedDriver {
         }
     }
 
-    /// In fetch mode, requests the peer's tombstones when a link comes up. Nothing else is compared in that
-    /// mode.
-    fn ask_for_deletions(&self, peer: NodeId) {
-        let Some(link) = self.context.links.get(peer) else { return };
-        if self.context.settings.retained_fetch && link.keeps_own_retained() {
-            let id = FETCH_BIT | self.fetch_seq.fetch_add(1, Ordering::Relaxed);
-            link.state::<RetainedLink>().ask(Ask { id, peer, buckets: (0..=u8::MAX).collect() });
-            link.wake_control();
-        }
-    }
-
     /// Logs a mismatch of retained modes, which makes nodes miss some of each other's messages.
     fn compare_retained_modes(&self, peer: NodeId) {
         let Some(link) = self.context.links.get(peer) else { return };
@@ -256,7 +277,10 @@ impl RetainedDriver {
             link.state::<RetainedLink>().with_fetch_answers(|answers| answers.clear());
         }
         if let Some(store) = self.store() {
-            store.note(&mut |replica| replica.on_restarted(peer));
+            store.note(&mut |replica| {
+                replica.on_restarted(peer);
+                replica.recall_deletions(now());
+            });
         }
     }
 
@@ -264,6 +288,7 @@ impl RetainedDriver {
     pub(crate) fn on_round(&self, now: Instant) {
         let Some(store) = self.store() else { return };
         self.repair.lock().on_timeout(now);
+        self.follow_owners();
         self.ask_for_retained(now);
         // Include peers that have left: they may return with old messages on their disks.
         let peers: Vec<NodeId> = self.membership.with_peers(|peers| peers.iter().map(|(id, _)| id).collect());

@@ -28,7 +28,7 @@ impl Feature for RetainedDriver {
         match RetainedFrame::decode(kind, body)? {
             RetainedFrame::RetainedDigest(digest) => self.on_retained_digest(link.peer, &digest),
             RetainedFrame::PrivateSubscribe(ask) => {
-                let answer = match self.context.settings.retained_fetch {
+                let answer = match self.context.settings.retained_fetch && is_fetch(ask.id) {
                     false => Answer::new(ask.id, ask.buckets),
                     true => Answer::of_deletions(ask.id, ask.buckets),
                 };
@@ -73,7 +73,7 @@ impl Feature for RetainedDriver {
     }
 
     fn on_control_up(&self, peer: NodeId) {
-        self.ask_for_deletions(peer);
+        self.ask_in_fetch_mode(peer);
     }
 
     fn on_control_down(&self, peer: NodeId) {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::message::Qos;
@@ -11,6 +12,7 @@ use smallvec::SmallVec;
 
 use super::RoutingDriver;
 use crate::forwarding::spool_store::SpoolStore;
+use crate::frame::feature_bits::FEATURE_COPIED;
 use crate::link::Link;
 use crate::node_id::NodeId;
 use crate::routing::offline_interest::OfflineInterest;
@@ -33,7 +35,7 @@ impl RoutingDriver {
         let mut groups: Vec<RemoteGroup> = of_table.collect();
         let offline = self.offline.load();
         for (share, peer) in offline.groups(topic) {
-            if groups.iter().all(|group| *group.share != share) {
+            if groups.iter().all(|group| *group.share != share) && !self.is_adopted(peer) {
                 groups.push(RemoteGroup { share: Arc::new(share), nodes: SmallVec::new(), away: Some(peer) });
             }
         }
@@ -48,6 +50,24 @@ impl RoutingDriver {
         self.of_holders(Arc::clone(share), holders)
     }
 
+    /// Whether a message for this node's members of a group travels by the spool, because their sessions have copies.
+    ///
+    /// At QoS 1 a node that also has clean members gets an order instead, which is repeated if such a member is lost.
+    pub(crate) fn has_copied_members(&self, node: NodeId, share: &SubscriptionFilter, qos: Qos) -> bool {
+        if qos == Qos::AtMostOnce {
+            return false;
+        }
+        let [has_clean, has_persistent] = self.routes.read().member_classes(node, share);
+        has_persistent
+            && (qos == Qos::ExactlyOnce || !has_clean)
+            && self.context.links.get(node).is_some_and(|link| link.has(FEATURE_COPIED))
+    }
+
+    /// Whether the routes of an adopter stand in for those of this node.
+    fn is_adopted(&self, node: NodeId) -> bool {
+        self.context.queues.get(node).is_some_and(|queue| queue.is_adopted.load(Ordering::Acquire))
+    }
+
     fn of_holders(&self, share: Arc<SubscriptionFilter>, holders: Holders) -> RemoteGroup {
         let Holders { live, has_own, durable } = holders;
         let nodes: SmallVec<[NodeId; 4]> = live
@@ -57,7 +77,8 @@ impl RoutingDriver {
             .collect();
         let is_deserted = nodes.is_empty() && !has_own;
         let away = is_deserted.then(|| self.chosen_of_away(&live, &durable)).flatten();
-        let away = away.or_else(|| self.offline.load().holder(&share).filter(|_| is_deserted));
+        let away = away
+            .or_else(|| self.offline.load().holder(&share).filter(|it| is_deserted && !self.is_adopted(*it)));
         RemoteGroup { share, nodes, away }
     }
 
@@ -70,7 +91,7 @@ impl RoutingDriver {
         };
         let returns =
             |node: &&NodeId| self.context.links.get(**node).is_none_or(|link| link.may_keep_sessions());
-        let mut away = durable.iter().filter(is_away);
+        let mut away = durable.iter().filter(is_away).filter(|node| !self.is_adopted(**node));
         away.clone().find(returns).or_else(|| away.next()).copied()
     }
 

@@ -402,6 +402,17 @@ impl Routes {
         holders
     }
 
+    /// Whether a node has members of a group without a persistent session, and whether it has members with one.
+    pub(crate) fn member_classes(&self, owner: NodeId, share: &SubscriptionFilter) -> [bool; 2] {
+        let (index, mut classes) = (self.index(owner), [false; 2]);
+        if let Some(leaf) = self.index.get(&share.filter) {
+            leaf.for_each(|node, name, durable| {
+                classes[usize::from(durable)] |= Some(node) == index && name == share.share();
+            });
+        }
+        classes
+    }
+
     fn add_holder(&self, node: NodeIdx, durable: bool, holders: &mut Holders) {
         let Some(owner) = self.node(node) else { return };
         if node == NodeIdx::ME {

@@ -3,17 +3,15 @@
 
 mod receipts;
 mod redispatch;
+mod spooling;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use flockmq_mqtt::message::{
-    DeliveryOutcome, Keep, Message, MessageId, Publication, Qos, Receipt, Room, Step, Tag,
-};
+use flockmq_mqtt::message::{DeliveryOutcome, Keep, MessageId, Publication, Qos, Receipt, Room, Step, Tag};
 use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::debug;
 use flockmq_runtime::metrics::{Account, Arrival, Departure, DropReason, Place};
-use flockmq_runtime::net::clock;
 use flockmq_runtime::net::clock::{now, unix_ms};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -26,7 +24,6 @@ use crate::feature::{ControlWriter, Feature};
 use crate::forwarding::driver::ForwardingDriver;
 use crate::forwarding::driver::forward::Touched;
 use crate::forwarding::queue::Claim;
-use crate::forwarding::queue::spool::Purpose;
 use crate::frame::publish::Publish;
 use crate::frame::{ControlFrame, Kinds};
 use crate::intake::Intake;
@@ -157,7 +154,9 @@ impl SharedDriver {
         // Acknowledge once the peer has received the frame; from then on the message survives the loss of
         // either node.
         if let Some(number) = given_as.filter(|_| is_acknowledged && self.forwarding.awaits_disk()) {
-            touched.durability_wait().add(Arc::clone(&link.queue.received) as Arc<dyn Keep>, number);
+            touched
+                .durability_wait()
+                .add(Arc::clone(&link.queue.received_or_overdue) as Arc<dyn Keep>, number);
         }
         Ok(())
     }
@@ -195,30 +194,9 @@ impl SharedDriver {
         taker.is_some()
     }
 
-    /// Spools a message for a node's members of a group. Returns false if the spool is full.
-    pub fn spool_for_group(
-        &self,
-        node: NodeId,
-        share: &Arc<SubscriptionFilter>,
-        message: &Arc<Message>,
-        touched: &mut Touched,
-    ) -> bool {
-        let (link, purpose) = (self.context.links.get_or_create(node), Purpose::Share(Arc::clone(share)));
-
-        let claim = self.routing.table().is_live(node).then_some(touched.claim);
-        touched.note(node, message.tag(), Step::Spooled);
-        let (id, durability_wait) = (self.rename(clock::now(), message.tag()), touched.durability_wait());
-        let is_kept = self.forwarding.spool(&link, id, purpose, message, claim, durability_wait);
-        if is_kept {
-            touched.touch(&link);
-        } else {
-            touched.note(node, message.tag(), Step::SpoolFull);
-        }
-        is_kept
-    }
-
     /// Gives a delivery its own id, and tells the black box which message it belongs to.
-    fn rename(&self, now: Instant, tag: Tag) -> MessageId {
+    #[must_use]
+    pub fn rename(&self, now: Instant, tag: Tag) -> MessageId {
         let id = self.context.name_message();
         self.context.metrics.black_box.record_renaming(now, tag, id.tag());
         id

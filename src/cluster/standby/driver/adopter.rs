@@ -81,6 +81,8 @@ struct Adoption {
     with_will: BTreeSet<ClientId>,
     /// The last position taken from each node's spool for the owner; `None` until the sessions exist.
     taken: Option<BTreeMap<u128, LogPosition>>,
+    /// The last position of a message for a shared subscription. Those in doubt come without the ones between them.
+    shared_taken: BTreeMap<NodeId, LogPosition>,
     origins: Origins,
     /// The ticket of everything that the adoption has written.
     ticket: u64,
@@ -143,6 +145,7 @@ impl Adopter {
                 collecting: replica.clients().cloned().collect(),
                 with_will: BTreeSet::new(),
                 taken: None,
+                shared_taken: BTreeMap::new(),
                 origins: Origins::default(),
                 ticket: 0,
                 progressed_at: began,
@@ -571,14 +574,22 @@ impl Adopter {
         let before = self.change(owner, |adoption| {
             let taken = adoption.taken.as_mut().filter(|_| !is_full)?.entry(origin.as_u128()).or_default();
             adoption.progressed_at = now;
-            Some(std::mem::replace(taken, messages.last().map_or(*taken, |last| last.place.max(*taken))))
+            let shared_taken = adoption.shared_taken.entry(origin).or_default();
+            let before = (*taken, (*shared_taken).max(*taken));
+            for spooled in messages {
+                let last = if spooled.share.is_some() { &mut *shared_taken } else { &mut *taken };
+                *last = spooled.place.max(*last);
+            }
+            Some(before)
         });
-        let before = match before {
+        let (before, shared_before) = match before {
             Some(Some(before)) => before,
             Some(None) => return reply(Answer::Wait),
             None => return reply(Answer::No),
         };
-        let new = || messages.iter().filter(|spooled| before < spooled.place);
+        let new = || {
+            messages.iter().filter(|it| it.place > if it.share.is_some() { shared_before } else { before })
+        };
         self.change_origins(owner, |it| {
             new().for_each(|new| it.on_message(from, origin, new.place, id_of(origin, new)))
         });
@@ -586,6 +597,7 @@ impl Adopter {
         for spooled in new() {
             let id = id_of(origin, spooled);
             match &spooled.share {
+                Some(_) if seeded_bugs::has(Bug::ShareNotRedirected) => {}
                 Some(share) => burst.on_spooled_for_group(now, id, share, &spooled.message.publication()),
                 None => plain.push((id, Arc::clone(&spooled.message))),
             }

@@ -3,6 +3,7 @@
 mod absences;
 mod adopter;
 mod comeback;
+mod doubts;
 mod inquiry;
 mod long_queues;
 mod questions;
@@ -30,6 +31,7 @@ use tokio::sync::Notify;
 use self::absences::Absences;
 use self::adopter::Adopter;
 use self::comeback::Comeback;
+use self::doubts::Doubts;
 use self::inquiry::Inquiry;
 use self::questions::{Questions, Reply, Respondent};
 use self::records::Records;
@@ -87,6 +89,7 @@ pub struct StandbyDriver {
     resumption: Arc<Resumption>,
     replicas: Arc<Replicas>,
     relay: Arc<Relay>,
+    doubts: Arc<Doubts>,
     records: Arc<Records>,
     adopter: Arc<Adopter>,
     comeback: Arc<Comeback>,
@@ -127,6 +130,13 @@ impl StandbyDriver {
                 replicas: Arc::clone(&replicas),
                 sender: Arc::clone(&sender),
                 state: parking_lot::Mutex::default(),
+            });
+            let doubts = Arc::new(Doubts {
+                context: Arc::clone(context),
+                membership: Arc::clone(membership),
+                forwarding: Arc::clone(forwarding),
+                questions: Arc::clone(&questions),
+                relay: Arc::clone(&relay),
             });
             let adopter = Arc::new(Adopter {
                 context: Arc::clone(context),
@@ -180,6 +190,7 @@ impl StandbyDriver {
                 resumption,
                 replicas,
                 relay,
+                doubts,
                 records,
                 adopter,
                 comeback,
@@ -215,6 +226,7 @@ impl StandbyDriver {
                     self.adopter.on_tick();
                     self.sealer.on_tick(now);
                     self.relay.on_tick(now);
+                    self.doubts.on_tick();
                     self.replicas.on_tick(now, |owner| self.adopter.is_heard(owner));
                 }
             }
@@ -524,6 +536,11 @@ impl StandbyDriver {
         self.records.advertised(pending)
     }
 
+    /// Handles a peer's new incarnation. Returns true if the frames in flight must not reach it.
+    pub(crate) fn on_peer_restarted(&self, link: &Link, life: u64) -> bool {
+        self.doubts.on_restarted(link, life)
+    }
+
     /// Handles a peer that was down and shows signs of life.
     pub(crate) fn on_peer_back(&self, peer: NodeId) {
         self.relay.on_returned(peer);
@@ -630,6 +647,7 @@ impl Feature for StandbyDriver {
         let owner = (from.node, from.incarnation);
         match StandbyFrame::decode(kind, body)? {
             StandbyFrame::Log { stream, before, piece } => {
+                link.queue.log_stream.store(stream, Ordering::Relaxed);
                 if !self.sealer.admits(link, from.incarnation, &piece) {
                     return Err(LinkError::Sealed);
                 }
@@ -643,7 +661,10 @@ impl Feature for StandbyDriver {
             StandbyFrame::Shortage(shortage) => {
                 self.sender.on_shortage(from.node, from.incarnation, shortage)
             }
-            StandbyFrame::Dismiss => self.replicas.discard(owner),
+            StandbyFrame::Dismiss => {
+                link.queue.log_stream.store(0, Ordering::Relaxed);
+                self.replicas.discard(owner);
+            }
             StandbyFrame::Question(piece) => self.questions.on_piece(link, piece)?,
             StandbyFrame::Answer(number, answer) => self.questions.on_answer(from.node, number, answer),
         }

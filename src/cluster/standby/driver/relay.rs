@@ -32,9 +32,9 @@ use crate::standby::AdopterRank;
 use crate::standby::frame::{Answer, Question, Redirect};
 
 /// Bytes of messages in one question, beside its last message.
-const BATCH_BYTES: usize = 1 << 20;
+pub(super) const BATCH_BYTES: usize = 1 << 20;
 /// Pause after a batch that was not stored.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Time after an adoption in which a claim may have missed its sessions.
 const FRESH_MAX: Duration = Duration::from_secs(15);
 /// Time for which a node that has returned can learn who had adopted it.
@@ -158,7 +158,7 @@ impl Relay {
             self.context.queues.get(owner).inspect(|queue| queue.is_adopted.store(true, Ordering::Release));
         }
         // Also messages that are not yet ready to be sent: newer ones would overtake them.
-        if self.context.queues.get(owner).is_some_and(|queue| queue.read(|it| it.spool.has_unshared()))
+        if self.context.queues.get(owner).is_some_and(|queue| queue.read(|it| !it.spool.is_empty()))
             || self.has_waiting(owner)
         {
             self.start_sending(owner);
@@ -376,7 +376,6 @@ impl Relay {
             let stamp = spooled.stamp.map(|it| Stamp { time: it.time, node: NodeId::new(it.node) });
             burst.on_spooled(origin, spooled.place, spooled.share.is_none());
             match (&spooled.share, stamp.filter(|stamp| self.context.observe(origin, *stamp))) {
-                (Some(_), _) if incoming.has_shared(spooled.place) => {}
                 (Some(share), _) => burst.on_spooled_for_group(now, id, share, &publication),
                 (None, Some(stamp)) => burst.on_retain(now, origin, id, Arrival::Live, stamp, &publication),
                 (None, None) => burst.on_publish(now, origin, id, &publication),

@@ -4,6 +4,8 @@
 //! message once even if either node restarts. Messages that it does not store in time are written to this
 //! node's disk.
 
+mod adoption;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
@@ -161,6 +163,10 @@ pub(crate) struct Spool {
     stored: usize,
     /// Number of entries per shared subscription that may be redispatched.
     shared: BTreeMap<Arc<SubscriptionFilter>, usize>,
+    /// Messages for shared subscriptions up to this position are in doubt: see the module `adoption`.
+    doubted_through: LogPosition,
+    /// Whether the peer's incarnation has been sent a message for a shared subscription.
+    has_sent_shared: bool,
     /// The number of the last message appended in this incarnation.
     last: u64,
     /// Whether the peer has reported its position on the current connection, so sending is allowed.
@@ -197,6 +203,8 @@ impl Spool {
             sent: 0,
             stored: 0,
             shared: BTreeMap::new(),
+            doubted_through: LogPosition::NONE,
+            has_sent_shared: false,
             last: 0,
             is_open: false,
             flow: SpoolFlow::default(),
@@ -264,8 +272,11 @@ impl Spool {
         if self.is_open || !self.shared.contains_key(share) {
             return Vec::new();
         }
+        let doubted_through = self.doubted_through;
         let is_for_it = |entry: &&mut Entry| {
-            entry.is_free() && entry.message.purpose.share().is_some_and(|its| **its == *share)
+            entry.is_free()
+                && !entry.is_doubted(doubted_through)
+                && entry.message.purpose.share().is_some_and(|its| **its == *share)
         };
         let mut bytes = 0;
         let fits = |entry: &&mut Entry| {
@@ -332,7 +343,8 @@ impl Spool {
             return None;
         }
         self.skip_expired(now);
-        if self.entries.get(self.sent)?.is_reserved {
+        let entry = self.entries.get(self.sent)?;
+        if entry.is_reserved || entry.is_doubted(self.doubted_through) {
             return None;
         }
         let before =
@@ -345,6 +357,7 @@ impl Spool {
         let was_free = self.entries[self.sent].is_free();
         self.entries[self.sent].was_sent = true;
         let sent = &self.entries[self.sent];
+        self.has_sent_shared |= sent.message.purpose.share().is_some();
         if was_free && !sent.is_free() {
             uncount(&mut self.shared, &sent.message);
         }
@@ -383,26 +396,6 @@ impl Spool {
         let from = self.entries.partition_point(|entry| entry.message.position <= position).min(self.stored);
         let messages = self.entries.range(from..self.stored).map(|entry| &entry.message);
         first_bytes(messages, bytes_max, SpooledMessage::cost)
-    }
-
-    /// The first messages that are not for shared subscriptions: about `bytes_max`, and at least one.
-    pub(crate) fn unshared(&self, bytes_max: usize) -> impl Iterator<Item = &SpooledMessage> {
-        let messages = self.entries.iter().map(|entry| &entry.message);
-        first_bytes(messages.filter(|it| it.purpose.share().is_none()), bytes_max, SpooledMessage::cost)
-    }
-
-    /// Whether any message is not for a shared subscription.
-    pub(crate) fn has_unshared(&self) -> bool {
-        self.unshared(0).next().is_some()
-    }
-
-    /// Removes the messages of [`Spool::unshared`] up to this position, which the peer's adopter has stored.
-    pub(crate) fn on_adopter_stored(&mut self, through: LogPosition) {
-        let before = self.entries.len();
-        self.remove_all(|Entry { message, .. }| {
-            (message.position <= through && message.purpose.share().is_none()).then_some(Step::Adopted)
-        });
-        self.flow.stored += before - self.entries.len();
     }
 
     /// Recomputes the age limits and expiry times of messages recovered from an earlier incarnation.
@@ -524,6 +517,10 @@ impl Spool {
     /// Number of messages that are neither in flight nor received.
     pub(super) fn unsent(&self) -> usize {
         self.entries.len() - self.sent
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
     }
 
     /// The number of messages and their size in bytes.

@@ -1,0 +1,137 @@
+//! Keeps a retained PUBLISH that has waited out a pause of this node from replacing a newer message. Sans-io.
+//!
+//! The client may have given up on its connection and written again elsewhere. For a while after a pause, the
+//! connections that are older than its end are therefore *suspect*, and their retained messages wait. Those of a
+//! connection that ends meanwhile are dated to the start of the pause.
+
+use std::time::{Duration, Instant};
+
+use crate::stamp::Stamp;
+
+/// Shortest gap between two ticks that counts as a pause.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// Running time after a pause in which this node learns which connections have been given up.
+const SUSPICION: Duration = Duration::from_secs(1);
+
+/// The record of this node's last pause.
+#[derive(Debug, Default)]
+pub(super) struct PauseWatch {
+    /// The last tick, and the highest time that any known clock showed then, in Unix milliseconds.
+    tick: Option<(Instant, u64)>,
+    /// The time of the last stamp before the suspicion, or of the last backdated one.
+    trusted: u64,
+    /// The times of the stamps before and after the last pause.
+    pause: Option<(u64, u64)>,
+    /// The rest of the suspicion.
+    left: Duration,
+}
+
+impl PauseWatch {
+    /// Notes that the node serves its clients. Here and below, `fresh` is a stamp that has just been taken.
+    pub(super) fn on_tick(&mut self, now: Instant, fresh: Stamp) {
+        let (at, unix_ms) = self.tick.unwrap_or((now, 0));
+        let passed = now.saturating_duration_since(at);
+        if !self.look(now, fresh) {
+            self.left = self.left.saturating_sub(passed);
+        }
+        self.tick = Some((now, fresh.unix_ms().max(unix_ms + passed.as_millis() as u64)));
+    }
+
+    /// Whether a connection that began at `epoch` is suspect.
+    pub(super) fn suspects(&mut self, now: Instant, fresh: Stamp, epoch: Stamp) -> bool {
+        self.look(now, fresh);
+        self.is_on() && self.pause.is_some_and(|(_, end)| epoch.time <= end)
+    }
+
+    /// Whether any connection may be suspect.
+    pub(super) fn is_on(&self) -> bool {
+        !self.left.is_zero()
+    }
+
+    /// The stamp for a write of the connection that began at `epoch`. `elsewhere` is the stamp of the topic's message,
+    /// if the same client has written it at another node.
+    pub(super) fn stamp(
+        &mut self,
+        now: Instant,
+        fresh: Stamp,
+        epoch: Stamp,
+        elsewhere: Option<Stamp>,
+    ) -> Stamp {
+        if self.suspects(now, fresh, epoch) {
+            self.trusted += 1;
+            return Stamp { time: self.trusted, ..fresh };
+        }
+        match self.pause.zip(elsewhere) {
+            // The client has moved, and the end of its old connection has not arrived.
+            Some(((start, _), newer)) if epoch.time <= start && start < newer.time => {
+                Stamp { time: start, ..fresh }
+            }
+            _ => fresh,
+        }
+    }
+
+    /// The time for a digest: every later write that is stored gets a higher one.
+    pub(super) fn settled_time(&mut self, now: Instant, fresh: Stamp) -> u64 {
+        self.look(now, fresh);
+        self.trusted
+    }
+
+    /// Returns true if the node has paused since the last tick. The stamps of peers reveal a pause in which this
+    /// machine's clocks stood still.
+    fn look(&mut self, now: Instant, fresh: Stamp) -> bool {
+        let has_paused = self.tick.is_some_and(|(at, unix_ms)| {
+            at + PAUSE_MIN <= now
+                || PAUSE_MIN <= Duration::from_millis(fresh.unix_ms().saturating_sub(unix_ms))
+        });
+        if has_paused {
+            (self.pause, self.left) = (Some((self.trusted, fresh.time)), SUSPICION);
+        } else if !self.is_on() {
+            self.trusted = fresh.time;
+        }
+        has_paused
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use flockmq_runtime::net::clock;
+
+    use super::*;
+    use crate::node_id::NodeId;
+    use crate::stamp::StampClock;
+
+    fn at(unix_ms: u64) -> Stamp {
+        StampClock::new(NodeId::new(1)).stamp(unix_ms)
+    }
+
+    #[test]
+    fn write_of_an_old_connection_is_backdated_until_the_node_has_run_for_a_while() {
+        // The second machine's monotonic clock stands still during the pause.
+        for pause_ms in [9_000, 0] {
+            let (mut watch, start) = (PauseWatch::default(), clock::now());
+            let after = |ms: u64| start + Duration::from_millis(pause_ms + ms);
+            watch.on_tick(start, at(1_000));
+            let before = watch.stamp(start, at(1_001), at(500), None);
+            assert_eq!(before, at(1_001));
+            let digest = watch.settled_time(after(0), at(10_000));
+            let [first, second] = [10_001, 10_002].map(|ms| watch.stamp(after(0), at(ms), at(500), None));
+            assert!(before < first && digest < first.time && first < second && second < at(1_002));
+            for ms in (100..=1_100).step_by(100) {
+                assert!(watch.suspects(after(ms), at(10_000 + ms), at(500)));
+                watch.on_tick(after(ms), at(10_000 + ms));
+                assert!(!watch.suspects(after(ms), at(10_002 + ms), at(10_101)), "a new connection");
+            }
+            assert_eq!(watch.stamp(after(1_150), at(11_150), at(500), Some(at(400))), at(11_150));
+            assert!(watch.stamp(after(1_160), at(11_160), at(500), Some(at(5_000))) < at(5_000));
+        }
+    }
+
+    #[test]
+    fn steps_of_a_peers_faster_clock_are_no_pause() {
+        let (mut watch, start) = (PauseWatch::default(), clock::now());
+        for ms in (0..20_000).step_by(200) {
+            watch.on_tick(start + Duration::from_millis(ms), at(600_000 + ms / 2_000 * 2_000));
+            assert!(!watch.is_on(), "{ms}");
+        }
+    }
+}

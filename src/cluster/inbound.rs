@@ -119,11 +119,6 @@ pub trait Members: Send + Sync {
 
     /// Reports that these groups newly have a ready member on another node.
     fn on_open(&self, now: Instant, shares: &[SubscriptionFilter]);
-
-    /// Whether a member may hold a QoS 2 message that an adopter of this node has given to another member.
-    fn has_doubtful_deliveries(&self) -> bool {
-        false
-    }
 }
 
 /// The publishes from one read of a link. Dropping the burst ends it and flushes the affected clients.

@@ -11,7 +11,7 @@ const SERVER_UNAVAILABLE: u8 = 0x88;
 
 /// Connects again after each refusal.
 #[track_caller]
-fn admitted(node: &Node, options: &Options) -> Client {
+pub(crate) fn admitted(node: &Node, options: &Options) -> Client {
     wait_for("the client is accepted", PATIENCE, || Client::try_connect(node.mqtt(), options).ok())
 }
 

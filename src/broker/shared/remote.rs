@@ -204,6 +204,19 @@ impl Dispatcher {
         let mut copies = Copies::of(&message, now).named(Some(cluster.shared().rename(now, message.tag())));
         let state = DispatchState { tried, receipt, is_acknowledged: true };
         self.deliver_in_cluster(now, cluster, &mut copies, &group, state, burst);
+        if message.qos() == Qos::ExactlyOnce {
+            // An adopter would still find the message with its first member.
+            self.context.note_unrepeatable();
+        }
+    }
+
+    /// Whether a member may hold a QoS 2 message that an adopter of this node has given to another member.
+    pub(crate) fn has_doubtful_deliveries(&self) -> bool {
+        let states = self.subscriptions.group_states();
+        states.iter().flat_map(|(share, _)| self.subscriptions.members(share)).any(|member| {
+            member.options.qos == Qos::ExactlyOnce
+                && member.client.with_state(|state| state.session.is_persistent() && 0 < state.session.load())
+        })
     }
 
     /// Whether a member at another node is believed to be connected.
@@ -290,16 +303,12 @@ impl Members for Dispatcher {
                 }
             };
             let_go(messages.iter().take_while(|message| take(message)).last().map(|last| last.position));
+            if messages.iter().any(|it| it.message.qos() == Qos::ExactlyOnce) {
+                // An adopter would still find the messages in their first spool.
+                self.context.note_unrepeatable();
+            }
         }
         burst.flush(&self.context);
-    }
-
-    fn has_doubtful_deliveries(&self) -> bool {
-        let states = self.subscriptions.group_states();
-        states.iter().flat_map(|(share, _)| self.subscriptions.members(share)).any(|member| {
-            member.options.qos == Qos::ExactlyOnce
-                && member.client.with_state(|state| state.session.is_persistent() && 0 < state.session.load())
-        })
     }
 
     fn on_open(&self, now: Instant, shares: &[SubscriptionFilter]) {

@@ -256,3 +256,23 @@ fn retained_search_for_a_peer_finds_every_message_in_batches() {
     assert_eq!(found.len(), 500);
     assert!(4 <= pieces, "{pieces}");
 }
+
+#[test]
+fn copy_in_fetch_mode_is_adopted_unless_it_was_superseded() {
+    let table: [(fn(&mut Bench), _); 5] = [
+        (|_| {}, kept("copy", 0)),
+        (|it| _ = it.take(4, Arrival::Live, "t", "older"), kept("copy", 0)),
+        (|it| _ = it.take(6, Arrival::Live, "t", ""), None),
+        (|it| it.retained.on_moved(TopicRef::parse("t").unwrap(), Stamp { time: 6, node: THERE }), None),
+        (|it| it.retained.drop_copies(THERE), None),
+    ];
+    for (row, (act, expected)) in table.into_iter().enumerate() {
+        let mut bench = Bench { keeps_own: true, ..Bench::new(RetainedSettings::default()) };
+        let stamp = Stamp { time: 5, node: THERE };
+        bench.retained.keep_copy(bench.now, THERE, &bench.publication("t", "copy", None), stamp);
+        assert_eq!(bench.kept(), None, "no client sees a copy");
+        act(&mut bench);
+        bench.retained.adopt_copies(bench.now, THERE);
+        assert_eq!(bench.kept(), expected, "row {row}");
+    }
+}

@@ -190,6 +190,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn timeout_does_not_advance_the_received_watermark() {
+        use flockmq_mqtt::message::Keep as _;
+
+        let limits = QueueLimits { volatile: 10_000, durable: 0 };
+        let queue = PeerQueue::new(NodeId::new(1), 1, limits, &Arc::default(), &Arc::default());
+        queue.with(|queue| queue.set_link(Some(7)));
+        let number = queue.push(&[0; 10], Claim::Rest).unwrap();
+        queue.end_waits(0);
+        assert!(queue.received_or_overdue.has_kept(number) && !queue.received.has_kept(number));
+    }
+
+    #[test]
     fn promised_room_is_granted_unless_the_queue_is_stalled() {
         let (frame, limits) = ([0; 10], QueueLimits { volatile: 10_000, durable: 0 });
         let queue = PeerQueue::new(NodeId::new(1), 1, limits, &Arc::default(), &Arc::default());

@@ -115,6 +115,36 @@ fn tombstone_seen_by_all_is_collected_and_the_value_stays_deleted() {
 }
 
 #[test]
+fn collected_tombstone_counts_again_when_the_writer_returns_with_an_old_disk() {
+    let start = clock::now();
+    let (mut map, bucket) = with_deletion(start);
+    let (writer, later) = (NodeId::new(1), start + SETTLE);
+    assert_eq!(map.replica.collect(later, bucket, &[]), 1);
+    map.replica.on_restarted(writer);
+    map.replica.recall_deletions(later);
+    assert_eq!(map.replica.judge("t", stamp(5, 1), false), News::Older);
+    assert_eq!(map.replica.collect(later + SETTLE, bucket, &[writer]), 0, "the writer has not seen it");
+
+    assert_eq!(map.replica.collect(later + SETTLE, bucket, &[]), 1);
+    map.take(later, &retained("t", b"again"), stamp(9, 2));
+    map.replica.recall_deletions(later);
+    assert_eq!(map.replica.get("t"), Some((stamp(9, 2), false)), "a later message stays");
+}
+
+#[test]
+fn archive_keeps_only_the_latest_tombstones() {
+    let (now, mut replica) = (clock::now(), Replica::new(ME));
+    let topics = (0..).map(|n| format!("{n:01000}")).filter(|topic| bucket_of(topic) == 0);
+    let topics: Vec<String> = topics.take(20).collect();
+    for topic in &topics {
+        replica.bury(now, &TopicName::parse(topic).unwrap(), stamp(1, 1));
+        replica.collect(now + SETTLE, 0, &[]);
+    }
+    replica.recall_deletions(now);
+    assert!(replica.get(&topics[0]).is_none() && replica.get(&topics[19]).is_some());
+}
+
+#[test]
 fn diverged_peer_keeps_a_tombstone_for_a_day() {
     let start = clock::now();
     let (mut map, bucket) = with_deletion(start);

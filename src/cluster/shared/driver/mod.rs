@@ -356,7 +356,9 @@ impl SharedDriver {
                 self.groups.lock().sweep();
             }
             self.look_after_deliveries();
-            self.redispatch_spooled(members, looks);
+            if !self.context.is_frozen() {
+                self.redispatch_spooled(members, looks);
+            }
             pause = LOOK_PAUSE.max(now().saturating_duration_since(started) * LOOK_SHARE);
         }
     }

@@ -167,6 +167,51 @@ fn shared_subscription_messages_are_redispatched_while_the_peer_is_offline() {
     assert_eq!((spool.size().0, spool.has_shared()), (4, false));
 }
 
+/// A spool whose messages 2, 3 and 5 are for a group. The peer was sent the first four, and its link is lost.
+fn with_group(now: Instant) -> (Spool, Arc<SubscriptionFilter>) {
+    let share = Arc::new(SubscriptionFilter::parse("$share/g/a").unwrap());
+    let mut spool = Spool::new(1, usize::MAX);
+    spool.open(LogPosition::NONE);
+    for number in 1..=5 {
+        sent(&mut spool, now);
+        let purpose = if number % 3 == 1 { Purpose::Deliver } else { Purpose::Share(Arc::clone(&share)) };
+        spool.append(now, number, SpooledMessage { purpose, ..message(now, number, None) }, LIVE).unwrap();
+    }
+    spool.on_lost();
+    (spool, share)
+}
+
+#[test]
+fn new_incarnation_gets_the_group_messages_of_the_old_one_only_if_there_is_no_adopter() {
+    let now = clock::now();
+    for (has_adopter, rest) in [(true, &[(4, 1), (5, 4)][..]), (false, &[(2, 1), (3, 2), (4, 3), (5, 4)])] {
+        let (mut spool, _) = with_group(now);
+        assert!(spool.doubt_sent());
+        assert_eq!(spool.doubted(usize::MAX).map(|it| it.seq).collect::<Vec<_>>(), [2, 3]);
+        spool.open(LogPosition::NONE);
+        assert_eq!(sent(&mut spool, now), [(1, 0)]);
+        match has_adopter {
+            true => spool.on_doubted_stored(position(3)),
+            false => spool.end_doubt(),
+        }
+        assert_eq!(sent(&mut spool, now), rest);
+    }
+}
+
+#[test]
+fn group_message_goes_to_the_adopter_or_to_another_node_but_not_to_both() {
+    let (mut spool, share) = with_group(clock::now());
+    let numbers = |taken: Vec<SpooledMessage>| taken.iter().map(|it| it.seq).collect::<Vec<_>>();
+    assert_eq!(numbers(spool.reserve_shared(&share, 1)), [2]);
+    assert_eq!(numbers(spool.offer_to_adopter(usize::MAX, |_| false)), [1]);
+    spool.end_reservation(Some(position(2)));
+    assert_eq!(numbers(spool.offer_to_adopter(usize::MAX, |it| it.seq == 5)), [1, 3, 4]);
+    assert_eq!(numbers(spool.reserve_shared(&share, 9)), [5]);
+    spool.end_reservation(Some(position(5)));
+    spool.on_adopter_stored(position(4));
+    assert!(spool.is_empty() && !spool.has_shared());
+}
+
 #[test]
 fn only_overdue_spooled_messages_are_persisted_and_only_once() {
     let now = clock::now();

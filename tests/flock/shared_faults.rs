@@ -1,0 +1,98 @@
+//! A shared subscription whose members have persistent sessions loses nothing with one node, and repeats no QoS 2
+//! message.
+
+use std::time::Duration;
+
+use crate::raft;
+use crate::standbys::{destroy, start, wait_copies};
+use crate::support::flock::Flock;
+use crate::support::mqtt::{Client, Options, Version};
+use crate::support::{PATIENCE, wait_until, wire};
+use crate::waits::admitted;
+
+const JOBS: u8 = 12;
+
+fn worker(node: usize) -> Options {
+    Options::new(Version::V5, &format!("worker{node}")).persistent()
+}
+
+fn join(flock: &Flock, node: usize, qos: u8) -> Client {
+    let mut member = admitted(&flock.nodes[node], &worker(node));
+    member.subscribe("$share/g/jobs", qos);
+    member
+}
+
+/// Each node has a worker. The third hangs while jobs are published, `end_hang` follows, and its worker moves.
+fn check_each_job_comes_once(mut flock: Flock, end_hang: impl FnOnce(&mut Flock)) {
+    let [first, second, third] = [0, 1, 2].map(|node| join(&flock, node, 2));
+    flock.wait_route("jobs", &["node1", "node2", "node3"]);
+    let mut publisher = admitted(&flock.nodes[0], &Options::new(Version::V5, "publisher"));
+    wait_copies(&flock, 0..3, 2);
+    flock.nodes[2].pause();
+    (0..JOBS).for_each(|job| publisher.publish("jobs", &[job], 2));
+    third.die();
+    end_hang(&mut flock);
+    let mut workers = [first, second, admitted(&flock.nodes[1], &worker(2))];
+    let mut jobs = Vec::new();
+    let take = || {
+        let spooled: f64 =
+            flock.nodes[..2].iter().map(|it| it.metric("flockmq_cluster_spool_messages")).sum();
+        for worker in &mut workers {
+            worker.ping();
+            jobs.extend(
+                std::iter::from_fn(|| worker.message(Duration::from_millis(5))).map(|it| it.payload[0]),
+            );
+        }
+        (jobs.clone(), spooled)
+    };
+    wait_until("all jobs have come", PATIENCE, take, |(jobs, spooled)| {
+        usize::from(JOBS) <= jobs.len() && *spooled == 0.0
+    });
+    jobs.sort_unstable();
+    assert_eq!(jobs, Vec::from_iter(0..JOBS));
+}
+
+#[test]
+fn group_gets_each_job_once_if_a_hung_node_restarts() {
+    check_each_job_comes_once(start(3, 2, false), |flock| {
+        flock.nodes[2].kill();
+        flock.nodes[2].restart();
+        flock.nodes[2].wait_ready();
+    });
+}
+
+#[test]
+fn group_gets_each_job_once_if_a_hung_node_goes_on_after_its_adoption() {
+    check_each_job_comes_once(start(3, 2, false), |flock| {
+        let adoptions =
+            || flock.nodes[..2].iter().map(|it| it.metric("flockmq_adoptions_total")).sum::<f64>();
+        wait_until("the node is adopted", PATIENCE, adoptions, |count| 1.0 <= *count);
+        flock.nodes[2].resume();
+        flock.wait_converged(3);
+    });
+}
+
+#[test]
+fn group_gets_each_job_once_if_a_hung_node_is_lost_in_raft_mode() {
+    // The loss of the leader could end the leases of the other nodes, and with them the workers' connections.
+    let mut flock = raft::start(3, |_, _| {});
+    let leader = raft::status(&flock.nodes[0])["leader"].clone();
+    if leader == "node3" {
+        flock.nodes.swap(0, 2);
+    }
+    check_each_job_comes_once(flock, |flock| destroy(flock, 2));
+}
+
+#[test]
+fn unacknowledged_job_of_an_adopted_member_goes_to_a_connected_one() {
+    let mut flock = start(3, 2, false);
+    let mut silent = join(&flock, 2, 1);
+    flock.wait_route("jobs", &["node3"]);
+    admitted(&flock.nodes[2], &Options::new(Version::V5, "publisher")).publish("jobs", b"held", 1);
+    assert_eq!(silent.next_packet(PATIENCE).ok().map(|it| it.kind()), Some(wire::PUBLISH));
+    let mut steady = join(&flock, 1, 1);
+    flock.wait_route("jobs", &["node2", "node3"]);
+    wait_copies(&flock, 0..3, 2);
+    destroy(&mut flock, 2);
+    assert_eq!(steady.message(PATIENCE).expect("the job").payload, b"held");
+}

@@ -51,8 +51,12 @@ fn a_ban_holds_at_every_node_and_outlives_them() {
     }
 
     let mut near = Client::connect(flock.nodes[0].mqtt(), &Options::new(Version::V311, "near"));
-    bans(&flock.nodes[1], &["add", "address:127.0.0.0/8", "--for", "1s"]);
-    assert!(near.wait_closed(PATIENCE));
+    // So short a ban may be over before a stalled node hears of it.
+    let ban = || {
+        bans(&flock.nodes[1], &["add", "address:127.0.0.0/8", "--for", "1s"]);
+        near.wait_closed(Duration::from_secs(2))
+    };
+    wait_until("the ban closes the connection", PATIENCE, ban, |is_closed| *is_closed);
     std::thread::sleep(Duration::from_secs(1));
     wait_until("its time is over", PATIENCE, || may_connect(&flock.nodes[0], "near"), |may| *may);
 }

@@ -173,9 +173,14 @@ fn retained_message_expiry_is_permanent_on_all_nodes() {
     let flock = Flock::start(2);
     let mut publisher = client(&flock.nodes[0], "publisher");
     let short = Properties { message_expiry: Some(2), ..Properties::default() };
-    publisher.retain_with("short", b"1", &short);
     publisher.retain("long", b"1");
-    check_everywhere(&flock.nodes, "#", &[("long", "1"), ("short", "1")]);
+    // The message may expire before a stalled node shows it.
+    let retain_and_look = || {
+        publisher.retain_with("short", b"1", &short);
+        [0, 1].map(|node| fresh(&flock.nodes[node], "#"))
+    };
+    let both = values(&[("long", "1"), ("short", "1")]);
+    wait_until("each node has both", PATIENCE, retain_and_look, |found| found.iter().all(|it| *it == both));
     check_everywhere(&flock.nodes, "#", &[("long", "1")]);
     std::thread::sleep(Duration::from_secs(5)); // More than two digests.
     check_everywhere(&flock.nodes, "#", &[("long", "1")]);

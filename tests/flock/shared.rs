@@ -94,7 +94,8 @@ fn shared_subscription_delivers_to_one_member_in_the_flock() {
 /// Strategies with affinity map each key to one member across the whole flock.
 #[test]
 fn shared_subscription_affinity_strategies_work_across_nodes() {
-    for (strategy, topics) in [("sticky", 1), ("hash_topic", 20), ("hash_clientid", 1), ("local", 1)] {
+    // The hash includes the random node ids. So many topics leave a node without any once in 10^10 runs.
+    for (strategy, topics) in [("sticky", 1), ("hash_topic", 60), ("hash_clientid", 1), ("local", 1)] {
         let flock = flock(strategy);
         let mut members: Vec<Client> = (0..3).map(|n| at(&flock.nodes[n], &format!("member {n}"))).collect();
         for member in &mut members {
@@ -104,11 +105,11 @@ fn shared_subscription_affinity_strategies_work_across_nodes() {
         let mut homes: BTreeMap<String, BTreeSet<usize>> = BTreeMap::new();
         for n in 0..3 {
             let mut publisher = at(&flock.nodes[n], &format!("publisher {}", n % 2));
-            for message in 0..60 {
+            for message in 0..120 {
                 let topic = format!("jobs/{}", message % topics);
                 publisher.publish(&topic, format!("{message}").as_bytes(), 1);
             }
-            let mut left = 60;
+            let mut left = 120;
             let deadline = Instant::now() + PATIENCE;
             while left > 0 {
                 assert!(Instant::now() < deadline, "{strategy}: {left} left");
@@ -165,15 +166,16 @@ fn shared_subscription_redispatches_after_a_node_dies() {
     for n in 0..MESSAGES {
         publisher.publish("jobs", n.to_string().as_bytes(), 1);
     }
-    let held: Vec<u32> = [&mut silent, &mut passing]
-        .into_iter()
-        .flat_map(|member| {
-            std::iter::from_fn(|| hold(member, Duration::from_millis(500))).collect::<Vec<_>>()
-        })
-        .collect();
+    let (mut held, mut others) = (Vec::new(), Vec::new());
+    let arrived = || {
+        let limit = Duration::from_millis(5);
+        held.extend([&mut silent, &mut passing].into_iter().filter_map(|member| hold(member, limit)));
+        others.extend(steady.message(limit).as_ref().map(number));
+        held.len() + others.len()
+    };
+    wait_until("each message is at a member", PATIENCE, arrived, |count| *count == MESSAGES as usize);
     assert!((30..=50).contains(&held.len()), "{}", held.len());
-    let others = MESSAGES as usize - held.len();
-    let mut taken = take(std::slice::from_mut(&mut steady), others);
+    let mut taken = vec![others];
     let open = || flock.nodes[0].metric("flockmq_cluster_group_orders_open");
     wait_until("as many are open as are held", PATIENCE, open, |open| *open == held.len() as f64);
     flock.nodes[1].kill();
@@ -200,8 +202,8 @@ fn shared_subscription_redispatches_after_a_member_disconnects() {
     for n in 0..MESSAGES {
         publisher.publish("jobs", n.to_string().as_bytes(), 1);
     }
-    let held: Vec<u32> = std::iter::from_fn(|| hold(&mut passing, Duration::from_millis(500))).collect();
-    assert_eq!(held.len(), 20);
+    assert_eq!((0..20).map_while(|_| hold(&mut passing, PATIENCE)).count(), 20);
+    assert_eq!(hold(&mut passing, Duration::from_millis(500)), None);
     passing.die();
     assert_each_once(&take(std::slice::from_mut(&mut steady), MESSAGES as usize), MESSAGES);
 }

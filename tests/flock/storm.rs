@@ -16,15 +16,27 @@ use crate::support::{PATIENCE, wait_until};
 /// other, and all clients eventually connect.
 #[test]
 fn reconnect_storm_after_a_node_dies_respects_the_connect_rate() {
-    const CLIENTS: u64 = 600;
+    check_storm(600, 100);
+}
+
+/// A node admits further clients while the storm arrives. At a low rate these are few, even on a slow machine.
+#[test]
+fn clients_beyond_the_connect_burst_are_told_to_retry() {
+    let result = check_storm(120, 10);
+    // Each of the two nodes admits a burst of 10 and delays 2 more.
+    assert!(result["busy"].as_u64() >= Some(120 - 2 * 12 - 40), "{result}");
+}
+
+/// Kills the node of these clients, whose two peers have this `max_connect_rate`. Returns the benchmark's result.
+fn check_storm(count: u32, rate: u32) -> Value {
     let flock = Flock::start_with(3, |n, spec| {
         if n > 0 {
-            spec.listener_lines = "max_connect_rate = 100\nconnect_wait = \"200ms\"\n".to_owned();
+            spec.listener_lines = format!("max_connect_rate = {rate}\nconnect_wait = \"200ms\"\n");
         }
     });
     let mqtt: Vec<String> = flock.nodes.iter().map(|node| node.mqtt().to_string()).collect();
     let http: Vec<String> = flock.nodes[1..].iter().map(|node| node.http().to_string()).collect();
-    let (clients, pid) = (CLIENTS.to_string(), flock.nodes[0].pid().to_string());
+    let (clients, pid) = (count.to_string(), flock.nodes[0].pid().to_string());
     let output = flockmq(&[
         "bench",
         "storm",
@@ -42,14 +54,16 @@ fn reconnect_storm_after_a_node_dies_respects_the_connect_rate() {
     ]);
     assert!(output.status.success(), "{output:?}");
     let result: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    assert_eq!(result["back"], CLIENTS, "{result}");
-    // Each of the two nodes admits a burst of 100 and delays 20 more.
-    assert!(result["busy"].as_u64() >= Some(CLIENTS - 2 * 120 - 100), "{result}");
+    assert_eq!(result["back"], count, "{result}");
+    // One node gets at least half of the clients, and only its burst does not wait. Slowness only adds to this time.
+    let least_ms = f64::from(1_000 * (count / 2 - rate) / rate);
+    assert!(result["times"]["max_ms"].as_f64() >= Some(least_ms), "{result}");
     assert_eq!(result["not_live"], 0, "{result}");
     for node in &flock.nodes[1..] {
         assert!(node.metric("flockmq_connections_delayed_total") > 0.0);
         assert!(node.metric_of("flockmq_connections_refused_total", "ServerBusy") > 0.0);
     }
+    result
 }
 
 /// Connections wait in the listen backlog while the node is busy, and need no retry.

@@ -23,7 +23,10 @@ impl Clock {
 
     /// Sets the offset from real time, such as `-1h` or `+2y`.
     pub(crate) fn set(&self, offset: &str) {
-        std::fs::write(self.file(), offset).expect("the clock can be set");
+        // A node reads the file at each look at the clock, and a truncated one would give it the real time.
+        let draft = self.file().with_extension("new");
+        std::fs::write(&draft, offset).expect("there is room");
+        std::fs::rename(draft, self.file()).expect("the clock can be set");
     }
 
     /// Environment variables that make a node use this clock.

@@ -26,6 +26,8 @@ impl Etcd {
         command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
         command.args(["--initial-cluster", &format!("default={peer}"), "--bcrypt-cost=4"]);
         command.args(["--heartbeat-interval=20", "--election-timeout=200"]);
+        // A stopping node gives etcd one second, and a sync on a busy disk can take longer.
+        command.arg("--unsafe-no-fsync");
         if url.starts_with("https") {
             issue_certificates(directory.path());
             command.args(["--cert-file=server.crt", "--key-file=server.key"]);

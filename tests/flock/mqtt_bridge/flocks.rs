@@ -4,6 +4,7 @@ use super::{
     Hub, UP_AND_DOWN, bridge, client, numbers, payloads, site, subscriber, unused_address, wait_connected,
     wait_drained, wait_listed,
 };
+use crate::standbys::wait_copies;
 use crate::support::flock::Flock;
 use crate::support::node::{Node, Spec, flockmq};
 use crate::support::{PATIENCE, wait_for, wait_until};
@@ -12,9 +13,12 @@ use crate::terminal::assert_has;
 /// Sends a message of QoS 2 out of each node, and takes two in.
 fn check_once(flock: &Flock, hub: &Hub, qos: u8) {
     hub.watch("up/#");
-    for (number, node) in numbers(3).iter().zip(&flock.nodes) {
+    for (sent, (number, node)) in numbers(3).iter().zip(&flock.nodes).enumerate() {
         wait_connected(node);
         client(node.mqtt(), number).publish("up/a", number.as_bytes(), 2);
+        // The queue is also empty while the message is in the spool of the publisher's node.
+        let received = || hub.log().matches("Received PUBLISH from site").count();
+        wait_until("the hub has the message", PATIENCE, received, |count| sent < *count);
         wait_drained(node);
     }
     assert_eq!(hub.read(3, "%p"), numbers(3));
@@ -36,6 +40,7 @@ fn a_gossip_flock_bridges_once_at_qos_1_and_outlives_the_workers_node() {
     hub.watch("up/b");
     hub.stop();
     client(flock.nodes[worker].mqtt(), "sensor").publish_many("up/b", 100);
+    wait_copies(&flock, [worker], 2);
     flock.nodes[worker].kill();
     hub.start();
     assert_eq!(hub.read(100, "%p"), numbers(100));

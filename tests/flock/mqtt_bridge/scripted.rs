@@ -68,7 +68,13 @@ impl Peer {
     /// Returns the Packet Identifier of the next PUBLISH.
     #[track_caller]
     fn message(&mut self, first_byte: u8, payload: &str) -> [u8; 2] {
-        let packet = self.expect(first_byte);
+        let mut packet = self.read();
+        // A short Keep Alive may be over before the message is sent.
+        while packet.first_byte == PINGREQ {
+            self.send(PINGRESP, &[]);
+            packet = self.read();
+        }
+        assert_eq!(packet.first_byte, first_byte, "{packet:?}");
         assert!(packet.body.ends_with(payload.as_bytes()), "{payload} in {packet:?}");
         let mut fields = Fields(&packet.body);
         fields.string();

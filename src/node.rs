@@ -198,6 +198,11 @@ impl Node {
     /// failed.
     pub async fn stop(self) -> bool {
         info!("stopping: clients");
+        // A node that has just resumed must first learn which clients have moved, or it would publish their Wills.
+        tokio::select! {
+            _ = tokio::time::timeout(STOP_GRACE, self.broker.thawed()) => {}
+            _ = self.renewal() => {}
+        }
         // Handle the packets already received. The timeout keeps a client that never stops sending from
         // delaying shutdown.
         if self.cluster.as_ref().is_some_and(|cluster| cluster.standby().is_superseded()) {

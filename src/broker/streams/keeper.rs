@@ -95,6 +95,7 @@ impl<'a> Keeper<'a> {
         let wire = self.log.attached.client.state.lock().wire.clone()?;
         self.index_rest().await?;
         loop {
+            self.log.context.thawed().await;
             let woken = wire.wake_ups()?.notified();
             let asked = self.log.asked.load(Ordering::SeqCst);
             let is_held = self.log.edit(|queue| queue.is_held())?;

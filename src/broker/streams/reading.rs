@@ -102,7 +102,7 @@ impl Reading {
             let (replays, session, out) = state.replaying();
             Some(session.queue_log(out).is_held() || replays.is_pending(filter))
         };
-        while self.with_state(is_needed)? {
+        while self.context.is_frozen() || self.with_state(is_needed)? {
             sleep(SEAM_POLL).await;
         }
         self.with_state(|state| state.replays.as_mut().map(|it| it.readers.remove(&self.handle.name.key)))
@@ -160,6 +160,7 @@ impl Reading {
             return Some(false);
         };
         loop {
+            self.context.thawed().await;
             let sent = self.with_state(|state| {
                 sending.send(state, &mut segment, configured.retention, clock::both_us())
             })?;

@@ -185,8 +185,11 @@ impl Sealer {
         let mut state = self.state.lock();
         let is_gone =
             |owner| self.membership.with_peers(|it| it.get(owner).is_none_or(|it| it.state().is_gone()));
-        state.returning.retain(|owner, at| {
-            let stays = now < *at + if is_gone(*owner) { self.context.settings.dead_after } else { WAIT_MAX };
+        let SealerState { returning, calling, .. } = &mut *state;
+        returning.retain(|owner, at| {
+            // A sealed owner counts as gone, even while it settles.
+            let is_lost = is_gone(*owner) && !calling.contains(owner);
+            let stays = now < *at + if is_lost { self.context.settings.dead_after } else { WAIT_MAX };
             if let Some(host) = self.context.standby_host().filter(|_| !stays) {
                 host.end_reservation(*owner);
             }

@@ -157,6 +157,9 @@ impl LogSender {
         if log.is_logging() != needs_log {
             log.set_logging(needs_log);
         }
+        if self.streams.lock().needs_probe() {
+            log.request_batch();
+        }
         let links: Vec<Arc<Link>> =
             standbys.iter().filter_map(|peer| self.context.links.get(*peer)).collect();
         let before = self.links.load();
@@ -377,8 +380,9 @@ impl LogSender {
         let Some(log) = self.log.get() else { return std::future::pending().await };
         let mut fill: Option<(SpoolFiller, Box<dyn Filler>)> = None;
         loop {
-            // The log collects entries only after the tick that has added a first standby.
-            if log.is_logging() && self.streams.lock().take_needs_fill() {
+            // The log collects entries only after the tick that has added a first standby. A running fill ends first, or
+            // each short silence of its standby would add another node and begin it anew.
+            if fill.is_none() && log.is_logging() && self.streams.lock().take_needs_fill() {
                 log.append(Entry::FillBegun);
                 let spools = SpoolFiller::new(&self.context, &**log);
                 fill = self.context.standby_host().map(|host| (spools, host.begin_fill()));

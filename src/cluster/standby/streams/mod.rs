@@ -248,6 +248,11 @@ impl Streams {
         self.solitude.is_alone()
     }
 
+    /// Whether this node is alone only because it has no batch that a standby could confirm.
+    pub(super) fn needs_probe(&self) -> bool {
+        self.solitude.awaits_confirmation() && self.streams.values().any(|it| it.unconfirmed.is_empty())
+    }
+
     /// Whether entries must be collected, so that acknowledgements wait for them.
     pub(super) fn needs_log(&self) -> bool {
         !self.streams.is_empty() || !self.is_alone()

@@ -37,6 +37,11 @@ impl Solitude {
         self.is_alone = !self.may_be_sealed;
     }
 
+    /// Whether the next confirmation ends the solitude.
+    pub(super) fn awaits_confirmation(&self) -> bool {
+        self.is_alone && self.may_be_sealed
+    }
+
     pub(super) fn is_alone(&self) -> bool {
         self.is_alone
     }

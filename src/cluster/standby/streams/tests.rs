@@ -140,6 +140,19 @@ fn sealed_owner_releases_nothing_and_keeps_its_coverage() {
 }
 
 #[test]
+fn idle_owner_probes_its_standby_once_a_peer_could_seal_it_again() {
+    let mut owner = Owner::new(2);
+    owner.streams.count_solitude(&[], true);
+    assert!(owner.streams.is_alone() && !owner.streams.needs_probe());
+    owner.tick();
+    assert!(owner.streams.needs_probe());
+    owner.push(1);
+    assert!(!owner.streams.needs_probe());
+    owner.confirm(0, 2);
+    assert!(!owner.streams.is_alone() && !owner.streams.needs_probe());
+}
+
+#[test]
 fn owner_goes_on_at_once_if_no_peer_could_adopt_it() {
     let ways: [fn(&mut Owner); 2] = [
         |owner| owner.peers.clear(),

@@ -20,8 +20,10 @@ impl Recovery {
             cluster.standby().recover(&recovered.adoptions);
             cluster.start_gossip();
             let knows_sessions = !recovered.sessions.is_empty() || !recovered.wanted.is_empty();
-            if knows_sessions && recovered.coverage.is_some() && 1 < cluster.copies() {
-                cluster.standby().expect_last_peers();
+            if let Some(Coverage { life, .. }) =
+                recovered.coverage.filter(|_| knows_sessions && 1 < cluster.copies())
+            {
+                cluster.standby().expect_last_peers(life);
             }
             if let Some(Coverage { life, from: Some(seq) }) = recovered.coverage {
                 let covered_from = LogPosition { incarnation: life, seq };

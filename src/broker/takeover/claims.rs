@@ -183,8 +183,11 @@ impl Search {
             let resumes = !it.wanted.demand.clean;
             match claimed {
                 Claimed::Settled => {}
-                // The usual CONNACK of a loser has no Session Present, so the client would discard its own state.
-                Claimed::Lost if resumes => return Claimed::Unavailable(ReasonCode::SessionTakenOver.name()),
+                // After a fault the winner may be a connection that the client has given up. The usual CONNACK of a
+                // loser has no Session Present, so the client would discard its own state.
+                Claimed::Lost if resumes && it.wanted.cluster.standby().is_in_doubt() => {
+                    return Claimed::Unavailable(ReasonCode::SessionTakenOver.name());
+                }
                 Claimed::Lost | Claimed::NotTheirs | Claimed::Unavailable(_) => return claimed,
             }
             let standby = it.wanted.cluster.standby();

@@ -12,6 +12,7 @@ use super::replicas::Life;
 use crate::context::Context;
 use crate::membership::driver::MembershipDriver;
 use crate::membership::peers::PeerState;
+use crate::node_id::NodeId;
 use crate::standby::frame::{Answer, Question};
 use crate::takeover::driver::TakeoverDriver;
 
@@ -57,7 +58,8 @@ impl Absences {
     /// Releases the peers that are gone and of which no reachable node has a replica. Runs until it is dropped.
     pub(super) async fn run(&self) {
         loop {
-            tokio::time::sleep(PAUSE).await;
+            let is_idle = self.context.awaited.lock().all().is_empty();
+            tokio::time::sleep(if is_idle { self.context.settings.heartbeat_interval } else { PAUSE }).await;
             let absent = self.context.awaited.lock().absent();
             for owner in absent {
                 if self.is_gone(owner) && self.is_nowhere(owner).await && self.is_gone(owner) {
@@ -84,9 +86,13 @@ impl Absences {
 
     /// Whether so many running peers are silent that an owner and all its standbys may be among them.
     pub(super) fn may_hide_a_session(&self) -> bool {
-        let (mut silent, audience) = (self.membership.running_peers(), self.questions.audience());
-        silent.retain(|peer| !audience.contains(peer) && self.context.awaited.lock().contains(*peer));
-        self.context.settings.copies.max(2) <= silent.len()
+        self.context.settings.copies.max(2) <= self.count_silent(&self.questions.audience())
+    }
+
+    /// The number of awaited peers that are neither gone nor among these nodes.
+    fn count_silent(&self, heard: &[NodeId]) -> usize {
+        let running = self.membership.running_peers().into_iter();
+        running.filter(|peer| !heard.contains(peer) && self.context.awaited.lock().contains(*peer)).count()
     }
 
     fn state(&self, (owner, _): Life) -> Option<PeerState> {
@@ -101,6 +107,7 @@ impl Absences {
     async fn is_nowhere(&self, (owner, life): Life) -> bool {
         let (nodes, patience) = (self.questions.audience(), self.context.settings.forward_timeout);
         let answers = self.questions.ask(&nodes, &Question::Standing(owner, life), patience).await;
-        answers.iter().all(|(_, answer)| matches!(answer, Some(Answer::No | Answer::Adopted(_))))
+        self.count_silent(&nodes) == 0
+            && answers.iter().all(|(_, answer)| matches!(answer, Some(Answer::No | Answer::Adopted(_))))
     }
 }

@@ -248,10 +248,10 @@ impl StandbyDriver {
         self.records.recover(adoptions);
     }
 
-    /// Makes the start wait for the peers of this node's last run, which may have newer states of its sessions. Call
+    /// Makes the start wait for the peers of this earlier incarnation, which may have newer states of its sessions. Call
     /// after [`Self::recover`].
-    pub fn expect_last_peers(&self) {
-        self.records.expect_last_peers();
+    pub fn expect_last_peers(&self, life: u64) {
+        self.records.expect_last_peers(life);
     }
 
     /// Waits until gossip hears all the expected peers, or one that has finished its start. Call after
@@ -402,7 +402,7 @@ impl StandbyDriver {
             if has(Answer::Done) || !is_reported && (!is_open || has(Answer::OwnerAlive)) {
                 return has(Answer::Done) || has(Answer::OwnerAlive);
             }
-            if !is_reported && began + WAIT_MAX <= now() {
+            if !is_reported && WAIT_MAX <= inquiry.waited() {
                 warn!(%client, "a node has not said whether it has the session of a client, which gets a new one");
                 return false;
             }

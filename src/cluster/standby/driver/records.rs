@@ -37,7 +37,11 @@ enum LastPeers {
     /// They have been heard, or are not needed.
     #[default]
     Done,
-    AwaitedSince(Instant),
+    /// The peers of this incarnation are awaited.
+    Awaited {
+        life: u64,
+        since: Instant,
+    },
     GivenUp,
 }
 
@@ -121,9 +125,9 @@ impl Records {
         });
     }
 
-    pub(super) fn expect_last_peers(&self) {
+    pub(super) fn expect_last_peers(&self, life: u64) {
         if !seeded_bugs::has(Bug::LoneStart) {
-            *self.last_peers.lock() = LastPeers::AwaitedSince(now());
+            *self.last_peers.lock() = LastPeers::Awaited { life, since: now() };
         }
     }
 
@@ -145,13 +149,18 @@ impl Records {
     /// Whether the wait for the peers of the last run goes on, given the running members.
     fn lacks_last_peers(&self, now: Instant, running: &[&Member]) -> bool {
         let mut state = self.last_peers.lock();
-        let LastPeers::AwaitedSince(since) = *state else { return false };
+        let LastPeers::Awaited { life, since } = *state else { return false };
         let others = || running.iter().filter(|it| it.id != self.context.me() && !it.advertised.leaving);
         // A node advertises its board once it has read its store, and its routes once its own wait is over.
         let is_back = |id: &NodeId| others().any(|it| it.id == *id && it.advertised.adoptions.is_some());
         let missing: Vec<String> =
             self.peers.lock().iter().filter(|id| !is_back(id)).map(|id| id.short()).collect();
-        if missing.is_empty() || others().any(|it| it.advertised.digest.is_some()) {
+        // Any other node may be new, or have stopped before this one.
+        let is_informed = |member: &Member| {
+            self.peers.lock().contains(&member.id)
+                || board_of(member).get(self.context.me()).is_some_and(|it| life <= it.position.incarnation)
+        };
+        if missing.is_empty() || others().any(|it| it.advertised.digest.is_some() && is_informed(it)) {
             *state = LastPeers::Done;
         } else if since + WAIT_MAX <= now {
             warn!(
@@ -168,7 +177,7 @@ impl Records {
             );
             self.delayed.cancel();
         }
-        matches!(*state, LastPeers::AwaitedSince(_))
+        matches!(*state, LastPeers::Awaited { .. })
     }
 
     /// Whether the data directory records the adoption of a replica with at least this position.
@@ -258,8 +267,6 @@ impl Records {
         let (settings, me, began) = (&self.context.settings, self.context.me(), now());
         let least = settings.join_grace.max(ROUNDS_MIN * settings.gossip_interval);
         let mut heartbeats = Heartbeats::default();
-        let board_of =
-            |member: &Member| Board::decode(member.advertised.adoptions.as_deref().unwrap_or_default());
         loop {
             let (members, now) = (self.gossip.members().await, now());
             members.iter().for_each(|member| _ = self.board.lock().merge(&board_of(member)));
@@ -284,4 +291,8 @@ impl Records {
             tokio::time::sleep(settings.gossip_interval / 4).await;
         }
     }
+}
+
+fn board_of(member: &Member) -> Board {
+    Board::decode(member.advertised.adoptions.as_deref().unwrap_or_default())
 }

@@ -225,13 +225,10 @@ impl Replicas {
         self.held.lock().get(&owner).filter(|held| held.replica.is_full()).map(|held| held.through)
     }
 
-    /// The owners whose full replicas have a session of this client.
+    /// The owners whose replicas have a session of this client, even those that are still being filled.
     pub(super) fn owners_of(&self, client: &ClientId) -> Vec<Life> {
         let all = self.held.lock();
-        all.iter()
-            .filter(|(_, it)| it.replica.is_full() && it.replica.has(client))
-            .map(|(owner, _)| *owner)
-            .collect()
+        all.iter().filter(|(_, it)| it.replica.has(client)).map(|(owner, _)| *owner).collect()
     }
 
     pub(super) fn discard(&self, owner: Life) {

@@ -227,6 +227,9 @@ impl Node {
         }
         info!("stopping: tasks");
         self.tasks.shutdown(STOP_GRACE).await;
+        if self.cluster.as_ref().is_some_and(|cluster| cluster.standby().is_superseded()) {
+            self.broker.free_superseded(clock::now());
+        }
         info!("stopped");
         !self.tasks.failed()
     }

@@ -351,6 +351,15 @@ impl Broker {
         coming
     }
 
+    /// Frees the large tables of a superseded node after its stop. The broker and the cluster refer to each other, so
+    /// neither is ever dropped, and the process goes on with the next incarnation.
+    pub fn free_superseded(&self, now: Instant) {
+        self.clients.all().iter().for_each(|client| self.takeover.give_up(now, client));
+        self.delayed.give_up();
+        self.retained.free();
+        self.context.cluster.iter().for_each(|cluster| cluster.free_superseded());
+    }
+
     /// From now on the node takes no clients. Cannot be taken back.
     #[must_use]
     pub fn start_drain(&self, cluster: Arc<Cluster>, now: Instant) -> Drain {

@@ -540,6 +540,12 @@ impl Cluster {
         self.context.stop.cancel();
     }
 
+    /// Frees the routes and the replicas of a superseded node after its stop.
+    pub fn free_superseded(&self) {
+        self.routing.free();
+        self.standby.free_replicas();
+    }
+
     /// Waits until the links are flushed. Returns false on timeout.
     async fn say_everything(&self, deadline: Instant) -> bool {
         // No peer acknowledges the goodbye, so no wake-up could show that it has been read. The pause keeps this node

@@ -99,6 +99,7 @@ mod routes;
 mod rules;
 mod scale;
 mod screens;
+mod seals;
 mod sessions;
 mod shared;
 mod shared_faults;

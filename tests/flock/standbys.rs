@@ -207,7 +207,10 @@ fn standby_that_fell_behind_does_not_adopt_a_node_that_has_restarted() {
     let Some(network) = Network::new(2) else { return };
     let mut flock = Flock::start_with(2, |node, spec| {
         network.place(node, spec);
-        spec.cluster_lines.push_str("dead_after = \"60s\"\nsession_timeout = \"60s\"\n");
+        // The owner goes on alone after its own `dead_after`, long before the standby would adopt it.
+        if node == 1 {
+            spec.cluster_lines.push_str("dead_after = \"60s\"\nsession_timeout = \"60s\"\n");
+        }
     });
     wait_copies(&flock, 0..2, 2);
     let sleeper = sleeper(&flock, 0);

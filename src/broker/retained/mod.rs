@@ -302,6 +302,12 @@ impl Retained {
         Ok(stamp)
     }
 
+    /// Empties the table in memory, and leaves the disk as it is.
+    pub(super) fn free(&self) {
+        let empty = Self::new(&self.context, RetainedSettings::clone(&self.settings()), None);
+        *self.store.write() = empty.store.into_inner();
+    }
+
     /// Returns the settings.
     pub(super) fn settings(&self) -> Guard<Arc<RetainedSettings>> {
         self.settings.load()

@@ -283,6 +283,8 @@ impl Sessions for Takeover {
             }
             self.join(now, &client, snapshot, Place::Before);
         }
+        // An adopter that lacks this session could not say that it has moved on.
+        self.context.note_unrepeatable();
         self.context.counters.takeovers.get_or_create(&FromLabel { from: "remote" }).inc();
         Ok(position)
     }

@@ -460,7 +460,8 @@ impl Peers {
     /// Handles a goodbye from this incarnation of the peer.
     pub(crate) fn on_bye(&mut self, now: Instant, id: NodeId, incarnation: u64, events: &mut Vec<PeerEvent>) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if peer.incarnation == incarnation && !peer.has_left {
+        // A sealed node ends like a killed one: it has handed nothing over, and has published no Will.
+        if peer.incarnation == incarnation && !peer.has_left && self.sealed.get(&id) != Some(&incarnation) {
             (peer.has_left, peer.counts) = (true, false);
             peer.gone_since = peer.gone_since.or(Some(now));
             events.push(PeerEvent::Left { peer: id });

@@ -151,6 +151,12 @@ impl RoutingDriver {
         });
     }
 
+    /// Removes the routes of all peers, after the task that sweeps them has ended.
+    pub(crate) fn free(&self) {
+        self.context.links.all().iter().for_each(|link| self.drop_routes(link.peer));
+        while self.sweep() {}
+    }
+
     /// The peer asked for this node's routes and gets them.
     fn on_told(&self, peer: NodeId) {
         self.membership.change_peers(|peers, events| peers.on_told(peer, events));

@@ -243,6 +243,10 @@ impl StandbyDriver {
         self.resumption.is_superseded()
     }
 
+    pub(crate) fn free_replicas(&self) {
+        self.replicas.owners().into_iter().for_each(|(owner, _)| self.replicas.discard(owner));
+    }
+
     /// Restores the record of adopted nodes. Call before [`crate::Cluster::start`].
     pub fn recover(&self, adoptions: &[u8]) {
         self.records.recover(adoptions);

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use crate::broker::{self, Brokers, Counted, Kind, Lives};
 use crate::history::{History, MS, Node, What};
 
-/// Parts of the log line with which a sealed node announces its restart.
-const RENEWAL: [&str; 2] = ["this node restarts", "Sealed"];
+/// The start of the log message with which a sealed node announces its restart.
+const RENEWAL: &str = "this node restarts because it is sealed";
 
 /// Minimum stall of the harness that is recorded.
 const STALL_MIN: Duration = Duration::from_millis(150);
@@ -179,8 +179,7 @@ impl Watcher {
     /// Whether the node has logged another restart after a seal since the last call.
     fn take_renewal(&mut self) -> bool {
         let log = fs::read(&self.log).unwrap_or_default();
-        let is_renewal = |line: &&str| RENEWAL.iter().all(|part| line.contains(part));
-        let logged = String::from_utf8_lossy(&log).lines().filter(is_renewal).count();
+        let logged = String::from_utf8_lossy(&log).matches(RENEWAL).count();
         std::mem::replace(&mut self.renewals, logged) < logged
     }
 

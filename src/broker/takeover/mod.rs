@@ -205,6 +205,10 @@ impl Sessions for Takeover {
         self.late_messages.collected(id, false)
     }
 
+    fn copy_collected(&self, id: MoveId) -> Option<Snapshot> {
+        self.late_messages.copy_collected(id)
+    }
+
     fn end_collecting(&self, id: MoveId, epoch: Stamp, missing: BTreeSet<NodeId>) -> Snapshot {
         self.late_messages.finish_collecting(id, epoch, missing)
     }

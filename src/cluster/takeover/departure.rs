@@ -364,6 +364,15 @@ impl Takeover {
         late.chain(tails).filter(|(.., messages)| !messages.queue.is_empty()).collect()
     }
 
+    /// The moves to this peer whose tails are still being collected, each with its session's client and epoch.
+    pub(crate) fn collecting_for(&self, peer: NodeId) -> Vec<(MoveId, ClientId, Stamp)> {
+        let collecting = |(id, departure): (&MoveId, &Departure)| {
+            let State::Withdrawing(epoch) = departure.state else { return None };
+            (id.to == peer).then(|| (*id, departure.takeover_request.client.clone(), epoch))
+        };
+        self.departures.iter().filter_map(collecting).collect()
+    }
+
     /// Processes deferred takeover requests.
     pub(super) fn unblock(&mut self, now: Instant, requests: Vec<TakeoverRequest>, out: &mut Vec<Action>) {
         for takeover_request in requests {

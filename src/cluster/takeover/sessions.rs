@@ -53,6 +53,11 @@ pub trait Sessions: Send + Sync {
     /// Takes the messages collected since the session was yielded or since the last call.
     fn take_collected(&self, id: MoveId) -> Snapshot;
 
+    /// Copies the messages that [`Sessions::take_collected`] would take.
+    fn copy_collected(&self, _id: MoveId) -> Option<Snapshot> {
+        None
+    }
+
     /// Removes from the messages for a session of this epoch those that its owner has, if it was an adopted one.
     fn trim_adopted(&self, client: &ClientId, epoch: Stamp, messages: &mut Snapshot);
 

@@ -53,6 +53,15 @@ impl LateMessages {
         self.withdrawn.lock().insert(id, Arc::clone(client));
     }
 
+    /// Copies the messages that a withdrawn session has collected so far.
+    pub(super) fn copy_collected(&self, id: MoveId) -> Option<Snapshot> {
+        let client = self.withdrawn.lock().get(&id).map(Arc::clone)?;
+        client.with_state(|state| {
+            let Some(Moving::Withdrawn { since, .. }) = state.moving.as_deref() else { return None };
+            Some(Snapshot::of_queue(state.session.newest(*since)).of_user(state.session.user().cloned()))
+        })
+    }
+
     pub(super) fn collected(&self, id: MoveId, is_over: bool) -> Snapshot {
         let _transaction = self.context.transaction();
         let client = {

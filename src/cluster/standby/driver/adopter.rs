@@ -440,10 +440,14 @@ impl Adopter {
         loop {
             let mut nodes = self.questions.audience();
             nodes.retain(|node| !done.contains(node));
+            // The owner's messages may still enter the tails that a node sends with its answer.
+            let is_final = !self.relay.is_passing_on(Some(owner));
             let answers = self.redirect(owner, &nodes, &redirect()).await;
             let is_done = |answer: &Option<Answer>| matches!(answer, Some(Answer::Done | Answer::No));
-            done.extend(answers.iter().filter(|(_, answer)| is_done(answer)).map(|(node, _)| *node));
-            if nodes.iter().all(|node| done.contains(node)) && !self.relay.is_passing_on(Some(owner)) {
+            done.extend(
+                answers.iter().filter(|(_, answer)| is_final && is_done(answer)).map(|(node, _)| *node),
+            );
+            if is_final && nodes.iter().all(|node| done.contains(node)) {
                 return;
             }
             if self.change(owner, |it| it.progressed_at).is_none_or(|at| at + WAIT_MAX <= now()) {

@@ -121,19 +121,14 @@ impl TakeoverDriver {
         waiting.into_iter().for_each(|(request, until)| self.confirm_session(request, Some(until)));
     }
 
-    /// Waits for the messages that peers other than the tail's sender have sent so far.
+    /// Waits for the messages that the peers have sent so far. Their order decides where the tail's belong.
     fn hear_peers(&self, from: NodeId, request: u64) {
         let Some(this) = self.this.upgrade() else { return };
         // By now all peers have the session's new routes or have timed out.
         let heard = move |_| {
             this.drive(|takeover, out| takeover.on_heard(now(), from, request, out));
         };
-        self.late_messages.flush_for_move(
-            LogPosition::NONE,
-            Some(from),
-            self.is_patient_with(from),
-            Box::new(heard),
-        );
+        self.late_messages.flush_for_move(LogPosition::NONE, self.is_patient_with(from), Box::new(heard));
     }
 
     /// Adds a tail to its session, and tells `giver`, the node that still has a copy, whether it can drop that copy.

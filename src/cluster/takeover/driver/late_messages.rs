@@ -40,7 +40,6 @@ impl TakeoverDriver {
             let late_messages = Arc::clone(&this.late_messages);
             late_messages.flush_for_move(
                 position,
-                None,
                 this.is_patient_with(id.to),
                 Box::new(move |is_complete| {
                     let mut tail = if is_complete {
@@ -124,7 +123,16 @@ impl TakeoverDriver {
 
     /// Copies of the messages that sessions on this peer may lack, each with its session's client and epoch.
     pub(crate) fn unconfirmed_tails(&self, peer: NodeId) -> Vec<(ClientId, Stamp, Snapshot)> {
-        self.takeover.lock().unconfirmed_tails(peer)
+        // A tail that is still being collected waits for the peer's adoption, which must not end without it.
+        let copy = |(id, client, epoch): (MoveId, ClientId, Stamp)| {
+            let tail = self.context.with_sessions(|sessions| sessions.copy_collected(id))??;
+            (!tail.queue.is_empty()).then_some((client, epoch, tail))
+        };
+        let collecting = self.takeover.lock().collecting_for(peer);
+        let collected: Vec<_> = collecting.into_iter().filter_map(copy).collect();
+        let mut tails = self.takeover.lock().unconfirmed_tails(peer);
+        tails.extend(collected);
+        tails
     }
 
     /// Looks for the session of some late messages. `epoch` is the session's epoch when they were queued.

@@ -60,27 +60,16 @@ impl LateMessageDriver {
         self.raise_flush_marker_for(self.answering_peers(), terms, done);
     }
 
-    /// Raises the flush marker of a move for all peers but one. With `awaits_absent` it also waits for silent peers, or
+    /// Raises the flush marker of a move. With `awaits_absent` it also waits for silent peers, or
     /// their adopters. Otherwise it ends before the new node lets the client in without the tail.
-    pub(crate) fn flush_for_move(
-        &self,
-        position: LogPosition,
-        except: Option<NodeId>,
-        awaits_absent: bool,
-        done: Done,
-    ) {
+    pub(crate) fn flush_for_move(&self, position: LogPosition, awaits_absent: bool, done: Done) {
         let time = if awaits_absent { WAIT_MAX } else { self.context.settings.session_timeout / 2 };
         let terms = Terms { position, is_patient: false, deadline: now() + time };
-        let mut peers = self.answering_peers();
+        let peers = self.answering_peers();
         {
             // The awaited peers are read under this lock, so that the marker misses no release.
             let mut flush_markers = self.flush_markers.lock();
-            let mut required =
-                if awaits_absent { self.context.awaited.lock().all() } else { BTreeSet::new() };
-            if let Some(peer) = except {
-                peers.remove(&peer);
-                required.remove(&peer);
-            }
+            let required = if awaits_absent { self.context.awaited.lock().all() } else { BTreeSet::new() };
             flush_markers.raise_requiring(peers, required, terms, done);
         }
         self.on_tick(false);

@@ -67,8 +67,9 @@ impl Outbound {
         for tag in lost {
             [Step::Arrived, Step::SessionEnded].into_iter().for_each(|step| self.steps.note(tag, step));
         }
-        let came: BTreeSet<MessageId> =
+        let in_order: Vec<MessageId> =
             direct.iter().filter_map(|waiting| self.history.id(waiting.name())).collect();
+        let came: BTreeSet<MessageId> = in_order.iter().copied().collect();
 
         // Ids whose duplicates may still arrive directly, although the client has them or gets them through
         // this merge.
@@ -77,7 +78,7 @@ impl Outbound {
         expected.retain(|id| !here.contains(id));
         let before = own.len() + direct.len() + theirs.len();
         self.give_up(&mut own, &there);
-        let (late, theirs) = split_late(theirs, &came);
+        let (late, theirs) = split_late(theirs, &in_order);
         let stay: BTreeSet<MessageId> = late.iter().filter_map(|queued| queued.id).collect();
         self.give_up(&mut direct, &expected.difference(&stay).copied().collect());
         expected.retain(|id| !came.contains(id));
@@ -214,18 +215,19 @@ impl Outbound {
 }
 
 /// Splits off the messages that must stay behind a direct one. A message sent only to this node may be older
-/// than some of `theirs`; the newer ones of the same origin are returned first, the rest second.
-fn split_late(theirs: Vec<Incoming>, came: &BTreeSet<MessageId>) -> (Vec<Incoming>, Vec<Incoming>) {
+/// than some of `theirs`: those that `came` behind it, since its publisher may have changed nodes, and the newer
+/// ones of their origins. These are returned first, the rest second.
+fn split_late(theirs: Vec<Incoming>, came: &[MessageId]) -> (Vec<Incoming>, Vec<Incoming>) {
     if came.is_empty() {
         return (Vec::new(), theirs);
     }
     let known: BTreeSet<MessageId> = theirs.iter().filter_map(|queued| queued.id).collect();
     let mut oldest: BTreeMap<(u128, u64), u64> = BTreeMap::new();
-    for id in came.difference(&known) {
-        // The ids are in the order of their numbers.
-        oldest.entry((id.node, id.incarnation)).or_insert(id.seq);
+    for id in came.iter().skip_while(|id| known.contains(*id)) {
+        let seq = oldest.entry((id.node, id.incarnation)).or_insert(id.seq);
+        *seq = id.seq.min(*seq);
     }
-    let is_late = |id: MessageId| oldest.get(&(id.node, id.incarnation)).is_some_and(|seq| *seq < id.seq);
+    let is_late = |id: MessageId| oldest.get(&(id.node, id.incarnation)).is_some_and(|seq| *seq <= id.seq);
     theirs.into_iter().partition(|queued| queued.id.is_some_and(is_late))
 }
 

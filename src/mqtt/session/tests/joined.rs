@@ -348,6 +348,22 @@ proptest! {
     }
 }
 
+/// The publisher has gone from the new node to the old one, which still collects its own clients' messages.
+#[test]
+fn tail_does_not_overtake_a_direct_message_of_another_origin() {
+    let [mut here, mut there] = [Side::new(false), Side::new(false)];
+    for (side, messages) in [(&mut here, [(0, 2), (1, 3)]), (&mut there, [(0, 1), (1, 3)])] {
+        side.leave();
+        for message in messages {
+            side.deliver(message, Qos::ExactlyOnce);
+        }
+    }
+    let snapshot = carried(there.peer.session.snapshot(), None, here.peer.now);
+    here.peer.session.join(snapshot, 2, Place::Behind, &mut here.peer.out);
+    here.take_everything();
+    assert_eq!(Vec::from_iter(here.sent.iter().map(|of| of.1)), [1, 2, 3]);
+}
+
 #[test]
 fn merge_sends_the_qos_2_messages_that_the_older_session_has_never_written() {
     let (mut older, mut newer) = (Side::new(false), Side::new(false));

@@ -129,6 +129,8 @@ struct World {
     hurried: Vec<NodeAt>,
     /// The time by which long steps have outrun the network's clock.
     gained: Duration,
+    /// Whether datagrams pass a link that is held.
+    passes_datagrams: bool,
     journal: Journal,
     faults: BTreeMap<String, u64>,
     /// Set in Raft mode.
@@ -195,6 +197,7 @@ impl World {
             busy_until: Duration::MAX,
             hurried: Vec::new(),
             gained: Duration::ZERO,
+            passes_datagrams: false,
             journal: Journal::new("FLOCK".to_owned()),
             faults,
             raft: setup.raft.is_some().then(raft::Checks::default),
@@ -287,7 +290,14 @@ impl World {
             Mode::Copies | Mode::Raft | Mode::OneFault => self.ring_faults(),
             Mode::Streams => self.stream_faults(),
             Mode::LongQueues => {
-                vec![Fault::Destroy, Fault::DestroyAndForget, Fault::Crash, Fault::Leave, Fault::Drain]
+                vec![
+                    Fault::Destroy,
+                    Fault::DestroyAndForget,
+                    Fault::Crash,
+                    Fault::Leave,
+                    Fault::Drain,
+                    Fault::Pause,
+                ]
             }
         };
         let fault = kinds.choose(&mut self.rng).copied().unwrap_or(Fault::Destroy);
@@ -534,6 +544,13 @@ impl World {
             self.visits.step(now, &self.machines)?;
             if let Some(checks) = &mut self.raft {
                 checks.step(now, self.tick, &self.machines, &mut self.rng)?;
+            }
+            if self.passes_datagrams {
+                self.sim.links(|links| {
+                    let datagrams =
+                        links.flatten().filter(|sent| matches!(sent.protocol(), turmoil::Protocol::Udp(_)));
+                    datagrams.for_each(|sent| sent.deliver());
+                });
             }
             self.hurried.iter().for_each(|node| self.machines[*node].hurry());
             self.sim.step().map_err(|error| error.to_string())?;

@@ -26,7 +26,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum as _};
 use copies::{DAY_MS, Mode};
 use flockmq_mqtt::seeded_bugs::{self, BUGS};
 use flockmq_runtime::net::clock;
@@ -69,6 +69,9 @@ struct Arguments {
     /// Runs two to four such nodes with one fault and no exemption; with --raft in Raft mode.
     #[arg(long, conflicts_with_all = ["devices", "nodes", "copies", "streams", "long_queues"])]
     one_fault: bool,
+    /// Gives every seed this fault.
+    #[arg(long, requires = "one_fault")]
+    fault: Option<copies::one_fault::Fault>,
     /// Shows node logs with this filter, such as `flockmq=debug`.
     #[arg(long)]
     log: Option<String>,
@@ -122,6 +125,9 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
     command.args(arguments.streams.then_some("--streams"));
     command.args(arguments.long_queues.then_some("--long-queues"));
     command.args(arguments.one_fault.then_some("--one-fault"));
+    if let Some(fault) = arguments.fault.and_then(|fault| fault.to_possible_value()) {
+        command.args(["--fault", fault.get_name()]);
+    }
     let output = command.output().map_err(|error| error.to_string())?;
     let text = String::from_utf8_lossy(&output.stdout);
     let Some(line) = text.lines().last().filter(|_| output.status.success()) else {
@@ -137,7 +143,7 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
 
 /// Runs one seed in this process and prints the outcome.
 fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
-    let Arguments { copies, raft, streams, long_queues, one_fault, .. } = *arguments;
+    let Arguments { copies, raft, streams, long_queues, one_fault, fault, .. } = *arguments;
     let bug = arguments.bug.as_deref();
     let has_incarnations = bug != Some("no_incarnation");
     if let Some(name) = bug.filter(|_| has_incarnations) {
@@ -148,7 +154,7 @@ fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
         seeded_bugs::put_in(*bug);
     }
     let outcome = run_fresh(seed, move || match () {
-        () if one_fault => copies::one_fault::run(seed, raft),
+        () if one_fault => copies::one_fault::run(seed, raft, fault),
         () if copies => copies::run(seed, Mode::Copies),
         () if streams => copies::run(seed, Mode::Streams),
         () if long_queues => copies::run(seed, Mode::LongQueues),
@@ -199,7 +205,8 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if let Some(filter) = &arguments.log {
         tracing_subscriber::fmt()
-            .with_env_filter(filter)
+            // The spans of turmoil name the node.
+            .with_env_filter(format!("turmoil::sim=info,{filter}"))
             .with_ansi(false)
             .with_writer(std::io::stderr)
             .with_timer(SimulatedTime)

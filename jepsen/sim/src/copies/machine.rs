@@ -20,7 +20,6 @@ use flockmq_storage::{self as storage, Memory, Moment, Recovered, Store};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{advance, sleep, timeout};
-use tracing::{Instrument as _, error_span};
 
 use super::Mode;
 use super::raft_disk::SimulatedDisk;
@@ -339,11 +338,11 @@ impl Machine {
 
     /// Runs one incarnation until the simulation crashes the host.
     pub async fn run(self: Arc<Self>) -> turmoil::Result {
-        let (process, span) = (simulated::Node::new(|_| simulated::Fate::Sent), error_span!("", self.node));
+        let process = simulated::Node::new(|_| simulated::Fate::Sent);
         self.state.lock().process = Some(Arc::clone(&process));
         #[expect(clippy::disallowed_methods, reason = "the clock is no task of the node")]
         tokio::spawn(Arc::clone(&self).keep_time());
-        process.run(self.live()).instrument(span).await
+        process.run(self.live()).await
     }
 
     async fn keep_time(self: Arc<Self>) {
@@ -404,16 +403,15 @@ impl Machine {
         let shared = server::Shared::start(Arc::clone(&broker), Arc::clone(&metrics), &tasks);
         let acceptor = Acceptor::new(shared, Listener::new(DEVICES_ADDRESS.into()), &Arc::default());
         let running = Running { broker, cluster, metrics };
-        tokio::select! {
-                    biased;
-                    _ = running.cluster.membership().renewal() => {
-        self.state.lock().is_leaving = true;
-        running.broker.shutdown(clock::now());
-        sleep(2 * COMMIT_TIME).await;
-        self.state.lock().must_restart = true;
-                    }
-                    () = self.serve(&running, &acceptor, &tasks) => self.shut_down(&running.broker, &running.cluster).await,
-                }
+        let must_restart = tokio::select! {
+            biased;
+            _ = running.cluster.membership().renewal() => true,
+            () = self.serve(&running, &acceptor, &tasks) => false,
+        };
+        self.leave();
+        self.state.lock().backlog.clear();
+        self.shut_down(&running.broker, &running.cluster).await;
+        self.state.lock().must_restart = must_restart;
         std::future::pending().await
     }
 
@@ -438,7 +436,6 @@ impl Machine {
             }
             _ = timeout(REPORT_PAUSE, self.called.notified()).await;
         }
-        self.state.lock().backlog.clear();
     }
 
     /// Follows `Node::stop`.
@@ -449,7 +446,14 @@ impl Machine {
                 sleep(DRAIN_TICK).await;
             }
         }
-        _ = timeout(HANDOVER_MAX, broker.clients().all_last_packets()).await;
+        tokio::select! {
+            biased;
+            _ = timeout(LEAVE_GRACE, broker.thawed()) => {}
+            _ = cluster.membership().renewal() => {}
+        }
+        if !cluster.standby().is_superseded() {
+            _ = timeout(HANDOVER_MAX, broker.clients().all_last_packets()).await;
+        }
         if 0 < cluster.standby().status().delayed {
             cluster.standby().stay_for_adoption();
         }

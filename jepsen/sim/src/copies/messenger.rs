@@ -29,6 +29,8 @@ const LATE_AFTER: Duration = Duration::from_secs(1);
 pub const SILENCE: Duration = Duration::from_secs(3);
 /// Most unacknowledged messages of one messenger.
 const WINDOW: usize = 3;
+/// The number of Packet Identifiers of a client that uses them again soon.
+const FEW_PACKET_IDS: usize = 4;
 /// The chances, in each millisecond, of a message and of a voluntary disconnect.
 const PUBLISHES: f64 = 0.02;
 const ROAMS: f64 = 0.000_4;
@@ -95,6 +97,7 @@ pub struct Messenger {
     is_subscribed: bool,
     /// The node that has last accepted it.
     served_by: Option<NodeAt>,
+    moves: usize,
     is_disturbed: bool,
     is_padding: bool,
     /// The numbers that may overtake earlier ones: the first that it sent to another node during a partition or
@@ -121,10 +124,6 @@ pub struct Messenger {
     deliveries: usize,
     /// All bytes that it has received, with their times.
     history: DefaultHasher,
-}
-
-fn packet_id(number: usize) -> PacketId {
-    PacketId::new(1 + (number % 60_000) as u16).expect("above 0")
 }
 
 /// The number in a payload, and whether it may overtake its predecessor.
@@ -160,6 +159,7 @@ impl Messenger {
             is_accepted: false,
             is_subscribed: false,
             served_by: None,
+            moves: 0,
             is_disturbed: false,
             is_padding: false,
             overtaking: 0..0,
@@ -183,6 +183,11 @@ impl Messenger {
 
     pub fn role(&self) -> Role {
         self.role
+    }
+
+    /// The number of its attempts to connect to another node than its last one.
+    pub fn moves(&self) -> usize {
+        self.moves
     }
 
     /// Its retained messages, by number.
@@ -348,6 +353,7 @@ impl Messenger {
         } else if manner != Manner::Settling
             && self.is_accepted
             && self.pending.len() < WINDOW
+            && self.pending.keys().all(|number| self.packet_id(*number) != self.packet_id(self.published))
             && rng.random_bool((PUBLISHES * pace * step_ms).min(1.0))
         {
             if matches!(self.role, Role::Retainer { .. }) {
@@ -367,12 +373,13 @@ impl Messenger {
 
     /// Records an answer to one of its messages, and returns that message's number.
     fn note_answer(&mut self, now: Duration, id: PacketId, text: &str) -> Option<usize> {
-        let number = self.pending.keys().copied().find(|number| packet_id(*number) == id)?;
+        let number = self.pending.keys().copied().find(|number| self.packet_id(*number) == id)?;
         self.note(now, Some(label(&self.topic(), number)), text);
         Some(number)
     }
 
     fn connect(&mut self, now: Duration, machine: &Machine) {
+        self.moves += usize::from(self.served_by != Some(self.node));
         self.note(now, None, "connects");
         machine.connect(self.stream.insert(Arc::default()));
         let name = format!("messenger{}", self.number);
@@ -383,6 +390,11 @@ impl Messenger {
         let connect =
             Connect { clean_start: self.is_clean(), keep_alive: 0, properties, ..Connect::new(V5, &name) };
         self.send(now, &Packet::Connect(connect));
+    }
+
+    fn packet_id(&self, number: usize) -> PacketId {
+        let count = if self.is_impatient && 2 <= self.number % 4 { FEW_PACKET_IDS } else { 60_000 };
+        PacketId::new(1 + (number % count) as u16).expect("above 0")
     }
 
     fn is_clean(&self) -> bool {
@@ -422,7 +434,7 @@ impl Messenger {
             }
         }
         let (qos, packet_id, retain) =
-            (self.qos(), Some(packet_id(number)), matches!(self.role, Role::Retainer { .. }));
+            (self.qos(), Some(self.packet_id(number)), matches!(self.role, Role::Retainer { .. }));
         let publish = Publish { dup, qos, packet_id, retain, ..Publish::new(&topic, payload.as_bytes()) };
         self.send(now, &Packet::Publish(publish));
     }
@@ -509,12 +521,14 @@ impl Messenger {
             let options = SubscribeOptions::with_qos(Qos::ExactlyOnce);
             let filters = [filter, ONCE_TOPIC].map(|filter| SubscribeFilter { filter, options }).to_vec();
             let user = UserProperties::default();
-            let subscribe = Subscribe { packet_id: packet_id(0), subscription_id: None, user, filters };
+            let subscribe = Subscribe { packet_id: self.packet_id(0), subscription_id: None, user, filters };
             self.send(now, &Packet::Subscribe(subscribe));
         }
         for (number, is_received) in self.pending.clone() {
             match is_received {
-                true => self.send(now, &Packet::PubRel(PubRel::new(packet_id(number), ReasonCode::Success))),
+                true => {
+                    self.send(now, &Packet::PubRel(PubRel::new(self.packet_id(number), ReasonCode::Success)))
+                }
                 false => self.publish(now, number, true),
             }
         }

@@ -25,14 +25,19 @@ const TICKS_MS: [u64; 6] = [3, 5, 8, 10, 10, 10];
 const FROZEN_TICK_MS: u64 = 2;
 /// The time before and after each start and end of a fault in which the clients are busy.
 const RUSH: Duration = Duration::from_millis(300);
+/// The share of faults that begin while a session moves.
+const AIMED_AT_MOVES: f64 = 0.5;
+/// The steps that a move takes at most, without a fault.
+const MOVE_STEPS: u32 = 16;
 /// The time that each slice of a starved node waits.
 const STARVED_MS: RangeInclusive<u64> = 50..=1_500;
 /// The number of seeds of which one has a pause of minutes. Such a run costs as much as ten others.
 const LONG_PAUSE_EVERY: u64 = 100;
 const LONG_PAUSES_S: [u64; 4] = [70, 70, 130, 330];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
+/// The single faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Fault {
     /// A node dies, and returns with its disk if it has one.
     Crash,
     /// A node dies with its disk, and a new one takes its address.
@@ -83,15 +88,15 @@ const FAULTS: [Fault; 17] = [
 /// # Errors
 ///
 /// An invariant was violated.
-pub fn run(seed: u64, is_raft: bool) -> Result<Outcome, String> {
+pub fn run(seed: u64, is_raft: bool, fault: Option<Fault>) -> Result<Outcome, String> {
     entropy::seed(seed);
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x1FA017 ^ u64::from(is_raft) << 40);
-    let fault = match FAULTS[seed as usize % FAULTS.len()] {
+    let fault = fault.unwrap_or(match FAULTS[seed as usize % FAULTS.len()] {
         _ if seed % LONG_PAUSE_EVERY == FAULTS.len() as u64 => Fault::LongPause,
         // A zone with half of the nodes may have the quorum.
         Fault::DestroyZone if is_raft => Fault::Destroy,
         fault => fault,
-    };
+    });
     let setup = draw_setup(fault, is_raft, &mut rng);
     let tick_ms =
         if fault == Fault::Freeze { FROZEN_TICK_MS } else { TICKS_MS[rng.random_range(0..TICKS_MS.len())] };
@@ -131,6 +136,9 @@ impl World {
         self.rush()?;
         self.pass_up_to(300)?;
         self.wait("the copies before the fault", Self::is_whole)?;
+        if self.rng.random_bool(AIMED_AT_MOVES) {
+            self.aim_at_move()?;
+        }
         self.inflict(fault)?;
         self.rush()?;
         let healed_in = RUSH + self.wait("the copies after the fault", Self::is_whole)?;
@@ -167,6 +175,14 @@ impl World {
     fn rush(&mut self) -> Result<(), String> {
         self.busy_until = self.now() + 2 * RUSH;
         self.pass(RUSH)
+    }
+
+    /// Returns at some moment of the next move, if one comes soon.
+    fn aim_at_move(&mut self) -> Result<(), String> {
+        self.busy_until = Duration::MAX;
+        self.pass_until_change(|world| world.messengers.iter().map(Messenger::moves).sum::<usize>())?;
+        let time = self.tick * self.rng.random_range(0..=MOVE_STEPS);
+        self.pass(time)
     }
 
     fn inflict(&mut self, fault: Fault) -> Result<(), String> {
@@ -293,6 +309,11 @@ impl World {
                 self.sim.partition_oneway(one, other);
                 "loses everything in this direction"
             }
+            2 => {
+                self.sim.hold(one, other);
+                self.passes_datagrams = true;
+                "holds TCP only"
+            }
             _ => {
                 self.sim.hold(one, other);
                 "holds everything"
@@ -300,6 +321,7 @@ impl World {
         };
         self.journal.note(self.now(), None, format!("the link from {one} to {other} {manner}"));
         self.last()?;
+        self.passes_datagrams = false;
         self.sim.release(one, other);
         self.journal.note(self.now(), None, "the link works".to_owned());
         Ok(())

@@ -77,7 +77,12 @@ fn group_gets_each_job_once_if_a_hung_node_is_lost_in_raft_mode() {
     // The loss of the leader could end the leases of the other nodes, and with them the workers' connections.
     let mut flock = raft::start(3, |_, _| {});
     let status = raft::status(&flock.nodes[0]);
-    if status["nodes"].as_array().expect("a list").iter().any(|it| it["id"] == status["leader"] && it["name"] == "node3") {
+    if status["nodes"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .any(|it| it["id"] == status["leader"] && it["name"] == "node3")
+    {
         flock.nodes.swap(0, 2);
     }
     check_each_job_comes_once(flock, |flock| destroy(flock, 2));

@@ -65,6 +65,8 @@ pub(crate) struct ClientState {
     pub(crate) may_lack_history: bool,
     /// The session was adopted, and its owner takes it back. No client may use it meanwhile.
     pub(crate) is_reserved: bool,
+    /// Whether other members have got QoS 2 messages of this session, which an older copy of it must not deliver.
+    pub(crate) has_given_away: bool,
     /// The session is on its way from or to another node.
     pub(crate) moving: Option<Box<Moving>>,
     /// Ids of messages whose duplicates are still expected after a move.
@@ -143,6 +145,7 @@ impl ClientState {
             clean_since: None,
             may_lack_history: false,
             is_reserved: false,
+            has_given_away: false,
             moving: None,
             expected: None,
             replays: None,

@@ -214,10 +214,14 @@ impl Backpressure {
         forwarding.congested(topic, qos, retain).or_else(of_workers).map(Bottleneck::Peer)
     }
 
-    /// Whether this node has just paused. The last packets of a waiting client that hangs up must then be handled at
-    /// once, so that its retained messages are backdated.
+    /// Whether the client may have moved unnoticed during a pause that has just ended. If it hangs up while it waits, its
+    /// last packets must be handled at once, so that its retained messages are backdated.
     #[must_use]
-    pub fn suspects_input(&self) -> bool {
+    pub fn may_have_moved(&self, client: &Client) -> bool {
+        self.suspects_input() && self.publish.fan_out.retaining(client).is_some_and(|it| !it.has_copies)
+    }
+
+    fn suspects_input(&self) -> bool {
         self.context.cluster.as_ref().is_some_and(|cluster| cluster.retained().has_just_paused())
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use flockmq_cluster::Stamp;
+use flockmq_cluster::retained::RetainingClient;
 use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::message::{MessageId, Publication, Step};
 use flockmq_mqtt::session::Copies;
@@ -12,7 +13,7 @@ use flockmq_runtime::workers::EventKind;
 
 use super::tap::Tap;
 use crate::capture::{Capture, Publisher};
-use crate::clients::{Burst, Clients};
+use crate::clients::{Burst, Client, Clients};
 use crate::context::Context;
 use crate::retained::Retained;
 use crate::shared::{DispatchState, Dispatcher};
@@ -86,11 +87,17 @@ impl FanOut {
     }
 
     fn retain(&self, now: Instant, publication: &Publication<'_>, publisher: Publisher<'_>) -> Option<Stamp> {
-        let epoch = match publisher {
-            Publisher::Connected(client) if self.context.cluster.is_some() => Some(client.state.lock().epoch),
-            Publisher::Connected(_) | Publisher::Absent(_) => None,
+        let writer = match publisher {
+            Publisher::Connected(client) => self.retaining(client),
+            Publisher::Absent(_) => None,
         };
-        self.retained.retain_for(now, publication, epoch)
+        self.retained.retain_for(now, publication, writer)
+    }
+
+    /// Describes a client for the stamps of its retained messages; `None` on a node that stands alone.
+    pub(super) fn retaining(&self, client: &Client) -> Option<RetainingClient> {
+        let (copies, state) = (self.context.cluster.as_ref()?.copies(), client.state.lock());
+        Some(RetainingClient { epoch: state.epoch, has_copies: 1 < copies && state.is_kept() })
     }
 
     /// Sends a message to everybody who wants it. `stamp` is the one with which it was retained, if it was.

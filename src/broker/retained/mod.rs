@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use arc_swap::{ArcSwap, Guard};
 pub(super) use catch_up::CatchUp;
 use copies::RetainedCopies;
-use flockmq_cluster::retained::{Fetch, Lookup, News, Replica};
+use flockmq_cluster::retained::{Fetch, Lookup, News, Replica, RetainingClient};
 use flockmq_cluster::{Arrival, NodeId, RetainedStore, Stamp};
 use flockmq_mqtt::message::{
     Body, Message, Outline, Publication, ReadAhead, Reading, StoredMessage, Wanted, next_wanted,
@@ -475,21 +475,23 @@ impl Retained {
         self.retain_for(now, publication, None)
     }
 
-    /// Like [`Retained::retain`]. `epoch` is the start of the connection on which the message has come, if on any.
+    /// Like [`Retained::retain`]. The message may be stale if it has come from a `writer`.
     pub(super) fn retain_for(
         &self,
         now: Instant,
         publication: &Publication<'_>,
-        epoch: Option<Stamp>,
+        writer: Option<RetainingClient>,
     ) -> Option<Stamp> {
         let cluster = self.context.cluster.as_ref().filter(|_| !publication.topic.is_reserved());
-        let kept = self.write(now, publication, epoch.is_some(), |store| {
+        let kept = self.write(now, publication, writer.is_some(), |store| {
             let cluster = cluster?;
-            let Some(epoch) = epoch else { return Some(cluster.context().stamp()) };
+            let Some(writer) = writer else { return Some(cluster.context().stamp()) };
+            // Without takeovers, two nodes can each have a client of the same name.
+            let elsewhere = store.written_elsewhere(publication, cluster.identity().id);
             Some(
                 cluster
                     .retained()
-                    .stamp_publish(epoch, store.written_elsewhere(publication, cluster.identity().id)),
+                    .stamp_publish(writer, elsewhere.filter(|_| cluster.takeover().moves_sessions())),
             )
         });
         if kept.is_err() {

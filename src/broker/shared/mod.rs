@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use deferred::DeferredMember;
 use flockmq_cluster::Rejections;
-use flockmq_mqtt::message::Receipt;
+use flockmq_mqtt::message::{Qos, Receipt};
 use flockmq_mqtt::session::{ClientId, Copies, Delivery, Returned, Room};
 use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::metrics::{Departure, DropReason};
@@ -222,7 +222,7 @@ impl Dispatcher {
     }
 
     fn give_back(&self, now: Instant, client: &Arc<Client>, share: &SubscriptionFilter, burst: &mut Burst) {
-        if self.defers(now, client, share) {
+        if self.defers(client, share) {
             return;
         }
         // The messages leave this session and enter the next, or a spool, together.
@@ -232,12 +232,12 @@ impl Dispatcher {
         let max = if burst.is_spent() { 0 } else { RETURNED_AT_ONCE };
         // Leave a moving session's queue intact: the move relies on its message counts.
         let take = |state: &mut ClientState| {
-            if state.moving.is_some() {
+            if state.moving.is_some() || state.is_reserved {
                 return (Vec::new(), 0, false);
             }
             let has_spilled = !state.session.spilled_of(Some(share), 1).is_empty();
             let taken = state.session.take_waiting(share, max);
-            state.queue_metrics.account().remove(Departure::Returned, taken.len());
+            note_returned(state, &taken);
             let left = if taken.len() == max { state.session.queued().0 } else { 0 };
             (taken, left, has_spilled)
         };
@@ -301,6 +301,12 @@ impl Sink for ClientSink<'_, '_> {
     fn on_placed(&mut self, share: &SubscriptionFilter, placed: Placed) {
         self.dispatcher.on_placed(self.now, placed, share, || false, self.burst);
     }
+}
+
+/// Accounts for messages that have left a member's queue for other members.
+fn note_returned(state: &mut ClientState, messages: &[Returned]) {
+    state.queue_metrics.account().remove(Departure::Returned, messages.len());
+    state.has_given_away |= messages.iter().any(|it| it.message.qos() == Qos::ExactlyOnce);
 }
 
 fn shares(client: &Client) -> Vec<SubscriptionFilter> {

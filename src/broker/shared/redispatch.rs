@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use flockmq_mqtt::topic::SubscriptionFilter;
-use flockmq_runtime::metrics::Departure;
 
-use super::{Dispatcher, RETURNED_AT_ONCE};
+use super::{Dispatcher, RETURNED_AT_ONCE, note_returned};
 use crate::clients::{Burst, Client, ReadSlot};
 
 /// Size of one disk read, in queue bytes.
@@ -76,7 +75,10 @@ impl Dispatcher {
         let (messages, goes_on) = client.with_state(|state| {
             // A member that has reconnected or is moving keeps its messages.
             let is_given = state.is_redispatching
-                || is_wanted && state.moving.is_none() && !state.has_joined(share.as_ref());
+                || is_wanted
+                    && state.moving.is_none()
+                    && !state.is_reserved
+                    && !state.has_joined(share.as_ref());
             if !is_given {
                 return (Vec::new(), false);
             }
@@ -89,7 +91,7 @@ impl Dispatcher {
                 messages.extend(taken);
             }
             if 0 < *left {
-                state.queue_metrics.account().remove(Departure::Returned, messages.len());
+                note_returned(state, &messages);
                 return (messages, true);
             }
             let places = session.spilled_of(share.as_ref(), PIECE_BYTES);
@@ -102,7 +104,7 @@ impl Dispatcher {
             // Only the redispatch of all groups clears the flag, since it also covers the other groups'
             // messages.
             state.is_redispatching &= goes_on || share.is_some();
-            state.queue_metrics.account().remove(Departure::Returned, messages.len());
+            note_returned(state, &messages);
             (messages, goes_on)
         });
         self.redispatch_piece(now, messages, burst);

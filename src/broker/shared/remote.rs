@@ -210,15 +210,6 @@ impl Dispatcher {
         }
     }
 
-    /// Whether a member may hold a QoS 2 message that an adopter of this node has given to another member.
-    pub(crate) fn has_doubtful_deliveries(&self) -> bool {
-        let states = self.subscriptions.group_states();
-        states.iter().flat_map(|(share, _)| self.subscriptions.members(share)).any(|member| {
-            member.options.qos == Qos::ExactlyOnce
-                && member.client.with_state(|state| state.session.is_persistent() && 0 < state.session.load())
-        })
-    }
-
     /// Whether a member at another node is believed to be connected.
     pub(super) fn has_connected_elsewhere(&self, share: &SubscriptionFilter) -> bool {
         let Some(cluster) = &self.context.cluster else { return false };

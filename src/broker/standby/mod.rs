@@ -213,10 +213,7 @@ impl StandbyHost for Standby {
         let mut clients: Vec<Arc<Client>> = moved.iter().filter_map(|id| self.clients.find(id)).collect();
         clients.retain(|_| !seeded_bugs::has(Bug::MovedSessionKept));
         let ahead = clients.iter().find(|client| client.state.lock().is_ahead_of(through));
-        if ahead.is_some()
-            || self.context.has_unrepeatable_after(through)
-            || self.dispatcher.has_doubtful_deliveries()
-        {
+        if ahead.is_some() || self.context.has_unrepeatable_after(through) {
             debug!(client = ahead.map(|it| it.id().as_str()), through, "the adopter lacks work of this node");
             return false;
         }

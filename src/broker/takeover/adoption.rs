@@ -167,6 +167,7 @@ impl Takeover {
                 state.is_reserved = state.epoch == epoch
                     && state.is_here()
                     && state.moving.is_none()
+                    && !state.has_given_away
                     && !state.has_been_connected();
                 state.is_reserved
             })

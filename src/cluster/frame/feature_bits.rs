@@ -62,6 +62,10 @@ pub(crate) const FEATURE_COPIED: u64 = 1 << 19;
 /// Feature bit: the node runs in Raft mode (frame kinds 0x1c to 0x1f and 0x2e).
 pub(crate) const FEATURE_RAFT: u64 = 1 << 21;
 
+/// Feature bit: the node passes on a spooled message for which its members of a group have no room, and as an adopter
+/// has a separate watermark for such messages.
+pub(crate) const FEATURE_GROUPS_COPIED: u64 = 1 << 26;
+
 /// The bits of this file.
 pub(crate) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_SESSIONS
@@ -80,4 +84,5 @@ pub(crate) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_RESUME
     | FEATURE_AES
     | FEATURE_COPIED
+    | FEATURE_GROUPS_COPIED
     | FEATURE_RAFT;

@@ -70,6 +70,15 @@ pub trait RetainedStore: Send + Sync {
     }
 }
 
+/// The connection on which a retained PUBLISH has come.
+#[derive(Clone, Copy, Debug)]
+pub struct RetainingClient {
+    /// The start of the connection.
+    pub epoch: Stamp,
+    /// Whether standbys have its session.
+    pub has_copies: bool,
+}
+
 /// The way in which an entry arrived from a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival {

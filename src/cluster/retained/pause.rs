@@ -12,18 +12,29 @@ use crate::stamp::Stamp;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Running time after a pause in which this node learns which connections have been given up.
 const SUSPICION: Duration = Duration::from_secs(1);
+/// Most pauses that are told apart. Further ones prolong the last.
+const PAUSES_MAX: usize = 64;
 
-/// The record of this node's last pause.
+/// The record of this node's latest pauses.
 #[derive(Debug, Default)]
 pub(super) struct PauseWatch {
     /// The last tick, and the highest time that any known clock showed then, in Unix milliseconds.
     tick: Option<(Instant, u64)>,
-    /// The time of the last stamp before the suspicion, or of the last backdated one.
-    trusted: u64,
-    /// The times of the stamps before and after the last pause.
-    pause: Option<(u64, u64)>,
+    /// The time of the last stamp at which the node was known to run.
+    running: u64,
+    /// The pauses of the latest suspicion, oldest first.
+    pauses: Vec<Pause>,
+    /// The number of writes that were backdated to those pauses, which keeps their order.
+    backdated: u64,
     /// The rest of the suspicion.
     left: Duration,
+}
+
+/// The times of the stamps before and after a pause.
+#[derive(Clone, Copy, Debug)]
+struct Pause {
+    start: u64,
+    end: u64,
 }
 
 impl PauseWatch {
@@ -34,13 +45,14 @@ impl PauseWatch {
         if !self.look(now, fresh) {
             self.left = self.left.saturating_sub(passed);
         }
+        self.running = fresh.time;
         self.tick = Some((now, fresh.unix_ms().max(unix_ms + passed.as_millis() as u64)));
     }
 
     /// Whether a connection that began at `epoch` is suspect.
     pub(super) fn suspects(&mut self, now: Instant, fresh: Stamp, epoch: Stamp) -> bool {
         self.look(now, fresh);
-        self.is_on() && self.pause.is_some_and(|(_, end)| epoch.time <= end)
+        self.is_on() && self.first_pause_of(epoch).is_some()
     }
 
     /// Whether any connection may be suspect.
@@ -57,23 +69,39 @@ impl PauseWatch {
         epoch: Stamp,
         elsewhere: Option<Stamp>,
     ) -> Stamp {
-        if self.suspects(now, fresh, epoch) {
-            self.trusted += 1;
-            return Stamp { time: self.trusted, ..fresh };
-        }
-        match self.pause.zip(elsewhere) {
+        self.look(now, fresh);
+        match self.first_pause_of(epoch) {
+            Some(pause) if self.is_on() => self.backdate(pause, fresh, epoch),
             // The client has moved, and the end of its old connection has not arrived.
-            Some(((start, _), newer)) if epoch.time <= start && start < newer.time => {
+            Some(Pause { start, .. })
+                if epoch.time <= start && elsewhere.is_some_and(|it| start < it.time) =>
+            {
                 Stamp { time: start, ..fresh }
             }
             _ => fresh,
         }
     }
 
+    /// The stamp for a write that was read before the pause that has just ended, if there is one.
+    pub(super) fn stamp_interrupted(&mut self, now: Instant, fresh: Stamp, epoch: Stamp) -> Stamp {
+        let has_paused = self.look(now, fresh);
+        let pause = self.pauses.last().copied().filter(|_| has_paused);
+        pause.map_or(fresh, |pause| self.backdate(pause, fresh, epoch))
+    }
+
     /// The time for a digest: every later write that is stored gets a higher one.
     pub(super) fn settled_time(&mut self, now: Instant, fresh: Stamp) -> u64 {
         self.look(now, fresh);
-        self.trusted
+        self.pauses.first().filter(|_| self.is_on()).map_or(fresh.time, |pause| pause.start)
+    }
+
+    fn first_pause_of(&self, epoch: Stamp) -> Option<Pause> {
+        self.pauses.iter().copied().find(|pause| epoch.time <= pause.end)
+    }
+
+    fn backdate(&mut self, pause: Pause, fresh: Stamp, epoch: Stamp) -> Stamp {
+        self.backdated += 1;
+        Stamp { time: fresh.time.min(pause.start.max(epoch.time) + self.backdated), ..fresh }
     }
 
     /// Returns true if the node has paused since the last tick. The stamps of peers reveal a pause in which this
@@ -83,12 +111,20 @@ impl PauseWatch {
             at + PAUSE_MIN <= now
                 || PAUSE_MIN <= Duration::from_millis(fresh.unix_ms().saturating_sub(unix_ms))
         });
-        if has_paused {
-            (self.pause, self.left) = (Some((self.trusted, fresh.time)), SUSPICION);
-        } else if !self.is_on() {
-            self.trusted = fresh.time;
+        if !has_paused {
+            self.running = fresh.time;
+            return false;
         }
-        has_paused
+        if !self.is_on() {
+            (self.pauses, self.backdated) = (Vec::new(), 0);
+        }
+        let is_full = PAUSES_MAX <= self.pauses.len();
+        match self.pauses.last_mut() {
+            Some(last) if is_full || last.start == self.running => last.end = fresh.time,
+            _ => self.pauses.push(Pause { start: self.running, end: fresh.time }),
+        }
+        self.left = SUSPICION;
+        true
     }
 }
 
@@ -124,6 +160,19 @@ mod tests {
             assert_eq!(watch.stamp(after(1_150), at(11_150), at(500), Some(at(400))), at(11_150));
             assert!(watch.stamp(after(1_160), at(11_160), at(500), Some(at(5_000))) < at(5_000));
         }
+    }
+
+    #[test]
+    fn starving_node_dates_a_write_to_the_first_pause_of_its_connection() {
+        let (mut watch, start) = (PauseWatch::default(), clock::now());
+        let after = |ms| start + Duration::from_millis(ms);
+        for ms in [1_000, 3_000, 3_200, 5_000] {
+            watch.on_tick(after(ms), at(ms));
+        }
+        for (epoch_ms, dated_ms) in [(500, 1_000), (2_999, 2_999), (3_100, 3_200)] {
+            assert_eq!(watch.stamp(after(7_000), at(7_000), at(epoch_ms), None).unix_ms(), dated_ms);
+        }
+        assert_eq!(watch.stamp_interrupted(after(7_000), at(7_000), at(500)).unix_ms(), 5_000);
     }
 
     #[test]

@@ -43,7 +43,8 @@ impl Conversation {
 
     /// Whether the waiting packets may have been sent during a pause of this node.
     pub(super) fn may_be_stale(&self) -> bool {
-        self.has_backlog && self.shared.broker.backpressure().suspects_input()
+        self.has_backlog
+            && self.attached().is_some_and(|it| self.shared.broker.backpressure().may_have_moved(&it.client))
     }
 
     /// Waits for input without reading. Handles the last packets of a client that has hung up.

@@ -63,6 +63,7 @@ const ROWS: &[Folder] = &[
             "routing::driver",
             "membership::driver",
             "standby",
+            "takeover",
             "membership",
             "retained",
             "forwarding",

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use self::link::RetainedLink;
 use super::frame::{FINGERPRINTS_MAX, PrivateFetch, PrivateSubscribe, RetainedDigest};
 use super::pause::PauseWatch;
-use super::{Ask, BUCKETS, Hashes, Repair, RetainedStore};
+use super::{Ask, BUCKETS, Hashes, Repair, RetainedStore, RetainingClient};
 use crate::context::Context;
 use crate::membership::driver::MembershipDriver;
 use crate::membership::peers::PeerState;
@@ -121,11 +121,17 @@ impl RetainedDriver {
         self.pause.lock().suspects(now(), self.context.stamp(), epoch)
     }
 
-    /// The stamp for a retained PUBLISH of the connection that began at `epoch`; an old one if the packet may be stale.
-    /// `elsewhere` is the stamp of the topic's message, if the same client has written it at another node.
+    /// The stamp for a retained PUBLISH; an old one if the packet may be stale. `elsewhere` is the stamp of the topic's
+    /// message, if the same client has written it at another node.
     #[must_use]
-    pub fn stamp_publish(&self, epoch: Stamp, elsewhere: Option<Stamp>) -> Stamp {
-        self.pause.lock().stamp(now(), self.context.stamp(), epoch, elsewhere)
+    pub fn stamp_publish(&self, writer: RetainingClient, elsewhere: Option<Stamp>) -> Stamp {
+        let mut pause = self.pause.lock();
+        let fresh = self.context.stamp();
+        if !writer.has_copies {
+            return pause.stamp(now(), fresh, writer.epoch, elsewhere);
+        }
+        // The client can have moved only by an adoption. Its write may count as done when it is sent again.
+        if self.context.is_frozen() { pause.stamp_interrupted(now(), fresh, writer.epoch) } else { fresh }
     }
 
     fn store(&self) -> Option<&dyn RetainedStore> {

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use super::RoutingDriver;
 use crate::forwarding::spool_store::SpoolStore;
-use crate::frame::feature_bits::FEATURE_COPIED;
+use crate::frame::feature_bits::{FEATURE_COPIED, FEATURE_GROUPS_COPIED};
 use crate::link::Link;
 use crate::node_id::NodeId;
 use crate::routing::offline_interest::OfflineInterest;
@@ -60,7 +60,11 @@ impl RoutingDriver {
         let [has_clean, has_persistent] = self.routes.read().member_classes(node, share);
         has_persistent
             && (qos == Qos::ExactlyOnce || !has_clean)
-            && self.context.links.get(node).is_some_and(|link| link.has(FEATURE_COPIED))
+            && self
+                .context
+                .links
+                .get(node)
+                .is_some_and(|link| link.has(FEATURE_COPIED) && link.has(FEATURE_GROUPS_COPIED))
     }
 
     /// Whether the routes of an adopter stand in for those of this node.

@@ -36,7 +36,11 @@ impl SharedDriver {
         let Some(link) = self.context.links.get(to) else { return false };
         let is_adopted =
             link.queue.is_adopted.load(Ordering::Acquire) || self.forwarding.has_adopted_routes(&link);
-        if is_adopted || link.queue.durable_congestion.is_on() || !self.append(&link, share, message, touched)
+        let is_stalled = link.queue.read(|queue| !queue.is_connected() && !queue.spool.is_empty());
+        if is_adopted
+            || is_stalled
+            || link.queue.durable_congestion.is_on()
+            || !self.append(&link, share, message, touched)
         {
             return false;
         }

@@ -2,7 +2,6 @@
 //! redirected. Only the adopter's watermark shows whether a member has them, so they go there and not to that node.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use flockmq_mqtt::session_log::{self, Entry};
 use flockmq_runtime::net::clock::now;
@@ -16,14 +15,12 @@ use super::replicas::Life;
 use super::spooled_entry;
 use crate::context::Context;
 use crate::forwarding::driver::ForwardingDriver;
-use crate::frame::feature_bits::FEATURE_COPIED;
+use crate::frame::feature_bits::{FEATURE_COPIED, FEATURE_GROUPS_COPIED};
 use crate::link::Link;
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
 use crate::standby::frame::{Answer, FEATURE_STANDBY, Question};
-
-/// Longest time for which messages in doubt hold up the queue to a node.
-const DOUBT_MAX: Duration = Duration::from_secs(30);
+use crate::takeover::awaited::WAIT_MAX;
 
 /// The sender's driver for messages in doubt.
 pub(super) struct Doubts {
@@ -73,7 +70,7 @@ impl Doubts {
     }
 
     async fn run(&self, link: &Link) {
-        if timeout(DOUBT_MAX, self.settle(link)).await.is_err() {
+        if timeout(WAIT_MAX, self.settle(link)).await.is_err() {
             warn!(
                 peer = self.context.name_of(link.peer),
                 "the adopter of a node does not answer: messages of shared subscriptions may reach a second member"
@@ -140,7 +137,12 @@ impl Doubts {
     fn witnesses(&self, owner: NodeId) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = self.membership.with_peers(|peers| peers.present().collect());
         nodes.retain(|node| {
-            *node != owner && self.context.links.get(*node).is_some_and(|it| it.has(FEATURE_STANDBY))
+            *node != owner
+                && self
+                    .context
+                    .links
+                    .get(*node)
+                    .is_some_and(|it| it.has(FEATURE_STANDBY) && it.has(FEATURE_GROUPS_COPIED))
         });
         nodes.push(self.context.me());
         nodes

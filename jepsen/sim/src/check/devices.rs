@@ -15,7 +15,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(1);
 /// Checks that no message or Will of a device's connection reaches a subscriber after one from a later
 /// connection.
 ///
-/// Exceptions (docs/guarantees.md): the connection's node lost a link or stopped, a CONNECT was slow, or the
+/// Exceptions (docs/cluster.md): the connection's node lost a link or stopped, a CONNECT was slow, or the
 /// device still had unmerged sessions at several nodes.
 pub fn in_order(history: &History) -> Result<(), String> {
     let mut last: BTreeMap<(Life, u32, usize, u8), usize> = BTreeMap::new();

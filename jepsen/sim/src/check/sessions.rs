@@ -12,7 +12,7 @@ use crate::host::Slot;
 use crate::roamer::{FIRST, Place, Roamers};
 
 /// Minimum number of acknowledged messages in a session's dedup window. Older messages may be duplicated if a
-/// link between nodes stalls that long (docs/guarantees.md).
+/// link between nodes stalls that long (docs/cluster.md).
 const REMEMBERED_MIN: usize = 300;
 
 /// Checks that each roamer has at most one session, at the node where it believes it is connected. The newer
@@ -161,7 +161,7 @@ fn repetitions(history: &History, first: usize, is_ordered: bool) -> Result<(), 
             continue;
         }
         // Messages published before the SUBACK have no guarantee. After a stalled link they may reach the
-        // client at its new node, behind newer messages (docs/guarantees.md).
+        // client at its new node, behind newer messages (docs/cluster.md).
         let subscribed = history.sessions.get(copy.session).and_then(|session| session.subscribed);
         let is_owed = subscribed.is_some_and(|subscribed| subscribed < message.sent);
         if !is_ordered || !is_owed {

@@ -25,6 +25,8 @@ struct State {
     held: BTreeMap<ClientId, (Arc<Client>, Option<Instant>)>,
     /// The sessions that have got their older messages since copies are expected.
     merged: BTreeSet<ClientId>,
+    /// The number of messages that each session had ever queued when this node settled with its adopter.
+    settled_at: BTreeMap<ClientId, u64>,
 }
 
 impl Holds {
@@ -44,6 +46,7 @@ impl Holds {
         let mut state = self.state.lock();
         if self.expectations.fetch_sub(1, Ordering::Release) == 1 {
             state.merged.clear();
+            state.settled_at.clear();
             drop(state);
             self.release_due(now, |_| true);
         }
@@ -55,6 +58,26 @@ impl Holds {
         if self.expects_copies() && !state.merged.contains(client.id()) {
             state.hold(client, None);
         }
+    }
+
+    /// Holds these sessions for their adopted copies, whose messages are newer than all that they have, and older than
+    /// all that they get from now on. Call while copies are expected.
+    pub(crate) fn await_hand_back(&self, clients: &[Arc<Client>]) {
+        let mut state = self.state.lock();
+        state.merged.clear();
+        for client in clients {
+            let enqueued = client.with_state(|state| {
+                state.abort_departure();
+                state.session.enqueued()
+            });
+            state.hold(client, None);
+            state.settled_at.insert(client.id().clone(), enqueued);
+        }
+    }
+
+    /// Takes the count of a session's messages at [`Holds::await_hand_back`].
+    pub(crate) fn take_settled_at(&self, id: &ClientId) -> Option<u64> {
+        self.expects_copies().then(|| self.state.lock().settled_at.remove(id)).flatten()
     }
 
     /// Holds a session that has arrived without its tail.

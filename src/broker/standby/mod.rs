@@ -17,7 +17,7 @@ use flockmq_storage::Write;
 use parking_lot::Mutex;
 
 use self::fill::Fill;
-use super::clients::{Client, Clients};
+use super::clients::{Client, Clients, Moving};
 use super::context::{Context, cluster_stamp};
 use super::publish::{DelayedMessages, DueKey};
 use super::shared::Dispatcher;
@@ -212,7 +212,12 @@ impl StandbyHost for Standby {
     fn give_up(&self, now: Instant, through: u64, moved: &BTreeSet<ClientId>) -> bool {
         let mut clients: Vec<Arc<Client>> = moved.iter().filter_map(|id| self.clients.find(id)).collect();
         clients.retain(|_| !seeded_bugs::has(Bug::MovedSessionKept));
+        let kept = self.clients.select(|_, client| !moved.contains(client.id()));
+        // The tail of an arriving session has gone to the adopter.
+        let is_arriving =
+            |it: &&Arc<Client>| matches!(it.state.lock().moving.as_deref(), Some(Moving::Arriving { .. }));
         let ahead = clients.iter().find(|client| client.state.lock().is_ahead_of(through));
+        let ahead = ahead.or_else(|| kept.iter().find(is_arriving));
         if ahead.is_some() || self.context.has_unrepeatable_after(through) {
             debug!(client = ahead.map(|it| it.id().as_str()), through, "the adopter lacks work of this node");
             return false;
@@ -220,6 +225,7 @@ impl StandbyHost for Standby {
         clients.iter().for_each(|client| self.takeover.give_up(now, client));
         let _transaction = self.context.transaction();
         self.delayed.give_up();
+        self.clients.holds().await_hand_back(&kept);
         true
     }
 

@@ -536,6 +536,8 @@ impl Takeover {
         self.inheritance.note_merged(client.id(), &other);
         // The staged queue must outlive the changes that take its messages.
         let staged = other.staged().cloned();
+        let settled_at =
+            other.is_session().then(|| self.clients.holds().take_settled_at(client.id())).flatten();
         client.with_state(|state| {
             if staged.is_some() {
                 client.before_staged_merge(state);
@@ -545,7 +547,12 @@ impl Takeover {
                 Some(Moving::Arriving { direct }) => (Some(*direct), place),
                 // The snapshot has already been sent, so these messages go with the tail.
                 Some(Moving::Leaving { .. } | Moving::Withdrawn { .. }) => (None, Place::Last),
-                None | Some(Moving::Gone) => (None, place),
+                None | Some(Moving::Gone) => match settled_at {
+                    Some(before) => {
+                        (Some(state.session.enqueued().saturating_sub(before) as usize), Place::Behind)
+                    }
+                    None => (None, place),
+                },
             };
             readers::intercept_merged(state, &mut other.queue);
             let (session, out) = state.session_and_outbox();

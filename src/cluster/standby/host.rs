@@ -72,6 +72,7 @@ pub trait StandbyHost: Send + Sync {
 
     /// Drops these sessions and all delayed messages, which an adopter has `through` this batch. Returns false and
     /// drops nothing if later work would then be lost or repeated.
+    /// The other sessions wait for their copies, which must be expected.
     fn give_up(&self, _now: Instant, _through: u64, _moved: &BTreeSet<ClientId>) -> bool {
         false
     }

@@ -42,6 +42,8 @@ pub(super) struct Resumption {
 #[derive(Default)]
 pub(super) struct ResumptionState {
     frozen: Option<Frozen>,
+    /// The broker expects adopted copies from a settlement until the thaw. By then [`Comeback`] expects them too.
+    expects_copies: bool,
     /// The number of each adopter's last ended seal, and the answer that has ended it.
     ended: BTreeMap<NodeId, (u64, Settlement)>,
 }
@@ -85,6 +87,9 @@ impl Resumption {
             if 0 < frozen.released_ticks && is_in_step || ticks(dead_after) <= frozen.released_ticks {
                 info!("this node reads from its clients again");
                 state.frozen = None;
+                if std::mem::take(&mut state.expects_copies) {
+                    self.context.standby_host().inspect(|host| host.stop_expecting_copies(now));
+                }
             } else {
                 self.redial();
             }
@@ -166,6 +171,9 @@ impl Resumption {
         let Some(host) = self.context.standby_host().filter(|_| settlement == Settlement::Frozen) else {
             return settlement;
         };
+        if !std::mem::replace(&mut state.expects_copies, true) {
+            host.expect_copies();
+        }
         if !host.give_up(now(), seal.position.seq, moved) {
             return self.restart(state, seal);
         }

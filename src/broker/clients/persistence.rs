@@ -377,9 +377,11 @@ impl Client {
     /// Holds a worker's present and future output until its latest copy is stored. Otherwise a bridge could pass on a
     /// QoS 2 message that the adopter does not know, and the publisher's resend would follow it with another id.
     pub(super) fn hold_until_confirmed(&self, state: &mut ClientState) {
+        // The first hold of a packet decides, so the earlier barrier must not get the new copy.
+        let earlier = state.kept.as_mut().map(|kept| std::mem::take(&mut kept.barrier));
         self.keep(state);
         if let Some(kept) = &mut state.kept {
-            kept.barrier = kept.latest;
+            kept.barrier = kept.latest.max(earlier.unwrap_or_default());
         }
         self.keep(state);
     }

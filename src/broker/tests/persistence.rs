@@ -10,6 +10,7 @@ mod shortage;
 mod spilling;
 mod streams;
 mod takeover;
+mod workers;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -189,6 +189,10 @@ fn go_through(
     field.order("end")?;
     history.note(What::Calm);
     wait_crowd(history, brokers)?;
+    if 0 < cell.load.retained {
+        // The nodes' digests of retained messages rarely agree while clients write.
+        phase.send_replace(Phase::Drain);
+    }
     // The result is not needed here: a check reads convergence from the history.
     if is_cluster {
         brokers.wait_agreed(AGREE_PATIENCE)?;

@@ -58,13 +58,15 @@ pub(super) fn each_to_one(facts: &Facts<'_>) -> Verdict {
     verdict
 }
 
-/// Whether a message that reached a persistent member may also go to another one: at QoS 1, if it was published twice or
-/// the member's PUBACK may have been lost.
+/// Whether a message that reached a persistent member may also go to another one: at QoS 1, if it was published twice, the
+/// member's PUBACK may have been lost, or a fault met it on its way.
 fn may_repeat(facts: &Facts<'_>, published: &Published, arrival: &Arrival) -> bool {
     let Some(met) = facts.connections.get(&arrival.connection) else { return false };
     let settled = arrival.at + facts.terms.settle();
-    let had_fault = facts.outages.disturbed(met.node, met.node, arrival.at, settled, facts.terms.agree());
-    arrival.qos == 1 && (published.repeated || met.closed <= settled || had_fault)
+    let had_fault = facts.outages.spans.iter().any(|span| {
+        span.begin <= settled && published.invoked <= span.end.saturating_add(facts.terms.agree())
+    });
+    arrival.qos == 1 && (published.repeated || arrival.dup || met.closed <= settled || had_fault)
 }
 
 /// Whether the member left so soon after `sent` that it may not have acknowledged the message.

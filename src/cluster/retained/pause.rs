@@ -35,6 +35,8 @@ pub(super) struct PauseWatch {
 struct Pause {
     start: u64,
     end: u64,
+    /// Whether the monotonic clock stood still, so that the node has not frozen.
+    is_hidden: bool,
 }
 
 impl PauseWatch {
@@ -82,10 +84,18 @@ impl PauseWatch {
         }
     }
 
-    /// The stamp for a write that was read before the pause that has just ended, if there is one.
-    pub(super) fn stamp_interrupted(&mut self, now: Instant, fresh: Stamp, epoch: Stamp) -> Stamp {
+    /// The stamp for a write of a session with copies. Its client can have moved only by an adoption, which a node that
+    /// has noticed its pause and is not frozen can rule out.
+    pub(super) fn stamp_copied(
+        &mut self,
+        now: Instant,
+        fresh: Stamp,
+        epoch: Stamp,
+        is_frozen: bool,
+    ) -> Stamp {
         let has_paused = self.look(now, fresh);
-        let pause = self.pauses.last().copied().filter(|_| has_paused);
+        let hidden = self.pauses.iter().find(|it| self.is_on() && it.is_hidden && epoch.time <= it.end);
+        let pause = hidden.or(self.pauses.last().filter(|_| has_paused && is_frozen)).copied();
         pause.map_or(fresh, |pause| self.backdate(pause, fresh, epoch))
     }
 
@@ -107,21 +117,23 @@ impl PauseWatch {
     /// Returns true if the node has paused since the last tick. The stamps of peers reveal a pause in which this
     /// machine's clocks stood still.
     fn look(&mut self, now: Instant, fresh: Stamp) -> bool {
-        let has_paused = self.tick.is_some_and(|(at, unix_ms)| {
-            at + PAUSE_MIN <= now
-                || PAUSE_MIN <= Duration::from_millis(fresh.unix_ms().saturating_sub(unix_ms))
-        });
-        if !has_paused {
+        let (at, unix_ms) = self.tick.unwrap_or((now, u64::MAX));
+        let passed = now.saturating_duration_since(at);
+        let stamped = Duration::from_millis(fresh.unix_ms().saturating_sub(unix_ms));
+        if passed.max(stamped) < PAUSE_MIN {
             self.running = fresh.time;
             return false;
         }
         if !self.is_on() {
             (self.pauses, self.backdated) = (Vec::new(), 0);
         }
+        let is_hidden = passed + PAUSE_MIN / 2 <= stamped;
         let is_full = PAUSES_MAX <= self.pauses.len();
         match self.pauses.last_mut() {
-            Some(last) if is_full || last.start == self.running => last.end = fresh.time,
-            _ => self.pauses.push(Pause { start: self.running, end: fresh.time }),
+            Some(last) if is_full || last.start == self.running => {
+                (last.end, last.is_hidden) = (fresh.time, last.is_hidden || is_hidden);
+            }
+            _ => self.pauses.push(Pause { start: self.running, end: fresh.time, is_hidden }),
         }
         self.left = SUSPICION;
         true
@@ -152,6 +164,8 @@ mod tests {
             let digest = watch.settled_time(after(0), at(10_000));
             let [first, second] = [10_001, 10_002].map(|ms| watch.stamp(after(0), at(ms), at(500), None));
             assert!(before < first && digest < first.time && first < second && second < at(1_002));
+            let copied = watch.stamp_copied(after(0), at(10_003), at(500), false);
+            assert_eq!(copied.unix_ms(), if pause_ms == 0 { 1_001 } else { 10_003 });
             for ms in (100..=1_100).step_by(100) {
                 assert!(watch.suspects(after(ms), at(10_000 + ms), at(500)));
                 watch.on_tick(after(ms), at(10_000 + ms));
@@ -172,7 +186,7 @@ mod tests {
         for (epoch_ms, dated_ms) in [(500, 1_000), (2_999, 2_999), (3_100, 3_200)] {
             assert_eq!(watch.stamp(after(7_000), at(7_000), at(epoch_ms), None).unix_ms(), dated_ms);
         }
-        assert_eq!(watch.stamp_interrupted(after(7_000), at(7_000), at(500)).unix_ms(), 5_000);
+        assert_eq!(watch.stamp_copied(after(7_000), at(7_000), at(500), true).unix_ms(), 5_000);
     }
 
     #[test]

@@ -127,11 +127,10 @@ impl RetainedDriver {
     pub fn stamp_publish(&self, writer: RetainingClient, elsewhere: Option<Stamp>) -> Stamp {
         let mut pause = self.pause.lock();
         let fresh = self.context.stamp();
-        if !writer.has_copies {
-            return pause.stamp(now(), fresh, writer.epoch, elsewhere);
+        match writer.has_copies {
+            true => pause.stamp_copied(now(), fresh, writer.epoch, self.context.is_frozen()),
+            false => pause.stamp(now(), fresh, writer.epoch, elsewhere),
         }
-        // The client can have moved only by an adoption. Its write may count as done when it is sent again.
-        if self.context.is_frozen() { pause.stamp_interrupted(now(), fresh, writer.epoch) } else { fresh }
     }
 
     fn store(&self) -> Option<&dyn RetainedStore> {

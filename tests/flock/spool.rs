@@ -224,6 +224,8 @@ fn spool_delivers_to_a_shared_subscription_when_its_only_node_returns() {
     // Publish the first messages before the failure is detected.
     (0..5).for_each(|number: u32| publisher.publish("spool/x", number.to_string().as_bytes(), 1));
     flock.wait_state(0, "node3", &["down"]);
+    // Newer messages may overtake those that are still being redispatched.
+    wait_spooled(&flock, &[0], 5.0);
     publish(&mut publisher, "spool/x", 5..10);
     wait_spooled(&flock, &[0], 10.0);
     let address = flock.nodes[0].http().to_string();

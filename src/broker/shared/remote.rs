@@ -254,8 +254,8 @@ impl Members for Dispatcher {
         let Some(cluster) = &self.context.cluster else { return };
         let mut burst = Burst::default();
         burst.links().promise_room(); // These messages are already in memory.
+        let _transaction = self.context.transaction();
         for SharedDelivery { share, message, tried, receipt } in orders {
-            let _transaction = self.context.transaction();
             let returned = Returned { share, message, receipt };
             self.redispatch_in_cluster(now, cluster, returned, tried, &mut burst);
         }

@@ -36,7 +36,7 @@ impl Inheritance {
     }
 
     /// The owner's sessions, with their epochs at the adoption.
-    pub(super) fn sessions(&self, owner: NodeId) -> Vec<(ClientId, Stamp)> {
+    pub(crate) fn sessions(&self, owner: NodeId) -> Vec<(ClientId, Stamp)> {
         let all = self.0.lock();
         let sessions = all.get(&owner).into_iter().flat_map(|it| &it.sessions);
         sessions.map(|(client, (epoch, _))| (client.clone(), *epoch)).collect()

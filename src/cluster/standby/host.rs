@@ -64,6 +64,11 @@ pub trait StandbyHost: Send + Sync {
         false
     }
 
+    /// The sessions that are still reserved for the owner, with their epochs.
+    fn reserved(&self, _owner: NodeId) -> Vec<(ClientId, Stamp)> {
+        Vec::new()
+    }
+
     /// Ends [`StandbyHost::reserve_unused`].
     fn end_reservation(&self, _owner: NodeId) {}
 

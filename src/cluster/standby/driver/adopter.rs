@@ -498,7 +498,7 @@ impl Adopter {
         began: Instant,
         redirect: impl Fn() -> Question,
     ) -> Vec<(ClientId, Stamp)> {
-        let (mut needed_at, mut moved_at) = (now(), now());
+        let (mut needed_at, mut moved_at, mut looked_at) = (now(), now(), now());
         loop {
             let now = now();
             if self.change(owner.0, |adoption| adoption.position) != Some(position) {
@@ -511,7 +511,13 @@ impl Adopter {
             if self.is_gone(owner) {
                 host.set_owner_alive(owner.0, false);
             }
-            if !is_alive || self.takeover.is_moving_sessions() || !self.takeover.hears_everybody(now) {
+            // This node cannot have heard reminders during a stall of its own.
+            let has_stalled = std::mem::replace(&mut looked_at, now) + 2 * REMINDER_PAUSE <= now;
+            if has_stalled
+                || !is_alive
+                || self.takeover.is_moving_sessions()
+                || !self.takeover.hears_everybody(now)
+            {
                 moved_at = now;
             }
             let is_awaited = |life| life == owner.1 || !self.relay.has_met_since(owner.0, began);
@@ -521,6 +527,13 @@ impl Adopter {
                 .is_some_and(is_awaited)
             {
                 needed_at = now;
+            }
+            if is_alive && moved_at + 2 * REMINDER_PAUSE <= now {
+                // A slow owner may have missed the list, or given up a fetch.
+                let left = host.reserved(owner.0);
+                if !left.is_empty() {
+                    self.takeover.announce_sessions(&left);
+                }
             }
             // An owner that has not asked yet may still be waiting for other nodes.
             let is_superseded = match self.change(owner.0, |adoption| adoption.asked_at).flatten() {

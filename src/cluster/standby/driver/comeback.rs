@@ -127,12 +127,11 @@ impl Comeback {
     /// The adopter lists its sessions when the link opens, and this node fetches those that it has. The adopter keeps
     /// them for as long as it is reminded.
     async fn await_merges(&self, adopter: NodeId) {
-        let (time, mut fetched_at, mut reminded_at) = (self.context.settings.forward_timeout, now(), now());
-        while now() < fetched_at + time {
+        // The looks are counted, so that a stall of this node does not end the wait.
+        let (mut idle, mut reminded_at) = (Duration::ZERO, now());
+        while idle < self.context.settings.forward_timeout {
             sleep(PAUSE).await;
-            if self.takeover.is_fetching_sessions() {
-                fetched_at = now();
-            }
+            idle = if self.takeover.is_fetching_sessions() { Duration::ZERO } else { idle + PAUSE };
             if reminded_at + REMINDER_PAUSE <= now() {
                 reminded_at = now();
                 self.questions.tell(&[adopter], &self.question());

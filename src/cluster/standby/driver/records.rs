@@ -164,7 +164,7 @@ impl Records {
             *state = LastPeers::Done;
         } else if since + WAIT_MAX <= now {
             warn!(
-                ?missing,
+                missing = missing.join(" "),
                 "peers of this node's last run have not returned: it serves without their sessions"
             );
             *state = LastPeers::GivenUp;
@@ -172,7 +172,7 @@ impl Records {
             && !self.delayed.is_cancelled()
         {
             info!(
-                ?missing,
+                missing = missing.join(" "),
                 "waiting up to 30 s for the peers of this node's last run, which may have newer sessions"
             );
             self.delayed.cancel();

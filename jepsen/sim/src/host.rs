@@ -369,6 +369,8 @@ fn obey(
         }
     }
     let Some(client) = clients.get_mut(&number) else { return };
+    // The server reads no retained PUBLISH just after a pause. These clients bypass the server, so they send none.
+    let may_retain = !running.cluster.retained().suspects(Stamp { time: 0, node: id_of(slot.node) });
     let mut history = slot.history.lock();
     match act {
         Act::Subscribe { filter, qos } => {
@@ -400,13 +402,14 @@ fn obey(
                 client.unsubscribe(now, place, filter);
             }
         }
+        Act::Remove { .. } if !may_retain => {}
         Act::Remove { topic } => {
             drop(history);
             client.remove(now, topic);
             note_write(slot, running, topic, true);
         }
         Act::Publish { topic, qos, retain } => {
-            let place = history.messages.len();
+            let (place, retain) = (history.messages.len(), retain && may_retain);
             history.messages.push(Message::new(running, number, topic, qos, at));
             drop(history);
             client.publish(now, place, topic, qos, retain);

@@ -189,7 +189,7 @@ fn go_through(
     field.order("end")?;
     history.note(What::Calm);
     wait_crowd(history, brokers)?;
-    if 0 < cell.load.retained {
+    if 0 < cell.load.looked_at() {
         // The nodes' digests of retained messages rarely agree while clients write.
         phase.send_replace(Phase::Drain);
     }

@@ -21,6 +21,7 @@ use flockmq_cluster::{
 };
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::message::MessageId;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{Absent, ClientId, Closing, Joined, Place, Session, Settings, Snapshot};
 use flockmq_runtime::debug;
@@ -543,8 +544,10 @@ impl Takeover {
                 client.before_staged_merge(state);
             }
             self.context.backup_watch.on_arrived(client.id());
+            let sent = ids_in_snapshot(state).filter(|_| staged.is_none());
             let (arriving, place) = match state.moving.as_deref() {
                 Some(Moving::Arriving { direct }) => (Some(*direct), place),
+                Some(Moving::Leaving { .. }) if sent.is_some() => (None, place),
                 // The snapshot has already been sent, so these messages go with the tail.
                 Some(Moving::Leaving { .. } | Moving::Withdrawn { .. }) => (None, Place::Last),
                 None | Some(Moving::Gone) => match settled_at {
@@ -562,9 +565,16 @@ impl Takeover {
             if staged.is_some() {
                 state.after_staged_merge();
             }
+            // The tail begins at the first merged message. The new node knows the repeated ones by their ids.
+            let tail_len = sent.map(|sent| {
+                let queue = state.session.newest(usize::MAX);
+                queue.len() - queue.iter().zip(sent).take_while(|(queued, id)| queued.id == Some(*id)).count()
+            });
             match state.moving.as_deref_mut() {
                 Some(Moving::Arriving { direct }) => *direct = still_direct,
-                Some(Moving::Leaving { since, .. } | Moving::Withdrawn { since, .. }) => *since += added,
+                Some(Moving::Leaving { since, .. } | Moving::Withdrawn { since, .. }) => {
+                    *since = tail_len.unwrap_or(*since + added)
+                }
                 None | Some(Moving::Gone) => {}
             }
             state.expect(now, expected);
@@ -585,4 +595,12 @@ impl Takeover {
         let ago = self.context.cluster.as_ref()?.context().stamp().unix_ms().saturating_sub(epoch.unix_ms());
         now.checked_sub(Duration::from_millis(ago))
     }
+}
+
+/// The queued messages that a leaving session has sent in its snapshot. `None` if it is not leaving, or if its tail could
+/// not repeat them: some are on the disk, or have no id.
+fn ids_in_snapshot(state: &ClientState) -> Option<Vec<MessageId>> {
+    let Some(Moving::Leaving { since, .. }) = state.moving.as_deref() else { return None };
+    let queue = (!state.session.has_spilled()).then(|| state.session.newest(usize::MAX))?;
+    queue[..queue.len().saturating_sub(*since)].iter().map(|queued| queued.id).collect()
 }

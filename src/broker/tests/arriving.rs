@@ -4,7 +4,7 @@ use flockmq_cluster::Applicant;
 use flockmq_cluster::{MoveId, NodeId, Sessions as _, Stamp, TakeoverReply, TakeoverRequest};
 use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::message::{MessageId, Publication, Tag};
-use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::session::{ClientId, Snapshot};
 use flockmq_mqtt::topic::TopicRef;
 use flockmq_runtime::metrics::DropReason;
 
@@ -38,19 +38,8 @@ fn arrive(node: &Node, seq: u64) {
 fn move_session(from: &Node, to: &Node) {
     let (now, client) = (from.clock.now(), ClientId::parse("c", 10).unwrap());
     let epoch = Stamp { time: 100, node: THERE };
-    let id = MoveId { to: THERE, request: 1 };
-    let request = TakeoverRequest {
-        id,
-        client: client.clone(),
-        clean: false,
-        joins: false,
-        epoch,
-        by: Applicant::Unsaid,
-    };
-    let TakeoverReply::Session(snapshot, was) = from.broker.takeover().yield_session(now, &request) else {
-        panic!("there is a session")
-    };
-    to.broker.takeover().install_session(now, &client, epoch, vec![(was, *snapshot)]).unwrap();
+    let (snapshot, was) = yield_session(from, 1);
+    to.broker.takeover().install_session(now, &client, epoch, vec![(was, snapshot)]).unwrap();
     to.broker.takeover().end_arrival(now, &client, true);
 }
 
@@ -80,6 +69,55 @@ fn takeover_drops_late_duplicates_of_messages_in_the_snapshot() {
     new.advance(secs(60));
     arrive(&new, 4);
     assert_eq!(waiting(&new), 4);
+}
+
+/// Yields the session of the client "c" for this request, and returns its snapshot.
+fn yield_session(node: &Node, request: u64) -> (Snapshot, Stamp) {
+    let request = TakeoverRequest {
+        id: MoveId { to: THERE, request },
+        client: ClientId::parse("c", 10).unwrap(),
+        clean: false,
+        joins: false,
+        epoch: Stamp { time: 100, node: THERE },
+        by: Applicant::Unsaid,
+    };
+    let TakeoverReply::Session(snapshot, was) =
+        node.broker.takeover().yield_session(node.clock.now(), &request)
+    else {
+        panic!("there is a session")
+    };
+    (*snapshot, was)
+}
+
+/// The tail of an earlier move comes while the session is leaving again.
+#[test]
+fn older_messages_keep_their_order_in_a_leaving_session() {
+    let numbers = |snapshot: &Snapshot| Vec::from_iter(snapshot.queue.iter().map(|it| it.id.unwrap().seq));
+    for is_aborted in [false, true] {
+        let [earlier, node] = [&[2_u64][..], &[1, 3][..]].map(|messages| {
+            let node = Node::new();
+            let peer = node.durable("c");
+            peer.subscribe("t", Qos::ExactlyOnce);
+            peer.lose_connection();
+            messages.iter().for_each(|seq| arrive(&node, *seq));
+            node
+        });
+        let (now, client, takeover) =
+            (node.clock.now(), ClientId::parse("c", 10).unwrap(), node.broker.takeover());
+        let (id, (_, epoch)) = (MoveId { to: THERE, request: 1 }, yield_session(&node, 1));
+        arrive(&node, 4);
+        assert!(
+            takeover.add_tail(now, &client, Snapshot::of_queue(yield_session(&earlier, 1).0.queue)).is_none()
+        );
+        if is_aborted {
+            takeover.keep_session(now, &client, id);
+            assert_eq!(numbers(&yield_session(&node, 2).0), [1, 2, 3, 4]);
+        } else {
+            takeover.withdraw_session(now, &client, id, epoch);
+            assert_eq!(numbers(&takeover.copy_collected(id).unwrap()), [2, 3, 4]);
+            assert_eq!(numbers(&takeover.take_collected(id)), [2, 3, 4]);
+        }
+    }
 }
 
 /// A client that disconnects during a long replay does not subscribe again when it resumes its session on

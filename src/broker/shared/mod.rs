@@ -1,6 +1,5 @@
 //! Dispatches each shared subscription message to one member, and redispatches it if that member leaves.
 
-mod deferred;
 mod redispatch;
 mod remote;
 
@@ -9,14 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 use std::time::Instant;
 
-use deferred::DeferredMember;
 use flockmq_cluster::Rejections;
 use flockmq_mqtt::message::{Qos, Receipt};
 use flockmq_mqtt::session::{ClientId, Copies, Delivery, Returned, Room};
 use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::metrics::{Departure, DropReason};
 use parking_lot::Mutex;
-use redispatch::Redispatch;
+use redispatch::{DeferredMember, Redispatch};
 pub(super) use remote::{DispatchState, Foreseen};
 
 use super::clients::{Burst, Client, ClientState, Clients, Offered};

@@ -56,6 +56,8 @@ struct DelayQueue {
     bytes: usize,
     /// The node stops: nothing more is kept.
     is_closed: bool,
+    /// The messages that waited when the node began to stop. A standby that is chosen after that needs them too.
+    left_behind: BTreeMap<DueKey, Later>,
 }
 
 impl DelayQueue {
@@ -138,11 +140,17 @@ impl DelayQueue {
         self.waiting.first_key_value().filter(|((at, _), _)| *at <= now).map(|(_, later)| later)
     }
 
-    /// Forgets everything and keeps nothing more. Returns how many there were.
+    /// Sets all messages aside and keeps nothing more. Returns how many there were.
     fn close(&mut self) -> usize {
-        let lost = self.waiting.len();
-        *self = Self { is_closed: true, ..Self::default() };
-        lost
+        let count = self.waiting.len();
+        self.left_behind.append(&mut self.waiting);
+        (self.is_closed, self.bytes) = (true, 0);
+        count
+    }
+
+    /// The messages that a new standby must get.
+    fn for_standby(&self) -> &BTreeMap<DueKey, Later> {
+        if self.is_closed { &self.left_behind } else { &self.waiting }
     }
 }
 
@@ -365,7 +373,9 @@ impl DelayedMessages {
     pub(crate) fn restate(&self, after: Option<DueKey>, bytes_max: usize) -> Option<DueKey> {
         let (store, delayed) = (self.context.store.as_ref()?, self.queue.lock());
         let (mut last, mut bytes) = (None, 0);
-        for (&(due, serial), later) in delayed.waiting.range((after.map_or(Unbounded, Excluded), Unbounded)) {
+        for (&(due, serial), later) in
+            delayed.for_standby().range((after.map_or(Unbounded, Excluded), Unbounded))
+        {
             store.append(Entry::Delayed(serial, due, later.clone()));
             (last, bytes) = (Some((due, serial)), bytes + cost(later));
             if bytes_max <= bytes {
@@ -628,6 +638,14 @@ mod tests {
         assert_eq!(bench.keep(0, 1, &"x".repeat(20_000), None), Err(NotKept::Full));
         assert_eq!(bench.due(1_000).len(), 2);
         bench.keep(0, 1, &large, None).unwrap();
+    }
+
+    #[test]
+    fn a_standby_that_is_chosen_during_the_stop_gets_the_messages() {
+        let mut bench = Bench::new(SETTINGS);
+        bench.keep(0, 1, "x", None).unwrap();
+        bench.delayed.close();
+        assert_eq!(bench.delayed.for_standby().len(), 1);
     }
 
     #[test]

@@ -201,6 +201,12 @@ impl StandbyHost for Standby {
         self.clients.find(client).is_some_and(|client| client.state.lock().is_reserved)
     }
 
+    fn unused(&self, owner: NodeId) -> Vec<(ClientId, Stamp)> {
+        let mut sessions = self.takeover.inheritance().sessions(owner);
+        sessions.retain(|(client, epoch)| self.takeover.epoch_of(client) == Some(*epoch));
+        sessions
+    }
+
     fn reserved(&self, owner: NodeId) -> Vec<(ClientId, Stamp)> {
         let mut sessions = self.takeover.inheritance().sessions(owner);
         sessions.retain(|(client, _)| self.is_reserved(client));

@@ -64,6 +64,11 @@ pub trait StandbyHost: Send + Sync {
         false
     }
 
+    /// The owner's adopted sessions that are still here and that no client has used, with their epochs.
+    fn unused(&self, _owner: NodeId) -> Vec<(ClientId, Stamp)> {
+        Vec::new()
+    }
+
     /// The sessions that are still reserved for the owner, with their epochs.
     fn reserved(&self, _owner: NodeId) -> Vec<(ClientId, Stamp)> {
         Vec::new()

@@ -31,7 +31,7 @@ use crate::raft::driver::RaftDriver;
 use crate::routing::driver::RoutingDriver;
 use crate::stamp::Stamp;
 use crate::standby::board::Adopted;
-use crate::standby::frame::{Answer, Question, Redirect};
+use crate::standby::frame::{Answer, FEATURE_SEAL, Question, Redirect};
 use crate::standby::origins::Origins;
 use crate::standby::seal::{Seal, SealStage};
 use crate::standby::{AdopterRank, StandbyHost};
@@ -44,7 +44,7 @@ const SESSIONS_PER_TURN: usize = 256;
 const VOTE_PAUSE: Duration = Duration::from_millis(100);
 const COLLECT_PAUSE: Duration = Duration::from_millis(10);
 const REMINDER_PAUSE: Duration = Duration::from_secs(1);
-/// Time without moves and without its reminders after which a returned owner has taken back every session that it has.
+/// Time without moves and without its reminders after which a returned owner is asked about the sessions that are left.
 const TAKEN_BACK_AFTER: Duration = Duration::from_secs(5);
 /// Time for which an adoption is kept after its owner is forgotten or has started anew.
 const LINGER: Duration = Duration::from_secs(60);
@@ -540,7 +540,10 @@ impl Adopter {
                 Some(asked_at) => moved_at.max(asked_at) + TAKEN_BACK_AFTER <= now,
                 None => moved_at + LINGER <= now,
             };
-            if is_superseded || needed_at + LINGER <= now {
+            if is_superseded && !self.has_taken_back(host, owner).await {
+                self.takeover.announce_sessions(&host.unused(owner.0));
+                moved_at = now;
+            } else if is_superseded || needed_at + LINGER <= now {
                 // The entry blocks a new adoption until the broker has forgotten this one.
                 let block = |it: &mut Adoption| (it.position == position).then(|| it.is_done = false);
                 if self.change(owner.0, block).flatten().is_none() {
@@ -552,6 +555,22 @@ impl Adopter {
             }
             sleep(REMINDER_PAUSE).await;
         }
+    }
+
+    /// Whether the owner says that it has none of the unused sessions. An owner without seals is not asked.
+    async fn has_taken_back(&self, host: &dyn StandbyHost, owner: Life) -> bool {
+        if self.context.links.get(owner.0).is_some_and(|link| !link.has(FEATURE_SEAL)) {
+            return true;
+        }
+        for (client, _) in host.unused(owner.0) {
+            let question = Question::Session { client: client.as_str().to_owned(), waited_ms: 0 };
+            let answers = self.questions.ask(&[owner.0], &question, self.context.settings.dead_after).await;
+            let may_have = answers.iter().any(|(_, answer)| matches!(answer, None | Some(Answer::Done)));
+            if may_have || !self.is_heard(owner) {
+                return false;
+            }
+        }
+        true
     }
 
     /// A living owner gets its delayed messages back, so no record may make it drop them at its next start.

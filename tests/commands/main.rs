@@ -8,3 +8,5 @@ mod passwd;
 #[path = "../support/ports.rs"]
 mod ports;
 mod service;
+#[path = "../support/signals.rs"]
+mod signals;

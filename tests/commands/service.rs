@@ -46,7 +46,7 @@ impl Service {
         let (mut heard, mut buffer) = (String::new(), [0; 4_096]);
         while !heard.contains(wanted) {
             assert!(heard.lines().count() < 200, "{wanted} is not in {heard}");
-            let len = self.socket.recv(&mut buffer).expect(wanted);
+            let len = crate::signals::uninterrupted(|| self.socket.recv(&mut buffer)).expect(wanted);
             heard.push_str(&String::from_utf8_lossy(&buffer[..len]));
         }
         heard

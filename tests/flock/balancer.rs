@@ -15,6 +15,7 @@ use crate::process::Process;
 use crate::support::flock::Flock;
 use crate::support::node::{Node, Spec};
 use crate::support::ports::free_port;
+use crate::support::signals::uninterrupted;
 use crate::support::{PATIENCE, wait_for, wait_until};
 
 const CONNECT: &[u8] = b"\x10\x10\0\x04MQTT\x04\x02\0\0\0\x04told";
@@ -41,7 +42,7 @@ fn answer(node: &Node, sent: &[u8], wanted: usize) -> Vec<u8> {
     let mut got = vec![0; wanted];
     let mut len = 0;
     while len < wanted {
-        match stream.read(&mut got[len..]) {
+        match uninterrupted(|| stream.read(&mut got[len..])) {
             Ok(0) | Err(_) => break,
             Ok(read) => len += read,
         }
@@ -260,7 +261,10 @@ fn haproxy_prefers_empty_nodes_allows_drain_and_closes_silent_connections() {
     }
 
     silent.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    assert_eq!(silent.read(&mut [0]).expect("closed in order, before the patience ends"), 0);
+    assert_eq!(
+        uninterrupted(|| silent.read(&mut [0])).expect("closed in order, before the patience ends"),
+        0
+    );
     for (process, output) in idle {
         drop(process);
         let said: Vec<String> = output.lines().map_while(Result::ok).collect();

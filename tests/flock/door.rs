@@ -14,6 +14,7 @@ use crate::support::flock::Flock;
 use crate::support::mqtt::{Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
 use crate::support::ports::free_port;
+use crate::support::signals::uninterrupted;
 use crate::support::wire::{self, Fields, Packet};
 use crate::support::{PATIENCE, wait_until};
 
@@ -187,7 +188,7 @@ impl<S: Read + Write> Peer<S> {
                 return Ok(packet);
             }
             let mut bytes = [0; 16 << 10];
-            match self.stream.read(&mut bytes)? {
+            match uninterrupted(|| self.stream.read(&mut bytes))? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                 len => self.read.extend_from_slice(&bytes[..len]),
             }

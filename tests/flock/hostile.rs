@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::support::chance::Chance;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version, is_timeout};
+use crate::support::signals::uninterrupted;
 use crate::support::wire::{self, packet};
 use crate::support::{PATIENCE, wait_until};
 
@@ -177,7 +178,7 @@ fn is_closed(stream: &mut TcpStream) -> bool {
     stream.set_read_timeout(Some(PATIENCE)).expect("the time is not zero");
     let mut buffer = [0; 4_096];
     loop {
-        match stream.read(&mut buffer) {
+        match uninterrupted(|| stream.read(&mut buffer)) {
             Ok(0) => return true,
             Ok(_) => {}
             Err(error) => return !is_timeout(&error),
@@ -298,7 +299,7 @@ fn a_connection_without_connect_is_closed() {
     let mut stream = TcpStream::connect(flock.nodes[0].mqtt()).expect("the node accepts");
     stream.write_all(&[0x10]).expect("the node reads");
     stream.set_read_timeout(Some(Duration::from_secs(60))).expect("the time is not zero");
-    let closed = match stream.read(&mut [0; 16]) {
+    let closed = match uninterrupted(|| stream.read(&mut [0; 16])) {
         Ok(count) => count == 0,
         Err(error) => !is_timeout(&error),
     };
@@ -325,7 +326,7 @@ fn check_trickle_ends(stream: &mut TcpStream, bytes: &[u8]) {
         let sent = stream.write_all(&[*byte]);
         let mut answer = [0; 64];
         loop {
-            match stream.read(&mut answer) {
+            match uninterrupted(|| stream.read(&mut answer)) {
                 Ok(0) => return true,
                 Ok(_) => {}
                 Err(error) if is_timeout(&error) => return sent.is_err(),

@@ -13,6 +13,7 @@ use crate::process::Process;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{SECRET, Spec};
 use crate::support::ports::free_port;
+use crate::support::signals::uninterrupted;
 use crate::support::{PATIENCE, http, wait_until};
 use crate::terminal::{PASSWORD, Terminal, assert_has};
 
@@ -136,7 +137,7 @@ fn record_answers(tap: &TcpListener, target: SocketAddr) -> String {
     let (mut seen, mut buffer) = (Vec::new(), [0; 4_096]);
     thread::scope(|scope| {
         scope.spawn(|| (std::io::copy(&mut &near, &mut &far), far.shutdown(Shutdown::Write)));
-        while let Ok(count @ 1..) = (&far).read(&mut buffer) {
+        while let Ok(count @ 1..) = uninterrupted(|| (&far).read(&mut buffer)) {
             seen.extend_from_slice(&buffer[..count]);
             (&near).write_all(&buffer[..count]).expect("the dialer reads");
         }

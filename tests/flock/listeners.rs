@@ -10,6 +10,7 @@ use tungstenite::{Message, WebSocket};
 use crate::door::{Door, Peer, TLS, connect_packet, publish_packet, tcp};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::flockmq;
+use crate::support::signals::uninterrupted;
 use crate::support::{PATIENCE, http, wait_until};
 
 const WS: &str = "[[listener]]\ntype = \"ws\"\nbind = \"ADDRESS0\"\n";
@@ -99,7 +100,7 @@ fn websocket_listener_closes_on_text_frames_plain_mqtt_and_web_requests() {
 
     let mut plain = tcp(door.at[0]);
     plain.write_all(&connect_packet("plain")).expect("the port is open");
-    assert_eq!(plain.read(&mut [0; 8]).ok(), Some(0));
+    assert_eq!(uninterrupted(|| plain.read(&mut [0; 8])).ok(), Some(0));
     door.wait_line(&["client refused", "not_websocket", "ws://"]);
     assert_eq!(http::get(door.at[0], "/mqtt").expect("an answer").status, 426);
 }

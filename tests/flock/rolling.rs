@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use crate::drain::{drain, flock_with};
 use crate::support::PATIENCE;
 use crate::support::mqtt::{Options, Version};
+use crate::support::signals::uninterrupted;
 use crate::support::wire::{self, Fields, Packet};
 
 const PUBLISHERS: usize = 12;
@@ -125,7 +126,8 @@ impl<'a> Rover<'a> {
                 return Some(packet);
             }
             let mut chunk = [0; 4 * 1024];
-            match self.stream.as_mut()?.read(&mut chunk) {
+            let stream = self.stream.as_mut()?;
+            match uninterrupted(|| stream.read(&mut chunk)) {
                 Ok(read) if 0 < read => self.received.extend_from_slice(&chunk[..read]),
                 Err(error) if crate::support::mqtt::is_timeout(&error) => return None,
                 Ok(_) | Err(_) => self.stream = None,
@@ -231,6 +233,7 @@ fn publish_all(
     name: usize,
     clients: usize,
     stop: &AtomicBool,
+    sent: &AtomicUsize,
 ) -> (Published, Vec<Duration>) {
     let mut published = Published::new();
     for turn in 0.. {
@@ -242,6 +245,7 @@ fn publish_all(
         let count = published.entry(topic.clone()).or_default();
         rover.publish(&topic, *count, qos);
         *count += 1;
+        sent.fetch_add(1, Ordering::Relaxed);
         thread::sleep(PUBLISH_PAUSE);
     }
     (published, rover.interruptions)
@@ -266,7 +270,7 @@ fn a_rolling_restart_with_drain_loses_no_message_and_doubles_none() {
     let mut flock = flock_with(3, "");
     let nodes: Vec<SocketAddr> = flock.nodes.iter().map(|node| node.mqtt()).collect();
     let options = |name: String| Options::new(Version::V5, &name).persistent();
-    let (stop, ready) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let (stop, ready, sent) = (AtomicBool::new(false), AtomicUsize::new(0), AtomicUsize::new(0));
     let published: Mutex<Option<Published>> = Mutex::new(None);
     let (got, mut interruptions) = thread::scope(|scope| {
         let subscribers: Vec<_> = (0..clients)

@@ -9,6 +9,7 @@ use serde_json::Value;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::flockmq;
+use crate::support::signals::uninterrupted;
 use crate::support::wire::Packet;
 use crate::support::{PATIENCE, wait_until};
 
@@ -92,7 +93,7 @@ fn connack(at: SocketAddr, options: &Options) -> Packet {
             return packet;
         }
         let mut chunk = [0; 256];
-        let read = stream.read(&mut chunk).expect("the node answers");
+        let read = uninterrupted(|| stream.read(&mut chunk)).expect("the node answers");
         assert!(read > 0, "closed without an answer");
         received.extend_from_slice(&chunk[..read]);
     }

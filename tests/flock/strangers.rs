@@ -11,6 +11,7 @@ use crate::support::mqtt::{Client, Options, Version, is_timeout};
 use crate::support::node::{Node, Spec, Status};
 use crate::support::ports::free_port;
 use crate::support::relay::Relay;
+use crate::support::signals::uninterrupted;
 use crate::support::{PATIENCE, wait_until};
 
 const REJECTED: &str = "flockmq_cluster_rejected_total";
@@ -154,7 +155,7 @@ fn check_datagrams(node: &Node, captured: &[Vec<u8>]) {
         let what = format!("{} counts {} strange datagrams", node.spec.name, batch.len());
         wait_until(&what, PATIENCE, || node.metric(REJECTED), |&now| now >= before + batch.len() as f64);
     }
-    let answer = socket.recv_from(&mut [0; 2_048]);
+    let answer = uninterrupted(|| socket.recv_from(&mut [0; 2_048]));
     assert!(answer.is_err(), "{} answered a stranger's datagram: {answer:?}", node.spec.name);
 }
 
@@ -207,7 +208,7 @@ fn read_to_end(stream: &mut TcpStream) -> Option<Vec<u8>> {
     let mut all = Vec::new();
     let mut buffer = [0; 4_096];
     while Instant::now() < deadline {
-        match stream.read(&mut buffer) {
+        match uninterrupted(|| stream.read(&mut buffer)) {
             Ok(0) => return Some(all),
             Ok(count) => all.extend_from_slice(&buffer[..count]),
             Err(error) if is_timeout(&error) => {}

@@ -9,6 +9,7 @@ use crate::reloading::set_password;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::PROGRAM;
 use crate::support::ports::free_port;
+use crate::support::signals::uninterrupted;
 use crate::support::{PATIENCE, wait_for, wait_until};
 use crate::terminal::{Terminal, repository_file};
 
@@ -123,7 +124,7 @@ fn optional_client_certificate_leaves_others_to_the_listeners_passwords() {
     fs::remove_file(door.path("own")).expect("the file is there");
     set_password(&door.path("own"), "other", "feather");
     assert!(door.reload(&[]).0);
-    assert_eq!(fin.read(&mut connack).ok(), Some(0));
+    assert_eq!(uninterrupted(|| fin.read(&mut connack)).ok(), Some(0));
     assert_eq!(lamp.subscribe("x"), 1);
     anonymous.ping();
 }
@@ -154,7 +155,7 @@ fn client_at_the_wrong_port_is_closed_at_once_and_named() {
     let door = Door::new().start(&format!("{LISTENER}connect_timeout = \"1h\"\n{TLS}"));
     let mut plain = tcp(door.at[0]);
     plain.write_all(&connect_packet("plain")).expect("the port is open");
-    assert_eq!(plain.read(&mut [0; 8]).ok(), Some(0));
+    assert_eq!(uninterrupted(|| plain.read(&mut [0; 8])).ok(), Some(0));
     door.wait_line(&["client refused", "reason=not_tls", "this listener needs TLS"]);
     assert!(Peer::connect(tls(door.node().mqtt(), "localhost", door.tls_config("a", None)), "tls").is_err());
     door.wait_line(&["client refused", "reason=tls", "the client uses TLS"]);

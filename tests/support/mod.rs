@@ -15,6 +15,7 @@ pub(crate) mod ports;
 pub(crate) mod relay;
 pub(crate) mod servers;
 pub(crate) mod service;
+pub(crate) mod signals;
 pub(crate) mod wire;
 
 use std::fmt::Debug;

@@ -11,6 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::mqtt::is_timeout;
+use super::signals::uninterrupted;
 
 /// Interval at which threads check the stop flag.
 const TICK: Duration = Duration::from_millis(20);
@@ -189,7 +190,7 @@ fn copy(
     let mut pass = || -> io::Result<()> {
         from.set_read_timeout(Some(TICK))?;
         while !stopping.load(Ordering::Relaxed) {
-            match from.read(&mut buffer) {
+            match uninterrupted(|| from.read(&mut buffer)) {
                 Ok(0) => return Ok(()),
                 Ok(count) => {
                     keep(&buffer[..count]);

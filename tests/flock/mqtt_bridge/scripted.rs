@@ -9,6 +9,7 @@ use super::{
 };
 use crate::support::flock::Flock;
 use crate::support::inbox::Properties;
+use crate::support::signals::uninterrupted;
 use crate::support::wire::{
     self, CONNACK, CONNECT, Fields, PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Packet,
     SUBACK, SUBSCRIBE,
@@ -52,7 +53,7 @@ impl Peer {
                 return packet;
             }
             let mut buffer = [0; 4_096];
-            let len = self.0.read(&mut buffer).expect("the bridge sends a packet");
+            let len = uninterrupted(|| self.0.read(&mut buffer)).expect("the bridge sends a packet");
             assert_ne!(len, 0, "the bridge has closed the connection");
             self.1.extend(&buffer[..len]);
         }

@@ -141,8 +141,9 @@ fn run_from(sources: Sources, check: impl FnOnce() -> Result<(), Failure>) -> Re
             Started::Refused(failure) => return Err(failure),
             Started::Abandoned => {
                 info!("stopped during the start");
-                // Nothing has been acknowledged yet, and startup may be blocked indefinitely.
-                runtime.shutdown_background();
+                // Nothing has been acknowledged yet, and startup may be blocked indefinitely. The runtime ends
+                // with the process, because shutting it down would make a timer of the start panic.
+                std::mem::forget(runtime);
                 return Ok(());
             }
         };

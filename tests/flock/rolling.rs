@@ -308,11 +308,13 @@ fn a_rolling_restart_with_drain_loses_no_message_and_doubles_none() {
                 let mut rover = Rover::new(options(format!("publisher {name}")), &nodes, name);
                 // A first CONNECT that is cut off leaves it open whether a session exists.
                 rover.be_connected();
-                let stop = &stop;
-                scope.spawn(move || publish_all(rover, name, clients, stop))
+                let (stop, sent) = (&stop, &sent);
+                scope.spawn(move || publish_all(rover, name, clients, stop, sent))
             })
             .collect();
-        for n in 0..flock.nodes.len() {
+        // On a slow machine the restarts go on until they have met enough messages.
+        let turns = (0..12).take_while(|turn| *turn < 3 || sent.load(Ordering::Relaxed) <= 1_000);
+        for n in turns.map(|turn| turn % 3) {
             let output = drain(&flock.nodes[n], "60");
             assert!(output.status.success(), "{output:?}");
             assert!(flock.nodes[n].wait_exit().success());

@@ -398,7 +398,7 @@ fn acknowledged_messages_survive_a_crash_of_all_nodes() {
                 // A first CONNECT that is cut off leaves it open whether a session exists.
                 rover.be_connected();
                 let stop = &stop;
-                scope.spawn(move || publish_all(rover, name, 1, stop))
+                scope.spawn(move || publish_all(rover, name, 1, stop, &AtomicUsize::new(0)))
             })
             .collect();
         for kill in 0..KILLS {

@@ -474,6 +474,11 @@ impl Takeover {
         !self.fetching.is_empty() || !self.fetches_waiting.is_empty()
     }
 
+    /// Whether this node is claiming a session.
+    pub(crate) fn is_claiming_any(&self) -> bool {
+        !self.connecting.is_empty()
+    }
+
     /// Whether nothing is under way.
     #[must_use]
     pub fn is_idle(&self) -> bool {

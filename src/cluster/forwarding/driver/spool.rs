@@ -75,6 +75,13 @@ impl ForwardingDriver {
             && self.context.spool_store().is_some_and(|store| is_for_own_disk(store, &spooled.message))
     }
 
+    /// Whether a spool has a message that neither its target nor this node's store has confirmed.
+    pub(crate) fn has_unconfirmed_spooled(&self) -> bool {
+        self.context.queues.all().iter().any(|queue| {
+            queue.read(|it| it.spool.newest_number()).is_some_and(|number| !queue.durable.has_kept(number))
+        })
+    }
+
     /// Persists a peer's spool in the current transaction.
     pub(crate) fn store_now(&self, queue: &Arc<PeerQueue>) {
         if let Some(spool_store) = self.context.spool_store() {

@@ -170,6 +170,8 @@ impl StandbyDriver {
                 membership: Arc::clone(membership),
                 sender: Arc::clone(&sender),
                 comeback: Arc::clone(&comeback),
+                forwarding: Arc::clone(forwarding),
+                takeover: Arc::clone(takeover),
                 is_superseded: AtomicBool::new(false),
                 state: parking_lot::Mutex::default(),
             });

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::net::clock::now;
@@ -15,6 +15,7 @@ use super::sender::LogSender;
 use super::settling::Settling;
 use super::{TICK, ticks};
 use crate::context::Context;
+use crate::forwarding::driver::ForwardingDriver;
 use crate::link::LinkError;
 use crate::link::endpoint::Connection;
 use crate::membership::driver::MembershipDriver;
@@ -23,6 +24,7 @@ use crate::membership::twins::Renewal;
 use crate::node_id::NodeId;
 use crate::standby::seal::{Seal, SealStage, Settlement};
 use crate::takeover::awaited::WAIT_MAX;
+use crate::takeover::driver::TakeoverDriver;
 
 /// Shortest gap between two ticks that counts as a pause, however short `cluster.dead_after` is.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -33,6 +35,8 @@ pub(super) struct Resumption {
     pub(super) membership: Arc<MembershipDriver>,
     pub(super) sender: Arc<LogSender>,
     pub(super) comeback: Arc<Comeback>,
+    pub(super) forwarding: Arc<ForwardingDriver>,
+    pub(super) takeover: Arc<TakeoverDriver>,
     /// This incarnation has given up everything, and must neither thaw nor release a batch.
     pub(super) is_superseded: AtomicBool,
     /// Held during a settlement, so that the node cannot thaw meanwhile. Never taken in a transaction.
@@ -44,6 +48,8 @@ pub(super) struct ResumptionState {
     frozen: Option<Frozen>,
     /// The broker expects adopted copies from a settlement until the thaw. By then [`Comeback`] expects them too.
     expects_copies: bool,
+    /// The last time at which this node noticed that it was out of contact with each peer, within [`WAIT_MAX`].
+    missed_at: BTreeMap<NodeId, Instant>,
     /// The number of each adopter's last ended seal, and the answer that has ended it.
     ended: BTreeMap<NodeId, (u64, Settlement)>,
 }
@@ -66,7 +72,14 @@ impl Resumption {
         // Taken first, so that a pause within this call is noticed by the next.
         let (now, dead_after) = (now(), self.context.settings.dead_after);
         let mut state = self.state.lock();
-        if self.context.freeze.is_overdue() {
+        let was_paused = self.context.freeze.is_overdue();
+        state.missed_at.retain(|_, at| now < *at + WAIT_MAX);
+        self.membership.with_peers(|peers| {
+            let missed =
+                peers.iter().filter(|(_, it)| was_paused || it.last_sign + dead_after * 3 / 4 <= now);
+            state.missed_at.extend(missed.map(|(peer, _)| (peer, now)));
+        });
+        if was_paused {
             warn!("this node was paused: its clients wait until it knows whether its sessions were adopted");
             self.context.copies_counters.pauses.inc();
             state.frozen = None;
@@ -174,13 +187,23 @@ impl Resumption {
         if !std::mem::replace(&mut state.expects_copies, true) {
             host.expect_copies();
         }
-        if !host.give_up(now(), seal.position.seq, moved) {
+        if self.has_acted_unaware(state, seal) || !host.give_up(now(), seal.position.seq, moved) {
             return self.restart(state, seal);
         }
         let (adopter, sessions) = (self.context.name_of(seal.adopter), moved.len());
         info!(adopter, sessions, "this node was adopted, and has given up the sessions that have moved");
         self.context.copies_counters.given_up.inc_by(sessions as u64);
         self.end(state, seal, Settlement::Settled)
+    }
+
+    /// Whether this node has worked on after a pause that its clock hid. Its spooled messages follow old routes and could
+    /// be overtaken. An open claim would keep it from fetching the adopter's reserved copy.
+    fn has_acted_unaware(&self, state: &ResumptionState, seal: &Seal) -> bool {
+        let has_noticed = self.context.freeze.is_overdue() || state.missed_at.contains_key(&seal.adopter);
+        let has_spooled = self.forwarding.has_unconfirmed_spooled();
+        let is_claiming = self.takeover.is_claiming_any();
+        debug!(has_noticed, has_spooled, is_claiming, "open work at the settlement");
+        !has_noticed && (has_spooled || is_claiming)
     }
 
     fn end(&self, state: &mut ResumptionState, seal: &Seal, settlement: Settlement) -> Settlement {

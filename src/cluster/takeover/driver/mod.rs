@@ -201,6 +201,11 @@ impl TakeoverDriver {
         self.takeover.lock().has_fetches()
     }
 
+    /// Whether this node is claiming a session.
+    pub(crate) fn is_claiming_any(&self) -> bool {
+        self.takeover.lock().is_claiming_any()
+    }
+
     /// Lets no fetch start until [`Self::resume_fetches`].
     pub(crate) fn pause_fetches(&self) {
         self.takeover.lock().pause_fetches();

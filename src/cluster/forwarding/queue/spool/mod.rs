@@ -492,6 +492,12 @@ impl Spool {
         }
     }
 
+    /// The number of the newest message, if it is from this incarnation.
+    pub(crate) fn newest_number(&self) -> Option<u64> {
+        let position = self.entries.back()?.message.position;
+        (position.incarnation == self.incarnation).then_some(position.seq)
+    }
+
     /// The number of the newest persisted message; 0 if it is not from this incarnation or there is none.
     pub(crate) fn stored_through(&self) -> u64 {
         let newest = self.stored.checked_sub(1).map(|at| self.entries[at].message.position);

@@ -183,9 +183,9 @@ impl Search {
             let resumes = !it.wanted.demand.clean;
             match claimed {
                 Claimed::Settled => {}
-                // After a fault the winner may be a connection that the client has given up. The usual CONNACK of a
-                // loser has no Session Present, so the client would discard its own state.
-                Claimed::Lost if resumes && it.wanted.cluster.standby().is_in_doubt() => {
+                // After a pause too short to notice, the winner may be a connection that the client has given up. The
+                // usual CONNACK of a loser has no Session Present, so the client would discard its own state.
+                Claimed::Lost if resumes => {
                     return Claimed::Unavailable(ReasonCode::SessionTakenOver.name());
                 }
                 Claimed::Lost | Claimed::NotTheirs | Claimed::Unavailable(_) => return claimed,

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use super::connection::Connection;
 use super::conversation::{Conversation, Entrance};
 use super::gate::{Gate, Turn};
+use super::parking::Parking;
 use super::settings::{Carrier, Listener};
 use super::socket::Socket;
 use super::unfinished::Unfinished;
@@ -74,6 +75,7 @@ impl Acceptor {
             all,
             metrics,
             tracer: Arc::clone(&shared.tracer),
+            parking: Arc::clone(&shared.parking),
             started: shared.started,
         });
         Self { shared, in_force, certificates: None, counters, handshakes }
@@ -200,7 +202,7 @@ impl Acceptor {
             Arc::clone(session),
             connection,
             current.reloads,
-            Entrance {
+            Some(Box::new(Entrance {
                 address,
                 busy,
                 handshake,
@@ -213,7 +215,7 @@ impl Acceptor {
                 packet_size_max: u32::MAX,
                 unfinished: Unfinished::of(&shared.unfinished),
                 place: None,
-            },
+            })),
         ));
         shared.tasks.spawn("connection", conversation.run());
     }
@@ -226,6 +228,7 @@ struct Counters {
     all: Arc<AtomicUsize>,
     metrics: Arc<Metrics>,
     tracer: Arc<Tracer>,
+    parking: Arc<Parking>,
     /// The start of the server.
     started: Instant,
 }
@@ -246,6 +249,10 @@ impl Place {
 
     pub(super) fn started(&self) -> Instant {
         self.0.started
+    }
+
+    pub(super) fn parking(&self) -> &Parking {
+        &self.0.parking
     }
 
     pub(super) fn tracer(&self) -> &Tracer {

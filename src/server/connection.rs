@@ -5,7 +5,7 @@ use std::io::{self, IoSlice};
 use std::net::{SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use atomic_waker::AtomicWaker;
@@ -14,6 +14,7 @@ use flockmq_mqtt::codec::{ProtocolVersion, ReasonCode};
 use flockmq_mqtt::session::{ClientId, Contents, Negotiated, Slices};
 
 use super::acceptor::Place;
+use super::parking::Activity;
 use super::socket::Socket;
 use super::tap::{Slot, Tap};
 
@@ -35,6 +36,7 @@ pub(super) struct Connection {
     is_cut: AtomicBool,
     admitted: OnceLock<Admitted>,
     tap: Slot,
+    activity: Activity,
 }
 
 /// The idle timeout has expired, or the server is stopping.
@@ -83,6 +85,9 @@ pub(super) struct Wants {
 }
 
 impl Wants {
+    /// Only something to read.
+    pub(super) const BYTES: Self = Self { bytes: true, room: false, turn: false };
+
     /// `None` when the connection is to be closed.
     pub(super) fn of(duty: Duty, turn: bool) -> Option<Self> {
         let (bytes, room) = match duty {
@@ -110,27 +115,34 @@ impl Connection {
             is_cut: AtomicBool::new(false),
             admitted: OnceLock::new(),
             tap: Slot::default(),
+            activity: Activity::new(),
         }
     }
 
     /// Waits for the next wanted input. A wake-up is always reported.
     pub(super) fn next(&self, wants: Wants) -> impl Future<Output = Input> {
-        poll_fn(move |context| {
-            self.owner.register(context.waker());
-            if self.woken.swap(false, Ordering::AcqRel) {
-                return Poll::Ready(Input::Woken);
-            }
-            // Bytes that a transport holds are written whatever the task waits for.
-            _ = self.socket.poll_flush(context);
-            if wants.room && self.socket.poll_write_ready(context).is_ready() {
-                return Poll::Ready(Input::Writable);
-            }
-            // A failed poll shows at the next read.
-            if wants.bytes && self.socket.poll_read_ready(context).is_ready() {
-                return Poll::Ready(Input::Readable);
-            }
-            if wants.turn { Poll::Ready(Input::Idle) } else { Poll::Pending }
-        })
+        poll_fn(move |context| self.poll_next(wants, context))
+    }
+
+    pub(super) fn poll_next(&self, wants: Wants, context: &mut Context<'_>) -> Poll<Input> {
+        self.owner.register(context.waker());
+        if self.woken.swap(false, Ordering::AcqRel) {
+            return Poll::Ready(Input::Woken);
+        }
+        // Bytes that a transport holds are written whatever the task waits for.
+        _ = self.socket.poll_flush(context);
+        if wants.room && self.socket.poll_write_ready(context).is_ready() {
+            return Poll::Ready(Input::Writable);
+        }
+        // A failed poll shows at the next read.
+        if wants.bytes && self.socket.poll_read_ready(context).is_ready() {
+            return Poll::Ready(Input::Readable);
+        }
+        if wants.turn { Poll::Ready(Input::Idle) } else { Poll::Pending }
+    }
+
+    pub(super) fn activity(&self) -> &Activity {
+        &self.activity
     }
 
     /// Waits for the connection's timeout, ignoring all other events.
@@ -169,6 +181,7 @@ impl Connection {
     /// Reads without waiting.
     pub(super) fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.socket.try_read(into)?;
+        self.activity.on_traffic();
         self.place.metrics().bytes_received.inc_by(read as u64);
         Ok(read)
     }
@@ -196,6 +209,10 @@ impl Connection {
         let is_cut = Slices::MAX <= pieces.len() || written < pieces.iter().map(|piece| piece.len()).sum();
         self.is_cut.store(is_cut, Ordering::Relaxed);
         self.place.metrics().bytes_sent.inc_by(written as u64);
+        self.activity.on_traffic();
+        if !self.activity.is_busy() && self.activity.is_parked() {
+            self.place.parking().on_written(&self.activity);
+        }
         // Any task may write, but only the owner waits for room for the bytes that a transport holds.
         if self.socket.has_unsent() {
             self.owner.wake();

@@ -4,6 +4,7 @@
 mod admitted;
 mod auth_waits;
 mod last_packets;
+mod parked;
 mod refusals;
 
 use std::cell::OnceCell;
@@ -21,10 +22,12 @@ use flockmq_mqtt::visible::quoted;
 use flockmq_runtime::info;
 use flockmq_runtime::metrics::ReasonLabel;
 use flockmq_runtime::net::{clock, turns};
+use futures_util::FutureExt as _;
 use tracing::field::display;
 
 use self::admitted::Earlier;
 pub(super) use self::admitted::Entrance;
+pub(super) use self::parked::Parked;
 use super::Shared;
 use super::connection::{Connection, Input, Wants};
 use super::throttle::{Limit, Throttle};
@@ -126,13 +129,13 @@ impl Conversation {
         settings: Arc<Settings>,
         connection: Arc<Connection>,
         reloads: u32,
-        entrance: Entrance,
+        entrance: Option<Box<Entrance>>,
     ) -> Self {
         Self {
             shared,
             settings,
             connection,
-            entrance: Some(Box::new(entrance)),
+            entrance,
             stage: Stage::New,
             reloads,
             version: ProtocolVersion::V5,
@@ -144,16 +147,16 @@ impl Conversation {
         }
     }
 
-    /// Runs the connection until either side ends it.
+    /// Runs the connection until it is parked, or either side ends it.
     ///
-    /// Even an idle connection's future reserves space for everything held across any `await` here or in a
+    /// The future reserves space for everything held across any `await` here or in a
     /// callee. Rarely awaited futures are therefore boxed, and so is `self`, which would otherwise be stored
     /// twice.
     pub(super) fn run(self: Box<Self>) -> impl Future<Output = ()> + Send {
         // An `async fn` would store `self` twice.
         let mut this = self;
         async move {
-            let end = this.talk().await;
+            let Err(end) = this.talk().await else { return this.park() };
             this.tell_end(end);
             let is_closing = end != End::Network;
             if is_closing {
@@ -185,27 +188,26 @@ impl Conversation {
         });
     }
 
-    async fn talk(&mut self) -> End {
+    /// Handles events until the connection is idle, or has ended.
+    async fn talk(&mut self) -> Result<(), End> {
+        // The event that resumes a parked connection waits out a freeze, like every other.
+        if self.attached().is_some() && self.shared.broker.is_frozen() {
+            Box::pin(self.shared.broker.thawed()).await;
+        }
         loop {
             while matches!(self.stage, Stage::Checking(..) | Stage::Asking(..)) {
-                if let Err(end) = Box::pin(self.await_login()).await {
-                    return end;
-                }
+                Box::pin(self.await_login()).await?;
             }
             if self.is_behind() || matches!(self.stage, Stage::Following(..)) {
-                if let Err(end) = Box::pin(self.follow()).await {
-                    return end;
-                }
+                Box::pin(self.follow()).await?;
                 // The password may need checking now, or the connection may have to wait for another one.
                 continue;
             }
-            if matches!(self.stage, Stage::Claiming(..))
-                && let Err(end) = Box::pin(self.await_session()).await
-            {
-                return end;
+            if matches!(self.stage, Stage::Claiming(..)) {
+                Box::pin(self.await_session()).await?;
             }
             if let Stage::TurnedAway(until) = self.stage {
-                return Box::pin(self.turn_away(until)).await;
+                return Err(Box::pin(self.turn_away(until)).await);
             }
             if self.may_have_questions() {
                 Box::pin(self.ask_about_packet()).await;
@@ -216,31 +218,27 @@ impl Conversation {
             self.attached().inspect(|it| it.client.settle(it.generation));
             let duty = self.attached().map_or(Duty::Wait, |it| it.client.duty(it.generation));
             if duty == Duty::TakeLastPackets {
-                if let Err(end) = Box::pin(self.take_last_packets()).await {
-                    return end;
-                }
+                Box::pin(self.take_last_packets()).await?;
                 continue;
             }
-            let Some(wants) = Wants::of(duty, turn) else { return End::Ours };
+            let Some(wants) = Wants::of(duty, turn) else { return Err(End::Ours) };
             let is_reading = wants.bytes;
             if self.connection.set_unread(duty == Duty::AwaitWakeUp) {
                 self.connection.on_heard(self.shared.ms(clock::now()));
             }
             if let Some(until) = self.held_until() {
-                match Box::pin(self.wait_held(until, wants)).await {
-                    Ok(()) => continue,
-                    Err(end) => return end,
-                }
+                Box::pin(self.wait_held(until, wants)).await?;
+                continue;
             }
             // Handle the backlog before reading more. Neither happens until a client with too much pending
             // output has read it.
             let is_working = self.has_backlog && is_reading;
             let wants = if is_working { Wants { bytes: false, turn: true, ..wants } } else { wants };
             let input = if duty == Duty::AwaitWakeUp && self.may_be_stale() {
-                match Box::pin(self.next_or_hang_up(wants)).await {
-                    Ok(input) => input,
-                    Err(end) => return end,
-                }
+                Box::pin(self.next_or_hang_up(wants)).await?
+            } else if self.may_park(wants) {
+                let Some(input) = self.connection.next(wants).now_or_never() else { return Ok(()) };
+                input
             } else {
                 self.connection.next(wants).await
             };
@@ -254,24 +252,20 @@ impl Conversation {
                         tokio::task::yield_now().await;
                     }
                     self.flush(&mut burst);
-                    if let Err(end) = read {
-                        return end;
-                    }
+                    read?;
                 }
                 Input::Writable => self.on_writable(is_reading),
                 Input::Woken if self.connection.is_overdue() => {
-                    if let Err(end) = Box::pin(self.on_silence()).await {
-                        return end;
-                    }
+                    Box::pin(self.on_silence()).await?;
                 }
                 // An evicted connection gets no reply, so there is no need to linger.
                 Input::Woken if self.entrance.is_some() && self.connection.is_put_out() => {
-                    return End::Network;
+                    return Err(End::Network);
                 }
                 Input::Woken => {}
                 Input::Idle => {
-                    if is_working && let Err(end) = self.in_burst(Self::on_backlog) {
-                        return end;
+                    if is_working {
+                        self.in_burst(Self::on_backlog)?;
                     }
                     tokio::task::yield_now().await;
                 }
@@ -777,7 +771,7 @@ async fn linger(connection: &Connection) {
                 Ok(0) => return,
                 Ok(read) => bytes += read,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    _ = connection.next(Wants { bytes: true, room: false, turn: false }).await;
+                    _ = connection.next(Wants::BYTES).await;
                 }
                 Err(_) => return,
             }

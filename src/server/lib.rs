@@ -1,7 +1,7 @@
 //! Listeners and connections: sockets in front of the broker.
 //!
-//! Each client has one task with a socket and little else. It reads into a buffer that its thread's
-//! connections share, hands packets to the broker, and writes only what the socket takes at once.
+//! A busy client has one task with a socket and little else, and an idle one has no task. A task reads into a buffer
+//! that its thread's connections share, hands packets to the broker, and writes only what the socket takes at once.
 
 mod acceptor;
 mod bucket;
@@ -17,6 +17,7 @@ mod listeners;
 mod login_backoff;
 mod logins;
 mod newcomers;
+mod parking;
 mod password_checks;
 mod port;
 mod settings;
@@ -52,6 +53,7 @@ use futures_util::FutureExt as _;
 pub use grants::{AccessTrial, GrantKeepers, GrantsRenewed, LoginTrial};
 pub use listeners::{Listeners, Prepared};
 use newcomers::Newcomers;
+use parking::{PERIOD_TICKS, Parking, Resumer};
 use parking_lot::Mutex;
 use password_checks::PasswordChecks;
 use port::Port;
@@ -93,6 +95,7 @@ pub struct Shared {
     unfinished: Arc<AtomicUsize>,
     connect_queue: Arc<ConnectQueue>,
     newcomers: Arc<Newcomers>,
+    parking: Arc<Parking>,
     started: Instant,
     /// Timer wheel for connect and Keep Alive timeouts.
     silent: Mutex<Wheel<Watch>>,
@@ -187,7 +190,7 @@ pub fn read_certificates(number: usize, listener: &Listener) -> Result<Option<Lo
 }
 
 impl Shared {
-    /// Starts the task that enforces idle timeouts, which runs until `tasks` are asked to stop.
+    /// Starts the tasks that enforce idle timeouts and resume parked connections. They run until `tasks` are asked to stop.
     #[must_use]
     pub fn start(broker: Arc<Broker>, metrics: Arc<Metrics>, tasks: &Tasks) -> Arc<Self> {
         let password_checks = PasswordChecks::new(tasks.clone());
@@ -202,6 +205,7 @@ impl Shared {
             unfinished: Arc::default(),
             connect_queue: Arc::default(),
             newcomers: Arc::default(),
+            parking: Arc::default(),
             started: clock::now(),
             silent: Mutex::new(Wheel::new()),
             open: Arc::default(),
@@ -210,6 +214,7 @@ impl Shared {
             reloads: AtomicU32::new(0),
         });
         tasks.spawn_essential("silence", watch_silence(Arc::clone(&shared)));
+        tasks.spawn_essential("parking", Resumer(Arc::clone(&shared)).run());
         shared
     }
 
@@ -290,7 +295,7 @@ async fn listen(
 /// Closes connections whose idle timeout has expired and, at shutdown, those still in the handshake.
 async fn watch_silence(shared: Arc<Shared>) {
     let stopping = shared.tasks.stopping().clone();
-    loop {
+    for tick in 1_u64.. {
         tokio::select! {
             () = tokio::time::sleep(TICK) => {}
             () = stopping.cancelled() => break,
@@ -310,6 +315,9 @@ async fn watch_silence(shared: Arc<Shared>) {
             } else {
                 shared.watch(&connection);
             }
+        }
+        if tick % PERIOD_TICKS == 0 {
+            shared.parking.end_period().await;
         }
     }
     let left: Vec<Watch> = shared.silent.lock().drain().collect();

@@ -1,6 +1,7 @@
 //! Single-threaded connection tests over in-memory streams: the effect of one client's input on the others.
 
 mod login_backoff;
+mod parking;
 mod takeover;
 
 use std::io;
@@ -154,6 +155,7 @@ impl Stream {
 struct Node {
     metrics: Arc<Metrics>,
     acceptor: Acceptor,
+    shared: Arc<Shared>,
 }
 
 impl Node {
@@ -164,8 +166,9 @@ impl Node {
 
     fn around(broker: Arc<Broker>, metrics: Arc<Metrics>, session: Settings) -> Self {
         let shared = Shared::start(broker, Arc::clone(&metrics), &Tasks::new());
-        let acceptor = Acceptor::new(shared, Listener::new(([127, 0, 0, 1], 0).into()), &Arc::new(session));
-        Self { metrics, acceptor }
+        let acceptor =
+            Acceptor::new(Arc::clone(&shared), Listener::new(([127, 0, 0, 1], 0).into()), &Arc::new(session));
+        Self { metrics, acceptor, shared }
     }
 
     /// A client of MQTT 3.1.1 that is connected.

@@ -54,7 +54,8 @@ impl<T> Wheel<T> {
         let now = now_ms / TICK.as_millis() as u64;
         let mut up = Vec::new();
         while self.next_tick <= now {
-            up.append(&mut self.slots[(self.next_tick % SLOTS as u64) as usize]);
+            // A slot that kept its capacity would hold room for the largest crowd that ever passed through it.
+            up.extend(std::mem::take(&mut self.slots[(self.next_tick % SLOTS as u64) as usize]));
             self.next_tick += 1;
         }
         self.len -= up.len();

@@ -544,6 +544,11 @@ impl Client {
         }
     }
 
+    /// Frees the memory that only a busy client needs.
+    pub fn shrink(&self) {
+        self.state.lock().session.shrink();
+    }
+
     /// Starts tracking the client's load, before it joins a shared subscription.
     pub(crate) fn be_watched(&self) {
         self.with_state(|_| self.load_cell.watch());

@@ -145,7 +145,8 @@ pub(super) async fn hold(mut client: Client, until: Instant) -> Result<Client, C
     Ok(client)
 }
 
-async fn subscribe_batch(client: &mut Client, batch: &[String]) -> Result<(), ClientError> {
+/// Subscribes to these filters with one packet.
+pub(super) async fn subscribe_batch(client: &mut Client, batch: &[String]) -> Result<(), ClientError> {
     let options = SubscribeOptions::default();
     let filters: Vec<SubscribeFilter<'_>> =
         batch.iter().map(|filter| SubscribeFilter { filter, options }).collect();

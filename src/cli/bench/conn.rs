@@ -29,6 +29,9 @@ pub(super) struct Arguments {
     /// Keep the connections idle this long, and report the broker's resource use meanwhile
     #[arg(long, value_name = "S", default_value = "0", value_parser = parse_seconds)]
     hold: Duration,
+    /// Subscribe each client to a topic of its own
+    #[arg(long)]
+    subscribe: bool,
     #[command(flatten)]
     load: Load,
 }
@@ -38,7 +41,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 async fn measure(arguments: &Arguments) -> Result<(), Failure> {
-    let Arguments { clients, rate, hold, load } = arguments;
+    let Arguments { clients, rate, hold, subscribe, load } = arguments;
     let mut progress = Progress::new();
     let before = load.meter()?;
     let rss_before = before.read()?.broker.map(|usage| usage.rss_bytes);
@@ -48,17 +51,21 @@ async fn measure(arguments: &Arguments) -> Result<(), Failure> {
     let jobs = (0..*clients).map(|number| {
         let (load, gate, connected) = (load.clone(), Arc::clone(&gate), Arc::clone(&connected));
         let due = rate.map(|rate| begun + Duration::from_secs(number.into()) / rate);
+        let topic = subscribe.then(|| format!("{}/conn/{number}", load.name));
         async move {
             let guest = load.guest("conn", number);
-            let finished = match due {
+            let (mut client, took) = match due {
                 Some(due) => {
                     tokio::time::sleep_until(due.into()).await;
                     load.connect(&guest).await?
                 }
                 None => load.connect_through(&gate, &guest).await?,
             };
+            if let Some(topic) = topic {
+                clients::subscribe_batch(&mut client, &[topic]).await?;
+            }
             connected.fetch_add(1, Ordering::Relaxed);
-            Ok(finished)
+            Ok((client, took))
         }
     });
     let shown = || format!("{} of {clients} connected", connected.load(Ordering::Relaxed));

@@ -11,6 +11,7 @@ mod client_id;
 mod connect;
 mod copies;
 mod history;
+mod idle;
 mod inbound;
 mod mountpoint;
 mod outbound;

@@ -18,6 +18,15 @@ impl LazyOutbound {
         self.0.as_deref_mut()
     }
 
+    /// Frees the buffers that hold nothing.
+    pub(in crate::session) fn shrink(&mut self) {
+        let Some(outbound) = self.if_used() else { return };
+        if outbound.load() == 0 {
+            outbound.inflight.shrink_to_fit();
+            outbound.queue.shrink_to_fit();
+        }
+    }
+
     /// The state if it was ever changed or is about to be.
     pub(in crate::session) fn if_needed(&mut self, is_changing: bool) -> Option<&mut Outbound> {
         if is_changing { Some(self) } else { self.if_used() }

@@ -73,7 +73,7 @@ pub use counters::BrokerMetrics;
 pub use flockmq_auth::{Denied, PasswordCheck, Proof, UserName, external};
 use flockmq_cluster::Cluster;
 pub use flockmq_cluster::{Claimant, Claimed, LAST_PACKETS_WAIT_MAX};
-use flockmq_mqtt::codec::{Packet, ReasonCode};
+use flockmq_mqtt::codec::{Packet, ReasonCode, Run};
 use flockmq_mqtt::session::{ClientId, Request};
 use flockmq_runtime::error;
 use flockmq_runtime::tasks::Tasks;
@@ -81,7 +81,7 @@ pub use grants::Grants;
 use persistence::{DiskSpool, WallClock};
 pub use persistence::{PublishDurability, Safety};
 pub use publish::{Backpressure, Tap, TapQuery, Tapped, TooManyWatches};
-use publish::{Bottleneck, DelayedMessages, FanOut, PublishHandler};
+use publish::{Bottleneck, DelayedMessages, FanOut, PublishHandler, Sender};
 pub use recovery::Recovery;
 use retained::{CatchUp, EXPIRED_MAX, Retained};
 pub use sessions::{Kick, Kicked, Lifecycle};
@@ -157,6 +157,24 @@ impl Broker {
         packet: Packet<'_>,
         burst: &mut Burst,
     ) -> Result<(), Gone> {
+        self.on_run(now, client, generation, packet, &mut Run::single(), burst)
+    }
+
+    /// Processes a packet like [`Broker::on_packet`], together with as many of its run as can share its checks, locks
+    /// and lookups. The caller goes on behind [`Run::taken`].
+    ///
+    /// # Errors
+    /// As for [`Broker::on_packet`].
+    #[doc(hidden)]
+    pub fn on_run(
+        &self,
+        now: Instant,
+        client: &Arc<Client>,
+        generation: Generation,
+        packet: Packet<'_>,
+        run: &mut Run<'_>,
+        burst: &mut Burst,
+    ) -> Result<(), Gone> {
         let _transaction = self.context.transaction();
         let published_bytes = if let Packet::Publish(it) = &packet { Some(it.payload.len()) } else { None };
         let (asked, offset): (Vec<&str>, _) = match &packet {
@@ -170,7 +188,10 @@ impl Broker {
             let (session, out) = state.session_and_outbox();
             let request = session.on_packet(now, packet, out);
             if let Some(payload_bytes) = published_bytes {
-                state.queue_metrics.on_received(payload_bytes);
+                state.queue_metrics.on_received(1, payload_bytes);
+            } else if matches!(request, Ok(Request::None)) {
+                session.take_acknowledgements(now, run, out);
+                burst.on_run(run.taken());
             }
             let needs_rights = matches!(request, Ok(Request::Publish(_) | Request::Subscribe { .. }));
             (request, if needs_rights { state.rights.clone() } else { None })
@@ -186,7 +207,8 @@ impl Broker {
                 Ok(())
             }
             Ok(Request::Publish(incoming)) => {
-                self.publish.on_publish(now, client, generation, rights.as_deref(), &incoming, burst);
+                let sender = Sender { client, generation, rights: rights.as_deref() };
+                self.publish.on_publish(now, sender, &incoming, run, burst);
                 Ok(())
             }
             Ok(Request::Subscribe { packet_id, mut filters }) => {

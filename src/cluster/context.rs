@@ -230,8 +230,17 @@ impl Context {
     /// Allocates the id of the next message published on this node.
     #[must_use]
     pub fn name_message(&self) -> MessageId {
+        self.name_messages(1)
+    }
+
+    /// Allocates consecutive ids for so many messages, and returns the first.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn name_messages(&self, count: u64) -> MessageId {
+        let seq = self.message_seq.fetch_add(count, Ordering::Relaxed) + 1;
         let Identity { id, incarnation, .. } = &self.identity;
-        MessageId { node: id.as_u128(), incarnation: *incarnation, seq: self.next_message_seq() }
+        MessageId { node: id.as_u128(), incarnation: *incarnation, seq }
     }
 
     pub(super) fn next_message_seq(&self) -> u64 {

@@ -9,8 +9,8 @@ pub mod codec {
         AsReceived, Auth, ConnAck, ConnAckProperties, Connect, ConnectProperties, DecodeError, Disconnect,
         EncodeError, FrameHeader, Outgoing, Packet, PacketId, PacketType, PayloadFormat, PropertyId,
         ProtocolVersion, PubAck, PubComp, PubRec, PubRel, Publish, PublishProperties, REMAINING_LENGTH_MAX,
-        ReasonCode, RetainHandling, SubAck, Subscribe, SubscribeFilter, SubscribeOptions, UnsubAck,
-        Unsubscribe, UserProperties, Will, WillProperties, connect_version, decode, peek, peek_in,
+        ReasonCode, RetainHandling, Run, Sequel, SubAck, Subscribe, SubscribeFilter, SubscribeOptions,
+        UnsubAck, Unsubscribe, UserProperties, Will, WillProperties, connect_version, decode, peek, peek_in,
     };
 
     #[doc(hidden)]

@@ -43,6 +43,7 @@ pub struct MessageId {
 
 impl MessageId {
     /// The message's name in the black box.
+    #[inline]
     #[must_use]
     pub fn tag(self) -> Tag {
         Tag::of(self.node, self.incarnation, self.seq)
@@ -96,12 +97,29 @@ impl<'a> Publication<'a> {
     /// An owned copy, to be shared by all that must keep the message.
     #[must_use]
     pub fn to_message(&self) -> Arc<Message> {
+        self.to_message_with(self.topic.into(), self.publisher.map(Arc::from))
+    }
+
+    /// An owned copy that shares the texts of `sibling`, which has the same Topic Name and publisher.
+    #[inline]
+    pub(crate) fn to_sibling_of(self, sibling: &Message) -> Arc<Message> {
+        debug_assert_eq!(
+            (self.topic, self.publisher),
+            (sibling.topic.as_ref(), sibling.publisher.as_deref())
+        );
+        self.to_message_with(sibling.topic.clone(), sibling.publisher.clone())
+    }
+
+    #[inline]
+    fn to_message_with(self, topic: TopicName, publisher: Option<Arc<str>>) -> Arc<Message> {
         let mut body = Vec::with_capacity(self.properties.len() + self.payload.len());
-        body.extend_from_slice(self.properties);
+        if !self.properties.is_empty() {
+            body.extend_from_slice(self.properties);
+        }
         body.extend_from_slice(self.payload);
         Arc::new(Message {
-            topic: self.topic.into(),
-            publisher: self.publisher.map(Box::from),
+            topic,
+            publisher,
             properties_len: self.properties.len() as u32,
             tag: AtomicU64::new(self.tag.bits()),
             body: body.into_boxed_slice(),
@@ -125,6 +143,7 @@ impl<'a> Publication<'a> {
     ///
     /// A part of a second counts as a whole one, so a message that has not expired never says 0
     /// [MQTT5-3.3.2-6].
+    #[inline]
     #[must_use]
     pub fn remaining_expiry(&self, now: Instant) -> Option<Result<u32, Expired>> {
         self.expires_at.map(|expires_at| remaining(expires_at, now))
@@ -158,7 +177,7 @@ impl fmt::Debug for Publication<'_> {
 /// One application message that is kept: retained, queued or in flight. Immutable, so it is shared.
 pub struct Message {
     topic: TopicName,
-    publisher: Option<Box<str>>,
+    publisher: Option<Arc<str>>,
     /// The properties and behind them the payload, in one allocation.
     body: Box<[u8]>,
     properties_len: u32,
@@ -189,6 +208,7 @@ impl Message {
     }
 
     /// The name in this node's black box.
+    #[inline]
     #[must_use]
     pub fn tag(&self) -> Tag {
         Tag::from_bits(self.tag.load(Ordering::Relaxed))
@@ -212,6 +232,7 @@ impl Message {
     }
 
     /// The Application Message; opaque.
+    #[inline]
     #[must_use]
     pub fn payload(&self) -> &[u8] {
         &self.body[self.properties_len as usize..]
@@ -253,6 +274,7 @@ impl Message {
     }
 
     /// Like [`Publication::remaining_expiry`].
+    #[inline]
     #[must_use]
     pub fn remaining_expiry(&self, now: Instant) -> Option<Result<u32, Expired>> {
         self.expires_at.map(|expires_at| remaining(expires_at, now))

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use flockmq_broker::external::{Login, without_token};
 use flockmq_broker::{Admission, Attached, Burst, Candidate, Claim, Duty, PasswordCheck, Wire as _};
-use flockmq_mqtt::codec::{self, Connect, Packet, ProtocolVersion, Publish, ReasonCode};
+use flockmq_mqtt::codec::{self, Connect, Packet, ProtocolVersion, Publish, ReasonCode, Run};
 use flockmq_mqtt::session::{Negotiated, Settings};
 use flockmq_mqtt::visible::quoted;
 use flockmq_runtime::info;
@@ -38,7 +38,7 @@ use super::unfinished::TooMuch;
 const SCRATCH_BYTES: usize = 64 << 10;
 /// Reads of one connection before others get their turn.
 const READS_MAX: usize = 8;
-/// Packets for which the store's lock is taken once. A commit waits for at most so many.
+/// Packets for which the store's lock is taken once. A commit waits for at most so many, and one run.
 const PACKETS_PER_LOCK: usize = 32;
 /// Size limit for packets from a client that is not yet admitted.
 const CONNECT_BYTES_MAX: u32 = 64 << 10;
@@ -546,7 +546,7 @@ impl Conversation {
             return Err(End::Ours);
         }
         let broker = OnceCell::new();
-        let (mut open_batch, mut packets) = (None, 0_usize);
+        let (mut open_batch, mut packets_left) = (None, 0_usize);
         loop {
             let size_max = match self.attached() {
                 _ if self.is_waiting() => return Ok(used),
@@ -582,20 +582,25 @@ impl Conversation {
                 Ok(packet) => {
                     self.shared.metrics.packets_received.inc();
                     self.has_more = used + header.total_len < bytes.len();
-                    if packets % PACKETS_PER_LOCK == 0 {
+                    if packets_left == 0 {
+                        packets_left = PACKETS_PER_LOCK;
                         drop(open_batch.take());
                         if self.has_more && self.attached().is_some() {
                             open_batch =
                                 broker.get_or_init(|| Arc::clone(&self.shared.broker)).keep_batch_open();
                         }
                     }
-                    packets += 1;
                     if self.shared.tracer.round().is_some() {
                         self.trace(&packet);
                         // The steps of a message get this time, which must not precede that of its packet.
                         now = clock::now();
                     }
-                    self.on_packet(now, packet, burst)?;
+                    let rest = if self.takes_runs() { &bytes[used + header.total_len..] } else { &[] };
+                    let mut run = Run::new(self.version, size_max, frame, rest);
+                    self.on_packet(now, packet, &mut run, burst)?;
+                    let (more, more_bytes) = run.taken();
+                    self.shared.metrics.packets_received.inc_by(more as u64);
+                    (used, packets_left) = (used + more_bytes, packets_left.saturating_sub(1 + more));
                 }
                 Err(error) => return Err(self.on_malformed(frame, &error)),
             }
@@ -603,13 +608,26 @@ impl Conversation {
         }
     }
 
-    fn on_packet(&mut self, now: Instant, packet: Packet<'_>, burst: &mut Burst) -> Result<(), End> {
+    /// Whether packets may be handled together: no rate limit, trace or source has to see each of them.
+    fn takes_runs(&self) -> bool {
+        self.throttle.is_none()
+            && self.shared.tracer.round().is_none()
+            && !self.shared.broker.grants().may_ask()
+    }
+
+    fn on_packet(
+        &mut self,
+        now: Instant,
+        packet: Packet<'_>,
+        run: &mut Run<'_>,
+        burst: &mut Burst,
+    ) -> Result<(), End> {
         if let Stage::Attached(it) = &self.stage {
             let end = if matches!(packet, Packet::Disconnect(_)) { End::Goodbye } else { End::Ours };
             return self
                 .shared
                 .broker
-                .on_packet(now, &it.client, it.generation, packet, burst)
+                .on_run(now, &it.client, it.generation, packet, run, burst)
                 .map_err(|_| end);
         }
         match (std::mem::replace(&mut self.stage, Stage::Refused), packet) {

@@ -40,6 +40,16 @@ impl Burst {
         self.spend(1 + bytes / BYTES_PER_WORK);
     }
 
+    /// Charges the work of the packets that followed the first of a run.
+    pub(crate) fn on_run(&mut self, (packets, bytes): (usize, usize)) {
+        self.spend(packets + bytes / BYTES_PER_WORK);
+    }
+
+    /// The number of further messages with so many subscriptions each that the budget allows.
+    pub(crate) fn messages_left(&self, subscriptions: usize) -> usize {
+        WORK_MAX.saturating_sub(self.work) / (1 + subscriptions)
+    }
+
     /// Whether it is time to flush, and to let others work.
     #[must_use]
     pub fn is_spent(&self) -> bool {
@@ -52,9 +62,9 @@ impl Burst {
         CLIENTS_AT_ONCE < self.clients.len() || self.is_spent()
     }
 
-    /// A client has published a message with so many bytes of payload.
-    pub(crate) fn on_received(&mut self, payload_bytes: usize) {
-        self.received.0 += 1;
+    /// A client has published messages with so many bytes of payload.
+    pub(crate) fn on_received(&mut self, messages: usize, payload_bytes: usize) {
+        self.received.0 += messages as u64;
         self.received.1 += payload_bytes as u64;
     }
 

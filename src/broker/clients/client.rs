@@ -300,9 +300,44 @@ impl Client {
 
     /// Delivers a copy of a message. Returns true if the caller must flush the client.
     pub(crate) fn deliver(&self, now: Instant, copies: &mut Copies<'_>, delivery: &Delivery<'_>) -> bool {
-        let mut state = self.state.lock();
+        self.deliver_all(now, std::slice::from_mut(copies), delivery)
+    }
+
+    /// Delivers a copy of each message of a run. Returns true if the caller must flush the client.
+    pub(crate) fn deliver_all(&self, now: Instant, run: &mut [Copies<'_>], delivery: &Delivery<'_>) -> bool {
+        let (mut rest, mut must_flush) = (run.iter_mut(), false);
+        while 0 < rest.len() {
+            let mut state = self.state.lock();
+            state.look_at_room();
+            let (mut has_taken, mut has_queued) = (false, false);
+            for copies in &mut rest {
+                let Some(is_queued) = self.take_copy(&mut state, now, copies, delivery) else { continue };
+                has_taken = true;
+                if is_queued {
+                    // The limits of all queues together hold for each message.
+                    has_queued = true;
+                    state.count_queue();
+                }
+                if state.has_enough_to_write() {
+                    break;
+                }
+            }
+            must_flush |= has_taken && self.on_copy(state, has_queued);
+        }
+        must_flush
+    }
+
+    /// Gives a copy to the session. Returns whether it was queued; `None` if it has not reached the session.
+    #[inline]
+    fn take_copy(
+        &self,
+        state: &mut ClientState,
+        now: Instant,
+        copies: &mut Copies<'_>,
+        delivery: &Delivery<'_>,
+    ) -> Option<bool> {
         if state.takes_expected(now, copies.id()) || state.has_gone() {
-            return false;
+            return None;
         }
         let record = |state: &ClientState, step| {
             let steps = Steps::from_iter([(copies.publication().tag, step)]);
@@ -314,18 +349,17 @@ impl Client {
                 state.queue_metrics.account().add(Came::Published, 1);
                 state.queue_metrics.on_dropped(DropReason::NotAuthorized, 1);
             }
-            record(&state, Step::NotAuthorized);
-            return false;
+            record(state, Step::NotAuthorized);
+            return None;
         }
         if state.ended {
             state.queue_metrics.account().add(Came::Published, 1);
             state.queue_metrics.on_dropped(DropReason::SessionEnded, 1);
-            record(&state, Step::SessionEnded);
-            return false;
+            record(state, Step::SessionEnded);
+            return None;
         }
-        state.look_at_room();
-        if state.replays.is_some() && readers::intercepts(&mut state, now, copies, delivery) {
-            return false;
+        if state.replays.is_some() && readers::intercepts(state, now, copies, delivery) {
+            return None;
         }
         let ClientState { session, outbox, .. } = &mut *state;
         let enqueued = session.enqueued();
@@ -337,9 +371,9 @@ impl Client {
         if has_queued && self.is_stream() {
             state.wake();
         } else if copies.publication().qos == Qos::ExactlyOnce && self.is_worker() {
-            self.hold_until_confirmed(&mut state);
+            self.hold_until_confirmed(state);
         }
-        self.on_copy(state, has_queued)
+        Some(has_queued)
     }
 
     /// Does the bookkeeping for an accepted copy. Returns true if the caller must flush the client.

@@ -100,6 +100,12 @@ impl QueueMetrics {
     #[inline]
     pub(crate) fn set(&mut self, session: Option<&Session>) {
         self.account.settle(session.map_or(0, Session::pending));
+        self.set_queue(session);
+    }
+
+    /// Updates only the gauges of the queue.
+    #[inline]
+    pub(super) fn set_queue(&mut self, session: Option<&Session>) {
         let ((messages, bytes), bytes_here) =
             session.map_or(((0, 0), 0), |it| (it.queued(), it.queued_here()));
         let told = self.told.as_ref().map_or((0, 0, 0), |it| (it.messages, it.bytes, it.bytes_here));
@@ -174,11 +180,11 @@ impl QueueMetrics {
         usize::try_from(self.account.metrics().queued_memory_bytes.get()).unwrap_or_default()
     }
 
-    /// Counts a PUBLISH of the client.
+    /// Counts PUBLISH packets of the client.
     #[inline]
-    pub(crate) fn on_received(&mut self, payload_bytes: usize) {
+    pub(crate) fn on_received(&mut self, messages: usize, payload_bytes: usize) {
         let counts = &mut self.told.get_or_insert_default().counts;
-        counts.received += 1;
+        counts.received += messages as u64;
         counts.received_bytes += payload_bytes as u64;
     }
 

@@ -266,6 +266,7 @@ impl ClientState {
     }
 
     /// Whether to write at once, and not at the end of the burst.
+    #[inline]
     pub(super) fn has_enough_to_write(&self) -> bool {
         WRITE_BYTES <= self.outbox.len() && self.output == Output::Idle && !self.outbox.is_held()
     }
@@ -300,6 +301,12 @@ impl ClientState {
         self.count_outbox();
     }
 
+    /// Adds a grown queue to the node's totals, and applies their limits again.
+    pub(super) fn count_queue(&mut self) {
+        self.queue_metrics.set_queue(Some(&self.session));
+        self.look_at_room();
+    }
+
     /// Counts pending output bytes. Unless the socket is blocked the count is rounded down, since a reading
     /// client's backlog is small and brief.
     pub(super) fn count_outbox(&mut self) {
@@ -323,6 +330,7 @@ impl ClientState {
 
     /// Applies the node-wide memory limits to the session. A blocked client gets no more output while the
     /// limit for all outboxes is exceeded.
+    #[inline]
     pub(super) fn look_at_room(&mut self) {
         self.outbox.set_closed(self.output == Output::Blocked && self.queue_metrics.are_outboxes_full());
         self.outbox.set_queue_room(self.queue_metrics.queue_room());
@@ -461,6 +469,7 @@ impl ClientState {
     }
 
     /// Whether this message is in the session already, because it came with the tail.
+    #[inline]
     pub(super) fn takes_expected(&mut self, now: Instant, name: Option<MessageId>) -> bool {
         let Some(expected) = &mut self.expected else { return false };
         let is_known = name.is_some_and(|name| expected.names.remove(&name));
@@ -480,6 +489,7 @@ impl ClientState {
     }
 
     /// Whether the move is complete, so that messages arriving here have also reached the new node.
+    #[inline]
     pub(super) fn has_gone(&self) -> bool {
         matches!(self.moving.as_deref(), Some(Moving::Gone))
     }
@@ -595,6 +605,7 @@ impl ClientState {
 }
 
 /// Whether a message of this topic is kept from a client whose subscription is wider than its rights.
+#[inline]
 pub(crate) fn is_withheld(rights: Option<&Rights>, topic: TopicRef<'_>) -> bool {
     rights.is_some_and(|rights| rights.filters_messages() && !rights.to_receive(topic).is_allowed)
 }

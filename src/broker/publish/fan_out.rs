@@ -1,13 +1,14 @@
 //! One message in, copies out: to this node's clients, and to the peers that have a route.
 
+use std::slice;
 use std::sync::Arc;
 use std::time::Instant;
 
-use flockmq_cluster::Stamp;
 use flockmq_cluster::retained::RetainingClient;
-use flockmq_mqtt::codec::Qos;
-use flockmq_mqtt::message::{MessageId, Publication, Step};
-use flockmq_mqtt::session::Copies;
+use flockmq_cluster::{RemoteGroup, Stamp};
+use flockmq_mqtt::codec::{Qos, ReasonCode, Sequel};
+use flockmq_mqtt::message::{DurabilityWait, MessageId, Publication, Step};
+use flockmq_mqtt::session::{Copies, Delivery};
 use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::workers::EventKind;
 
@@ -17,7 +18,7 @@ use crate::clients::{Burst, Client, Clients};
 use crate::context::Context;
 use crate::retained::Retained;
 use crate::shared::{DispatchState, Dispatcher};
-use crate::subscriptions::{Sharing, Subscriptions, Targets};
+use crate::subscriptions::{Sharing, Subscriptions, Target, Targets};
 
 /// Copies an accepted message to local subscribers and to peers.
 pub(crate) struct FanOut {
@@ -39,13 +40,11 @@ pub(crate) struct Reached {
     pub(crate) peers: usize,
 }
 
-/// The result of fanning a message out to this node's clients.
-pub(crate) struct LocalCopies<'a> {
-    /// The number of copies.
-    reached: usize,
-    /// Matching groups, left for the caller to dispatch to.
-    named: Vec<Arc<SubscriptionFilter>>,
-    pub(crate) copies: Copies<'a>,
+impl Reached {
+    /// The code with which the publisher is answered.
+    pub(crate) fn reason(self) -> ReasonCode {
+        if self == Self::default() { ReasonCode::NoMatchingSubscribers } else { ReasonCode::Success }
+    }
 }
 
 impl FanOut {
@@ -84,6 +83,30 @@ impl FanOut {
             return self.capture_and_send(now, *id, publication, publisher, stamp, burst);
         }
         self.send(now, *id, publication, stamp, burst)
+    }
+
+    /// Whether a message is retained or captured before its subscribers are looked up, so that it is part of no run.
+    #[inline]
+    pub(super) fn goes_alone(&self, publication: &Publication<'_>) -> bool {
+        let is_captured = || !self.capture.candidates(publication.topic, publication.publisher).is_empty();
+        publication.retain || (self.capture.is_on() && is_captured())
+    }
+
+    /// Publishes a client's message and its sequels like [`FanOut::publish_now`]. `targets` has the groups by name.
+    pub(super) fn publish_run(
+        &self,
+        now: Instant,
+        first: &Publication<'_>,
+        sequels: &[Sequel<'_>],
+        targets: &Targets,
+        burst: &mut Burst,
+    ) -> Reached {
+        if sequels.is_empty() {
+            let (id, publication) = self.accept(now, first);
+            let mut copies = Copies::new(publication, now, targets.len()).named(id);
+            return self.send_run(now, slice::from_mut(&mut copies), targets, None, burst);
+        }
+        self.send_run(now, &mut self.accept_run(now, first, sequels, targets.len()), targets, None, burst)
     }
 
     fn retain(&self, now: Instant, publication: &Publication<'_>, publisher: Publisher<'_>) -> Option<Stamp> {
@@ -148,6 +171,27 @@ impl FanOut {
         (id, accepted)
     }
 
+    /// Gives the messages of a run consecutive ids, and their tags.
+    fn accept_run<'a>(
+        &self,
+        now: Instant,
+        first: &Publication<'a>,
+        sequels: &[Sequel<'a>],
+        recipients: usize,
+    ) -> Vec<Copies<'a>> {
+        let count = 1 + sequels.len();
+        let payloads = (0..count).map(|at| if at == 0 { first.payload } else { sequels[at - 1].payload });
+        let first_id = self.context.cluster.as_ref().map(|it| it.context().name_messages(count as u64));
+        let accept = |(at, payload): (usize, &'a [u8])| {
+            let id = first_id.map(|id| MessageId { seq: id.seq + at as u64, ..id });
+            let publication =
+                self.context.record(now, id, Step::Accepted, &Publication { payload, ..*first });
+            self.tap.on_published(now, &publication);
+            Copies::new(publication, now, recipients).named(id)
+        };
+        payloads.enumerate().map(accept).collect()
+    }
+
     fn send(
         &self,
         now: Instant,
@@ -156,38 +200,103 @@ impl FanOut {
         stamp: Option<Stamp>,
         burst: &mut Burst,
     ) -> Reached {
-        let Some((cluster, id)) = self.context.cluster.as_ref().zip(id) else {
-            return Reached { here: self.publish_here(now, publication, burst), peers: 0 };
-        };
+        let targets = self.subscriptions.targets(publication, Sharing::Named);
+        let mut copies = Copies::new(*publication, now, targets.len()).named(id);
+        self.send_run(now, slice::from_mut(&mut copies), &targets, stamp, burst)
+    }
+
+    /// Sends messages with the same topic, flags and publisher. Only a run of one has a `stamp`.
+    fn send_run(
+        &self,
+        now: Instant,
+        run: &mut [Copies<'_>],
+        targets: &Targets,
+        stamp: Option<Stamp>,
+        burst: &mut Burst,
+    ) -> Reached {
         // Deliver locally before looking up routes. A moving session collects here until every peer has its
         // new route; in the opposite order a message could miss the session on both nodes.
-        let mut fan_out = self.copy_locally(now, Some(id), publication, Sharing::Named, burst);
-        let peers = match stamp {
-            Some(stamp) => cluster.forwarding().forward_retained(id, publication, stamp, burst.links()),
-            None => cluster.forwarding().forward(id, publication, burst.links()),
-        };
+        burst.spend(targets.looked_at * run.len());
+        self.copy_run(now, &targets.plain, run, burst);
+        let forwarded = self.forward(run, stamp, burst);
         let groups = burst.links().take_groups();
-        for share in std::mem::take(&mut fan_out.named) {
-            if groups.iter().all(|group| group.share != share)
-                && let Some(chosen) = self.subscriptions.choose(&share, publication)
-            {
-                chosen
-                    .deliver(&self.subscriptions, &mut self.dispatcher.sink(now, &mut fan_out.copies, burst));
-                fan_out.reached += 1;
+        let mut reached =
+            Reached { here: targets.plain.len() * run.len(), peers: forwarded + groups.len() * run.len() };
+        if !targets.named.is_empty() || !groups.is_empty() {
+            reached.here += self.dispatch(now, run, &targets.named, &groups, burst);
+        }
+        burst.spend(reached.peers);
+        reached
+    }
+
+    /// Gives each target a copy of each message. The messages have the same topic, flags and publisher.
+    pub(crate) fn copy_run(
+        &self,
+        now: Instant,
+        targets: &[Target],
+        run: &mut [Copies<'_>],
+        burst: &mut Burst,
+    ) {
+        let Some(&Publication { qos, retain, .. }) = run.first().map(Copies::publication) else { return };
+        if qos != Qos::AtMostOnce && targets.iter().any(|target| target.options.qos != Qos::AtMostOnce) {
+            Copies::own_all(run);
+        }
+        for Target { client, options, ids } in targets {
+            let retain = retain && options.retain_as_published;
+            let delivery =
+                Delivery { qos_max: options.qos, retain, subscription_ids: ids, share: None, receipt: None };
+            if client.deliver_all(now, run, &delivery) {
+                burst.touch(client);
             }
         }
-        for group in &groups {
-            self.dispatcher.deliver_in_cluster(
-                now,
-                cluster,
-                &mut fan_out.copies,
-                group,
-                DispatchState::default(),
-                burst,
-            );
+    }
+
+    /// Returns the number of copies for peers. Leaves their groups and the wait for all copies in the burst.
+    fn forward(&self, run: &[Copies<'_>], stamp: Option<Stamp>, burst: &mut Burst) -> usize {
+        let Some(cluster) = &self.context.cluster else { return 0 };
+        let (mut peers, mut wait) = (0, DurabilityWait::default());
+        for (id, publication) in run.iter().filter_map(|it| Some((it.id()?, it.publication()))) {
+            peers += match stamp {
+                Some(stamp) => cluster.forwarding().forward_retained(id, publication, stamp, burst.links()),
+                None => cluster.forwarding().forward(id, publication, burst.links()),
+            };
+            wait.extend(burst.links().durability_wait());
         }
-        burst.spend(peers + groups.len());
-        Reached { here: fan_out.reached, peers: peers + groups.len() }
+        *burst.links().durability_wait() = wait;
+        peers
+    }
+
+    /// Gives each message to one member of each group. Returns the number of copies for groups that only this node has.
+    fn dispatch(
+        &self,
+        now: Instant,
+        run: &mut [Copies<'_>],
+        local: &[Arc<SubscriptionFilter>],
+        remote: &[RemoteGroup],
+        burst: &mut Burst,
+    ) -> usize {
+        let mut reached = 0;
+        for copies in run {
+            for share in local.iter().filter(|share| remote.iter().all(|group| group.share != **share)) {
+                if let Some(chosen) = self.subscriptions.choose(share, copies.publication()) {
+                    chosen.deliver(&self.subscriptions, &mut self.dispatcher.sink(now, copies, burst));
+                    reached += 1;
+                }
+            }
+            let Some(cluster) = &self.context.cluster else { continue };
+            for group in remote {
+                self.dispatcher.deliver_in_cluster(
+                    now,
+                    cluster,
+                    copies,
+                    group,
+                    DispatchState::default(),
+                    burst,
+                );
+            }
+        }
+        burst.spend(reached);
+        reached
     }
 
     /// Publishes a message to the clients of this node only. Returns the number of copies.
@@ -197,18 +306,18 @@ impl FanOut {
         publication: &Publication<'_>,
         burst: &mut Burst,
     ) -> usize {
-        self.copy_locally(now, None, publication, Sharing::Here, burst).reached
+        self.copy_locally(now, None, publication, Sharing::Here, burst)
     }
 
     /// Makes the copies for the clients of this node. `id` names the message in the cluster.
-    pub(crate) fn copy_locally<'a>(
+    pub(crate) fn copy_locally(
         &self,
         now: Instant,
         id: Option<MessageId>,
-        publication: &Publication<'a>,
+        publication: &Publication<'_>,
         sharing: Sharing,
         burst: &mut Burst,
-    ) -> LocalCopies<'a> {
+    ) -> usize {
         let targets = self.subscriptions.targets(publication, sharing);
         self.copy_to(now, id, publication, targets, burst)
     }
@@ -242,18 +351,18 @@ impl FanOut {
         self.copy_to(now, Some(id), publication, targets, burst);
     }
 
-    fn copy_to<'a>(
+    fn copy_to(
         &self,
         now: Instant,
         id: Option<MessageId>,
-        publication: &Publication<'a>,
+        publication: &Publication<'_>,
         targets: Targets,
         burst: &mut Burst,
-    ) -> LocalCopies<'a> {
+    ) -> usize {
         burst.spend(targets.looked_at);
         let mut copies = Copies::new(*publication, now, targets.len()).named(id);
         targets.deliver(&self.subscriptions, &mut self.dispatcher.sink(now, &mut copies, burst));
-        LocalCopies { reached: targets.len(), named: targets.named, copies }
+        targets.len()
     }
 
     /// Delivers a peer's message to this node's clients. The peer dispatches to shared subscriptions itself.

@@ -15,7 +15,7 @@ pub(super) use census::{Excerpt, TopicCount, topic_hash};
 pub(super) use delayed::{DelayedMessages, DueKey};
 pub(super) use fan_out::{FanOut, Reached};
 use flockmq_auth::Rights;
-use flockmq_mqtt::codec::{ProtocolVersion, ReasonCode};
+use flockmq_mqtt::codec::{ProtocolVersion, ReasonCode, Run, Sequel};
 use flockmq_mqtt::message::{Publication, Qos, Step};
 use flockmq_mqtt::session::Incoming;
 use flockmq_runtime::incidents::Kind;
@@ -27,11 +27,19 @@ use super::capture::Publisher;
 use super::clients::{Burst, Client, Clients, Generation};
 use super::context::Context;
 use super::retained::Retained;
-use super::subscriptions::{Sharing, Subscriptions};
+use super::subscriptions::{Sharing, Subscriptions, Targets};
 use super::topics::{Destination, TopicRules};
 
 /// Payload size above which an incident is logged: clients built for other brokers may fail on such messages.
 const LARGE_BYTES: usize = 2 << 20;
+
+/// The connection that a PUBLISH came from.
+#[derive(Clone, Copy)]
+pub(super) struct Sender<'a> {
+    pub(super) client: &'a Arc<Client>,
+    pub(super) generation: Generation,
+    pub(super) rights: Option<&'a Rights>,
+}
 
 /// Checks a client's PUBLISH, passes it on and acknowledges it.
 pub(super) struct PublishHandler {
@@ -69,17 +77,18 @@ impl PublishHandler {
         }
     }
 
+    /// Handles a PUBLISH. If it is accepted, so are its sequels in the run, for which every check would end the same way.
     pub(super) fn on_publish(
         &self,
         now: Instant,
-        client: &Arc<Client>,
-        generation: Generation,
-        rights: Option<&Rights>,
+        sender: Sender<'_>,
         incoming: &Incoming<'_>,
+        run: &mut Run<'_>,
         burst: &mut Burst,
     ) {
+        let Sender { client, generation, rights } = sender;
         let mut publication = incoming.publication(client.id().as_str());
-        burst.on_received(publication.payload.len());
+        burst.on_received(1, publication.payload.len());
         if incoming.is_too_large {
             return self.refuse_too_large(now, client, generation, incoming);
         }
@@ -108,6 +117,7 @@ impl PublishHandler {
                 return;
             }
         }
+        let mut sequels = Vec::new();
         let reason = match destination {
             Ok(_) if lacks_disk => ReasonCode::QuotaExceeded,
             Ok(it) if self.fan_out.capture.refuses(now, &it, &publication, Publisher::Connected(client)) => {
@@ -123,8 +133,15 @@ impl PublishHandler {
             }
             Ok(destination) => {
                 burst.links().promise_room(); // See `Backpressure::must_wait`.
-                let reason =
-                    self.publish(now, &destination, &publication, Publisher::Connected(client), burst);
+                let reason = if is_delayed || self.fan_out.goes_alone(&publication) {
+                    self.publish(now, &destination, &publication, Publisher::Connected(client), burst)
+                } else {
+                    let targets = self.subscriptions.targets(&publication, Sharing::Named);
+                    if run.has_sequel() {
+                        sequels = self.take_sequels(sender, incoming, &targets, run, burst);
+                    }
+                    self.fan_out.publish_run(now, &publication, &sequels, &targets, burst).reason()
+                };
                 self.clients.note_publish(client, burst);
                 reason
             }
@@ -164,11 +181,39 @@ impl PublishHandler {
             client.with_connected(generation, |state| {
                 let (session, out) = state.session_and_outbox();
                 session.on_published(id, incoming.qos, reason, out);
+                for id in sequels.iter().filter_map(|sequel| sequel.packet_id) {
+                    session.on_published(id, incoming.qos, reason, out);
+                }
                 if !reason.is_error() {
                     client.hold(state, ticket, durability_wait);
                 }
             });
         }
+    }
+
+    /// Takes and counts as many sequels as the session accepts and the burst has time for.
+    fn take_sequels<'a>(
+        &self,
+        sender: Sender<'_>,
+        first: &Incoming<'_>,
+        targets: &Targets,
+        run: &mut Run<'a>,
+        burst: &mut Burst,
+    ) -> Vec<Sequel<'a>> {
+        // A client with a copy for each of its subscriptions must get all copies of one message before the next message.
+        if 1 < targets.plain.len() && self.subscriptions.copies_for_each() {
+            return Vec::new();
+        }
+        let max = burst.messages_left(targets.looked_at + targets.named.len());
+        let sequels = sender.client.with_connected(sender.generation, |state| {
+            let sequels = state.session.take_sequels(first, run, max);
+            let payload_bytes = sequels.iter().map(|sequel| sequel.payload.len()).sum();
+            state.queue_metrics.on_received(sequels.len(), payload_bytes);
+            burst.on_received(sequels.len(), payload_bytes);
+            sequels
+        });
+        burst.on_run(run.taken());
+        sequels.unwrap_or_default()
     }
 
     /// Drops a message whose payload exceeds `mqtt.max_payload_size`. The client stays connected.
@@ -204,10 +249,7 @@ impl PublishHandler {
         burst: &mut Burst,
     ) -> ReasonCode {
         match destination {
-            Destination::Now => match self.fan_out.publish_now(now, publication, publisher, burst) {
-                Reached { here: 0, peers: 0 } => ReasonCode::NoMatchingSubscribers,
-                Reached { .. } => ReasonCode::Success,
-            },
+            Destination::Now => self.fan_out.publish_now(now, publication, publisher, burst).reason(),
             Destination::Later(delay) => self.delayed.delay(now, delay, publication, publisher.author()),
         }
     }

@@ -243,6 +243,11 @@ impl Subscriptions {
         found
     }
 
+    /// Whether a client gets one copy for each of its matching subscriptions.
+    pub(super) fn copies_for_each(&self) -> bool {
+        self.overlapping == Overlapping::Each
+    }
+
     /// Returns the shared subscription strategy.
     pub(super) fn strategy(&self) -> SharedStrategy {
         self.chooser.strategy

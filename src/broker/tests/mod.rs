@@ -24,6 +24,7 @@ mod replaying;
 mod replicated;
 mod room;
 mod rules;
+mod runs;
 mod sharing;
 mod sharing_ends;
 mod short;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use flockmq_mqtt::codec::{
     Disconnect, Packet, PacketId, ProtocolVersion, PubAck, PubComp, PubRec, PubRel, Publish, Qos, ReasonCode,
-    Subscribe, SubscribeFilter, SubscribeOptions, Unsubscribe, UserProperties, decode, peek,
+    Run, Subscribe, SubscribeFilter, SubscribeOptions, Unsubscribe, UserProperties, decode, peek,
 };
 use parking_lot::Mutex;
 
@@ -99,6 +99,29 @@ impl Peer {
         if result == Err(Gone) {
             self.lose_connection();
         }
+    }
+
+    /// Sends packets that arrive in one read, with a burst for each run. Returns the number of runs.
+    pub(super) fn send_together(&self, packets: &[Packet<'_>]) -> usize {
+        let mut bytes = Vec::new();
+        packets.iter().for_each(|it| it.encode(self.version, &mut bytes).expect("the test's packet encodes"));
+        let Attached { client, generation } = &self.attached;
+        let (mut unread, mut runs) = (&bytes[..], 0);
+        while let Some(header) = peek(unread, u32::MAX).expect("the test's packet is sound") {
+            let (frame, rest) = unread.split_at(header.total_len);
+            let packet = decode(self.version, frame).expect("the test's packet decodes");
+            let (mut run, mut burst) = (Run::new(self.version, u32::MAX, frame, rest), Burst::default());
+            let result =
+                self.broker.on_run(self.clock.now(), client, *generation, packet, &mut run, &mut burst);
+            self.broker.flush(&mut burst);
+            client.flush();
+            (unread, runs) = (&rest[run.taken().1..], runs + 1);
+            if result == Err(Gone) {
+                self.lose_connection();
+                break;
+            }
+        }
+        runs
     }
 
     /// Runs the connection's turns, as its task does after an input. Returns the number of turns after the

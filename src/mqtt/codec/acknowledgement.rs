@@ -85,6 +85,24 @@ impl Layout for Acknowledgement<'_> {
     }
 }
 
+/// Appends an acknowledgement without properties, in its shortest form.
+#[inline]
+pub(crate) fn encode_acknowledgement(
+    kind: PacketType,
+    id: PacketId,
+    reason: ReasonCode,
+    version: ProtocolVersion,
+    out: &mut Vec<u8>,
+) {
+    debug_assert!(reason.is_allowed_in(kind), "{reason:?} is not allowed in {kind:?}");
+    let [high, low] = id.get().to_be_bytes();
+    if reason == ReasonCode::Success || !version.has_properties() {
+        out.extend_from_slice(&[kind.first_byte(), 2, high, low]);
+    } else {
+        out.extend_from_slice(&[kind.first_byte(), 3, high, low, reason as u8]);
+    }
+}
+
 /// The properties of packets that have only a Reason String and User Properties.
 pub(super) struct ReasonProperties<'a> {
     pub(super) reason_string: Option<&'a str>,

@@ -35,6 +35,7 @@ mod pubrel;
 mod qos;
 mod reader;
 mod reason_code;
+mod run;
 mod suback;
 mod subscribe;
 mod unsuback;
@@ -47,6 +48,7 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use acknowledgement::encode_acknowledgement;
 pub use auth::Auth;
 pub use connack::{ConnAck, ConnAckProperties};
 pub use connect::{Connect, ConnectProperties, connect_version};
@@ -64,6 +66,7 @@ pub use pubrel::PubRel;
 pub use qos::Qos;
 use reader::Reader;
 pub use reason_code::ReasonCode;
+pub use run::{Run, Sequel};
 pub use suback::SubAck;
 pub use subscribe::{RetainHandling, Subscribe, SubscribeFilter, SubscribeOptions};
 pub use unsuback::UnsubAck;

@@ -97,8 +97,14 @@ impl Layout for Outgoing<'_> {
         if let Some(id) = self.packet_id {
             sink.u16(id.get());
         }
-        if version.has_properties() {
-            sink.properties(&Properties(self));
+        let is_bare = self.forwarded.is_empty()
+            && self.subscription_ids.is_empty()
+            && self.message_expiry.is_none()
+            && self.topic_alias.is_none();
+        match (version.has_properties(), is_bare) {
+            (true, true) => sink.varint(0),
+            (true, false) => sink.properties(&Properties(self)),
+            (false, _) => {}
         }
         sink.raw(self.payload);
     }

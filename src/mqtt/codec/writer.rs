@@ -84,6 +84,7 @@ struct Measure {
 }
 
 impl Measure {
+    #[inline]
     fn of(layout: &impl Layout, version: ProtocolVersion) -> Self {
         let mut measure = Self::default();
         layout.lay_out(version, &mut measure);

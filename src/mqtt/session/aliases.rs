@@ -33,6 +33,7 @@ impl Aliases {
     }
 
     /// Returns the topic's alias, or a free one if any is left. A new alias is recorded only once it is sent.
+    #[inline]
     pub(super) fn get(&self, topic: &str) -> Option<Alias> {
         let made = self.0.as_ref().filter(|_| TOPIC_BYTES_MIN <= topic.len())?;
         if let Some(&number) = made.numbers.get(topic) {
@@ -43,6 +44,7 @@ impl Aliases {
     }
 
     /// Records that a message was sent with this alias.
+    #[inline]
     pub(super) fn on_sent(&mut self, topic: &str, alias: Option<Alias>) {
         if let Some((made, Alias { number, is_known: false })) = self.0.as_mut().zip(alias) {
             made.numbers.insert(topic.into(), number);

@@ -8,6 +8,9 @@ use super::outbox::{Outbox, SHARED_BYTES_MIN};
 use crate::codec::{Outgoing, PacketId, ProtocolVersion, Qos};
 use crate::message::{Expired, Message, MessageId, Publication};
 
+/// The number of recipients from which a cached encoding pays for its allocations.
+const CACHED_FROM: usize = 6;
+
 /// The copies of one publication made during one fan-out at time `now`.
 pub struct Copies<'a> {
     publication: Publication<'a>,
@@ -16,7 +19,7 @@ pub struct Copies<'a> {
     expected: usize,
     message: Option<Arc<Message>>,
     /// Encoded PUBLISH packets, by [`frame_index`].
-    frames: [Option<Frame>; 4],
+    frames: Option<Box<[Option<Frame>; 4]>>,
 }
 
 /// An encoded PUBLISH whose first byte and Packet Identifier are set for each client.
@@ -39,10 +42,11 @@ pub(super) struct Address<'a> {
 }
 
 impl<'a> Copies<'a> {
-    /// `expected` is the number of recipients; for a single one no encoding is cached.
+    /// `expected` is the number of recipients; for a few no encoding is cached.
+    #[inline]
     #[must_use]
     pub fn new(publication: Publication<'a>, now: Instant, expected: usize) -> Self {
-        Self { publication, id: None, now, expected, message: None, frames: [None, None, None, None] }
+        Self { publication, id: None, now, expected, message: None, frames: None }
     }
 
     /// Prepares one copy of an already owned message.
@@ -53,6 +57,7 @@ impl<'a> Copies<'a> {
     }
 
     /// Sets the message's cluster-wide id.
+    #[inline]
     #[must_use]
     pub fn named(self, id: Option<MessageId>) -> Self {
         Self { id, ..self }
@@ -76,8 +81,19 @@ impl<'a> Copies<'a> {
     }
 
     /// The owned message, shared by everyone who must keep it.
+    #[inline]
     pub fn message(&mut self) -> Arc<Message> {
         Arc::clone(self.message.get_or_insert_with(|| self.publication.to_message()))
+    }
+
+    /// Makes the owned messages of a run, which share one copy of their Topic Name and publisher.
+    #[doc(hidden)]
+    pub fn own_all(run: &mut [Self]) {
+        let [first, sequels @ ..] = run else { return };
+        let first = first.message.get_or_insert_with(|| first.publication.to_message());
+        for sequel in sequels {
+            sequel.message.get_or_insert_with(|| sequel.publication.to_sibling_of(first));
+        }
     }
 
     /// The size of the PUBLISH packet for this client.
@@ -86,6 +102,7 @@ impl<'a> Copies<'a> {
     }
 
     /// Appends the PUBLISH packet for this client.
+    #[inline]
     pub(super) fn encode(&mut self, address: &Address<'_>, out: &mut Outbox) {
         if SHARED_BYTES_MIN <= self.publication.payload.len() {
             let message = self.message();
@@ -95,14 +112,14 @@ impl<'a> Copies<'a> {
         let out = out.bytes_mut();
         let is_plain =
             address.subscription_ids.is_empty() && address.alias.is_none() && address.hidden_len == 0;
-        let shareable = self.expected > 1 && is_plain;
+        let shareable = CACHED_FROM <= self.expected && is_plain;
         if !shareable {
             append(&outgoing(&self.publication, self.now, address, false), address.version, out);
             return;
         }
         let (publication, now) = (&self.publication, self.now);
-        let frame =
-            self.frames[frame_index(address)].get_or_insert_with(|| Frame::new(publication, now, address));
+        let frame = self.frames.get_or_insert_default()[frame_index(address)]
+            .get_or_insert_with(|| Frame::new(publication, now, address));
         let start = out.len();
         out.extend_from_slice(&frame.bytes);
         out[start] = first_byte(address);
@@ -171,10 +188,12 @@ pub(super) fn message_len(message: &Message, now: Instant, address: &Address<'_>
     outgoing(&message.publication(), now, address, false).encoded_len(address.version)
 }
 
+#[inline]
 pub(super) fn is_expired(publication: &Publication<'_>, now: Instant) -> bool {
     matches!(publication.remaining_expiry(now), Some(Err(Expired)))
 }
 
+#[inline]
 fn outgoing<'a>(
     publication: &Publication<'a>,
     now: Instant,

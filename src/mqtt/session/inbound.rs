@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
 
+use super::id_set::IdSet;
 use super::settings::Settings;
-use crate::codec::{PacketId, PayloadFormat, ProtocolVersion, Publish, Qos, ReasonCode};
+use crate::codec::{PacketId, PayloadFormat, ProtocolVersion, Publish, Qos, ReasonCode, Sequel};
 use crate::message::{Publication, Tag};
 use crate::topic::{TopicName, TopicRef};
 
@@ -15,6 +16,7 @@ use crate::topic::{TopicName, TopicRef};
 pub struct Incoming<'a> {
     topic: Topic<'a>,
     payload: &'a [u8],
+    payload_format: Option<PayloadFormat>,
     retain: bool,
     properties: Cow<'a, [u8]>,
     expires_at: Option<Instant>,
@@ -35,6 +37,7 @@ enum Topic<'a> {
 
 impl Incoming<'_> {
     /// Returns the message as a publication by `publisher`.
+    #[inline]
     #[must_use]
     pub fn publication<'b>(&'b self, publisher: &'b str) -> Publication<'b> {
         let topic = match &self.topic {
@@ -63,6 +66,7 @@ pub(super) fn check_response_topic(topic: Option<&str>) -> Result<(), ReasonCode
 }
 
 /// Validates a payload that is declared to be UTF-8, if the check is enabled (section 3.3.2.3.2).
+#[inline]
 pub(super) fn check_payload_format(
     format: Option<PayloadFormat>,
     payload: &[u8],
@@ -100,7 +104,7 @@ pub(super) struct Inbound {
 struct Known {
     aliases: BTreeMap<NonZeroU16, TopicName>,
     /// QoS 2 messages that were published on this connection and wait for their PUBREL.
-    unreleased: BTreeSet<PacketId>,
+    unreleased: IdSet,
     /// Unreleased QoS 2 messages of earlier connections. They do not count against Receive Maximum, since
     /// each connection starts a new quota (section 4.9), possibly with another limit.
     unreleased_before: BTreeSet<PacketId>,
@@ -116,7 +120,9 @@ impl Inbound {
 
     /// QoS 2 messages that were published and wait for their PUBREL.
     pub(super) fn unreleased(&self) -> impl Iterator<Item = PacketId> {
-        self.known.iter().flat_map(|known| known.unreleased.iter().chain(&known.unreleased_before)).copied()
+        self.known
+            .iter()
+            .flat_map(|known| known.unreleased.iter().chain(known.unreleased_before.iter().copied()))
     }
 
     /// A new connection: aliases and unfinished QoS 1 publishes do not outlive the old one [MQTT5-3.3.2-7].
@@ -124,7 +130,7 @@ impl Inbound {
         self.unacknowledged = 0;
         if let Some(known) = &mut self.known {
             known.aliases.clear();
-            known.unreleased_before.append(&mut known.unreleased);
+            known.unreleased_before.extend(std::mem::take(&mut known.unreleased).iter());
         }
     }
 
@@ -132,7 +138,7 @@ impl Inbound {
         &mut self,
         now: Instant,
         version: ProtocolVersion,
-        publish: Publish<'a>,
+        publish: &Publish<'a>,
         settings: &Settings,
     ) -> Result<Arrival<'a>, ReasonCode> {
         let properties = &publish.properties;
@@ -147,37 +153,29 @@ impl Inbound {
             return Err(ReasonCode::RetainNotSupported);
         }
         check_response_topic(properties.response_topic)?;
-        let topic = self.topic(&publish, settings)?;
+        let topic = self.topic(publish, settings)?;
         let format = check_payload_format(properties.payload_format, publish.payload, settings);
         if publish.qos == Qos::AtMostOnce {
             format?; // Nothing else would tell the client.
         }
         if let Some(id) = publish.packet_id {
-            let (mut is_known, mut pending) = (false, usize::from(self.unacknowledged));
-            if let Some(known) = &self.known {
-                is_known = known.unreleased.contains(&id) || known.unreleased_before.contains(&id);
-                pending += known.unreleased.len();
-            }
-            if publish.qos == Qos::ExactlyOnce && is_known {
+            if publish.qos == Qos::ExactlyOnce && self.is_unreleased(id) {
                 return Ok(Arrival::Again(id));
             }
-            let window_full = pending >= usize::from(settings.receive_maximum);
-            if window_full && version == ProtocolVersion::V5 {
+            if self.is_full(version, settings) {
                 // [MQTT5-3.3.4-7]
                 return Err(ReasonCode::ReceiveMaximumExceeded);
             }
             if let Err(reason) = format {
                 return Ok(Arrival::Refused(id, publish.qos, reason));
             }
-            match publish.qos {
-                Qos::ExactlyOnce => _ = self.known.get_or_insert_default().unreleased.insert(id),
-                _ => self.unacknowledged = self.unacknowledged.saturating_add(1),
-            }
+            self.begin(id, publish.qos);
         }
         let expiry = properties.message_expiry.map(|seconds| Duration::from_secs(u64::from(seconds)));
         Ok(Arrival::New(Incoming {
             topic,
             payload: publish.payload,
+            payload_format: properties.payload_format,
             // Only a 3.x client gets here with RETAIN set while it is unavailable, since 3.x cannot announce
             // that.
             retain: publish.retain && settings.retain_available,
@@ -187,6 +185,51 @@ impl Inbound {
             packet_id: publish.packet_id,
             is_too_large: !settings.takes_payload(publish.payload),
         }))
+    }
+
+    /// Takes a PUBLISH that differs from `first` only in identifier and payload. Returns false and changes nothing if it
+    /// needs another answer, which [`Inbound::on_publish`] then finds.
+    #[inline]
+    pub(super) fn on_sequel(
+        &mut self,
+        version: ProtocolVersion,
+        first: &Incoming<'_>,
+        Sequel { packet_id, payload }: Sequel<'_>,
+        settings: &Settings,
+    ) -> bool {
+        if !settings.takes_payload(payload)
+            || check_payload_format(first.payload_format, payload, settings).is_err()
+        {
+            return false;
+        }
+        let Some(id) = packet_id else { return true };
+        if self.is_unreleased(id) || self.is_full(version, settings) {
+            return false;
+        }
+        self.begin(id, first.qos);
+        true
+    }
+
+    #[inline]
+    fn is_unreleased(&self, id: PacketId) -> bool {
+        self.known.as_ref().is_some_and(|it| it.unreleased.contains(id) || it.unreleased_before.contains(&id))
+    }
+
+    /// Whether the Receive Maximum is reached. Only MQTT 5 clients know of it.
+    #[inline]
+    fn is_full(&self, version: ProtocolVersion, settings: &Settings) -> bool {
+        let unreleased = self.known.as_ref().map_or(0, |known| known.unreleased.len());
+        let pending = usize::from(self.unacknowledged) + unreleased;
+        version == ProtocolVersion::V5 && usize::from(settings.receive_maximum) <= pending
+    }
+
+    /// Begins the flow of a QoS 1 or 2 message.
+    #[inline]
+    fn begin(&mut self, id: PacketId, qos: Qos) {
+        match qos {
+            Qos::ExactlyOnce => self.known.get_or_insert_default().unreleased.insert(id),
+            _ => self.unacknowledged = self.unacknowledged.saturating_add(1),
+        }
     }
 
     /// Returns the valid Topic Name of a PUBLISH, if any, resolving its alias. Changes nothing.
@@ -199,6 +242,7 @@ impl Inbound {
     }
 
     /// The PUBLISH was acknowledged with a PUBACK, or with a PUBREC that ends the flow when `refused`.
+    #[inline]
     pub(super) fn on_published(&mut self, id: PacketId, qos: Qos, refused: bool) {
         match qos {
             Qos::ExactlyOnce if refused => _ = self.on_release(id),
@@ -210,7 +254,7 @@ impl Inbound {
     /// A PUBREL: whether the identifier was in use.
     pub(super) fn on_release(&mut self, id: PacketId) -> bool {
         let Some(known) = &mut self.known else { return false };
-        known.unreleased.remove(&id) || known.unreleased_before.remove(&id)
+        known.unreleased.remove(id) || known.unreleased_before.remove(&id)
     }
 
     fn topic<'a>(&mut self, publish: &Publish<'a>, settings: &Settings) -> Result<Topic<'a>, ReasonCode> {
@@ -225,7 +269,9 @@ impl Inbound {
             return known.cloned().map(Topic::Owned).ok_or(ReasonCode::ProtocolError);
         }
         let topic = TopicRef::parse(publish.topic).map_err(|_| ReasonCode::TopicNameInvalid)?;
-        if !settings.takes_topic(publish.topic, topic.levels()) {
+        // A topic has at most one level more than bytes, so those of a short one need no counting.
+        let levels = if publish.topic.len() < settings.topic_levels_max { 1 } else { topic.levels() };
+        if !settings.takes_topic(publish.topic, levels) {
             return Err(ReasonCode::TopicNameInvalid);
         }
         let mounted = settings.mount_name(topic)?;

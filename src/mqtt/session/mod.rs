@@ -11,6 +11,7 @@ mod client_id;
 mod connect;
 mod copies;
 mod history;
+mod id_set;
 mod idle;
 mod inbound;
 mod mountpoint;
@@ -43,11 +44,12 @@ pub use inbound::Incoming;
 use inbound::{Arrival, Inbound};
 pub use mountpoint::{Mountpoint, MountpointError};
 pub use outbound::{Delivery, Observation, QueueLog, queued_bytes};
-use outbound::{LazyOutbound, Window, release};
+use outbound::{LazyOutbound, Window};
 pub use outbox::{Contents, Outbox, Packets, QueueRoom, Slices, Tally, Traffic};
 pub use outlook::{Ahead, Backlog, Outlook, Wait};
 pub use overview::Overview;
 pub use request::Request;
+use request::{is_said_by_clients, on_unsubscribe};
 pub use screening::BrokenRestriction;
 pub use settings::Settings;
 pub use shared::Returned;
@@ -58,8 +60,8 @@ use subscriptions::Subscriptions;
 pub use will::Will;
 
 use crate::codec::{
-    Disconnect, Packet, PacketId, PacketType, ProtocolVersion, PubAck, PubComp, PubRec, Publish, Qos,
-    ReasonCode, SubAck, Subscribe, SubscribeOptions, UnsubAck, Unsubscribe, UserProperties,
+    Disconnect, Packet, PacketId, PacketType, ProtocolVersion, Publish, Qos, ReasonCode, Run, Sequel, SubAck,
+    Subscribe, SubscribeOptions, UnsubAck, UserProperties,
 };
 use crate::message::Message;
 pub use crate::message::Room;
@@ -270,7 +272,7 @@ impl Session {
         }
         match packet {
             Packet::Publish(publish) => {
-                match self.inbound.on_publish(now, connected.version, publish, &self.settings)? {
+                match self.inbound.on_publish(now, connected.version, &publish, &self.settings)? {
                     Arrival::New(incoming) => {
                         if let Some(id) = incoming.packet_id.filter(|_| incoming.qos == Qos::ExactlyOnce) {
                             self.note(|| Change::Taken(id));
@@ -279,16 +281,19 @@ impl Session {
                     }
                     Arrival::Again(id) => {
                         self.bind();
-                        self.push(out, &Packet::PubRec(received(id, ReasonCode::Success)));
+                        self.acknowledge(PacketType::PubRec, id, ReasonCode::Success, out);
                     }
-                    Arrival::Refused(id, qos, reason) => self.push(out, &acknowledgement(id, qos, reason)),
+                    Arrival::Refused(id, qos, reason) => self.acknowledge(answer_to(qos), id, reason, out),
                 }
             }
             Packet::PubAck(ack) => {
                 self.outbound.on_puback(ack.packet_id, ack.reason, out);
                 self.pump(now, out);
             }
-            Packet::PubRec(ack) => self.on_pubrec(now, ack.packet_id, ack.reason, out),
+            Packet::PubRec(ack) => {
+                self.on_pubrec(ack.packet_id, ack.reason, out);
+                self.pump(now, out);
+            }
             Packet::PubRel(ack) => self.on_pubrel(ack.packet_id, out),
             Packet::PubComp(ack) => {
                 self.outbound.on_pubcomp(ack.packet_id);
@@ -312,15 +317,41 @@ impl Session {
         Ok(Request::None)
     }
 
+    /// Takes the acknowledgements that come next in a run, and refills the window once.
+    #[doc(hidden)]
+    pub fn take_acknowledgements(&mut self, now: Instant, run: &mut Run<'_>, out: &mut Outbox) {
+        while let Some((kind, id)) = open(&self.connected).and_then(|_| run.take_acknowledgement()) {
+            match kind {
+                PacketType::PubAck => _ = self.outbound.on_puback(id, ReasonCode::Success, out),
+                PacketType::PubRec => self.on_pubrec(id, ReasonCode::Success, out),
+                PacketType::PubRel => self.on_pubrel(id, out),
+                _ => _ = self.outbound.on_pubcomp(id),
+            }
+        }
+        self.pump(now, out);
+    }
+
+    /// Takes up to `max` new and valid sequels of a [`Request::Publish`]. Each is to be published and answered like it.
+    #[doc(hidden)]
+    pub fn take_sequels<'a>(&mut self, of: &Incoming<'_>, run: &mut Run<'a>, max: usize) -> Vec<Sequel<'a>> {
+        let Some(&Connected { version, .. }) = open(&self.connected) else { return Vec::new() };
+        let sequels = run.take_sequels(max, |it| self.inbound.on_sequel(version, of, it, &self.settings));
+        if of.qos == Qos::ExactlyOnce {
+            sequels.iter().filter_map(|it| it.packet_id).for_each(|id| self.note(|| Change::Taken(id)));
+        }
+        sequels
+    }
+
     /// The outcome of a [`Request::Publish`]. An error is told to MQTT 5 clients only; to older ones it is an
     /// acknowledgement all the same, since theirs have no code.
+    #[inline]
     pub fn on_published(&mut self, packet_id: PacketId, qos: Qos, reason: ReasonCode, out: &mut Outbox) {
         if reason.is_error() {
             self.on_unpublished(packet_id, qos);
         } else {
             self.inbound.on_published(packet_id, qos, false);
         }
-        self.push(out, &acknowledgement(packet_id, qos, reason));
+        self.acknowledge(answer_to(qos), packet_id, reason, out);
     }
 
     /// Forgets a [`Request::Publish`] that is not published, so that its retransmission counts as new.
@@ -467,6 +498,7 @@ impl Session {
     }
 
     /// Takes one copy of a message for this client.
+    #[inline]
     pub fn deliver(
         &mut self,
         now: Instant,
@@ -595,13 +627,12 @@ impl Session {
         self.will = None;
     }
 
-    fn on_pubrec(&mut self, now: Instant, id: PacketId, reason: ReasonCode, out: &mut Outbox) {
+    fn on_pubrec(&mut self, id: PacketId, reason: ReasonCode, out: &mut Outbox) {
         let known = self.outbound.on_pubrec(id, reason, out);
         if !reason.is_error() {
             let reason = if known { ReasonCode::Success } else { ReasonCode::PacketIdentifierNotFound };
-            self.push(out, &Packet::PubRel(release(id, reason)));
+            self.acknowledge(PacketType::PubRel, id, reason, out);
         }
-        self.pump(now, out);
     }
 
     fn on_pubrel(&mut self, packet_id: PacketId, out: &mut Outbox) {
@@ -611,8 +642,7 @@ impl Session {
         }
         self.bind(); // The client may use the identifier for another message then.
         let reason = if known { ReasonCode::Success } else { ReasonCode::PacketIdentifierNotFound };
-        let user = UserProperties::default();
-        self.push(out, &Packet::PubComp(PubComp { packet_id, reason, reason_string: None, user }));
+        self.acknowledge(PacketType::PubComp, packet_id, reason, out);
     }
 
     /// Reads a SUBSCRIBE as [`Session::on_packet`] does. Changes nothing.
@@ -744,6 +774,13 @@ impl Session {
         }
     }
 
+    #[inline]
+    fn acknowledge(&self, kind: PacketType, id: PacketId, reason: ReasonCode, out: &mut Outbox) {
+        if let Some(connected) = &self.connected {
+            out.acknowledge(connected.version, kind, id, reason);
+        }
+    }
+
     fn shows_problems(&self) -> bool {
         self.connected.as_ref().is_some_and(|connected| connected.problem_information)
     }
@@ -754,44 +791,7 @@ fn open(connected: &Option<Connected>) -> Option<&Connected> {
     connected.as_ref().filter(|connected| !connected.said_goodbye)
 }
 
-fn on_unsubscribe<'a>(unsubscribe: &Unsubscribe<'_>, settings: &Settings) -> Request<'a> {
-    let filters = unsubscribe.filters.iter();
-    let filters =
-        filters.map(|text| SubscriptionFilter::parse(text).map_err(|_| ReasonCode::TopicFilterInvalid));
-    let filters = filters.map(|filter| settings.mount_filter(filter?));
-    Request::Unsubscribe { packet_id: unsubscribe.packet_id, filters: filters.collect() }
-}
-
-/// Whether a client may put the code into its DISCONNECT (table 3-10); the codec knows no direction.
-fn is_said_by_clients(reason: ReasonCode) -> bool {
-    matches!(
-        reason,
-        ReasonCode::NormalDisconnection
-            | ReasonCode::DisconnectWithWill
-            | ReasonCode::UnspecifiedError
-            | ReasonCode::MalformedPacket
-            | ReasonCode::ProtocolError
-            | ReasonCode::ImplementationSpecificError
-            | ReasonCode::TopicNameInvalid
-            | ReasonCode::ReceiveMaximumExceeded
-            | ReasonCode::TopicAliasInvalid
-            | ReasonCode::PacketTooLarge
-            | ReasonCode::MessageRateTooHigh
-            | ReasonCode::QuotaExceeded
-            | ReasonCode::AdministrativeAction
-            | ReasonCode::PayloadFormatInvalid
-    )
-}
-
-/// Builds the PUBACK or PUBREC for a QoS 1 or 2 PUBLISH.
-fn acknowledgement<'a>(packet_id: PacketId, qos: Qos, reason: ReasonCode) -> Packet<'a> {
-    let user = UserProperties::default();
-    match qos {
-        Qos::ExactlyOnce => Packet::PubRec(received(packet_id, reason)),
-        _ => Packet::PubAck(PubAck { packet_id, reason, reason_string: None, user }),
-    }
-}
-
-fn received<'a>(packet_id: PacketId, reason: ReasonCode) -> PubRec<'a> {
-    PubRec { packet_id, reason, reason_string: None, user: UserProperties::default() }
+/// The packet that answers a QoS 1 or 2 PUBLISH.
+fn answer_to(qos: Qos) -> PacketType {
+    if qos == Qos::ExactlyOnce { PacketType::PubRec } else { PacketType::PubAck }
 }

@@ -32,7 +32,7 @@ use super::history::{History, Name};
 use super::outbox::{Outbox, QueueRoom};
 use super::settings::Settings;
 use super::shared::Returned;
-use crate::codec::{Packet, PacketId, PubRel, Qos, ReasonCode, UserProperties};
+use crate::codec::{PacketId, PacketType, Qos, ReasonCode};
 use crate::message::{Message, MessageId, Receipt, Step, Steps};
 use crate::seeded_bugs::{self, Bug};
 use crate::topic::SubscriptionFilter;
@@ -534,7 +534,7 @@ impl Outbound {
                 }
                 Stage::Released => {
                     self.journal.bind();
-                    out.push(window.version, &Packet::PubRel(release(entry.id, ReasonCode::Success)));
+                    out.acknowledge(window.version, PacketType::PubRel, entry.id, ReasonCode::Success);
                     true
                 }
             };
@@ -571,7 +571,8 @@ impl Outbound {
             out.traffic.done += u32::from(is_known);
             return is_known;
         }
-        let Some(entry) = self.inflight.iter_mut().find(|entry| entry.id == id) else { return false };
+        let Some(index) = self.position(id, self.released) else { return false };
+        let entry = &mut self.inflight[index];
         match &entry.stage {
             Stage::Published(pending) if pending.qos == Qos::ExactlyOnce => {
                 self.history.note(pending.name);
@@ -596,13 +597,24 @@ impl Outbound {
         self.finish(id, Step::Acknowledged, |stage| matches!(stage, Stage::Released))
     }
 
+    /// Finds an entry in flight. Acknowledgements come in the order of the messages, so the caller knows its usual index.
+    #[inline]
+    fn position(&self, id: PacketId, usual: usize) -> Option<usize> {
+        let is_it = |entry: &Inflight| entry.id == id;
+        if self.inflight.get(usual).is_some_and(is_it) {
+            Some(usual)
+        } else {
+            self.inflight.iter().position(is_it)
+        }
+    }
+
     fn finish(&mut self, id: PacketId, step: Step, expected: impl Fn(&Stage) -> bool) -> bool {
-        // Acknowledgements come in the order of the messages, so the first entry is the usual one.
-        let Some(index) = self.inflight.iter().position(|entry| entry.id == id) else { return false };
+        let Some(index) = self.position(id, 0) else { return false };
         if !expected(&self.inflight[index].stage) {
             return false;
         }
-        if let Some(entry) = self.inflight.remove(index) {
+        if let Some(entry) = if index == 0 { self.inflight.pop_front() } else { self.inflight.remove(index) }
+        {
             self.journal.note(|| entry.gone());
             self.weight = self.weight.saturating_sub(entry.weight());
             self.sent -= usize::from(entry.sent);
@@ -775,9 +787,4 @@ impl Inflight {
             Stage::Released => None,
         }
     }
-}
-
-/// Builds a PUBREL without properties.
-pub(super) fn release<'a>(packet_id: PacketId, reason: ReasonCode) -> PubRel<'a> {
-    PubRel { packet_id, reason, reason_string: None, user: UserProperties::default() }
 }

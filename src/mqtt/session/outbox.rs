@@ -8,7 +8,7 @@ use std::sync::Arc;
 pub(super) use packets::SHARED_BYTES_MIN;
 pub use packets::{Packets, Slices};
 
-use crate::codec::{Packet, ProtocolVersion, Qos};
+use crate::codec::{Packet, PacketId, PacketType, ProtocolVersion, Qos, ReasonCode, encode_acknowledgement};
 use crate::message::{DurabilityWait, Message};
 
 /// Counts of the copies sent and dropped since the tally was last taken.
@@ -126,6 +126,7 @@ pub struct Outbox {
 
 impl Outbox {
     /// Bytes that wait, and those that are being written.
+    #[inline]
     #[must_use]
     pub fn len(&self) -> usize {
         self.packets.len() + self.writing as usize
@@ -138,6 +139,7 @@ impl Outbox {
     }
 
     /// Whether another message may be appended under a limit of `bytes_max`.
+    #[inline]
     pub(super) fn has_room(&self, bytes_max: usize) -> bool {
         !self.is_closed && self.len() < bytes_max
     }
@@ -281,7 +283,21 @@ impl Outbox {
         self.contents.packets += 1;
     }
 
+    /// Appends a PUBACK, PUBREC, PUBREL or PUBCOMP.
+    #[inline]
+    pub(super) fn acknowledge(
+        &mut self,
+        version: ProtocolVersion,
+        kind: PacketType,
+        id: PacketId,
+        reason: ReasonCode,
+    ) {
+        encode_acknowledgement(kind, id, reason, version, self.bytes_mut());
+        self.contents.packets += 1;
+    }
+
     /// A PUBLISH packet with so many bytes of payload was appended by its encoder.
+    #[inline]
     pub(super) fn on_publish(&mut self, qos: Qos, payload_len: usize) {
         self.exactly_once = self.exactly_once.saturating_add(u16::from(qos == Qos::ExactlyOnce));
         self.contents.packets += 1;
@@ -290,6 +306,7 @@ impl Outbox {
     }
 
     /// Returns the buffer that encoders append to.
+    #[inline]
     pub(super) fn bytes_mut(&mut self) -> &mut Vec<u8> {
         self.packets.end_mut(self.taken as usize)
     }

@@ -2,8 +2,8 @@
 
 #[cfg(doc)]
 use super::Session;
-use super::{Incoming, Subscription};
-use crate::codec::{PacketId, ReasonCode};
+use super::{Incoming, Settings, Subscription};
+use crate::codec::{PacketId, ReasonCode, Unsubscribe};
 use crate::topic::SubscriptionFilter;
 
 /// The action that a packet requires of the driver.
@@ -38,4 +38,33 @@ pub enum Request<'a> {
     },
     /// The client sent DISCONNECT: close the connection, then call [`Session::on_closed`].
     Disconnect,
+}
+
+pub(super) fn on_unsubscribe<'a>(unsubscribe: &Unsubscribe<'_>, settings: &Settings) -> Request<'a> {
+    let filters = unsubscribe.filters.iter();
+    let filters =
+        filters.map(|text| SubscriptionFilter::parse(text).map_err(|_| ReasonCode::TopicFilterInvalid));
+    let filters = filters.map(|filter| settings.mount_filter(filter?));
+    Request::Unsubscribe { packet_id: unsubscribe.packet_id, filters: filters.collect() }
+}
+
+/// Whether a client may put the code into its DISCONNECT (table 3-10); the codec knows no direction.
+pub(super) fn is_said_by_clients(reason: ReasonCode) -> bool {
+    matches!(
+        reason,
+        ReasonCode::NormalDisconnection
+            | ReasonCode::DisconnectWithWill
+            | ReasonCode::UnspecifiedError
+            | ReasonCode::MalformedPacket
+            | ReasonCode::ProtocolError
+            | ReasonCode::ImplementationSpecificError
+            | ReasonCode::TopicNameInvalid
+            | ReasonCode::ReceiveMaximumExceeded
+            | ReasonCode::TopicAliasInvalid
+            | ReasonCode::PacketTooLarge
+            | ReasonCode::MessageRateTooHigh
+            | ReasonCode::QuotaExceeded
+            | ReasonCode::AdministrativeAction
+            | ReasonCode::PayloadFormatInvalid
+    )
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::codec::{
-    Connect, ConnectProperties, PubRel, Publish, PublishProperties, RetainHandling, SubscribeFilter, peek,
+    Connect, ConnectProperties, PubAck, PubComp, PubRec, PubRel, Publish, PublishProperties, RetainHandling,
+    SubscribeFilter, peek,
 };
 use crate::message::{Publication, Tag};
 use crate::topic::TopicRef;
@@ -164,7 +165,7 @@ fn puback<'a>(number: u16) -> Packet<'a> {
 }
 
 fn pubrec<'a>(number: u16, reason: ReasonCode) -> Packet<'a> {
-    Packet::PubRec(received(id(number), reason))
+    Packet::PubRec(PubRec::new(id(number), reason))
 }
 
 fn pubrel<'a>(number: u16) -> Packet<'a> {

@@ -42,12 +42,17 @@ impl From<Outbound> for LazyOutbound {
 impl Deref for LazyOutbound {
     type Target = Outbound;
 
+    #[inline]
     fn deref(&self) -> &Outbound {
-        self.0.as_deref().unwrap_or(&UNUSED)
+        match &self.0 {
+            Some(outbound) => outbound,
+            None => &UNUSED,
+        }
     }
 }
 
 impl DerefMut for LazyOutbound {
+    #[inline]
     fn deref_mut(&mut self) -> &mut Outbound {
         self.0.get_or_insert_default()
     }

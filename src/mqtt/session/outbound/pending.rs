@@ -36,6 +36,7 @@ impl Pending {
         queued_bytes(&self.message, self.subscription_ids.as_deref().unwrap_or_default())
     }
 
+    #[inline]
     pub(super) fn new(message: Arc<Message>, qos: Qos, delivery: &Delivery<'_>, name: Name) -> Self {
         let ids = delivery.subscription_ids;
         let subscription_ids = (!ids.is_empty()).then(|| ids.into());
@@ -56,6 +57,7 @@ impl Pending {
     }
 
     /// The message's name in the black box.
+    #[inline]
     pub(super) fn tag(&self, history: &History) -> Tag {
         let tag = self.message.tag();
         if tag.is_none() { history.tag(self.name) } else { tag }
@@ -75,6 +77,7 @@ impl Pending {
     }
 
     /// Releases the receipt at QoS 2: once sent, the message never goes to another member [MQTT5-4.8.2-5].
+    #[inline]
     pub(super) fn on_sent(&mut self) {
         if self.qos == Qos::ExactlyOnce {
             self.receipt = None;

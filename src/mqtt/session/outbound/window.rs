@@ -17,6 +17,7 @@ pub(in crate::session) struct Window {
 impl Window {
     /// Whether the packet fits the client's Maximum Packet Size. Omits a new Topic Alias if that makes it
     /// fit.
+    #[inline]
     pub(super) fn takes(&self, address: &mut Address<'_>, len: impl Fn(&Address<'_>) -> usize) -> bool {
         let max = self.packet_size_max as usize;
         if self.packet_size_max == u32::MAX || len(address) <= max {
@@ -28,6 +29,7 @@ impl Window {
 
     /// The bytes of a topic that the mountpoint hides; `None` if the topic is outside it. A session that came from
     /// another listener may have subscriptions and messages there.
+    #[inline]
     pub(super) fn hidden_len(&self, topic: &str) -> Option<usize> {
         self.mountpoint.as_ref().map_or(Some(0), |mountpoint| mountpoint.hidden_len(topic))
     }

@@ -62,6 +62,7 @@ impl Front {
 
 impl Packets {
     /// Returns the total number of bytes.
+    #[inline]
     #[must_use]
     pub fn len(&self) -> usize {
         self.front.as_ref().map_or(0, |front| front.len) + self.end.len()
@@ -113,6 +114,7 @@ impl Packets {
     }
 
     /// Returns the buffer that encoders append to. A new chunk reserves `expected` bytes.
+    #[inline]
     pub(super) fn end_mut(&mut self, expected: usize) -> &mut Vec<u8> {
         if PIECE_BYTES <= self.end.len() {
             self.end_piece();

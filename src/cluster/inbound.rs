@@ -10,6 +10,7 @@ use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
 
 use super::bans::Bans;
 use super::forwarding::queue::spool::SpooledMessage;
+use super::forwarding::run::PublishRun;
 use super::forwarding::spool_store::SpoolStore;
 use super::membership::past::OutOfDate;
 use super::node_id::NodeId;
@@ -126,6 +127,17 @@ pub trait InboundBurst: Send {
     /// Delivers a publish that a peer forwarded for this node's routes. Must reach local clients only and
     /// never be forwarded again.
     fn on_publish(&mut self, now: Instant, from: NodeId, id: MessageId, publication: &Publication<'_>);
+
+    /// Like [`InboundBurst::on_publish`] for each message of a run. Spooled messages have consecutive positions that
+    /// begin at `spooled_at`, and are not late.
+    fn on_run(&mut self, now: Instant, from: NodeId, spooled_at: Option<LogPosition>, run: &PublishRun<'_>) {
+        for (index, (id, publication)) in run.messages().enumerate() {
+            if let Some(first) = spooled_at {
+                self.on_spooled(from, LogPosition { seq: first.seq + index as u64, ..first }, false);
+            }
+            self.on_publish(now, from, id, &publication);
+        }
+    }
 
     /// Gives the spool position of the next message. The position must be persisted atomically with the
     /// message's effects. A message that `is_late` is for persistent sessions only.

@@ -91,12 +91,20 @@ impl<'a> Intake<'a> {
         true
     }
 
+    /// Counts the further frames and messages of a run whose first frame was accepted.
+    pub(super) fn count_followers(&mut self, followers: u64) {
+        self.number += followers;
+        *self.through = self.number;
+        self.messages += followers;
+    }
+
     pub(super) fn id(&self, seq: u64) -> MessageId {
         MessageId { node: self.from.node.as_u128(), incarnation: self.from.incarnation, seq }
     }
 
     /// Whether to accept a spooled message. Each is accepted once, even across restarts of either node.
-    pub(super) fn takes(&mut self, position: LogPosition, before: LogPosition) -> bool {
+    /// The answer holds for the `followers` of its run too, but they are counted only if it is yes.
+    pub(super) fn takes(&mut self, position: LogPosition, followers: u64, before: LogPosition) -> bool {
         if !self.counts() {
             return false;
         }
@@ -104,11 +112,14 @@ impl<'a> Intake<'a> {
         if self.has_refused {
             return false;
         }
-        if !self.link.queue.incoming.takes(position, before) && !seeded_bugs::has(Bug::NoDeduplication) {
+        if !self.link.queue.incoming.takes_run(position, followers, before)
+            && !seeded_bugs::has(Bug::NoDeduplication)
+        {
             return false; // An earlier copy may not be on disk yet.
         }
         self.has_spooled = true;
         self.messages += 1;
+        self.count_followers(followers);
         true
     }
 

@@ -78,6 +78,7 @@ use self::feature::Feature;
 use self::forwarding::driver::ForwardingDriver;
 pub use self::forwarding::driver::forward::Touched;
 pub use self::forwarding::queue::spool::{Purpose, SpooledMessage};
+pub use self::forwarding::run::PublishRun;
 pub use self::forwarding::spool_store::SpoolStore;
 pub use self::inbound::{Inbound, InboundBurst, Members, Presence, RaftHost, Takers};
 pub use self::keyring::Keyring;

@@ -11,13 +11,13 @@ pub use flockmq_cluster::{
     Bans, Claim, Claimant, Claimed, Cluster, Concern, Confirmation, Context, CopiesStatus, Demand,
     FORGOTTEN_ADVICE, FillStep, Filler, ForgetError, GroupSnapshot, GroupState, Hop, HopRoute, Identity,
     Inbound, InboundBurst, JoinError, Keyring, LAST_PACKETS_WAIT_MAX, Lease, Members, MoveId, NodeLoad,
-    NodeName, NodeStatus, NotInstalled, OutOfDate, OwnedRoute, PeerState, Presence, Purpose, QueryHandler,
-    QueryMethod, REASON_BYTES_MAX, RaftClaim, RaftDirectory, RaftDisk, RaftDriver, RaftError, RaftFile,
-    RaftHost, RaftNode, RaftOperator, RaftStatus, Reach, Rejections, RemoteGroup, RemoteQuery, RetainedStore,
-    RouteCursor, RouteKey, RouteListing, RoutePage, RouteView, RouteViews, SecretError, Sessions,
-    SharedDelivery, SpoolStore, SpooledMessage, Spread, Stamp, StampClock, StandbyHost, StandbyStatus,
-    StartError, Status, TableFull, TakeoverReply, TakeoverRequest, Takers, Touched, Unavailable, Verdict,
-    WillReplica, adopted_epoch,
+    NodeName, NodeStatus, NotInstalled, OutOfDate, OwnedRoute, PeerState, Presence, PublishRun, Purpose,
+    QueryHandler, QueryMethod, REASON_BYTES_MAX, RaftClaim, RaftDirectory, RaftDisk, RaftDriver, RaftError,
+    RaftFile, RaftHost, RaftNode, RaftOperator, RaftStatus, Reach, Rejections, RemoteGroup, RemoteQuery,
+    RetainedStore, RouteCursor, RouteKey, RouteListing, RoutePage, RouteView, RouteViews, SecretError,
+    Sessions, SharedDelivery, SpoolStore, SpooledMessage, Spread, Stamp, StampClock, StandbyHost,
+    StandbyStatus, StartError, Status, TableFull, TakeoverReply, TakeoverRequest, Takers, Touched,
+    Unavailable, Verdict, WillReplica, adopted_epoch,
 };
 #[doc(inline)]
 pub use flockmq_cluster::{

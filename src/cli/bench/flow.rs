@@ -20,6 +20,8 @@ use crate::cli::console::{Failure, Progress, say_json, say_table};
 use crate::cli::publish::parse_qos;
 
 const CLIENTS_MAX: u64 = 20_000;
+/// Time after which a broker ends the persistent sessions of a bench that was killed.
+const SESSION_EXPIRY_S: u32 = 3_600;
 
 /// Options that shape the published traffic.
 #[derive(Clone, Debug, clap::Args)]
@@ -45,6 +47,9 @@ pub(super) struct Traffic {
     /// MQTT addresses for the subscribers, to measure forwarding between nodes; defaults to --nodes
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     subscribers_at: Vec<String>,
+    /// Set by `p2p --persistent`.
+    #[arg(skip)]
+    is_persistent: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -65,11 +70,15 @@ pub(super) struct PubArguments {
 #[command(after_help = "Examples:
   flockmq bench p2p --pairs 50 -q 1 --pid $(pidof flockmq)
   flockmq bench p2p --pairs 1 --rate 100                       # latency at light load
+  flockmq bench p2p --pairs 50 -q 1 --persistent               # through the disk and the standbys
   flockmq bench p2p --nodes 127.0.0.1:1883 --subscribers-at 127.0.0.1:1884     # from node to node")]
 pub(super) struct PairArguments {
     /// Pairs of a publisher and a subscriber, each with a topic of its own
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=CLIENTS_MAX as i64))]
     pairs: u32,
+    /// Give all clients persistent sessions, which are ended after the run
+    #[arg(long)]
+    persistent: bool,
     #[command(flatten)]
     traffic: Traffic,
 }
@@ -115,7 +124,7 @@ pub(super) fn run_pub(arguments: &PubArguments) -> Result<(), Failure> {
 }
 
 pub(super) fn run_pairs(arguments: &PairArguments) -> Result<(), Failure> {
-    let traffic = &arguments.traffic;
+    let traffic = &Traffic { is_persistent: arguments.persistent, ..arguments.traffic.clone() };
     let filters = (0..arguments.pairs).map(|pair| traffic.topic(pair)).collect();
     run(traffic, &Flow { publishers: arguments.pairs, filters, is_shared: false })
 }
@@ -172,10 +181,11 @@ pub(super) struct Outcome {
 }
 
 fn run(traffic: &Traffic, flow: &Flow) -> Result<(), Failure> {
-    traffic.load.run(async {
+    let bench = async {
         let outcome = traffic.measure(flow).await?;
         if traffic.load.json { say_json(&outcome.json()) } else { outcome.say() }
-    })
+    };
+    traffic.load.run_and_clean_up(bench, traffic.end_sessions(flow))
 }
 
 impl Traffic {
@@ -190,8 +200,9 @@ impl Traffic {
 
     pub(super) async fn measure(&self, flow: &Flow) -> Result<Outcome, Failure> {
         let mut progress = Progress::new();
-        let subscribers = self.connect_subscribers(flow, &mut progress).await?;
-        let publishers = (0..flow.publishers).map(|number| self.load.guest("pub", number)).collect();
+        let subscribers = self.subscribers(flow).map(|guest| self.with_session(guest)).collect();
+        let subscribers = self.load.connect_all(subscribers, &mut progress).await?;
+        let publishers = self.publishers(flow).map(|guest| self.with_session(guest)).collect();
         let publishers = self.load.connect_all(publishers, &mut progress).await?;
 
         let meter = self.load.meter()?;
@@ -240,18 +251,31 @@ impl Traffic {
         })
     }
 
-    async fn connect_subscribers(
-        &self,
-        flow: &Flow,
-        progress: &mut Progress,
-    ) -> Result<Vec<crate::cli::client::Client>, Failure> {
-        let guests = (0..).zip(&flow.filters).map(|(number, filter)| {
+    fn publishers(&self, flow: &Flow) -> impl Iterator<Item = Guest> {
+        (0..flow.publishers).map(|number| self.load.guest("pub", number))
+    }
+
+    fn subscribers(&self, flow: &Flow) -> impl Iterator<Item = Guest> {
+        (0..).zip(&flow.filters).map(|(number, filter)| {
             let guest = self.load.guest("sub", number);
             let at = &self.subscribers_at;
             let node = if at.is_empty() { guest.node } else { at[number as usize % at.len()].clone() };
             Guest { node, filter: Some((filter.clone(), self.qos)), ..guest }
-        });
-        self.load.connect_all(guests.collect(), progress).await
+        })
+    }
+
+    fn with_session(&self, guest: Guest) -> Guest {
+        let session_expiry = self.is_persistent.then_some(SESSION_EXPIRY_S);
+        Guest { clean_start: !self.is_persistent, session_expiry, ..guest }
+    }
+
+    async fn end_sessions(&self, flow: &Flow) -> Result<(), Failure> {
+        if !self.is_persistent {
+            return Ok(());
+        }
+        let guests = self.publishers(flow).chain(self.subscribers(flow));
+        let guests = guests.map(|guest| Guest { filter: None, ..guest }).collect();
+        self.load.visit_all(guests, &mut Progress::new()).await
     }
 
     fn plan(&self, number: u32, flow: &Flow, begun: Instant) -> Plan {

@@ -15,8 +15,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 
 use super::Connections;
-use crate::feature::Feature;
-use crate::forwarding::frame::{ForwardData, Kept, encode_data_ack};
+use crate::forwarding::driver::receive::take_run;
+use crate::forwarding::frame::{ENTRUST, ForwardData, Kept, encode_data_ack};
 use crate::forwarding::incoming::Incoming;
 use crate::forwarding::queue::Queue;
 use crate::frame::publish::PUBLISH;
@@ -172,13 +172,15 @@ async fn read_publishes(
     loop {
         let before = intake.number();
         while let Some(len) = complete_frame(reader)? {
-            let (kind, body) = open(&reader.bytes()[..len], DATA_FRAME_LEN_MAX)?;
-            match kind {
-                // The hot path is a direct call.
-                PUBLISH => connections.forwarding.on_data(&mut intake, kind, body)?,
-                _ => connections.features.owner(StreamKind::Data, kind)?.on_data(&mut intake, kind, body)?,
-            }
-            reader.consume(len);
+            let (frame, rest) = reader.bytes().split_at(len);
+            let (kind, body) = open(frame, DATA_FRAME_LEN_MAX)?;
+            let followers_len = if matches!(kind, PUBLISH | ENTRUST) {
+                take_run(&mut intake, &ForwardData::decode(kind, body)?, frame, rest)?
+            } else {
+                connections.features.owner(StreamKind::Data, kind)?.on_data(&mut intake, kind, body)?;
+                0
+            };
+            reader.consume(len + followers_len);
         }
         if before < intake.number() {
             intake.end_burst();

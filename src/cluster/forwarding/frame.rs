@@ -15,7 +15,7 @@ use crate::stamp::Stamp;
 pub(super) const KINDS: &[Kinds] = &[Kinds::data(PUBLISH..=ACK), Kinds::data(ENTRUST..=ENTRUST_SHARED)];
 
 const ACK: u8 = 0x42;
-const ENTRUST: u8 = 0x47;
+pub(crate) const ENTRUST: u8 = 0x47;
 const KEPT: u8 = 0x48;
 const ENTRUST_SHARED: u8 = 0x49;
 
@@ -95,7 +95,7 @@ pub struct Kept {
 }
 
 impl Entrust<'_> {
-    const HEAD_LEN: usize = 2 * POSITION_LEN + 1 + 8 + 16;
+    pub(super) const HEAD_LEN: usize = 2 * POSITION_LEN + 1 + 8 + 16;
 
     /// Appends the frame in one go.
     ///
@@ -140,9 +140,9 @@ impl Kept {
     }
 }
 
-const POSITION_LEN: usize = 16;
+pub(super) const POSITION_LEN: usize = 16;
 
-fn encode_position(position: LogPosition) -> [u8; POSITION_LEN] {
+pub(super) fn encode_position(position: LogPosition) -> [u8; POSITION_LEN] {
     ((u128::from(position.incarnation) << 64) | u128::from(position.seq)).to_be_bytes()
 }
 

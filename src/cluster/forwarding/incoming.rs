@@ -38,7 +38,14 @@ impl Incoming {
 
     /// Whether to accept a spooled message from the peer. If so, advances the received position.
     pub(crate) fn takes(&self, position: LogPosition, before: LogPosition) -> bool {
-        self.positions.lock().progress.take(position, before)
+        self.takes_run(position, 0, before)
+    }
+
+    /// Like [`Incoming::takes`], for a message together with `followers` more at the next positions.
+    pub(crate) fn takes_run(&self, first: LogPosition, followers: u64, before: LogPosition) -> bool {
+        let progress = &mut self.positions.lock().progress;
+        let last = LogPosition { seq: first.seq + followers, ..first };
+        progress.take(first, before) && (followers == 0 || progress.take(last, first))
     }
 
     /// Whether received messages wait to become durable.

@@ -8,5 +8,6 @@ pub(super) mod incoming;
 pub(super) mod peer_queue;
 pub(super) mod peer_queues;
 pub mod queue;
+pub(super) mod run;
 pub(super) mod spool_store;
 pub(super) mod watermark;

@@ -103,6 +103,14 @@ impl PeerQueue {
         self.append(frame, claim, false)
     }
 
+    /// Appends a run under one lock, like [`Queue::push_run`], without waking the writer.
+    pub(crate) fn push_run(&self, head: &[u8], seq: u64, payloads: &[&[u8]], claim: Claim) -> usize {
+        let queue = &mut self.locked.lock().queue;
+        let pushed = queue.push_run(head, seq, payloads, self.volatile_congestion.grant(claim));
+        self.volatile_congestion.on_level(queue.volatile_bytes());
+        pushed
+    }
+
     fn append(&self, frame: &[u8], claim: Claim, is_message: bool) -> Result<u64, Full> {
         let queue = &mut self.locked.lock().queue;
         let number = queue.push(frame, self.volatile_congestion.grant(claim), is_message)?;

@@ -120,6 +120,19 @@ impl<'a> Publish<'a> {
     }
 }
 
+/// Appends a PUBLISH frame that equals `head`, a frame without a payload, but for its number and its payload. The caller
+/// must check the length against [`DATA_FRAME_LEN_MAX`].
+#[inline]
+pub(crate) fn encode_from_head(head: &[u8], seq: u64, payload: &[u8], out: &mut Vec<u8>) {
+    const SEQ_AT: usize = HEADER_LEN + 1;
+    let (start, length) = (out.len(), (head.len() + payload.len() - LENGTH_LEN) as u32);
+    out.extend_from_slice(head);
+    out.extend_from_slice(payload);
+    let frame = &mut out[start..];
+    frame[..LENGTH_LEN].copy_from_slice(&length.to_be_bytes());
+    frame[SEQ_AT..SEQ_AT + size_of::<u64>()].copy_from_slice(&seq.to_be_bytes());
+}
+
 pub(crate) fn group_len(share: &ShareName, filter: &TopicFilter) -> usize {
     2 + share.as_str().len() + 2 + filter.as_str().len()
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use flockmq_mqtt::message::{DurabilityWait, Keep, MessageId, Publication, Qos, Step, Steps, Tag};
+use flockmq_mqtt::message::{DurabilityWait, Keep, Message, MessageId, Publication, Qos, Step, Steps, Tag};
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::topic::TopicRef;
 use flockmq_runtime::metrics::{DropReason, Metrics};
@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 use super::ForwardingDriver;
 use crate::forwarding::queue::spool::Purpose;
 use crate::forwarding::queue::{Claim, Queue};
+use crate::forwarding::run::PublishRun;
 use crate::frame::FrameError;
 use crate::frame::publish::Publish;
 use crate::link::Link;
@@ -49,6 +50,7 @@ pub struct Touched {
     spooled: NodeSet,
     /// Determines how much queue capacity this publisher's messages may use.
     pub(crate) claim: Claim,
+    /// The PUBLISH frame of the last run, without a payload; empty until a peer needs it.
     frame: Vec<u8>,
     retain_frame: Vec<u8>,
     moved_frame: Vec<u8>,
@@ -88,6 +90,10 @@ impl Touched {
             Some((.., steps)) => steps.note(tag, step),
             None => self.steps.push((peer, now(), Steps::from_iter([(tag, step)]))),
         }
+    }
+
+    fn note_all(&mut self, peer: NodeId, run: &PublishRun<'_>, step: Step) {
+        run.messages().for_each(|(_, message)| self.note(peer, message.tag, step));
     }
 
     pub(crate) fn touch(&mut self, link: &Arc<Link>) {
@@ -139,42 +145,75 @@ impl ForwardingDriver {
     /// Queues one copy for each live peer with a matching route and records the links in `touched`. Returns
     /// the number of copies. A node's own `$SYS` is never forwarded.
     pub fn forward(&self, id: MessageId, publication: &Publication<'_>, touched: &mut Touched) -> usize {
+        self.forward_run(&PublishRun::single(id, publication), touched)
+    }
+
+    /// Like [`Self::forward`] for all messages of a run, with one lookup and one durability wait. Returns the number of
+    /// peers that get any of them.
+    #[inline]
+    pub fn forward_run(&self, run: &PublishRun<'_>, touched: &mut Touched) -> usize {
+        if self.routing.has_known_peers() { self.forward_to_peers(run, touched) } else { 0 }
+    }
+
+    fn forward_to_peers(&self, run: &PublishRun<'_>, touched: &mut Touched) -> usize {
+        let publication = run.publication;
         if publication.topic.as_str().starts_with(SYS_PREFIX) && publication.topic.is_reserved() {
             return 0;
         }
         self.look_up(publication, touched);
         touched.live.clear();
-        if touched.nodes.is_empty() && touched.durable.is_empty() && touched.offline.is_empty() {
+        let is_spooled = !touched.durable.is_empty() || !touched.offline.is_empty();
+        if touched.nodes.is_empty() && !is_spooled {
             return 0;
         }
         // An expired message is not forwarded and does not count as dropped [MQTT5-3.3.2-5].
-        let Ok(frame) = Publish::new(id.seq, publication, now) else { return 0 };
+        let Ok(frame) = Publish::new(run.first.seq, publication, now) else { return 0 };
         touched.frame.clear();
         let links = self.context.links.by_index();
-        let (mut copies, _) = self.spool_all(id, publication, &Purpose::Deliver, &links, touched);
-        let mut dropped = 0;
+        let mut peers = 0;
+        if is_spooled {
+            peers += self.spool_all(run, &frame, &Purpose::Deliver, &links, touched);
+        }
         let nodes = std::mem::take(&mut touched.nodes);
         for node in nodes.iter() {
             let Some(Some(link)) = links.get(node.index()) else { continue };
-            if touched.frame.is_empty() {
-                // If encoding fails, the buffer stays empty and the message counts as too long for every
-                // link.
-                let _: Result<(), FrameError> = frame.encode(&mut touched.frame);
-            }
-            touched.note(link.peer, publication.tag, Step::Forwarded);
-            if touched.frame.is_empty() || link.queue.push(&touched.frame, touched.claim).is_err() {
-                touched.note(link.peer, publication.tag, Step::LinkFull);
-                link.queue.volatile_congestion.on_dropped();
-                dropped += 1;
-                continue;
-            }
-            copies += 1;
-            touched.touch(link);
+            peers += usize::from(self.push_volatile(link, run, &frame, touched));
         }
         touched.nodes = nodes;
         touched.give_back_memory();
-        self.count_forwarded(copies, dropped, touched);
-        copies
+        peers
+    }
+
+    /// Queues a run as volatile entries. `frame` is that of any of its messages. Returns false if all are dropped.
+    fn push_volatile(
+        &self,
+        link: &Arc<Link>,
+        run: &PublishRun<'_>,
+        frame: &Publish<'_>,
+        touched: &mut Touched,
+    ) -> bool {
+        if touched.frame.is_empty() {
+            // If encoding fails, the buffer stays empty and the messages count as too long for every link.
+            let _: Result<(), FrameError> = Publish { payload: &[], ..*frame }.encode(&mut touched.frame);
+        }
+        touched.note_all(link.peer, run, Step::Forwarded);
+        let (len, mut next, mut dropped) = (run.payloads.len(), 0, 0);
+        while next < len {
+            if !touched.frame.is_empty() {
+                let seq = run.first.seq + next as u64;
+                next += link.queue.push_run(&touched.frame, seq, &run.payloads[next..], touched.claim);
+            }
+            if next < len {
+                touched.note(link.peer, run.message(next).1.tag, Step::LinkFull);
+                link.queue.volatile_congestion.on_dropped();
+                (next, dropped) = (next + 1, dropped + 1);
+            }
+        }
+        self.count_forwarded(len - dropped, dropped as u64, touched);
+        if dropped < len {
+            touched.touch(link);
+        }
+        dropped < len
     }
 
     /// Finds the live nodes with a matching route, and the nodes, live or offline, with a matching persistent
@@ -209,62 +248,83 @@ impl ForwardingDriver {
         }
     }
 
-    /// Spools the message for the nodes that must store it, and removes them from the direct recipients.
-    /// Returns the number of copies, and how many of them are for subscribers.
+    /// Spools a run for the nodes that must store it, and removes them from the direct recipients. Returns the number of
+    /// nodes that get any message for their subscribers.
     fn spool_all(
         &self,
-        id: MessageId,
-        publication: &Publication<'_>,
+        run: &PublishRun<'_>,
+        frame: &Publish<'_>,
         purpose: &Purpose,
         links: &[Option<Arc<Link>>],
         touched: &mut Touched,
-    ) -> (usize, usize) {
-        let (mut copies, mut wanted, mut message) = (0, 0, None);
+    ) -> usize {
+        let (mut reached, mut owned) = (0, SmallVec::<[Arc<Message>; 1]>::new());
+        // Returns the number of spooled messages, and passes the index of every other one to `on_full` in its turn.
+        let mut spool = |link: &Link,
+                         claim: Option<Claim>,
+                         touched: &mut Touched,
+                         on_full: &mut dyn FnMut(usize, &mut Touched)| {
+            if owned.is_empty() {
+                owned.extend(run.messages().map(|(_, message)| message.to_message()));
+            }
+            touched.note_all(link.peer, run, Step::Spooled);
+            let (mut next, mut spooled) = (0, owned.len());
+            while next < owned.len() {
+                let (id, wait) = (run.message(next).0, &mut touched.durability_wait);
+                next += self.spool_run(link, id, purpose, &owned[next..], claim, wait);
+                if next < owned.len() {
+                    on_full(next, touched);
+                    (next, spooled) = (next + 1, spooled - 1);
+                }
+            }
+            touched.copies += spooled as u64;
+            spooled
+        };
         let durable = std::mem::take(&mut touched.durable);
         touched.spooled.clear();
         for node in durable.iter() {
             let Some(Some(link)) = links.get(node.index()) else { continue };
-            let is_wanted = touched.nodes.contains(node);
+            let is_wanted = touched.nodes.remove(node);
             let is_live = is_wanted || touched.live.contains(node);
-
-            touched.nodes.remove(node);
             if link.queue.is_adopted.load(Ordering::Acquire) || self.has_adopted_routes(link) {
                 continue;
             }
-            let message = message.get_or_insert_with(|| publication.to_message());
-            let claim = is_live.then_some(touched.claim);
-            touched.note(link.peer, publication.tag, Step::Spooled);
-            if self.spool(link, id, purpose.clone(), message, claim, &mut touched.durability_wait) {
-                copies += 1;
-                wanted += usize::from(is_wanted || !is_live);
+            let mut is_reached = false;
+            // A connected peer that stores nothing may have a disk fault. Its clients still get a volatile entry.
+            let mut on_full = |index: usize, touched: &mut Touched| {
+                let (id, message) = run.message(index);
+                if !is_wanted || !link.queue.read(Queue::is_connected) {
+                    self.on_spool_full(link, message.tag, touched);
+                } else if *purpose == Purpose::Deliver {
+                    is_reached |= self.push_volatile(link, &PublishRun::single(id, &message), frame, touched);
+                } else {
+                    touched.nodes.insert(node);
+                }
+            };
+            if 0 < spool(link, is_live.then_some(touched.claim), touched, &mut on_full) {
+                is_reached |= is_wanted || !is_live;
                 touched.spooled.insert(node);
                 touched.touch(link);
-            } else if is_wanted && link.queue.read(Queue::is_connected) {
-                // The peer stores nothing, perhaps due to a disk fault. Its clients still get a volatile entry.
-                touched.nodes.insert(node);
-            } else {
-                touched.note(link.peer, publication.tag, Step::SpoolFull);
-                link.queue.durable_congestion.on_dropped();
-                self.context.metrics.dropped(DropReason::SpoolFull).inc();
             }
+            reached += usize::from(is_reached);
         }
         touched.durable = durable;
         for peer in std::mem::take(&mut touched.offline) {
             let link = self.context.links.get_or_create(peer);
-            if link.queue.is_adopted.load(Ordering::Acquire) {
-                continue;
-            }
-            let message = message.get_or_insert_with(|| publication.to_message());
-            touched.note(peer, publication.tag, Step::Spooled);
-            if self.spool(&link, id, purpose.clone(), message, None, &mut touched.durability_wait) {
-                (copies, wanted) = (copies + 1, wanted + 1);
-            } else {
-                touched.note(link.peer, publication.tag, Step::SpoolFull);
-                link.queue.durable_congestion.on_dropped();
-                self.context.metrics.dropped(DropReason::SpoolFull).inc();
+            let mut on_full = |index: usize, touched: &mut Touched| {
+                self.on_spool_full(&link, run.message(index).1.tag, touched)
+            };
+            if !link.queue.is_adopted.load(Ordering::Acquire) {
+                reached += usize::from(0 < spool(&link, None, touched, &mut on_full));
             }
         }
-        (copies, wanted)
+        reached
+    }
+
+    fn on_spool_full(&self, link: &Link, tag: Tag, touched: &mut Touched) {
+        touched.note(link.peer, tag, Step::SpoolFull);
+        link.queue.durable_congestion.on_dropped();
+        self.context.metrics.dropped(DropReason::SpoolFull).inc();
     }
 
     /// The peers, live or not, that have a route for exactly this topic. A peer whose sessions were adopted has none.
@@ -346,9 +406,9 @@ impl ForwardingDriver {
             let _: Result<(), FrameError> = moved.encode(&mut touched.moved_frame);
         }
         let links = self.context.links.by_index();
-        let (mut copies, mut wanted) =
-            self.spool_all(id, publication, &Purpose::Retain(stamp), &links, touched);
-        let mut dropped = 0;
+        let run = PublishRun::single(id, publication);
+        let mut wanted = self.spool_all(&run, &retain.publish, &Purpose::Retain(stamp), &links, touched);
+        let (mut copies, mut dropped) = (0, 0);
         for node in touched.durable.iter().filter(|node| !touched.nodes.contains(*node)) {
             touched.live.remove(node);
         }

@@ -1,7 +1,7 @@
 //! Forwards publishes to the peers that want them, and makes publishers wait while the queues to those peers are too full.
 
 pub(crate) mod forward;
-mod receive;
+pub(crate) mod receive;
 mod spool;
 
 use std::sync::Arc;
@@ -260,15 +260,7 @@ impl Feature for ForwardingDriver {
     }
 
     fn on_data(&self, intake: &mut Intake<'_>, kind: u8, body: &[u8]) -> Result<(), LinkError> {
-        match ForwardData::decode(kind, body)? {
-            ForwardData::Publish(publish) => receive::take(intake, &publish),
-            ForwardData::Entrust(spooled) => receive::take_spooled(intake, &spooled),
-            ForwardData::EntrustShared(spooled) => receive::take_spooled_for_group(intake, &spooled),
-            ForwardData::Ack(_) | ForwardData::Kept(_) => {
-                return Err(LinkError::Misplaced("acknowledgement"));
-            }
-        }
-        Ok(())
+        receive::take(intake, &ForwardData::decode(kind, body)?)
     }
 
     fn has_data(&self, link: &Link) -> bool {

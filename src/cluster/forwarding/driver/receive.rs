@@ -5,12 +5,63 @@ use std::sync::Arc;
 use flockmq_mqtt::message::MessageId;
 use flockmq_mqtt::topic::SubscriptionFilter;
 
-use crate::forwarding::frame::{Entrust, EntrustShared};
+use crate::forwarding::frame::{Entrust, EntrustShared, ForwardData};
+use crate::forwarding::run::{Payloads, PublishRun, read_run};
 use crate::frame::publish::Publish;
 use crate::intake::Intake;
+use crate::link::LinkError;
 use crate::retained::Arrival;
 
-pub(super) fn take(intake: &mut Intake<'_>, publish: &Publish<'_>) {
+/// Takes `frame`, which decodes to `data`, and the frames in `rest` that continue its run. Returns the bytes used of
+/// `rest`.
+pub(crate) fn take_run<'a>(
+    intake: &mut Intake<'_>,
+    data: &ForwardData<'a>,
+    frame: &[u8],
+    rest: &'a [u8],
+) -> Result<usize, LinkError> {
+    let (publish, spooled) = match data {
+        ForwardData::Publish(publish) => (publish, None),
+        ForwardData::Entrust(it) if !it.is_late && it.stamp.is_none() => (&it.publish, Some(it)),
+        _ => return take(intake, data).map(|()| 0),
+    };
+    let (position, mut payloads) = (spooled.map(|it| it.position), Payloads::new());
+    let used = read_run(frame, publish, position, rest, &mut payloads);
+    if used == 0 {
+        return take(intake, data).map(|()| 0);
+    }
+    let (followers, mut first) = (payloads.len() as u64 - 1, intake.id(publish.seq));
+    match spooled {
+        Some(it) if intake.takes(it.position, followers, it.before) => {
+            first.incarnation = it.position.incarnation
+        }
+        None if intake.counts() => {
+            intake.count_message();
+            intake.count_followers(followers);
+        }
+        // The frames behind a repeated one may be new.
+        Some(_) | None => return Ok(0),
+    }
+    let from = intake.from.node;
+    intake.hand_over(|now, burst| {
+        let publication = &publish.publication(now);
+        burst.on_run(now, from, position, &PublishRun { first, publication, payloads: &payloads });
+    });
+    Ok(used)
+}
+
+/// Takes one frame.
+pub(super) fn take(intake: &mut Intake<'_>, data: &ForwardData<'_>) -> Result<(), LinkError> {
+    match data {
+        ForwardData::Entrust(spooled) => take_spooled(intake, spooled),
+        ForwardData::EntrustShared(spooled) => take_spooled_for_group(intake, spooled),
+        ForwardData::Publish(publish) => take_volatile(intake, publish),
+        ForwardData::Ack(_) | ForwardData::Kept(_) => return Err(LinkError::Misplaced("acknowledgement")),
+    }
+    Ok(())
+}
+
+fn take_volatile(intake: &mut Intake<'_>, publish: &Publish<'_>) {
     if !intake.counts() {
         return;
     }
@@ -19,9 +70,9 @@ pub(super) fn take(intake: &mut Intake<'_>, publish: &Publish<'_>) {
     intake.hand_over(|now, burst| burst.on_publish(now, from, id, &publish.publication(now)));
 }
 
-pub(super) fn take_spooled(intake: &mut Intake<'_>, spooled: &Entrust<'_>) {
+fn take_spooled(intake: &mut Intake<'_>, spooled: &Entrust<'_>) {
     let Entrust { position, before, is_late, stamp, publish } = spooled;
-    if !intake.takes(*position, *before) {
+    if !intake.takes(*position, 0, *before) {
         return;
     }
     let from = intake.from.node;
@@ -38,9 +89,9 @@ pub(super) fn take_spooled(intake: &mut Intake<'_>, spooled: &Entrust<'_>) {
     });
 }
 
-pub(super) fn take_spooled_for_group(intake: &mut Intake<'_>, spooled: &EntrustShared<'_>) {
+fn take_spooled_for_group(intake: &mut Intake<'_>, spooled: &EntrustShared<'_>) {
     let EntrustShared { position, before, share, filter, publish } = spooled;
-    if !intake.takes(*position, *before) {
+    if !intake.takes(*position, 0, *before) {
         return;
     }
     let from = intake.from.node;

@@ -46,25 +46,46 @@ impl ForwardingDriver {
         claim: Option<Claim>,
         durability_wait: &mut DurabilityWait,
     ) -> bool {
+        0 < self.spool_run(link, id, &purpose, std::slice::from_ref(message), claim, durability_wait)
+    }
+
+    /// Like [`Self::spool`] for the messages of a run, up to the first that finds no room. Returns their number.
+    pub(super) fn spool_run(
+        &self,
+        link: &Link,
+        first: MessageId,
+        purpose: &Purpose,
+        messages: &[Arc<Message>],
+        claim: Option<Claim>,
+        durability_wait: &mut DurabilityWait,
+    ) -> usize {
         let (queue, spool_store) = (&link.queue, self.context.spool_store());
         let claim = claim.map(|claim| queue.durable_congestion.grant(claim));
         queue.with(|entries| {
             // Take the time and number under the lock, so both increase along the spool.
-            let (now, number) = (now(), self.spooled_seq.fetch_add(1, Ordering::Relaxed) + 1);
-            let position = LogPosition { incarnation: id.incarnation, seq: number };
+            let (now, before) = (now(), self.spooled_seq.fetch_add(messages.len() as u64, Ordering::Relaxed));
             let until = now.checked_add(self.context.settings.spool_age_max).unwrap_or(now);
-            let spooled =
-                SpooledMessage { position, seq: id.seq, purpose, until, message: Arc::clone(message) };
-            if entries.push_durable(now, spooled, claim).is_err() {
-                return false;
+            let mut count = 0;
+            for message in messages {
+                let position = LogPosition { incarnation: first.incarnation, seq: before + count + 1 };
+                let (seq, purpose, message) = (first.seq + count, purpose.clone(), Arc::clone(message));
+                if entries
+                    .push_durable(now, SpooledMessage { position, seq, purpose, until, message }, claim)
+                    .is_err()
+                {
+                    break;
+                }
+                count += 1;
             }
-            let Some(spool_store) = spool_store else { return true };
-            if claim.is_none() || entries.spool.has_stored() || is_for_own_disk(spool_store, message) {
-                self.store(spool_store, queue, &mut entries.spool, now);
-            } else if spool_store.is_waited_for() {
-                durability_wait.add(Arc::clone(&queue.durable) as Arc<dyn Keep>, number);
+            if let Some(spool_store) = spool_store.filter(|_| 0 < count) {
+                if claim.is_none() || entries.spool.has_stored() || is_for_own_disk(spool_store, &messages[0])
+                {
+                    self.store(spool_store, queue, &mut entries.spool, now);
+                } else if spool_store.is_waited_for() {
+                    durability_wait.add(Arc::clone(&queue.durable) as Arc<dyn Keep>, before + count);
+                }
             }
-            true
+            count as usize
         })
     }
 

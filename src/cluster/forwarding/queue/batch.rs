@@ -5,8 +5,11 @@ use std::ops::{AddAssign, SubAssign};
 
 use bytes::Bytes;
 
-/// A batch is closed at this size, so that an acknowledgement frees memory soon.
-const BATCH_BYTES: usize = 64 * 1_024;
+/// A batch is closed at this size, so that an acknowledgement frees memory soon. It fits into one record of the link,
+/// and so into one write.
+const BATCH_BYTES: usize = 63 * 1_024;
+/// A batch that outgrows this size gets its whole buffer at once.
+const SMALL_BATCH_BYTES: usize = BATCH_BYTES / 4;
 
 /// The peer acknowledged a frame that it was never sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -62,6 +65,18 @@ impl Batch {
     /// Whether this many more bytes fit. An empty batch takes any number.
     pub(super) fn fits(&self, bytes: usize) -> bool {
         self.bytes.is_empty() || self.bytes.len() + bytes <= BATCH_BYTES
+    }
+
+    /// Makes room for a frame of `len` bytes, and if possible for all of `bytes_coming`, so that growing copies little.
+    #[inline]
+    pub(super) fn reserve(&mut self, len: usize, bytes_coming: usize) {
+        let used = self.bytes.len();
+        if self.bytes.capacity() < used + len {
+            let wanted = used + bytes_coming.max(used);
+            let is_busy = 0 < used && SMALL_BATCH_BYTES < used + bytes_coming;
+            let capacity = if is_busy { BATCH_BYTES } else { wanted.min(BATCH_BYTES) };
+            self.bytes.reserve_exact(capacity.max(used + len) - used);
+        }
     }
 
     pub(super) fn append(&mut self, other: Self) {

@@ -24,6 +24,8 @@ pub(crate) use self::batch::NeverSent;
 use self::batch::{Batch, Load, Window};
 use self::spool::{Spool, SpooledMessage};
 use super::frame::Kept;
+use crate::frame::DATA_FRAME_LEN_MAX;
+use crate::frame::publish::encode_from_head;
 
 /// Memory overhead of a batch, in addition to its frames.
 const BATCH_OVERHEAD_BYTES: usize = 64;
@@ -118,7 +120,6 @@ impl Queue {
         if !self.has_room(frame.len(), claim) {
             return Err(Full);
         }
-        self.last += 1;
         let load = Load {
             frames: 1,
             messages: is_message.into(),
@@ -126,16 +127,42 @@ impl Queue {
             answer_bytes: if claim == Claim::Answers { frame.len() } else { 0 },
             durable_bytes: 0,
         };
-        match self.waiting.back_mut() {
-            Some(batch) if batch.first + batch.load.frames == self.last && batch.fits(frame.len()) => {
-                batch.bytes.extend_from_slice(frame);
-                batch.load += load;
+        self.append(load, frame.len()).extend_from_slice(frame);
+        Ok(self.last)
+    }
+
+    /// Appends the messages of a run as volatile entries, up to the first that finds no room or fits no frame. Returns
+    /// their number. `head` is a PUBLISH frame of the run without a payload, and `seq` the first message's number.
+    pub(crate) fn push_run(&mut self, head: &[u8], seq: u64, payloads: &[&[u8]], claim: Claim) -> usize {
+        let mut bytes_left: usize = payloads.iter().map(|payload| head.len() + payload.len()).sum();
+        for (index, payload) in payloads.iter().enumerate() {
+            let len = head.len() + payload.len();
+            if DATA_FRAME_LEN_MAX < len || !self.has_room(len, claim) {
+                return index;
             }
-            _ => self.waiting.push_back(Batch { first: self.last, bytes: frame.to_vec(), load }),
+            let load = Load { frames: 1, messages: 1, volatile_bytes: len, ..Load::default() };
+            encode_from_head(head, seq + index as u64, payload, self.append(load, bytes_left));
+            bytes_left -= len;
         }
+        payloads.len()
+    }
+
+    /// Counts a volatile entry, and returns the buffer to which the caller must append its frame. `bytes_coming` is the
+    /// size of this frame and those that follow at once.
+    #[inline]
+    fn append(&mut self, load: Load, bytes_coming: usize) -> &mut Vec<u8> {
+        self.last += 1;
         self.load += load;
         self.flow.added += load.messages;
-        Ok(self.last)
+        let is_open = |it: &Batch| it.first + it.load.frames == self.last && it.fits(load.volatile_bytes);
+        if !self.waiting.back().is_some_and(is_open) {
+            self.waiting.push_back(Batch::new(self.last));
+        }
+        let newest = self.waiting.len() - 1;
+        let batch = &mut self.waiting[newest];
+        batch.load += load;
+        batch.reserve(load.volatile_bytes, bytes_coming);
+        &mut batch.bytes
     }
 
     /// Appends a durable entry. `claim` is `None` for an offline peer.

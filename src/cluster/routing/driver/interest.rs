@@ -169,6 +169,7 @@ impl RoutingDriver {
     ///
     /// The list is valid until the peers advertise their routes again.
     pub fn recover_wanted(&self, wanted: BTreeMap<NodeId, Vec<SubscriptionFilter>>) {
+        self.has_known_peers.fetch_or(!wanted.is_empty(), Ordering::SeqCst);
         let mut offline = OfflineInterest::default();
         wanted.into_iter().for_each(|(peer, filters)| offline.insert(peer, filters));
         self.offline.store(Arc::new(offline));

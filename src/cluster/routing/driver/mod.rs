@@ -7,6 +7,7 @@ mod outgoing;
 pub(crate) mod stream;
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
@@ -42,6 +43,8 @@ pub struct RoutingDriver {
     sync: Mutex<AntiEntropy>,
     /// The offline interest of peers that have left.
     offline: ArcSwap<OfflineInterest>,
+    /// Set for good before the table or the offline interest first names a peer.
+    has_known_peers: AtomicBool,
     sync_changed: Notify,
     sweep_wanted: Notify,
     /// The peers that the lag metric has a series for.
@@ -62,6 +65,7 @@ impl RoutingDriver {
             )),
             sync: Mutex::new(AntiEntropy::new(me, sync::Settings::default())),
             offline: ArcSwap::default(),
+            has_known_peers: AtomicBool::new(false),
             sync_changed: Notify::default(),
             sweep_wanted: Notify::default(),
             shown_lags: Mutex::default(),
@@ -71,6 +75,12 @@ impl RoutingDriver {
     /// The route table, locked for reading.
     pub(crate) fn table(&self) -> RwLockReadGuard<'_, Routes> {
         self.routes.read()
+    }
+
+    /// Whether any lookup can find a peer.
+    #[inline]
+    pub(crate) fn has_known_peers(&self) -> bool {
+        self.has_known_peers.load(Ordering::SeqCst)
     }
 
     /// Advertises a route to this node. Returns the route log position that a peer must reach to know it.
@@ -128,6 +138,7 @@ impl RoutingDriver {
 
     /// Masks or unmasks a peer's routes, and keeps the table of links by index right.
     pub(crate) fn set_live(&self, peer: NodeId, live: bool) {
+        self.has_known_peers.store(true, Ordering::SeqCst);
         let index = {
             let mut routes = self.routes.write();
             if !(live && seeded_bugs::has(Bug::MaskKept) && routes.index(peer).is_some()) {
@@ -236,6 +247,7 @@ impl RoutingDriver {
 
     /// Changes an owner's routes and keeps the links consistent with the node indexes.
     fn change_routes<T>(&self, owner: NodeId, change: impl FnOnce(&mut Routes) -> T) -> T {
+        self.has_known_peers.store(true, Ordering::SeqCst);
         let (result, is_sweeping) = {
             let mut routes = self.routes.write();
             let before = routes.index(owner);

@@ -403,6 +403,12 @@ impl Broker {
         self.context.is_frozen()
     }
 
+    /// Like [`Broker::is_frozen`], for a caller that has just read the clock.
+    #[must_use]
+    pub fn is_frozen_at(&self, now: Instant) -> bool {
+        self.context.cluster.as_ref().is_some_and(|cluster| cluster.context().is_frozen_at(now))
+    }
+
     /// Waits until this node is not frozen, or stops.
     pub async fn thawed(&self) {
         self.context.thawed().await;

@@ -18,12 +18,12 @@ use tokio_util::sync::CancellationToken;
 use super::forwarding::peer_queue::QueueLimits;
 use super::forwarding::peer_queues::PeerQueues;
 use super::forwarding::spool_store::SpoolStore;
-use super::freeze::Freeze;
 use super::inbound::{Inbound, RaftHost};
 use super::link::endpoint::Endpoint;
 use super::link::table::{Connect, Links};
 use super::node_id::NodeId;
 use super::node_names::NodeNames;
+use super::pause::PauseDetector;
 use super::settings::{Identity, Settings};
 use super::stamp::{Stamp, StampClock, TooFarAhead};
 use super::standby::StandbyHost;
@@ -71,7 +71,7 @@ pub struct Context {
     pub(super) awaited: Mutex<AwaitedPeers>,
     /// The peers of this node's last run, if its readiness waits for them.
     pub(super) last_peers: OnceLock<BTreeSet<NodeId>>,
-    pub(super) freeze: Freeze,
+    pub(super) pauses: PauseDetector,
     inbound: OnceLock<Arc<dyn Inbound>>,
     /// The hybrid logical clock, which orders local writes after all observed timestamps.
     stamps: StampClock,
@@ -112,7 +112,7 @@ impl Context {
             is_supplying: AtomicBool::new(false),
             awaited: Mutex::default(),
             last_peers: OnceLock::new(),
-            freeze: Freeze::new(),
+            pauses: PauseDetector::new(),
             inbound: OnceLock::new(),
             message_seq: AtomicU64::new(0),
             warned_at: Mutex::default(),
@@ -169,12 +169,18 @@ impl Context {
     /// Whether this node may have been adopted during a pause, and must take no input until it knows.
     #[must_use]
     pub fn is_frozen(&self) -> bool {
-        self.freeze.is_frozen()
+        self.pauses.is_frozen()
+    }
+
+    /// Like [`Context::is_frozen`], for a caller that has just read the clock.
+    #[must_use]
+    pub fn is_frozen_at(&self, now: Instant) -> bool {
+        self.pauses.is_frozen_by(|| now)
     }
 
     /// Waits until this node is not frozen, or stops.
     pub async fn thawed(&self) {
-        self.stop.run_until_cancelled(self.freeze.thawed()).await;
+        self.stop.run_until_cancelled(self.pauses.thawed()).await;
     }
 
     /// The broker, once the cluster has started.

@@ -173,10 +173,6 @@ impl Cluster {
                 }
                 () = self.context.stop.cancelled() => return,
             }
-            // Input that waits for the thaw is as old as if the pause went on.
-            if !self.context.is_frozen() {
-                self.takeover.beat();
-            }
             self.session_registry.on_tick();
             self.wills.on_tick();
             self.takeover.on_tick();

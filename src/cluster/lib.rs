@@ -20,7 +20,6 @@ mod events;
 mod feature;
 pub mod forwarding;
 pub mod frame;
-mod freeze;
 mod hash;
 mod health;
 mod inbound;
@@ -30,6 +29,7 @@ mod link;
 pub mod membership;
 pub mod node_id;
 mod node_names;
+mod pause;
 mod raft;
 mod rendezvous;
 pub mod retained;
@@ -119,7 +119,9 @@ pub use self::shared::{GroupSnapshot, GroupState, NodeLoad, Rejections, RemoteGr
 pub use self::stamp::{Stamp, StampClock};
 use self::standby::driver::StandbyDriver;
 pub use self::standby::driver::Verdict;
-pub use self::standby::{CopiesStatus, FillStep, Filler, StandbyHost, StandbyStatus, adopted_epoch};
+pub use self::standby::{
+    CopiesStatus, FillStep, Filler, LocalMessages, RestartReason, StandbyHost, StandbyStatus, adopted_epoch,
+};
 pub use self::start::StartError;
 pub use self::takeover::awaited::WAIT_MAX;
 pub use self::takeover::driver::Claim;

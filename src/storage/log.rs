@@ -297,4 +297,17 @@ mod tests {
         let later = store.push(Write::Ended { session: 2 });
         assert!(store.has_written(waiting) && store.has_written(later) && store.take_batch().is_none());
     }
+
+    /// A QoS 2 message is forwarded without its ticket once this holds.
+    #[test]
+    fn failing_disk_counts_as_copied_only_when_the_standbys_have_the_earlier_writes() {
+        let store = logging_store();
+        let ticket = store.push(Write::Ended { session: 1 });
+        store.on_refusal(&crate::EngineError("no space".to_owned()));
+        assert!(store.is_failing() && !store.is_failing_but_copied());
+        let (number, _) = store.take_batch().unwrap();
+        assert!(!store.is_failing_but_copied() && !store.has_written(ticket));
+        store.on_copied(number);
+        assert!(store.is_failing_but_copied());
+    }
 }

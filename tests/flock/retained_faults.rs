@@ -6,7 +6,7 @@ use crate::standbys::{destroy, start, wait_copies};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, flockmq};
-use crate::support::{PATIENCE, wait_until, wire};
+use crate::support::{PATIENCE, wait_for, wait_until, wire};
 use crate::waits::admitted;
 
 fn client(node: &Node, name: &str) -> Client {
@@ -77,6 +77,24 @@ fn retained_publish_that_waited_out_a_pause_wins_only_if_its_client_is_still_the
         wait_retained(node, "moved", b"newer");
         wait_retained(node, "stayed", b"newest");
     }
+}
+
+#[test]
+fn acknowledged_retained_message_wins_after_a_pause_that_outlasts_the_keep_alive() {
+    let flock = start(3, 2, false);
+    let mut other = client(&flock.nodes[0], "other");
+    // A slow test can miss the Keep Alive before the pause.
+    wait_for("a client has stayed connected", PATIENCE, || {
+        flock.wait_converged(3);
+        let mut staying = admitted(&flock.nodes[2], &Options::new(Version::V5, "staying").keep_alive(1));
+        flock.nodes[2].pause();
+        flock.wait_state(0, "node3", &["down"]);
+        other.retain("stayed", b"older");
+        _ = staying.try_send(b"\x33\x11\x00\x06stayed\x00\x01\x00newest");
+        flock.nodes[2].resume();
+        staying.next_packet(PATIENCE).ok().filter(|it| it.kind() == wire::PUBACK).map(drop)
+    });
+    flock.nodes.iter().for_each(|node| wait_retained(node, "stayed", b"newest"));
 }
 
 #[test]

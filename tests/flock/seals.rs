@@ -11,6 +11,7 @@ use crate::support::{PATIENCE, http, wait_for, wait_until, wire};
 /// A PUBLISH at QoS 2 to `sales/1` with Packet Identifier 7, and its PUBREL.
 const SALE: &[u8] = b"\x34\x0c\x00\x07sales/1\x00\x07\x00";
 const RELEASE: &[u8] = b"\x62\x02\x00\x07";
+const SALE_AT_QOS_1: &[u8] = b"\x32\x0c\x00\x07sales/1\x00\x07\x00";
 
 #[test]
 fn resumed_node_drops_a_moved_client_unread_and_keeps_the_others() {
@@ -47,39 +48,120 @@ fn check_pause(flock: &Flock) {
     assert_eq!(flock.nodes.iter().map(|node| node.metric("flockmq_delayed")).sum::<f64>(), 1.0);
 }
 
-/// The first node is so patient that the cut is to it like a pause with a standing clock: it reads the PUBLISH, and
-/// learns only from its seal that time has passed.
 #[test]
 fn sealed_node_with_input_of_a_moved_client_restarts_and_repeats_nothing() {
     for in_memory in [false, true] {
         let Some(network) = Network::new(3) else { return };
-        let flock = Flock::start_with(3, |node, spec| {
-            network.place(node, spec);
-            if node == 0 {
-                spec.in_memory = in_memory;
-                spec.cluster_lines.push_str("dead_after = \"10m\"\n");
-            }
-        });
+        let flock = start_patient(&network, in_memory);
         let [sealed, second, third] = &flock.nodes[..] else { panic!("three nodes") };
         let mut billing = subscriber(&flock, third);
         let mut till = connect(sealed, "till");
         wait_copies(&flock, 0..3, 2);
         network.cut(Traffic::All, &[0], &[1, 2]);
         till.send(SALE);
-        let received = || sealed.metric("flockmq_messages_received_total");
-        wait_until("the PUBLISH has been read", PATIENCE, received, |it| *it == 1.0);
+        wait_read(sealed);
         let _moved = sell_again(&flock, second);
         network.heal();
 
-        wait_for("the node has restarted", PATIENCE, || {
-            let metrics = http::get(sealed.http(), "/metrics").ok()?;
-            metrics.body.contains("\nflockmq_sealed_restarts_total 1\n").then_some(())
-        });
+        wait_restarted(sealed, "restarts because it is sealed");
         assert!(till.wait_closed(PATIENCE));
         flock.wait_route("sales/#", &["node3"]);
         connect(sealed, "end").publish("sales/end", b"", 2);
         assert_eq!(billing.messages_before("sales/end").len(), 1, "in memory: {in_memory}");
     }
+}
+
+/// The sealed node has queued a message for a subscriber that has moved. Only one at QoS 1 can follow it.
+#[test]
+fn sealed_node_passes_a_message_on_to_a_moved_session_or_restarts() {
+    for (sale, is_passed) in [(SALE_AT_QOS_1, true), (SALE, false)] {
+        let Some(network) = Network::new(3) else { return };
+        let flock = start_patient(&network, false);
+        let sealed = &flock.nodes[0];
+        let (_left, mut till) = (subscriber(&flock, sealed), connect(sealed, "till"));
+        wait_copies(&flock, 0..3, 2);
+        network.cut(Traffic::All, &[0], &[1, 2]);
+        till.send(sale);
+        wait_read(sealed);
+        let mut billing = connect(wait_adopted(&flock), "billing");
+        network.heal();
+
+        if is_passed {
+            assert_eq!(till.next_packet(PATIENCE).expect("an answer").kind(), wire::PUBACK);
+        } else {
+            wait_restarted(sealed, "may lack a message");
+            till = sell_again(&flock, sealed);
+        }
+        till.publish("sales/end", b"", if is_passed { 1 } else { 2 });
+        assert_eq!(billing.messages_before("sales/end").len(), 1);
+    }
+}
+
+/// The spooled message follows routes from before the pause, so later ones could overtake it.
+#[test]
+fn sealed_node_that_has_spooled_after_a_hidden_pause_restarts() {
+    let Some(network) = Network::new(3) else { return };
+    let flock = start_patient(&network, false);
+    let (_billing, mut till) = (subscriber(&flock, &flock.nodes[2]), connect(&flock.nodes[0], "till"));
+    wait_copies(&flock, 0..3, 2);
+    network.cut(Traffic::All, &[0], &[1, 2]);
+    till.send(SALE);
+    wait_read(&flock.nodes[0]);
+    wait_adopted(&flock);
+    network.heal();
+    wait_restarted(&flock.nodes[0], "the clock has hidden the pause");
+}
+
+/// Seals are kept in memory, so each new process must learn them from its peers.
+#[test]
+fn seal_outlasts_all_processes_that_have_made_it() {
+    let Some(network) = Network::new(3) else { return };
+    let mut flock = start_patient(&network, false);
+    wait_copies(&flock, 0..3, 2);
+    network.cut(Traffic::All, &[0], &[1, 2]);
+    wait_adopted(&flock);
+    for (node, other) in [(1, 2), (2, 1)] {
+        flock.nodes[node].kill();
+        flock.nodes[node].restart();
+        flock.nodes[node].wait_ready();
+        flock.wait_state(node, &flock.nodes[other].spec.name, &["live"]);
+        wait_copies(&flock, 1..3, 2);
+    }
+    network.heal();
+    wait_restarted(&flock.nodes[0], "the adopter is gone");
+}
+
+/// The first node is so patient that a cut is to it like a pause with a standing clock: it reads from its clients, and
+/// learns only from its seal that time has passed.
+fn start_patient(network: &Network, in_memory: bool) -> Flock {
+    Flock::start_with(3, |node, spec| {
+        network.place(node, spec);
+        if node == 0 {
+            spec.in_memory = in_memory;
+            spec.cluster_lines.push_str("dead_after = \"10m\"\n");
+        }
+    })
+}
+
+fn wait_read(node: &Node) {
+    let received = || node.metric("flockmq_messages_received_total");
+    wait_until("the PUBLISH has been read", PATIENCE, received, |it| *it == 1.0);
+}
+
+/// Returns the node that has sealed and adopted the first one.
+fn wait_adopted(flock: &Flock) -> &Node {
+    let is_adopter = |node: &&Node| {
+        ["flockmq_seals_total", "flockmq_adoptions_total"].iter().all(|it| 0.0 < node.metric(it))
+    };
+    wait_for("the node is sealed and adopted", PATIENCE, || flock.nodes[1..].iter().find(is_adopter))
+}
+
+fn wait_restarted(node: &Node, reason: &str) {
+    wait_for("the node has restarted", PATIENCE, || {
+        let metrics = http::get(node.http(), "/metrics").ok()?;
+        metrics.body.contains("\nflockmq_sealed_restarts_total 1\n").then_some(())
+    });
+    wait_until("the log has the reason", PATIENCE, || node.log(), |log| log.contains(reason));
 }
 
 /// Connects a persistent client, again and again while it is refused.
@@ -97,9 +179,7 @@ fn subscriber(flock: &Flock, node: &Node) -> Client {
 
 /// Moves the till to this node once the first is adopted, and repeats the unanswered sale there.
 fn sell_again(flock: &Flock, node: &Node) -> Client {
-    let total = |name| flock.nodes[1..].iter().map(|node| node.metric(name)).sum::<f64>();
-    let counts = || ["flockmq_seals_total", "flockmq_adoptions_total"].map(total);
-    wait_until("the node is sealed and adopted", PATIENCE, counts, |it| !it.contains(&0.0));
+    wait_adopted(flock);
     let mut till = connect(node, "till");
     assert!(till.session_present);
     for (packet, answer) in [(SALE, wire::PUBREC), (RELEASE, wire::PUBCOMP)] {

@@ -44,6 +44,8 @@ pub(crate) struct Kept {
     has_other_head: bool,
     /// The ticket of the latest change.
     latest: Ticket,
+    /// The ticket of the latest [`ClientState::note_input`].
+    input: Ticket,
     /// The ticket that all further output waits for. See [`Client::hold_until_confirmed`].
     barrier: Ticket,
     /// The latest ticket whose commit wakes the connection.
@@ -83,6 +85,7 @@ impl Kept {
             is_pinned: false,
             has_other_head: false,
             latest,
+            input: Ticket::default(),
             barrier: Ticket::default(),
             awaited,
             durability_wait: DurabilityWait::default(),
@@ -169,12 +172,21 @@ impl ClientState {
         self.kept.as_ref().is_some_and(|kept| kept.session.is_some())
     }
 
-    /// Whether the session has changed after this batch of the log, or an answer to its client still waits for a peer.
-    pub(crate) fn is_ahead_of(&self, batch: u64) -> bool {
-        let awaits_peer = |kept: &Kept| self.outbox.is_held() && !kept.durability_wait.is_kept();
-        self.kept
-            .as_deref()
-            .is_some_and(|kept| batch < kept.latest.max(kept.awaited).number() || awaits_peer(kept))
+    /// Notes input whose effects would remain if the session were dropped: a CONNECT, a PUBLISH, a Will or a merge.
+    pub(crate) fn note_input(&mut self, ticket: Ticket) {
+        if let Some(kept) = &mut self.kept {
+            kept.input = kept.input.max(ticket);
+        }
+    }
+
+    /// Whether such input came after this batch of the log, or a message of the client still waits for a peer.
+    pub(crate) fn has_input_after(&self, batch: u64) -> bool {
+        self.kept.as_ref().is_some_and(|kept| batch < kept.input.number() || !kept.durability_wait.is_kept())
+    }
+
+    /// Whether the session has changed after this batch of the log.
+    pub(crate) fn has_changed_after(&self, batch: u64) -> bool {
+        self.kept.as_ref().is_some_and(|kept| batch < kept.latest.number())
     }
 
     /// Returns the store and the session's number in it.
@@ -362,7 +374,12 @@ impl Client {
             kept.latest = kept.store.push(Write::Head { session, head });
         }
         if !changes.is_empty() {
+            // A QoS 2 message counts even if its connection ends before the answer is held.
+            let is_input = changes.iter().any(|change| matches!(change, Change::Taken(_)));
             kept.latest = kept.store.push(Write::Changes { session, changes });
+            if is_input {
+                kept.input = kept.latest;
+            }
         }
         if is_binding {
             let latest = kept.latest;

@@ -232,6 +232,9 @@ impl Connector {
                     cluster.standby().note_connected(&negotiated.client_id, epoch);
                     self.wills.replicate(now, &negotiated.client_id);
                 }
+                if is_client {
+                    attached.client.state.lock().note_input(self.context.ticket());
+                }
                 self.clients.hold_answer(&attached.client, attached.generation);
                 if is_client && !negotiated.is_assigned() {
                     self.bans.count_connect(now, negotiated);

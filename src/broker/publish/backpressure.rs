@@ -227,8 +227,6 @@ impl Backpressure {
 
     /// Resumes the publishers of retained messages once the node has run for long enough after a pause.
     pub(crate) fn on_serving(&self, now: Instant) {
-        let Some(cluster) = &self.context.cluster else { return };
-        cluster.retained().on_serving();
         if !self.suspects_input() {
             self.resume(now, Bottleneck::StaleInput, usize::MAX);
         }

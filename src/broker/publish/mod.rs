@@ -185,6 +185,7 @@ impl PublishHandler {
                     session.on_published(id, incoming.qos, reason, out);
                 }
                 if !reason.is_error() {
+                    state.note_input(ticket);
                     client.hold(state, ticket, durability_wait);
                 }
             });

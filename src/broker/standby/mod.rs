@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use flockmq_cluster::{Filler, NodeId, Sessions as _, Stamp, StandbyHost, adopted_epoch};
-use flockmq_mqtt::message::{Message, MessageId};
+use flockmq_cluster::{
+    Filler, LocalMessages, NodeId, RestartReason, Sessions as _, Stamp, StandbyHost, adopted_epoch,
+};
+use flockmq_mqtt::message::{Message, MessageId, Qos};
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{ClientId, QueueStore, ReadCopy, Snapshot};
 use flockmq_mqtt::session_log::{Later, Log, SessionCopy};
-use flockmq_runtime::debug;
 use flockmq_runtime::metrics::DropReason;
 use flockmq_storage::Write;
 use parking_lot::Mutex;
@@ -71,6 +72,41 @@ impl Standby {
         adoptions.iter().for_each(|adoption| clients.extend(adoption.collecting.lock().values().cloned()));
         clients.extend(self.clients.all());
         clients
+    }
+
+    /// Returns the messages that an adopter must confirm before this node gives up the moved sessions.
+    ///
+    /// Their other changes after that batch can be dropped, as in a crash: peers have given their unconfirmed messages to
+    /// the adopter, and no QoS 2 step has reached a client.
+    fn left_behind(
+        &self,
+        through: u64,
+        moved: &BTreeSet<ClientId>,
+    ) -> Result<Vec<LocalMessages>, RestartReason> {
+        let me = self.context.cluster.as_ref().map(|cluster| cluster.identity().id.as_u128());
+        let mut sessions = Vec::new();
+        for client in moved.iter().filter_map(|id| self.clients.find(id)) {
+            let state = client.state.lock();
+            if state.has_input_after(through) {
+                return Err(RestartReason::MovedInput);
+            }
+            if !state.has_changed_after(through) {
+                continue;
+            }
+            // These messages are on the disk, or may have left the queue for the stream's log.
+            if state.session.has_spilled() || client.is_stream() {
+                return Err(RestartReason::MessageLeftBehind);
+            }
+            let mut messages = state.session.snapshot().into_tail();
+            messages.queue.retain(|copy| copy.id.is_some_and(|id| Some(id.node) == me));
+            if !messages.queue.is_empty() {
+                sessions.push(LocalMessages { client: client.id().clone(), epoch: state.epoch, messages });
+            }
+        }
+        if self.context.has_unrepeatable_after(through) {
+            return Err(RestartReason::UnrepeatableWork);
+        }
+        Ok(sessions)
     }
 
     fn adoption(&self, owner: NodeId) -> Option<Arc<Adoption>> {
@@ -221,24 +257,57 @@ impl StandbyHost for Standby {
         self.adoption(owner).inspect(|adoption| adoption.delayed.lock().clear());
     }
 
-    fn give_up(&self, now: Instant, through: u64, moved: &BTreeSet<ClientId>) -> bool {
-        let mut clients: Vec<Arc<Client>> = moved.iter().filter_map(|id| self.clients.find(id)).collect();
-        clients.retain(|_| !seeded_bugs::has(Bug::MovedSessionKept));
-        let kept = self.clients.select(|_, client| !moved.contains(client.id()));
-        // The tail of an arriving session has gone to the adopter.
-        let is_arriving =
-            |it: &&Arc<Client>| matches!(it.state.lock().moving.as_deref(), Some(Moving::Arriving { .. }));
-        let ahead = clients.iter().find(|client| client.state.lock().is_ahead_of(through));
-        let ahead = ahead.or_else(|| kept.iter().find(is_arriving));
-        if ahead.is_some() || self.context.has_unrepeatable_after(through) {
-            debug!(client = ahead.map(|it| it.id().as_str()), through, "the adopter lacks work of this node");
-            return false;
+    fn local_messages(&self, through: u64, moved: &BTreeSet<ClientId>) -> Vec<LocalMessages> {
+        self.left_behind(through, moved).unwrap_or_default()
+    }
+
+    fn add_local_messages(&self, now: Instant, owner: NodeId, sessions: Vec<LocalMessages>) -> Option<u64> {
+        let _transaction = self.context.transaction();
+        let mut tails = Vec::new();
+        for LocalMessages { client, epoch, mut messages } in sessions {
+            self.takeover.inheritance().leave_out_logged(owner, &client, &mut messages);
+            // The owner may still restart, and the publisher then sends the message again.
+            if messages.queue.iter().any(|copy| copy.message.qos() == Qos::ExactlyOnce) {
+                return None;
+            }
+            if !messages.queue.is_empty() {
+                tails.push((self.clients.find(&client)?, epoch, messages));
+            }
         }
-        clients.iter().for_each(|client| self.takeover.give_up(now, client));
+        let stays = |client: &Client| client.with_state(|state| state.is_here() && state.is_at_rest());
+        for (client, epoch, messages) in tails {
+            stays(&client).then(|| self.takeover.add_unconfirmed_tail(now, &client, epoch, messages))?;
+            // The session may have left meanwhile.
+            stays(&client).then_some(())?;
+        }
+        Some(self.context.ticket().number())
+    }
+
+    fn give_up(
+        &self,
+        now: Instant,
+        through: u64,
+        moved: &BTreeSet<ClientId>,
+        passed: &BTreeSet<(ClientId, MessageId)>,
+    ) -> Result<(), RestartReason> {
+        let kept = self.clients.select(|_, client| !moved.contains(client.id()));
+        let moved = if seeded_bugs::has(Bug::MovedSessionKept) { &BTreeSet::new() } else { moved };
+        if !self
+            .left_behind(through, moved)?
+            .iter()
+            .flat_map(LocalMessages::ids)
+            .all(|it| passed.contains(&it))
+        {
+            return Err(RestartReason::MessageLeftBehind);
+        }
+        if kept.iter().any(|it| matches!(it.state.lock().moving.as_deref(), Some(Moving::Arriving { .. }))) {
+            return Err(RestartReason::ArrivingSession);
+        }
+        moved.iter().filter_map(|id| self.clients.find(id)).for_each(|it| self.takeover.give_up(now, &it));
         let _transaction = self.context.transaction();
         self.delayed.give_up();
         self.clients.holds().await_hand_back(&kept);
-        true
+        Ok(())
     }
 
     fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {

@@ -47,7 +47,17 @@ impl Inheritance {
         let mut all = self.0.lock();
         let Some(inherited) = all.get_mut(&owner) else { return };
         let no_epoch = Stamp { time: 0, node: owner };
-        inherited.sessions.extend(clients.iter().map(|client| (client.clone(), (no_epoch, Vec::new()))));
+        for client in clients {
+            inherited.sessions.entry(client.clone()).and_modify(|(epoch, _)| *epoch = no_epoch);
+        }
+    }
+
+    /// Removes the messages that the session had in the owner's log.
+    pub(crate) fn leave_out_logged(&self, owner: NodeId, client: &ClientId, messages: &mut Snapshot) {
+        if let Some((_, logged)) = self.0.lock().get(&owner).and_then(|it| it.sessions.get(client)) {
+            let logged: BTreeSet<&MessageId> = logged.iter().collect();
+            messages.leave_out(|id, _| logged.contains(&id));
+        }
     }
 
     pub(crate) fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {

@@ -587,6 +587,7 @@ impl Takeover {
                 None => state.queue_metrics.on_dropped(DropReason::Doubled, doubled),
             }
         });
+        client.state.lock().note_input(self.context.ticket());
         client.flush();
     }
 

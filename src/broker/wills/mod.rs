@@ -80,6 +80,9 @@ impl Wills {
             self.publish.publish(now, &destination, &publication, Publisher::Absent(will.author()), burst)
         });
         self.note_publish(client);
+        if let Some(client) = self.clients.find(client) {
+            client.state.lock().note_input(self.context.ticket());
+        }
         // There is no client to report the error to.
         if let Err(reason) | Ok(reason @ ReasonCode::QuotaExceeded) = outcome {
             debug!(%client, ?reason, "a Will is not published");

@@ -156,11 +156,16 @@ impl Admin {
             seen_ms_ago: 0,
             unacked: 0,
             reason: if is_forgotten { FORGOTTEN_ADVICE.to_owned() } else { String::new() },
-            alarm: [self.twins.twin_advice(), self.standby.advice().to_owned(), self.secret_advice()]
-                .into_iter()
-                .find(|advice| !advice.is_empty())
-                .unwrap_or_default()
-                .into(),
+            alarm: [
+                self.twins.twin_advice(),
+                self.standby.start_advice(),
+                self.standby.advice().to_owned(),
+                self.secret_advice(),
+            ]
+            .into_iter()
+            .find(|advice| !advice.is_empty())
+            .unwrap_or_default()
+            .into(),
         }];
         let peers: Vec<(NodeId, Peer)> =
             self.membership.with_peers(|peers| peers.iter().map(|(id, peer)| (id, peer.clone())).collect());
@@ -268,6 +273,12 @@ fn peer_status(id: NodeId, peer: &Peer, routes: &Routes) -> NodeStatus {
         reason: match state {
             PeerState::Live => String::new(),
             PeerState::Joining if peer.link_up => "routes are not in step yet".to_owned(),
+            PeerState::Down if peer.is_address_taken => {
+                format!(
+                    "another node has its address: if its disk is lost, run `flockmq cluster forget {}`",
+                    id.short()
+                )
+            }
             PeerState::Down => "silent".to_owned(),
             PeerState::Left => "said goodbye".to_owned(),
             PeerState::Joining | PeerState::Suspect => {

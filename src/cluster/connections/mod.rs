@@ -113,7 +113,7 @@ impl Connections {
 
     /// Handles a read from a peer. After an error the bytes must stay unread.
     fn on_read(&self, peer: NodeId) -> Result<(), LinkError> {
-        if self.context.freeze.is_overdue() {
+        if self.context.pauses.is_overdue() {
             return Err(LinkError::Paused);
         }
         if self.membership.on_sign(peer) { Ok(()) } else { Err(LinkError::Sealed) }

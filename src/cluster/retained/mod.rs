@@ -15,7 +15,6 @@ mod digest;
 pub mod driver;
 mod fetch;
 pub mod frame;
-mod pause;
 mod repair;
 mod replica;
 #[cfg(test)]

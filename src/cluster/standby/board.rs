@@ -1,7 +1,7 @@
 //! The record of adopted nodes, which travels by gossip: a node reads it before it opens any link, to learn whether
 //! the sessions on its disk are still its own.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::sorting::SortCold as _;
@@ -13,6 +13,8 @@ use crate::node_id::NodeId;
 const BYTES_MAX: usize = 750;
 /// Most owners that are named as pending.
 const PENDING_MAX: usize = 8;
+/// Most records that are kept beside those in gossip.
+const DISPLACED_MAX: usize = 1_024;
 
 /// A completed adoption of a node that has a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +66,9 @@ pub(super) struct Board {
     pub(super) pending: Vec<(NodeId, u64)>,
     /// The latest adoption of each node, newest first.
     adopted: Vec<Adopted>,
+    /// The older records, for which gossip has room only while their owners start.
+    #[serde(skip)]
+    displaced: BTreeMap<NodeId, Adopted>,
 }
 
 impl Board {
@@ -86,9 +91,24 @@ impl Board {
         bytes
     }
 
-    /// Encodes the records for the store, followed by the running peers.
+    /// Encodes the records for the store, followed by the running peers and the displaced records.
     pub(super) fn encode_stored(&self, peers: &BTreeSet<NodeId>) -> Vec<u8> {
-        [self.encode(Vec::new()), postcard::to_stdvec(peers).unwrap_or_default()].concat()
+        let rest = (peers, Vec::from_iter(self.displaced.values()));
+        [self.encode(Vec::new()), postcard::to_stdvec(&rest).unwrap_or_default()].concat()
+    }
+
+    /// Reads all records of [`Board::encode_stored`]. The store of an earlier release has no displaced ones.
+    pub(super) fn decode_stored(bytes: &[u8]) -> Self {
+        let stored = postcard::from_bytes::<(Self, BTreeSet<NodeId>, Vec<Adopted>)>(bytes);
+        let displaced = stored.into_iter().flat_map(|(_, _, displaced)| displaced).map(|it| (it.owner, it));
+        Self { displaced: displaced.collect(), ..Self::decode(bytes) }
+    }
+
+    /// The records for gossip, beginning with those of the nodes that are starting.
+    pub(super) fn with_first(&self, starting: &BTreeSet<NodeId>) -> Self {
+        let others = self.adopted.iter().copied().filter(|it| !starting.contains(&it.owner));
+        let adopted = starting.iter().filter_map(|owner| self.get(*owner)).chain(others).collect();
+        Self { adopted, ..Self::default() }
     }
 
     /// Reads the peers of [`Board::encode_stored`]. The store of an earlier release has none.
@@ -99,7 +119,7 @@ impl Board {
     /// Encodes the records, with these owners as pending.
     pub(super) fn encode(&self, mut pending: Vec<(NodeId, u64)>) -> Vec<u8> {
         pending.truncate(PENDING_MAX);
-        let mut board = Self { pending, adopted: self.adopted.clone() };
+        let mut board = Self { pending, adopted: self.adopted.clone(), ..Self::default() };
         loop {
             let bytes = postcard::to_stdvec(&board).unwrap_or_default();
             if bytes.len() <= BYTES_MAX || board.adopted.pop().is_none() {
@@ -113,16 +133,20 @@ impl Board {
     }
 
     pub(super) fn get(&self, owner: NodeId) -> Option<Adopted> {
-        self.adopted.iter().find(|it| it.owner == owner).copied()
+        self.adopted.iter().find(|it| it.owner == owner).or(self.displaced.get(&owner)).copied()
     }
 
     pub(super) fn remove(&mut self, owner: NodeId) -> Option<Adopted> {
-        self.adopted.extract_if(.., |it| it.owner == owner).last()
+        self.adopted.extract_if(.., |it| it.owner == owner).last().or(self.displaced.remove(&owner))
     }
 
     /// Takes the records that are later than the known ones. Returns true if anything has changed.
     pub(super) fn merge(&mut self, other: &Self) -> bool {
-        other.adopted.iter().fold(false, |is_changed, adopted| self.add(*adopted) | is_changed)
+        other
+            .adopted
+            .iter()
+            .chain(other.displaced.values())
+            .fold(false, |is_changed, adopted| self.add(*adopted) | is_changed)
     }
 
     /// Returns true if the record is new, and recent enough to be kept.
@@ -130,12 +154,17 @@ impl Board {
         if self.get(adopted.owner).is_some_and(|known| adopted.revision() <= known.revision()) {
             return false;
         }
-        let before = self.adopted.clone();
-        self.adopted.retain(|known| known.owner != adopted.owner);
+        self.remove(adopted.owner);
         self.adopted.push(adopted);
         self.adopted.sort_cold_by_key(|it| std::cmp::Reverse((it.unix_seconds, it.owner)));
-        self.adopted = Self::decode(&self.encode(Vec::new())).adopted;
-        self.adopted != before
+        let fitting = Self::decode(&self.encode(Vec::new())).adopted.len();
+        self.displaced.extend(self.adopted.drain(fitting..).map(|it| (it.owner, it)));
+        while DISPLACED_MAX < self.displaced.len()
+            && let Some(oldest) = self.displaced.values().copied().min_by_key(|it| it.unix_seconds)
+        {
+            self.displaced.remove(&oldest.owner);
+        }
+        self.get(adopted.owner).is_some()
     }
 }
 
@@ -210,5 +239,22 @@ mod tests {
         let bytes = board.encode(pending);
         assert!(bytes.len() <= BYTES_MAX);
         assert!(Board::decode(&bytes).get(adopted(99, 0, 0).owner).is_some());
+    }
+
+    #[test]
+    fn displaced_record_outlasts_a_restart_and_reaches_its_starting_owner() {
+        let (mut board, oldest) = (Board::default(), adopted(0, 5, 0));
+        (0..100).for_each(|owner| assert!(board.add(adopted(owner, 5, owner as u64))));
+        let mut restarted = Board::default();
+        restarted.merge(&Board::decode_stored(&board.encode_stored(&BTreeSet::new())));
+        let gossip = |starting| Board::decode(&restarted.with_first(&starting).encode(Vec::new()));
+        let mut owners = gossip(BTreeSet::new());
+        assert_eq!(owners.get(oldest.owner), None);
+        owners.merge(&gossip(BTreeSet::from([oldest.owner])));
+        assert_eq!(owners.get(oldest.owner), Some(oldest));
+        assert_eq!(Board::decode_stored(&board.encode(Vec::new())).adopted, board.adopted, "an older store");
+
+        (100..1_200).for_each(|owner| assert!(board.add(adopted(owner, 5, owner as u64))));
+        assert!(board.displaced.len() == DISPLACED_MAX && !board.add(oldest));
     }
 }

@@ -80,11 +80,36 @@ pub trait StandbyHost: Send + Sync {
     /// Makes the owner's delayed messages this node's own for good.
     fn keep_delayed(&self, _owner: NodeId) {}
 
-    /// Drops these sessions and all delayed messages, which an adopter has `through` this batch. Returns false and
-    /// drops nothing if later work would then be lost or repeated.
-    /// The other sessions wait for their copies, which must be expected.
-    fn give_up(&self, _now: Instant, _through: u64, _moved: &BTreeSet<ClientId>) -> bool {
-        false
+    /// The messages of this node's publishers in those moved sessions that have changed after this batch. There are none
+    /// if [`StandbyHost::give_up`] would fail anyway.
+    fn local_messages(&self, _through: u64, _moved: &BTreeSet<ClientId>) -> Vec<LocalMessages> {
+        Vec::new()
+    }
+
+    /// Gives adopted sessions those of their owner's [`StandbyHost::local_messages`] that the replica lacked. Returns a
+    /// ticket; `None` if such a message has QoS 2, or its session is not here.
+    fn add_local_messages(
+        &self,
+        _now: Instant,
+        _owner: NodeId,
+        _sessions: Vec<LocalMessages>,
+    ) -> Option<u64> {
+        None
+    }
+
+    /// Drops these sessions and all delayed messages, which an adopter has `through` this batch, along with the `passed`
+    /// messages. The other sessions wait for their copies, which must be expected.
+    ///
+    /// # Errors
+    /// Later work would be lost or repeated, so nothing is dropped.
+    fn give_up(
+        &self,
+        _now: Instant,
+        _through: u64,
+        _moved: &BTreeSet<ClientId>,
+        _passed: &BTreeSet<(ClientId, MessageId)>,
+    ) -> Result<(), RestartReason> {
+        Err(RestartReason::UnrepeatableWork)
     }
 
     /// Reports whether the adopted incarnation runs after all, with everything that its log had.
@@ -108,6 +133,47 @@ pub trait StandbyHost: Send + Sync {
 
     /// Stores the record of adopted nodes.
     fn keep_adoptions(&self, bytes: Vec<u8>);
+}
+
+/// The messages that a sealed node's own publishers have queued in one session.
+#[derive(Debug)]
+pub struct LocalMessages {
+    /// The session's Client Identifier.
+    pub client: ClientId,
+    /// The session's epoch on the sealed node.
+    pub epoch: Stamp,
+    /// A snapshot that has only a queue and a user.
+    pub messages: Snapshot,
+}
+
+impl LocalMessages {
+    /// Names each copy by its session and its message.
+    pub fn ids(&self) -> impl Iterator<Item = (ClientId, MessageId)> {
+        self.messages.message_ids().map(|id| (self.client.clone(), id))
+    }
+}
+
+/// The reason why a sealed node cannot settle with its adopter in place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RestartReason {
+    /// The client may have sent the same packet to another node.
+    #[error("a session that has moved has unconfirmed input")]
+    MovedInput,
+    /// The publisher would get an acknowledgement for a message that the session never gets.
+    #[error("a session that has moved may lack a message that was published here")]
+    MessageLeftBehind,
+    /// The session's tail has gone to the adopter.
+    #[error("a session was arriving")]
+    ArrivingSession,
+    /// The adopter may have done the same work in another way.
+    #[error("a move, a delayed message or a QoS 2 message for a group is unconfirmed")]
+    UnrepeatableWork,
+    /// The node has spooled by old routes, or has an open claim.
+    #[error("the clock has hidden the pause")]
+    HiddenPause,
+    /// No node can name the sessions that have moved.
+    #[error("the adopter is gone")]
+    AdopterGone,
 }
 
 /// A fill in progress.

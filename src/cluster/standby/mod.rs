@@ -12,7 +12,7 @@ mod seal;
 mod streams;
 
 use flockmq_mqtt::log_position::LogPosition;
-pub use host::{FillStep, Filler, StandbyHost};
+pub use host::{FillStep, Filler, LocalMessages, RestartReason, StandbyHost};
 pub use streams::{CopiesStatus, StandbyStatus};
 
 use super::node_id::NodeId;

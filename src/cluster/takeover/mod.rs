@@ -16,7 +16,6 @@ pub mod driver;
 pub mod frame;
 pub(super) mod late_messages;
 pub mod publishers;
-mod pulse;
 pub mod session_registry;
 pub(super) mod sessions;
 #[cfg(test)]

@@ -43,8 +43,11 @@ impl Conversation {
 
     /// Whether the waiting packets may have been sent during a pause of this node.
     pub(super) fn may_be_stale(&self) -> bool {
-        self.has_backlog
-            && self.attached().is_some_and(|it| self.shared.broker.backpressure().may_have_moved(&it.client))
+        self.has_backlog && self.may_have_moved()
+    }
+
+    fn may_have_moved(&self) -> bool {
+        self.attached().is_some_and(|it| self.shared.broker.backpressure().may_have_moved(&it.client))
     }
 
     /// Waits for input without reading. Handles the last packets of a client that has hung up.
@@ -60,13 +63,29 @@ impl Conversation {
     /// as activity.
     pub(super) async fn on_silence(&mut self) -> Result<(), End> {
         if self.attached().is_some() && !self.shared.tasks.stopping().is_cancelled() {
-            self.handle_arrived().await?;
+            match self.may_have_moved() {
+                true => self.handle_after_pause()?,
+                false => self.handle_arrived().await?,
+            }
             if self.connection.forgive(self.shared.ms(clock::now())) {
                 self.shared.watch(&self.connection);
                 return Ok(());
             }
         }
         Err(self.on_overdue())
+    }
+
+    /// Looks for activity of a client whose Keep Alive has passed during a pause of this node. A retained message must
+    /// wait as usual: handled now, it would be backdated, and acknowledged although an earlier one wins.
+    fn handle_after_pause(&mut self) -> Result<(), End> {
+        if !self.has_backlog {
+            let mut left = LAST_BYTES_MAX;
+            self.in_burst(|this, now, burst| this.handle_some(now, burst, &mut left))?;
+        }
+        if self.has_backlog {
+            self.connection.on_heard(self.shared.ms(clock::now()));
+        }
+        Ok(())
     }
 
     /// Reads and handles input until the socket is empty, up to [`LAST_BYTES_MAX`] or

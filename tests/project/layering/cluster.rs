@@ -131,7 +131,7 @@ const ROWS: &[Folder] = &[
     // The ground on which every driver stands. It calls no driver.
     folder("feature", &[]),
     folder("intake", &["forwarding"]),
-    folder("context", &["standby", "takeover", "forwarding", "node_names", "freeze"]),
+    folder("context", &["standby", "takeover", "forwarding", "node_names", "pause"]),
     folder("inbound", &["standby", "takeover", "membership", "retained", "shared", "bans", "forwarding"]),
     folder("link", &["takeover", "forwarding", "routing"]),
     // The features' state machines, queues and frames.
@@ -149,6 +149,7 @@ const ROWS: &[Folder] = &[
     folder("routing", &[]),
     folder("advertise", &[]),
     folder("seed_list", &[]),
+    folder("pause", &[]),
     // Values.
     folder("counters", &[]),
     folder("frame", &[]),
@@ -157,7 +158,6 @@ const ROWS: &[Folder] = &[
     folder("rendezvous", &[]),
     folder("stamp", &[]),
     folder("hash", &[]),
-    folder("freeze", &[]),
     folder("node_names", &[]),
     folder("node_id", &[]),
 ];

@@ -122,7 +122,7 @@ impl Rounds {
                 return Some(LAST_PEERS_OBSTACLE);
             }
             if !self.has_given_up.swap(true, Ordering::Relaxed) {
-                warn!("peers of this node's last run have not returned: it serves without their sessions");
+                warn!("peers of this node's last run have not returned: it stops waiting for their sessions");
             }
         }
         if !self.retained.has_retained(grace_is_over) {

@@ -539,11 +539,14 @@ impl Peers {
             .filter(|peer| !peer.state().is_gone())
             .map(|peer| peer.address.clone())
             .collect();
+        for peer in self.peers.values_mut() {
+            peer.is_address_taken =
+                peer.state().is_gone() && !peer.address.is_empty() && in_use.contains(&peer.address);
+        }
         let replaced: Vec<NodeId> = self
             .peers
             .iter()
-            .filter(|(_, peer)| peer.state().is_gone())
-            .filter(|(_, peer)| !peer.address.is_empty() && in_use.contains(&peer.address))
+            .filter(|(_, peer)| peer.is_address_taken)
             .filter(|(id, _)| !self.returning.contains(id))
             .map(|(id, _)| *id)
             .collect();

@@ -90,6 +90,8 @@ pub(crate) struct Peer {
     pub(super) counts: bool,
     pub(super) is_down: bool,
     pub(super) has_left: bool,
+    /// Whether the peer is gone and another node answers at its address, as after a replaced disk.
+    pub(crate) is_address_taken: bool,
     /// The time at which the peer went down or left.
     pub(super) gone_since: Option<Instant>,
     pub(super) witnesses: Witnesses,
@@ -128,6 +130,7 @@ impl Peer {
             counts: false,
             is_down: false,
             has_left: false,
+            is_address_taken: false,
             gone_since: None,
             witnesses: Witnesses::new(now),
             disagreement: None,
@@ -155,7 +158,7 @@ impl Peer {
 
     /// Whether it may be on the other side of a partition: silent, or without a link. A crash looks the same.
     pub(crate) fn is_missing(&self) -> bool {
-        matches!(self.state(), PeerState::Suspect | PeerState::Down)
+        matches!(self.state(), PeerState::Suspect | PeerState::Down) && !self.is_address_taken
     }
 
     /// Whether its process is known to have ended: it has said goodbye, or nothing listens at its address.

@@ -428,6 +428,7 @@ fn a_peer_whose_sessions_return_is_not_replaced_by_a_new_node_at_its_address() {
     case.peers.on_members(case.now, &[&dead, &anew], &mut case.events);
     case.peers.on_tick(case.now, &mut case.events);
     assert_eq!(case.state(), Some(PeerState::Down), "{:?}", case.events);
+    assert!(!case.peers.is_partition_suspected(), "its address answers");
 }
 
 #[test]

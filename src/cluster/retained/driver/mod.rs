@@ -19,7 +19,6 @@ use parking_lot::Mutex;
 
 use self::link::RetainedLink;
 use super::frame::{FINGERPRINTS_MAX, PrivateFetch, PrivateSubscribe, RetainedDigest};
-use super::pause::PauseWatch;
 use super::{Answer, Ask, BUCKETS, Hashes, Repair, RetainedStore, RetainingClient};
 use crate::context::Context;
 use crate::frame::feature_bits::FEATURE_DISK;
@@ -52,8 +51,6 @@ pub struct RetainedDriver {
     fetch_seq: AtomicU64,
     /// Rounds so far.
     rounds: AtomicU64,
-    /// Lock order: after the store.
-    pause: Mutex<PauseWatch>,
 }
 
 impl RetainedDriver {
@@ -65,7 +62,6 @@ impl RetainedDriver {
             repair: Mutex::new(Repair::new(first, ASK_ENTRIES_MAX)),
             fetch_seq: AtomicU64::new(first),
             rounds: AtomicU64::default(),
-            pause: Mutex::default(),
         })
     }
 
@@ -102,30 +98,23 @@ impl RetainedDriver {
         self.membership.open_peers(|id, _| id).into_iter().any(|id| self.retained_agrees(id) == Some(true))
     }
 
-    /// Notes that the broker serves its clients. Call several times a second.
-    pub fn on_serving(&self) {
-        if !seeded_bugs::has(Bug::StaleRetainedWins) {
-            self.pause.lock().on_tick(now(), self.context.stamp());
-        }
-    }
-
     /// Whether this node has just paused, so that input from its clients may be stale.
     #[must_use]
     pub fn has_just_paused(&self) -> bool {
-        self.pause.lock().is_on()
+        self.context.pauses.watch().suspects_any(now(), self.context.stamp())
     }
 
     /// Whether a retained PUBLISH must wait, because its connection began at `epoch`, before a recent pause ended.
     #[must_use]
     pub fn suspects(&self, epoch: Stamp) -> bool {
-        self.pause.lock().suspects(now(), self.context.stamp(), epoch)
+        self.context.pauses.watch().suspects(now(), self.context.stamp(), epoch)
     }
 
     /// The stamp for a retained PUBLISH; an old one if the packet may be stale. `elsewhere` is the stamp of the topic's
     /// message, if the same client has written it at another node.
     #[must_use]
     pub fn stamp_publish(&self, writer: RetainingClient, elsewhere: Option<Stamp>) -> Stamp {
-        let mut pause = self.pause.lock();
+        let mut pause = self.context.pauses.watch();
         let fresh = self.context.stamp();
         match writer.has_copies {
             true => pause.stamp_copied(now(), fresh, writer.epoch, self.context.is_frozen()),
@@ -145,7 +134,7 @@ impl RetainedDriver {
         }
         self.store()?.look_at(&mut |replica, _| {
             // Take the timestamp under the lock, so the hashes include all earlier local writes.
-            let time = self.pause.lock().settled_time(now(), self.context.stamp());
+            let time = self.context.pauses.watch().settled_time(now(), self.context.stamp());
             digest = Some((time, Box::new(replica.hashes())));
         });
         let (time, hashes) = digest?;

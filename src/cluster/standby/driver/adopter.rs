@@ -38,13 +38,14 @@ use crate::standby::{AdopterRank, StandbyHost};
 use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::driver::TakeoverDriver;
 
-/// Sessions that are installed before other tasks get their turn.
+/// Sessions that are installed or asked about before other tasks get their turn.
 const SESSIONS_PER_TURN: usize = 256;
 /// Pauses between two votes, between two questions for the peers' spools, and between two reminders.
 const VOTE_PAUSE: Duration = Duration::from_millis(100);
 const COLLECT_PAUSE: Duration = Duration::from_millis(10);
 const REMINDER_PAUSE: Duration = Duration::from_secs(1);
 /// Time without moves and without its reminders after which a returned owner is asked about the sessions that are left.
+/// Only an owner of a release without seals, which is not asked, is judged by this time alone.
 const TAKEN_BACK_AFTER: Duration = Duration::from_secs(5);
 /// Time for which an adoption is kept after its owner is forgotten or has started anew.
 const LINGER: Duration = Duration::from_secs(60);
@@ -562,11 +563,14 @@ impl Adopter {
         if self.context.links.get(owner.0).is_some_and(|link| !link.has(FEATURE_SEAL)) {
             return true;
         }
-        for (client, _) in host.unused(owner.0) {
-            let question = Question::Session { client: client.as_str().to_owned(), waited_ms: 0 };
-            let answers = self.questions.ask(&[owner.0], &question, self.context.settings.dead_after).await;
-            let may_have = answers.iter().any(|(_, answer)| matches!(answer, None | Some(Answer::Done)));
-            if may_have || !self.is_heard(owner) {
+        let question = |(client, _): &(ClientId, Stamp)| Question::Session {
+            client: client.as_str().to_owned(),
+            waited_ms: 0,
+        };
+        for sessions in host.unused(owner.0).chunks(SESSIONS_PER_TURN) {
+            let questions = sessions.iter().map(question).collect();
+            let answers = self.questions.ask_all(owner.0, questions, self.context.settings.dead_after).await;
+            if answers.is_none_or(|it| it.contains(&Answer::Done)) || !self.is_heard(owner) {
                 return false;
             }
         }

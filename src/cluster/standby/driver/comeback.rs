@@ -25,8 +25,6 @@ use crate::takeover::driver::TakeoverDriver;
 const PAUSE: Duration = Duration::from_millis(10);
 /// Pause between two reminders to an adopter.
 const REMINDER_PAUSE: Duration = Duration::from_millis(500);
-/// Longest wait for a node that does not answer.
-const SILENCE_MAX: Duration = Duration::from_secs(8);
 
 /// The owner's driver for its own return.
 pub(super) struct Comeback {
@@ -43,6 +41,8 @@ pub(super) struct Comeback {
 struct Contact {
     /// The peer's last sign of life while it had a link; `None` once it may have taken this node for dead.
     heard_at: Option<Instant>,
+    /// The last time at which the clock showed that the contact was lost.
+    missed_at: Option<Instant>,
     /// The last position taken from the peer's spool before the contact was last renewed.
     watermark: LogPosition,
 }
@@ -58,9 +58,25 @@ impl Comeback {
             let sign = self
                 .membership
                 .with_peers(|peers| peers.get(link.peer).filter(|it| it.link_up).map(|it| it.last_sign));
-            let heard_at = &mut link.state::<Mutex<Contact>>().lock().heard_at;
-            *heard_at = heard_at.filter(|at| self.is_recent(now, *at)).map(|at| at.max(sign.unwrap_or(at)));
+            let mut contact = link.state::<Mutex<Contact>>().lock();
+            self.expire(now, &mut contact);
+            contact.heard_at = contact.heard_at.map(|at| at.max(sign.unwrap_or(at)));
         }
+    }
+
+    fn expire(&self, now: Instant, contact: &mut Contact) {
+        if contact.heard_at.take_if(|at| !self.is_recent(now, *at)).is_some() {
+            contact.missed_at = Some(now);
+        }
+    }
+
+    /// Whether this node has noticed its own pause or the peer's silence, within [`WAIT_MAX`].
+    pub(super) fn has_missed(&self, now: Instant, peer: NodeId) -> bool {
+        self.context.links.get(peer).is_some_and(|link| {
+            let mut contact = link.state::<Mutex<Contact>>().lock();
+            self.expire(now, &mut contact);
+            contact.missed_at.is_some_and(|at| contact.heard_at.is_none() || now < at + WAIT_MAX)
+        })
     }
 
     /// Notes that each peer without a link may have taken this node for dead, whatever its own clock says.
@@ -90,7 +106,8 @@ impl Comeback {
     pub(super) fn on_handshake(self: &Arc<Self>, link: &Link) {
         let (met_at, peer) = (now(), link.peer);
         let mut contact = link.state::<Mutex<Contact>>().lock();
-        let is_needed = !contact.heard_at.replace(met_at).is_some_and(|at| self.is_recent(met_at, at))
+        self.expire(met_at, &mut contact);
+        let is_needed = contact.heard_at.replace(met_at).is_none()
             && link.has(FEATURE_STANDBY)
             && 1 < self.context.settings.copies;
         // Under the lock, because the handshake of the link's other stream must not pass meanwhile.
@@ -148,7 +165,7 @@ impl Comeback {
     async fn find_adopter(&self, mut peer: NodeId) -> Option<NodeId> {
         let (settings, question) = (&self.context.settings, self.question());
         // The two directions of a link, and the links to different nodes, may return seconds apart.
-        let patience = (settings.dead_after + settings.session_timeout).min(SILENCE_MAX);
+        let patience = settings.dead_after + settings.session_timeout;
         let (mut asked, mut until) = (BTreeSet::from([peer]), now() + patience);
         // An answer is lost while the peer's own connection is not open yet, so the first repetitions come soon.
         let mut wait = PAUSE;

@@ -215,9 +215,7 @@ impl StandbyDriver {
         let ticks = async {
             loop {
                 let is_used = self.is_used.load(Ordering::Relaxed);
-                let is_idle = !is_used && self.context.settings.copies == 1;
-                tokio::time::sleep(if is_idle { self.context.settings.heartbeat_interval } else { TICK })
-                    .await;
+                tokio::time::sleep(TICK).await;
                 self.resumption.on_tick();
                 let now = now();
                 self.sender
@@ -528,6 +526,11 @@ impl StandbyDriver {
         } else {
             ""
         }
+    }
+
+    /// Operator advice after a start without the peers of the last run; otherwise empty.
+    pub(crate) fn start_advice(&self) -> String {
+        self.records.advice()
     }
 
     pub(crate) fn on_round(&self, members: &[Member]) {

@@ -118,17 +118,23 @@ impl Questions {
         answers
     }
 
-    /// Asks one node several questions at once. Returns true if all are answered within `patience`.
-    pub(super) async fn ask_all(&self, node: NodeId, questions: Vec<Question>, patience: Duration) -> bool {
+    /// Asks one node several questions at once. Returns `None` unless all are answered within `patience`.
+    pub(super) async fn ask_all(
+        &self,
+        node: NodeId,
+        questions: Vec<Question>,
+        patience: Duration,
+    ) -> Option<Vec<Answer>> {
         let send = |question| self.send(node, &question, &encode(&question));
         let asked: Vec<Asked<'_>> = questions.into_iter().map(send).collect();
         let answered = async {
+            let mut answers = Vec::with_capacity(asked.len());
             for mut asked in asked {
-                (&mut asked.told).await.ok()?;
+                answers.push((&mut asked.told).await.ok()?);
             }
-            Some(())
+            Some(answers)
         };
-        tokio::time::timeout(patience, answered).await == Ok(Some(()))
+        tokio::time::timeout(patience, answered).await.ok().flatten()
     }
 
     /// Sends a question whose answer does not matter.

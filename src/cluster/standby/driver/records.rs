@@ -74,6 +74,10 @@ pub(super) struct Records {
     /// The running peers as the store has them. Lock order: after the board.
     peers: Mutex<BTreeSet<NodeId>>,
     last_peers: Mutex<LastPeers>,
+    /// The peers of the last run for which the start has waited in vain, until they have a link.
+    missing: Mutex<BTreeSet<NodeId>>,
+    /// The peers that may be looking for the record of their adoption. Lock order: after the board.
+    starting: Mutex<BTreeSet<NodeId>>,
     /// Cancelled when the start has waited for longer than usual.
     pub(super) delayed: CancellationToken,
     /// The adoption of this node that its data directory knows of.
@@ -95,6 +99,8 @@ impl Records {
             board,
             peers: Mutex::default(),
             last_peers: Mutex::default(),
+            missing: Mutex::default(),
+            starting: Mutex::default(),
             delayed: CancellationToken::new(),
             own,
             is_advertised,
@@ -106,7 +112,7 @@ impl Records {
     /// Restores the board, without this node's own record. A node that starts alone must keep its sessions: no running
     /// node knows where they are now, so their messages would be lost.
     pub(super) fn recover(&self, bytes: &[u8]) {
-        let mut stored = Board::decode(bytes);
+        let mut stored = Board::decode_stored(bytes);
         *self.own.lock() = stored.remove(self.context.me());
         self.board.lock().merge(&stored);
         *self.peers.lock() = Board::decode_peers(bytes);
@@ -153,8 +159,7 @@ impl Records {
         let others = || running.iter().filter(|it| it.id != self.context.me() && !it.advertised.leaving);
         // A node advertises its board once it has read its store, and its routes once its own wait is over.
         let is_back = |id: &NodeId| others().any(|it| it.id == *id && it.advertised.adoptions.is_some());
-        let missing: Vec<String> =
-            self.peers.lock().iter().filter(|id| !is_back(id)).map(|id| id.short()).collect();
+        let missing: BTreeSet<NodeId> = self.peers.lock().iter().copied().filter(|id| !is_back(id)).collect();
         // Any other node may be new, or have stopped before this one.
         let is_informed = |member: &Member| {
             self.peers.lock().contains(&member.id)
@@ -164,20 +169,33 @@ impl Records {
             *state = LastPeers::Done;
         } else if since + WAIT_MAX <= now {
             warn!(
-                missing = missing.join(" "),
-                "peers of this node's last run have not returned: it serves without their sessions"
+                missing = short_ids(&missing),
+                "peers of this node's last run have not returned: it stops waiting for their sessions"
             );
             *state = LastPeers::GivenUp;
+            *self.missing.lock() = missing;
         } else if since + ROUNDS_MIN * self.context.settings.gossip_interval <= now
             && !self.delayed.is_cancelled()
         {
             info!(
-                missing = missing.join(" "),
+                missing = short_ids(&missing),
                 "waiting up to 30 s for the peers of this node's last run, which may have newer sessions"
             );
             self.delayed.cancel();
         }
         matches!(*state, LastPeers::Awaited { .. })
+    }
+
+    /// Operator advice while this node may have an old state; otherwise empty.
+    pub(super) fn advice(&self) -> String {
+        let missing = short_ids(&self.missing.lock());
+        if missing.is_empty() {
+            return missing;
+        }
+        format!(
+            "this node has started without peers of its last run ({missing}), so its sessions may be out of date: \
+             start those nodes, or restart this one if they are gone for good"
+        )
     }
 
     /// Whether the data directory records the adoption of a replica with at least this position.
@@ -213,6 +231,9 @@ impl Records {
             settled_by.extend(Board::decode_settled(bytes).map(|it| ((member.id, member.incarnation), it)));
         }
         *self.settled_by.lock() = settled_by;
+        let starting = members.iter().filter(|it| it.advertised.digest.is_none());
+        *self.starting.lock() = starting.map(|it| it.id).collect();
+        self.missing.lock().retain(|id| !self.context.links.get(*id).is_some_and(|link| link.is_greeted()));
     }
 
     /// Whether a later incarnation of the owner needs its replica to be adopted; `None` if none has said so.
@@ -242,7 +263,7 @@ impl Records {
         let (board, mut is_advertised) = (self.board.lock(), self.is_advertised.lock());
         let settled = *self.settled.lock();
         *is_advertised |= !pending.is_empty() || !board.is_empty() || settled.is_some();
-        is_advertised.then(|| board.encode_settled(pending, settled))
+        is_advertised.then(|| board.with_first(&self.starting.lock()).encode_settled(pending, settled))
     }
 
     /// The serial number up to which the adopter of a partial replica has this incarnation's delayed messages.
@@ -291,6 +312,10 @@ impl Records {
             tokio::time::sleep(settings.gossip_interval / 4).await;
         }
     }
+}
+
+fn short_ids(nodes: &BTreeSet<NodeId>) -> String {
+    Vec::from_iter(nodes.iter().map(|id| id.short())).join(" ")
 }
 
 fn board_of(member: &Member) -> Board {

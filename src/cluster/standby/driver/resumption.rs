@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use flockmq_mqtt::message::MessageId;
 use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::{debug, info, warn};
@@ -23,6 +24,7 @@ use crate::membership::peers::PeerState;
 use crate::membership::twins::Renewal;
 use crate::node_id::NodeId;
 use crate::standby::seal::{Seal, SealStage, Settlement};
+use crate::standby::{LocalMessages, RestartReason};
 use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::driver::TakeoverDriver;
 
@@ -48,8 +50,6 @@ pub(super) struct ResumptionState {
     frozen: Option<Frozen>,
     /// The broker expects adopted copies from a settlement until the thaw. By then [`Comeback`] expects them too.
     expects_copies: bool,
-    /// The last time at which this node noticed that it was out of contact with each peer, within [`WAIT_MAX`].
-    missed_at: BTreeMap<NodeId, Instant>,
     /// The number of each adopter's last ended seal, and the answer that has ended it.
     ended: BTreeMap<NodeId, (u64, Settlement)>,
 }
@@ -72,13 +72,7 @@ impl Resumption {
         // Taken first, so that a pause within this call is noticed by the next.
         let (now, dead_after) = (now(), self.context.settings.dead_after);
         let mut state = self.state.lock();
-        let was_paused = self.context.freeze.is_overdue();
-        state.missed_at.retain(|_, at| now < *at + WAIT_MAX);
-        self.membership.with_peers(|peers| {
-            let missed =
-                peers.iter().filter(|(_, it)| was_paused || it.last_sign + dead_after * 3 / 4 <= now);
-            state.missed_at.extend(missed.map(|(peer, _)| (peer, now)));
-        });
+        let was_paused = self.context.pauses.is_overdue();
         if was_paused {
             warn!("this node was paused: its clients wait until it knows whether its sessions were adopted");
             self.context.copies_counters.pauses.inc();
@@ -108,11 +102,13 @@ impl Resumption {
             }
         }
         let deadline = (!self.sender.is_alone()).then(|| now + PAUSE_MIN.max(dead_after * 3 / 4));
-        self.context.freeze.on_tick(state.frozen.is_some() || self.is_superseded(), deadline);
+        self.context
+            .pauses
+            .on_tick(state.frozen.is_some() || self.is_superseded(), deadline, || self.context.stamp());
     }
 
     fn freeze(&self, state: &mut ResumptionState) {
-        self.context.freeze.begin();
+        self.context.pauses.freeze();
         self.sender.on_answer();
         if state.frozen.as_ref().is_none_or(|it| self.sender.has_released(it.probe)) {
             state.frozen = Some(Frozen { probe: self.sender.probe(), ticks: 0, released_ticks: 0 });
@@ -154,10 +150,25 @@ impl Resumption {
             }
             // Lets the bursts end that had begun before the freeze.
             tokio::time::sleep(TICK).await;
-            settling.send(&self.settle(&seal, &moved)).await?;
+            let passed = self.pass_local_messages(&mut settling, &seal, &moved).await?;
+            settling.send(&self.settle(&seal, &moved, &passed)).await?;
         }
         self.redial();
         Ok(())
+    }
+
+    /// Offers the adopter the messages of this node's publishers that moved sessions may lack. Returns those that it has.
+    async fn pass_local_messages(
+        &self,
+        settling: &mut Settling,
+        seal: &Seal,
+        moved: &BTreeSet<ClientId>,
+    ) -> Result<BTreeSet<(ClientId, MessageId)>, LinkError> {
+        let host = self.context.standby_host().filter(|_| !self.has_acted_unaware(seal));
+        let sessions = host.map(|host| host.local_messages(seal.position.seq, moved)).unwrap_or_default();
+        let ids = sessions.iter().flat_map(LocalMessages::ids).collect();
+        let is_taken = settling.send_messages(sessions).await? && settling.receive::<bool>().await?;
+        Ok(if is_taken { ids } else { BTreeSet::new() })
     }
 
     /// Freezes, unless the seal can end at once.
@@ -175,10 +186,19 @@ impl Resumption {
             None => {}
         }
         self.freeze(state);
-        if seal.stage == SealStage::Orphaned { self.restart(state, seal) } else { Settlement::Frozen }
+        if seal.stage == SealStage::Orphaned {
+            self.restart(state, seal, RestartReason::AdopterGone)
+        } else {
+            Settlement::Frozen
+        }
     }
 
-    fn settle(&self, seal: &Seal, moved: &BTreeSet<ClientId>) -> Settlement {
+    fn settle(
+        &self,
+        seal: &Seal,
+        moved: &BTreeSet<ClientId>,
+        passed: &BTreeSet<(ClientId, MessageId)>,
+    ) -> Settlement {
         let state = &mut *self.state.lock();
         let settlement = self.on_seal(state, seal, true);
         let Some(host) = self.context.standby_host().filter(|_| settlement == Settlement::Frozen) else {
@@ -187,8 +207,11 @@ impl Resumption {
         if !std::mem::replace(&mut state.expects_copies, true) {
             host.expect_copies();
         }
-        if self.has_acted_unaware(state, seal) || !host.give_up(now(), seal.position.seq, moved) {
-            return self.restart(state, seal);
+        if self.has_acted_unaware(seal) {
+            return self.restart(state, seal, RestartReason::HiddenPause);
+        }
+        if let Err(reason) = host.give_up(now(), seal.position.seq, moved, passed) {
+            return self.restart(state, seal, reason);
         }
         let (adopter, sessions) = (self.context.name_of(seal.adopter), moved.len());
         info!(adopter, sessions, "this node was adopted, and has given up the sessions that have moved");
@@ -198,8 +221,8 @@ impl Resumption {
 
     /// Whether this node has worked on after a pause that its clock hid. Its spooled messages follow old routes and could
     /// be overtaken. An open claim would keep it from fetching the adopter's reserved copy.
-    fn has_acted_unaware(&self, state: &ResumptionState, seal: &Seal) -> bool {
-        let has_noticed = self.context.freeze.is_overdue() || state.missed_at.contains_key(&seal.adopter);
+    fn has_acted_unaware(&self, seal: &Seal) -> bool {
+        let has_noticed = self.comeback.has_missed(now(), seal.adopter);
         let has_spooled = self.forwarding.has_unconfirmed_spooled();
         let is_claiming = self.takeover.is_claiming_any();
         debug!(has_noticed, has_spooled, is_claiming, "open work at the settlement");
@@ -213,12 +236,13 @@ impl Resumption {
         settlement
     }
 
-    fn restart(&self, state: &mut ResumptionState, seal: &Seal) -> Settlement {
+    fn restart(&self, state: &mut ResumptionState, seal: &Seal, reason: RestartReason) -> Settlement {
         let Some(log) = self.context.standby_host().and_then(|host| host.log()) else {
             return self.end(state, seal, Settlement::Ahead);
         };
         warn!(
             adopter = self.context.name_of(seal.adopter),
+            %reason,
             "this node restarts because it is sealed, and cannot tell its own state from its adopter's"
         );
         self.is_superseded.store(true, Ordering::Release);

@@ -10,6 +10,7 @@ use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::{debug, info};
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::questions::Questions;
@@ -267,6 +268,16 @@ impl Sealer {
             return Ok(settlement);
         };
         settling.send_clients(&host.reserve_unused(seal.owner)).await?;
+        let sessions = settling.receive_messages().await?;
+        if !sessions.is_empty() {
+            let ticket = host.add_local_messages(now(), seal.owner, sessions);
+            if let Some((inbound, ticket)) = self.context.inbound().zip(ticket) {
+                let (tell, told) = oneshot::channel();
+                inbound.when_written(ticket, Box::new(move || _ = tell.send(())));
+                timeout(HANDSHAKE_MAX, told).await.ok().and_then(Result::ok).ok_or(LinkError::Silent)?;
+            }
+            settling.send(&ticket.is_some()).await?;
+        }
         settling.receive().await
     }
 

@@ -1,21 +1,28 @@
 //! The connection on which a sealed node settles. It belongs to no link, so nothing else can pass on it.
 
-use flockmq_mqtt::session::ClientId;
+use std::sync::Arc;
+
+use flockmq_mqtt::session::{ClientId, Queued, Snapshot};
+use flockmq_runtime::net::clock::now;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::time::timeout;
 
-use crate::frame::{CONTROL_FRAME_LEN_MAX, FrameError, client_id, get, open, peek, put};
+use crate::frame::{CONTROL_FRAME_LEN_MAX, FrameError, PIECE_BYTES_MAX, client_id, get, open, peek, put};
 use crate::link::endpoint::Connection;
 use crate::link::socket::Socket;
 use crate::link::stream::{Reader, Writer};
 use crate::link::{HANDSHAKE_MAX, LinkError};
+use crate::stamp::Stamp;
+use crate::standby::LocalMessages;
 
 /// The kind of all frames. Their order tells them apart.
 const KIND: u8 = 0;
 /// Bytes of Client Identifiers in one frame, beside its last one.
 const NAMES_BYTES: usize = 256 << 10;
+/// Most bytes of messages that an owner offers. An adopter takes twice as many, which covers their encoding.
+const MESSAGES_BYTES_MAX: usize = 32 << 20;
 
 /// Either end of the connection.
 pub(super) struct Settling {
@@ -72,5 +79,51 @@ impl Settling {
     pub(super) async fn receive_clients(&mut self) -> Result<Vec<ClientId>, LinkError> {
         let names: Vec<String> = self.receive().await?;
         Ok(names.iter().map(|name| client_id(name)).collect::<Result<_, _>>()?)
+    }
+
+    /// Sends the messages of all these sessions, or none if they are too many. Returns true if any were sent.
+    pub(super) async fn send_messages(
+        &mut self,
+        mut sessions: Vec<LocalMessages>,
+    ) -> Result<bool, LinkError> {
+        let bytes = |it: &LocalMessages| {
+            let names = it.client.as_str().len() + it.messages.user.as_deref().map_or(0, str::len);
+            names + it.messages.queue.iter().map(Queued::bytes).sum::<usize>()
+        };
+        if MESSAGES_BYTES_MAX < sessions.iter().map(bytes).sum::<usize>() {
+            sessions.clear();
+        }
+        self.send(&sessions.len()).await?;
+        for LocalMessages { client, epoch, messages } in &mut sessions {
+            self.send(&(client.as_str(), *epoch, messages.user.as_deref())).await?;
+            while let Some(piece) = messages.give_piece(now(), PIECE_BYTES_MAX) {
+                self.send(&Some(piece)).await?;
+            }
+            self.send(&None::<Vec<u8>>).await?;
+        }
+        Ok(!sessions.is_empty())
+    }
+
+    /// Receives the sessions of [`Self::send_messages`].
+    pub(super) async fn receive_messages(&mut self) -> Result<Vec<LocalMessages>, LinkError> {
+        let malformed = || LinkError::from(FrameError::Body("messages of a settlement"));
+        let (mut sessions, mut bytes) = (Vec::new(), 0);
+        for _ in 0..self.receive::<usize>().await? {
+            let (name, epoch, user): (String, Stamp, Option<String>) = self.receive().await?;
+            bytes += name.len() + user.as_deref().map_or(0, str::len);
+            let mut messages = Snapshot::default();
+            while let Some(piece) = self.receive::<Option<Vec<u8>>>().await? {
+                bytes += piece.len();
+                if 2 * MESSAGES_BYTES_MAX < bytes || messages.take_piece(now(), &piece).is_err() {
+                    return Err(malformed());
+                }
+            }
+            if bytes > 2 * MESSAGES_BYTES_MAX || !messages.is_whole() {
+                return Err(malformed());
+            }
+            let messages = Snapshot::of_queue(messages.queue).of_user(user.map(Arc::from));
+            sessions.push(LocalMessages { client: client_id(&name)?, epoch, messages });
+        }
+        Ok(sessions)
     }
 }

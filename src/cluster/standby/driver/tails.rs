@@ -41,8 +41,10 @@ impl Tails {
                 let (client, user) = (client.as_str().to_owned(), tail.user.as_deref().map(str::to_owned));
                 Question::Tail(Tail { owner, client, epoch, user, messages: encode(tail) })
             };
-            let is_taken =
-                questions.ask_all(adopter, tails.into_iter().map(question).collect(), patience).await;
+            let is_taken = questions
+                .ask_all(adopter, tails.into_iter().map(question).collect(), patience)
+                .await
+                .is_some();
             reply(if is_taken { Answer::Done } else { Answer::Wait });
         });
     }

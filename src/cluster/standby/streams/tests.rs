@@ -268,3 +268,16 @@ fn standbys_are_chosen_by_zone_then_by_host_then_by_the_ring() {
     check(3, "abbac", "hijkl", &[0, 3], false);
     check(3, "aaaab", "hijkl", &[0, 3], true);
 }
+
+/// Turning the log off releases every ticket.
+#[test]
+fn owner_without_a_standby_needs_its_log_until_it_is_alone() {
+    let mut owner = Owner::new(2);
+    owner.push(1);
+    for is_alone in [false, false, true] {
+        owner.streams.on_tick(owner.now, &[]);
+        owner.streams.count_solitude(&[(owner.peers[0], LIFE)], false);
+        let Settled { is_uncovered, released, .. } = owner.streams.settle();
+        assert_eq!([!owner.streams.needs_log(), is_uncovered, released.is_some()], [is_alone; 3]);
+    }
+}

@@ -16,7 +16,6 @@ use tokio::sync::oneshot;
 use super::frame::{FEATURE_PATIENCE, SessionFrame};
 use super::late_messages::driver::LateMessageDriver;
 use super::publishers::driver::PublishOrder;
-use super::pulse::Pulse;
 use super::session_registry::Start;
 use super::session_registry::driver::RegistryDriver;
 use super::sessions::Claimant;
@@ -50,8 +49,6 @@ pub struct TakeoverDriver {
     late_messages: Arc<LateMessageDriver>,
     wills: Arc<WillDriver>,
     takeover: Mutex<Takeover>,
-    /// Never held together with another lock.
-    pulse: Mutex<Pulse>,
     /// The waiters for pending claims. Lock order: after `takeover`.
     claimants: Mutex<BTreeMap<Ticket, oneshot::Sender<Claimed>>>,
     /// The last time that a claim timed out waiting for a peer.
@@ -85,7 +82,6 @@ impl TakeoverDriver {
                 context.settings.session_timeout,
                 context.identity.incarnation,
             )),
-            pulse: Mutex::default(),
             claimants: Mutex::default(),
             unanswered_at: Mutex::default(),
             unsupplied: Mutex::default(),
@@ -243,11 +239,6 @@ impl TakeoverDriver {
         self.drive(|takeover, out| takeover.on_located(now(), request, peers, is_done, out));
     }
 
-    /// Notes that the process runs, so that a pause of it is noticed.
-    pub(crate) fn beat(&self) {
-        self.pulse.lock().beat(now());
-    }
-
     /// Ends the claims and departures whose time is up.
     pub(crate) fn on_tick(&self) {
         self.confirm_supplied();
@@ -333,7 +324,7 @@ impl TakeoverDriver {
 
     /// The earliest possible arrival time of data read now from a connection that was accepted at `came`.
     fn earliest(&self, now: Instant, came: Instant) -> Instant {
-        self.pulse.lock().earliest(now).min(came)
+        self.context.pauses.watch().earliest(now).min(came)
     }
 
     fn finish_claim(&self, ticket: Ticket) {

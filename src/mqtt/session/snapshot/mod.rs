@@ -161,6 +161,13 @@ impl Snapshot {
         Self { queue: queue.into_iter().collect(), has_begun: true, ..Self::default() }
     }
 
+    /// Keeps only the user and the messages in memory. Those in flight go back to the front of the queue.
+    #[must_use]
+    pub fn into_tail(self) -> Self {
+        let sent = self.inflight.into_iter().filter_map(|entry| entry.copy);
+        Self::of_queue(sent.chain(self.queue)).of_user(self.user)
+    }
+
     /// Sets the user whose session these messages are for.
     #[must_use]
     pub fn of_user(self, user: Option<Arc<str>>) -> Self {

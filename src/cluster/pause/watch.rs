@@ -1,4 +1,4 @@
-//! Keeps a retained PUBLISH that has waited out a pause of this node from replacing a newer message. Sans-io.
+//! Dates the input that has waited out a pause of this node, so that it replaces nothing newer. Sans-io.
 //!
 //! The client may have given up on its connection and written again elsewhere. For a while after a pause, the
 //! connections that are older than its end are therefore *suspect*, and their retained messages wait. Those of a
@@ -6,9 +6,13 @@
 
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+
 use crate::stamp::Stamp;
 
-/// Shortest gap between two ticks that counts as a pause.
+/// Shortest gap between two ticks after which a CONNECT may be stale.
+const GAP_MIN: Duration = Duration::from_millis(300);
+/// Shortest gap that makes connections suspect. Longer than [`GAP_MIN`], because their retained messages must wait.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Running time after a pause in which this node learns which connections have been given up.
 const SUSPICION: Duration = Duration::from_secs(1);
@@ -17,9 +21,11 @@ const PAUSES_MAX: usize = 64;
 
 /// The record of this node's latest pauses.
 #[derive(Debug, Default)]
-pub(super) struct PauseWatch {
+pub(crate) struct PauseWatch {
     /// The last tick, and the highest time that any known clock showed then, in Unix milliseconds.
     tick: Option<(Instant, u64)>,
+    /// The ticks before and after the last gap of [`GAP_MIN`].
+    gap: Option<(Instant, Instant)>,
     /// The time of the last stamp at which the node was known to run.
     running: u64,
     /// The pauses of the latest suspicion, oldest first.
@@ -44,6 +50,9 @@ impl PauseWatch {
     pub(super) fn on_tick(&mut self, now: Instant, fresh: Stamp) {
         let (at, unix_ms) = self.tick.unwrap_or((now, 0));
         let passed = now.saturating_duration_since(at);
+        if GAP_MIN <= passed {
+            self.gap = Some((at, now));
+        }
         if !self.look(now, fresh) {
             self.left = self.left.saturating_sub(passed);
         }
@@ -51,20 +60,32 @@ impl PauseWatch {
         self.tick = Some((now, fresh.unix_ms().max(unix_ms + passed.as_millis() as u64)));
     }
 
+    /// The earliest possible arrival time of input that is read now. A slow start is no pause: the listeners know which
+    /// connections have waited for it.
+    pub(crate) fn earliest(&self, now: Instant) -> Instant {
+        let present = self.tick.map(|(at, _)| at).filter(|at| *at + GAP_MIN <= now);
+        let past = self.gap.filter(|(_, until)| now < *until + SUSPICION).map(|(since, _)| since);
+        past.or(present).unwrap_or(now)
+    }
+
     /// Whether a connection that began at `epoch` is suspect.
-    pub(super) fn suspects(&mut self, now: Instant, fresh: Stamp, epoch: Stamp) -> bool {
-        self.look(now, fresh);
-        self.is_on() && self.first_pause_of(epoch).is_some()
+    pub(crate) fn suspects(&mut self, now: Instant, fresh: Stamp, epoch: Stamp) -> bool {
+        self.suspects_any(now, fresh) && self.first_pause_of(epoch).is_some()
     }
 
     /// Whether any connection may be suspect.
-    pub(super) fn is_on(&self) -> bool {
+    pub(crate) fn suspects_any(&mut self, now: Instant, fresh: Stamp) -> bool {
+        self.look(now, fresh);
+        self.is_on()
+    }
+
+    fn is_on(&self) -> bool {
         !self.left.is_zero()
     }
 
     /// The stamp for a write of the connection that began at `epoch`. `elsewhere` is the stamp of the topic's message,
     /// if the same client has written it at another node.
-    pub(super) fn stamp(
+    pub(crate) fn stamp(
         &mut self,
         now: Instant,
         fresh: Stamp,
@@ -86,7 +107,7 @@ impl PauseWatch {
 
     /// The stamp for a write of a session with copies. Its client can have moved only by an adoption, which a node that
     /// has noticed its pause and is not frozen can rule out.
-    pub(super) fn stamp_copied(
+    pub(crate) fn stamp_copied(
         &mut self,
         now: Instant,
         fresh: Stamp,
@@ -100,7 +121,7 @@ impl PauseWatch {
     }
 
     /// The time for a digest: every later write that is stored gets a higher one.
-    pub(super) fn settled_time(&mut self, now: Instant, fresh: Stamp) -> u64 {
+    pub(crate) fn settled_time(&mut self, now: Instant, fresh: Stamp) -> u64 {
         self.look(now, fresh);
         self.pauses.first().filter(|_| self.is_on()).map_or(fresh.time, |pause| pause.start)
     }
@@ -120,7 +141,7 @@ impl PauseWatch {
         let (at, unix_ms) = self.tick.unwrap_or((now, u64::MAX));
         let passed = now.saturating_duration_since(at);
         let stamped = Duration::from_millis(fresh.unix_ms().saturating_sub(unix_ms));
-        if passed.max(stamped) < PAUSE_MIN {
+        if passed.max(stamped) < PAUSE_MIN || seeded_bugs::has(Bug::StaleRetainedWins) {
             self.running = fresh.time;
             return false;
         }
@@ -196,5 +217,31 @@ mod tests {
             watch.on_tick(start + Duration::from_millis(ms), at(600_000 + ms / 2_000 * 2_000));
             assert!(!watch.is_on(), "{ms}");
         }
+    }
+
+    #[test]
+    fn the_time_before_the_first_beat_is_no_pause() {
+        let (mut watch, late) = (PauseWatch::default(), clock::now() + 2 * GAP_MIN);
+        assert_eq!(watch.earliest(late), late);
+        watch.on_tick(late, at(0));
+        assert_eq!(watch.earliest(late), late);
+    }
+
+    #[test]
+    fn input_read_after_a_process_pause_dates_from_its_start() {
+        let start = clock::now();
+        let after = |ms: u64| start + Duration::from_millis(ms);
+        let mut watch = PauseWatch::default();
+        (1..=10).for_each(|tick| watch.on_tick(after(tick * 20), at(0)));
+        assert_eq!(watch.earliest(after(450)), after(450), "a busy moment");
+        // The pause is detected both before and after the next ticks.
+        assert_eq!(watch.earliest(after(5_000)), after(200));
+        watch.on_tick(after(5_000), at(0));
+        assert_eq!(watch.earliest(after(5_000)), after(200));
+        watch.on_tick(after(5_020), at(0));
+        assert_eq!(watch.earliest(after(5_999)), after(200));
+        assert_eq!(watch.earliest(after(6_000)), after(5_020), "the ticks have stopped again");
+        (0..=50).for_each(|tick| watch.on_tick(after(5_040 + tick * 20), at(0)));
+        assert_eq!(watch.earliest(after(6_050)), after(6_050));
     }
 }

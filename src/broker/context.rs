@@ -136,6 +136,38 @@ impl Context {
         Publication { tag, ..*publication }
     }
 
+    /// Like [`Context::record`] for accepted or received messages with consecutive ids that differ only in these
+    /// payloads. Returns the first tag.
+    #[inline]
+    pub(super) fn record_run<'a>(
+        &self,
+        now: Instant,
+        first: Option<MessageId>,
+        step: Step,
+        publication: &Publication<'_>,
+        payloads: impl ExactSizeIterator<Item = &'a [u8]>,
+    ) -> Tag {
+        let black_box = &self.metrics.black_box;
+        if !black_box.is_on() {
+            return Tag::NONE;
+        }
+        let (first, summary) = (first.map_or(publication.tag, MessageId::tag), publication.summary());
+        if publication.properties.is_empty() || !self.metrics.spans.is_on() {
+            return black_box.record_run(now, first, step, &summary, payloads);
+        }
+        let payloads: Vec<&[u8]> = payloads.collect();
+        let first = black_box.record_run(now, first, step, &summary, payloads.iter().copied());
+        for (number, payload) in (0..).zip(payloads) {
+            self.report_trace_context(
+                now,
+                first.plus(number),
+                step,
+                &Publication { payload, ..*publication },
+            );
+        }
+        first
+    }
+
     /// Raises the event of a message that is not published.
     #[cold]
     fn emit_dropped(&self, now: Instant, step: Step, publication: &Publication<'_>) {

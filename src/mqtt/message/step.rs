@@ -87,22 +87,23 @@ impl Step {
         STEPS.iter().find(|(_, known, _)| *known == name).map(|(step, ..)| *step)
     }
 
-    /// Packs the step of a message into one word.
+    /// Reverses `step as u8`.
     #[doc(hidden)]
     #[inline]
     #[must_use]
-    pub fn pack(self, tag: Tag) -> u64 {
-        (self as u64) << TAG_BITS | tag.bits()
+    pub fn numbered(number: u8) -> Option<Self> {
+        STEPS.get(usize::from(number)).map(|(step, ..)| *step)
     }
 
-    /// Reverses [`Step::pack`].
-    #[doc(hidden)]
+    /// Packs the step of a message into one word.
     #[inline]
-    #[must_use]
-    pub fn unpack(word: u64) -> Option<(Self, Tag)> {
-        Some((STEPS.get((word >> TAG_BITS) as usize)?.0, Tag::from_bits(word)))
+    fn pack(self, tag: Tag) -> u64 {
+        (self as u64) << TAG_BITS | tag.bits()
     }
 }
+
+// The black box keeps two flags in the byte of a step.
+const _: () = assert!(STEPS.len() <= 64);
 
 impl serde::Serialize for Step {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -119,8 +120,11 @@ impl<'de> serde::Deserialize<'de> for Step {
 
 /// Capacity of a buffer that has outgrown its inline words: enough for a typical burst.
 const BURST_STEPS: usize = 64;
+/// Marks a word that stands for all tags after the previous word's, up to its own.
+const THROUGH: u64 = 1 << 63;
 
 /// The steps of one session or link that are not recorded yet. Its owner's driver empties it after every change.
+/// The same step of any number of consecutive messages takes two words, and so needs no allocation.
 #[derive(Debug, Default)]
 pub struct Steps(SmallVec<[u64; 2]>);
 
@@ -131,13 +135,38 @@ impl Steps {
         if tag.is_none() {
             return;
         }
+        let word = step.pack(tag);
+        match self.0.last_mut() {
+            Some(last) if *last + 1 == word | THROUGH => *last += 1,
+            Some(last) if *last + 1 == word => self.push(word | THROUGH),
+            _ => self.push(word),
+        }
+    }
+
+    /// Notes a step of `count` messages with consecutive tags, unless they are not recorded.
+    #[inline]
+    pub fn note_run(&mut self, first: Tag, count: usize, step: Step) {
+        let Some(further) = (count as u64).checked_sub(1).filter(|_| !first.is_none()) else { return };
+        self.note(first, step);
+        let end = first.plus(further);
+        match self.0.last_mut() {
+            // The tags wrap around, or there is only one.
+            _ if end <= first => (0..further).for_each(|number| self.note(first.plus(number + 1), step)),
+            Some(last) if *last & THROUGH != 0 => *last += further,
+            _ => self.push(step.pack(end) | THROUGH),
+        }
+    }
+
+    #[inline]
+    fn push(&mut self, word: u64) {
         if self.0.len() == self.0.inline_size() {
             self.0.reserve(BURST_STEPS - self.0.len());
         }
-        self.0.push(step.pack(tag));
+        self.0.push(word);
     }
 
     /// Whether nothing is noted.
+    #[inline]
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -145,15 +174,20 @@ impl Steps {
 
     /// The steps in order.
     pub fn iter(&self) -> impl Iterator<Item = (Step, Tag)> {
-        self.0.iter().filter_map(|word| Step::unpack(*word))
+        self.runs().flat_map(|(step, first, count)| (0..count).map(move |number| (step, first.plus(number))))
     }
 
-    /// The packed steps in order.
+    /// The steps in order, each with the first of its consecutive tags and their number.
     #[doc(hidden)]
     #[inline]
-    #[must_use]
-    pub fn words(&self) -> &[u64] {
-        &self.0
+    pub fn runs(&self) -> impl Iterator<Item = (Step, Tag, u64)> {
+        let mut words = self.0.as_slice();
+        std::iter::from_fn(move || {
+            let first = *words.split_off_first()?;
+            let is_run = words.first().is_some_and(|next| next & THROUGH != 0);
+            let last = if is_run { words.split_off_first()? & !THROUGH } else { first };
+            Some((Step::numbered((first >> TAG_BITS) as u8)?, Tag::from_bits(first), last - first + 1))
+        })
     }
 }
 

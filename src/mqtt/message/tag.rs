@@ -18,6 +18,7 @@ impl Tag {
     pub const NONE: Self = Self(0);
 
     /// The tag of message `seq` of a node's incarnation. Consecutive messages get consecutive tags.
+    #[inline]
     #[must_use]
     pub fn of(node: u128, incarnation: u64, seq: u64) -> Self {
         let first = mix(node as u64 ^ mix((node >> 64) as u64 ^ mix(incarnation)));
@@ -52,6 +53,7 @@ impl Tag {
 }
 
 /// The finalizer of SplitMix64.
+#[inline]
 fn mix(bits: u64) -> u64 {
     let bits = (bits ^ bits >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let bits = (bits ^ bits >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);

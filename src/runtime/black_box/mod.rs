@@ -4,6 +4,10 @@
 //! without a lock, and their drivers record them in batches. [`verdict`] joins the records of all nodes into one answer.
 
 mod chunk;
+mod decoder;
+mod encoder;
+mod entry;
+mod format;
 mod reading;
 pub mod records;
 mod ring;
@@ -14,12 +18,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
-pub use chunk::{Entry, Event};
-use chunk::{Kind, WORDS_MAX, summary_bytes};
+pub use entry::{Entry, Event};
 pub use flockmq_mqtt::message::{Step, Steps, Summary, Tag, TagError};
 use parking_lot::Mutex;
 pub use reading::{Follower, Position, Sought};
-use ring::{Limits, Ring};
+use ring::{Limits, Ring, Shard};
 
 use crate::net::clock;
 
@@ -136,36 +139,79 @@ impl BlackBox {
         if !self.is_on() {
             return Tag::NONE;
         }
-        let kept = summary.payload.len().min(self.payload_bytes());
-        let summary = Summary { payload: &summary.payload[..kept], ..*summary };
-        let mut shard = self.0.ring.shard(summary_bytes(&summary) + 8);
-        let tag = match tag.is_none() {
-            true => Tag::from_bits(self.0.own_tags.load(Ordering::Relaxed)).plus(shard.next_number()),
-            false => tag,
-        };
-        shard.chunk.push_message(self.time(now), &summary, step.pack(tag));
+        let mut shard = self.0.ring.shard();
+        let tag = self.tag_or_new(&mut shard, tag, 1);
+        self.push_message(&mut shard, now, tag, step, summary);
         tag
+    }
+
+    /// Like [`BlackBox::record`] for messages with consecutive tags that differ only in these payloads. Takes and
+    /// returns the first tag.
+    pub fn record_run<'a>(
+        &self,
+        now: Instant,
+        first: Tag,
+        step: Step,
+        summary: &Summary<'_>,
+        payloads: impl ExactSizeIterator<Item = &'a [u8]>,
+    ) -> Tag {
+        if !self.is_on() {
+            return Tag::NONE;
+        }
+        let (mut shard, kept_max) = (self.0.ring.shard(), self.payload_bytes());
+        let first = self.tag_or_new(&mut shard, first, payloads.len());
+        for (number, payload) in (0..).zip(payloads) {
+            // No payload is longer than an MQTT packet.
+            let (tag, size) = (first.plus(number), payload.len() as u32);
+            let kept = &payload[..payload.len().min(kept_max)];
+            if 0 < number && shard.open.fits(kept.len()) {
+                shard.open.push_similar(tag, size, kept);
+            } else {
+                self.push_message(&mut shard, now, tag, step, &Summary { size, payload, ..*summary });
+            }
+        }
+        first
+    }
+
+    /// Replaces [`Tag::NONE`] with the first of `count` new tags.
+    #[inline]
+    fn tag_or_new(&self, shard: &mut Shard, tag: Tag, count: usize) -> Tag {
+        match tag.is_none() {
+            true => Tag::from_bits(self.0.own_tags.load(Ordering::Relaxed)).plus(shard.take_numbers(count)),
+            false => tag,
+        }
+    }
+
+    fn push_message(&self, shard: &mut Shard, now: Instant, tag: Tag, step: Step, summary: &Summary<'_>) {
+        let at = match shard.last_time {
+            Some((last, at)) if last == now => at,
+            _ => shard.last_time.insert((now, self.time(now))).1,
+        };
+        let payload = &summary.payload[..summary.payload.len().min(self.payload_bytes())];
+        let bytes = summary.topic.len() + summary.publisher.map_or(0, str::len) + payload.len();
+        self.0.ring.room(shard, bytes).push_message(at, tag, step, &Summary { payload, ..*summary });
     }
 
     /// Records steps of the copies for a client. Call under the client's lock, so that their times are in order.
     #[inline]
     pub fn record_for_client(&self, client: &str, steps: &Steps) {
         if self.is_on() && !steps.is_empty() {
-            self.push(Kind::Client, clock::now(), client.as_bytes(), steps.words());
+            self.push_copies(format::CLIENT, clock::now(), client.as_bytes(), steps);
         }
     }
 
     /// Records steps of the copies for a peer; `since` is no later than the first of them.
     pub fn record_for_peer(&self, since: Instant, peer: u128, steps: &Steps) {
         if self.is_on() {
-            self.push(Kind::Peer, since, &peer.to_le_bytes(), steps.words());
+            self.push_copies(format::PEER, since, &peer.to_le_bytes(), steps);
         }
     }
 
     /// Records that a message goes on under another tag.
+    #[inline]
     pub fn record_renaming(&self, now: Instant, tag: Tag, to: Tag) {
-        if self.is_on() && !tag.is_none() {
-            self.push(Kind::Renamed, now, &[], &[tag.bits(), to.bits()]);
+        if !tag.is_none() && self.is_on() {
+            self.0.ring.room(&mut self.0.ring.shard(), 0).push_renaming(self.time(now), tag, to);
         }
     }
 
@@ -178,25 +224,27 @@ impl BlackBox {
         losses.push_back((peer, self.time(now)));
     }
 
-    fn push(&self, kind: Kind, now: Instant, subject: &[u8], words: &[u64]) {
-        for words in words.chunks(WORDS_MAX) {
-            let mut shard = self.0.ring.shard(subject.len() + size_of_val(words));
-            shard.chunk.push(kind, self.time(now), subject, words);
+    fn push_copies(&self, kind: u8, now: Instant, receiver: &[u8], steps: &Steps) {
+        let (at, mut runs, mut shard) = (self.time(now), steps.runs(), self.0.ring.shard());
+        let mut next = runs.next();
+        while let Some(run) = next {
+            let open = self.0.ring.room(&mut shard, receiver.len());
+            next = open.push_copies(kind, at, receiver, run, &mut runs);
         }
     }
 
-    /// Nanoseconds since the ring began.
+    /// Microseconds since the ring began.
     #[inline]
     fn time(&self, now: Instant) -> u64 {
         let since = now.saturating_duration_since(self.0.began);
-        since.as_secs() * 1_000_000_000 + u64::from(since.subsec_nanos())
+        since.as_secs() * 1_000_000 + u64::from(since.subsec_micros())
     }
 
     /// The wall clock's time at the ring's beginning. The value changes only when that clock is set or has drifted,
     /// so the times of two queries agree.
     fn began_us(&self) -> u64 {
         let (now, unix_us) = clock::both_us();
-        let measured = unix_us.saturating_sub(self.time(now) / 1_000);
+        let measured = unix_us.saturating_sub(self.time(now));
         let known = self.0.began_us.load(Ordering::Relaxed);
         if known.abs_diff(measured) < CLOCK_STEP_US {
             return known;
@@ -206,5 +254,7 @@ impl BlackBox {
     }
 }
 
+#[cfg(test)]
+mod model_tests;
 #[cfg(test)]
 mod tests;

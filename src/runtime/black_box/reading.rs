@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use flockmq_mqtt::message::{Summary, Tag};
 
 use super::BlackBox;
-use super::chunk::{Entry, Kind, bucket, decode_summary};
+use super::chunk::bucket;
+use super::entry::{Entry, Event};
 
 /// The place of a message in a listing: the time of a record in microseconds since 1970, and the tag.
 pub type Position = (u64, Tag);
@@ -23,13 +24,13 @@ impl BlackBox {
     /// The time since which the records are complete, in microseconds since 1970; `None` while the box is off.
     #[must_use]
     pub fn since_us(&self) -> Option<u64> {
-        self.is_on().then(|| self.began_us() + self.0.ring.horizon() / 1_000)
+        self.is_on().then(|| self.began_us() + self.0.ring.horizon())
     }
 
     /// A moment in the time of the entries: microseconds since 1970.
     #[must_use]
     pub fn unix_us(&self, at: std::time::Instant) -> u64 {
-        self.began_us() + self.time(at) / 1_000
+        self.began_us() + self.time(at)
     }
 
     /// The memory of the records, in bytes.
@@ -42,7 +43,7 @@ impl BlackBox {
     #[must_use]
     pub fn link_losses(&self) -> Vec<(u128, u64)> {
         let began_us = self.began_us();
-        self.0.link_losses.lock().iter().map(|(peer, at)| (*peer, began_us + at / 1_000)).collect()
+        self.0.link_losses.lock().iter().map(|(peer, at)| (*peer, began_us + at)).collect()
     }
 
     /// Visits all entries of these messages. The entries of one thread are in order; sort by time for the others.
@@ -52,7 +53,13 @@ impl BlackBox {
         let (began_us, view) = (self.began_us(), self.0.ring.view(0));
         for chunk in view.chunks.iter().filter(|chunk| chunk.may_have(&buckets)) {
             for record in chunk.records(0).filter(|record| view.horizon <= record.at) {
-                record.visit(began_us + record.at / 1_000, |tag| tags.contains(&tag), &mut visit);
+                let (at_us, event) = (began_us + record.at, record.event);
+                // A renaming is wanted if either of its tags is.
+                if matches!(event, Event::Renamed { to } if tags.contains(&to)) {
+                    visit(Entry { at_us, tag: *record.tags.start(), event });
+                } else {
+                    tags.range(record.tags).for_each(|&tag| visit(Entry { at_us, tag, event }));
+                }
             }
         }
     }
@@ -61,7 +68,7 @@ impl BlackBox {
     #[must_use]
     pub fn search(&self, sought: &Sought<'_>, before: Option<Position>, limit: usize) -> Vec<Position> {
         let (began_us, mut view) = (self.began_us(), self.0.ring.view(0));
-        let micros = |at: u64| began_us + at / 1_000;
+        let micros = |at: u64| began_us + at;
         let mut found = Newest { limit, positions: BTreeSet::new(), times: BTreeMap::new() };
         view.chunks.retain(|chunk| before.is_none_or(|(at_us, _)| micros(chunk.first) <= at_us));
         view.chunks.sort_unstable_by_key(|chunk| Reverse(chunk.last));
@@ -69,17 +76,13 @@ impl BlackBox {
             if found.is_complete_until(micros(chunk.last)) {
                 break;
             }
-            let is_sought = |kind, subject| match (sought, kind) {
-                (Sought::Messages(test), Kind::Message) => {
-                    decode_summary(subject).is_some_and(|it| test(&it))
-                }
-                (Sought::ForClient(client), Kind::Client) => subject == client.as_bytes(),
+            let is_sought = |event: &Event<'_>| match (sought, event) {
+                (Sought::Messages(test), Event::Message { summary, .. }) => test(summary),
+                (Sought::ForClient(wanted), Event::Client { client, .. }) => wanted == client,
                 _ => false,
             };
-            for record in
-                chunk.records(0).filter(|it| view.horizon <= it.at && is_sought(it.kind, it.subject))
-            {
-                let positions = record.steps().map(|(_, tag)| (micros(record.at), tag));
+            for record in chunk.records(0).filter(|it| view.horizon <= it.at && is_sought(&it.event)) {
+                let positions = record.each_tag().map(|tag| (micros(record.at), tag));
                 positions.filter(|it| before.is_none_or(|before| *it < before)).for_each(|it| found.add(it));
             }
         }
@@ -141,7 +144,8 @@ impl Follower {
         let (began_us, view) = (self.black_box.began_us(), self.black_box.0.ring.view(self.sealed));
         for chunk in &view.chunks {
             for record in chunk.records(self.offsets.get(&chunk.number).copied().unwrap_or_default()) {
-                record.visit(began_us + record.at / 1_000, |_| true, &mut visit);
+                let (at_us, event) = (began_us + record.at, record.event);
+                record.each_tag().for_each(|tag| visit(Entry { at_us, tag, event }));
             }
         }
         self.offsets = view.chunks.iter().map(|chunk| (chunk.number, chunk.bytes.len())).collect();

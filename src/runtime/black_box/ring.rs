@@ -3,15 +3,17 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::chunk::{CHUNK_BYTES, Chunk, MESSAGE_BYTES_MIN};
+use super::chunk::{CHUNK_BYTES, CHUNK_MESSAGES_MAX, Chunk};
+use super::encoder::Encoder;
 
 /// Further threads share these.
 const SHARDS: usize = 32;
 /// Messages kept beyond the limit. One chunk of each shard may begin before the horizon.
-const SPARE_MESSAGES: usize = SHARDS * CHUNK_BYTES / MESSAGE_BYTES_MIN;
+const SPARE_MESSAGES: usize = SHARDS * CHUNK_MESSAGES_MAX;
 
 static THREADS: AtomicUsize = AtomicUsize::new(0);
 
@@ -40,7 +42,9 @@ struct Padded(Mutex<Shard>);
 /// The state of the threads that share one chunk.
 #[derive(Debug, Default)]
 pub(super) struct Shard {
-    pub(super) chunk: Chunk,
+    pub(super) open: Encoder,
+    /// The time of the last message, also as the ring counts it. The messages of a burst share their time.
+    pub(super) last_time: Option<(Instant, u64)>,
     /// The number of messages that were tagged here.
     tagged: u64,
 }
@@ -71,30 +75,36 @@ pub(super) struct View {
 }
 
 impl Shard {
-    /// A number that no other call on any shard returns.
-    pub(super) fn next_number(&mut self) -> u64 {
-        self.tagged += 1;
-        (SHARD.with(|shard| *shard) as u64) << 48 | self.tagged
+    /// The first of `count` consecutive numbers that no other call on any shard gets.
+    pub(super) fn take_numbers(&mut self, count: usize) -> u64 {
+        let first = self.tagged + 1;
+        self.tagged += count as u64;
+        (SHARD.with(|shard| *shard) as u64) << 48 | first
     }
 }
 
 impl Ring {
-    /// Locks this thread's shard, with room in its chunk for a record whose subject and words have this size.
+    /// Locks this thread's shard.
     #[inline]
-    pub(super) fn shard(&self, bytes: usize) -> MutexGuard<'_, Shard> {
-        let mut shard = self.shards[SHARD.with(|shard| *shard)].0.lock();
-        if !shard.chunk.fits(bytes) {
-            self.seal(&mut shard.chunk);
+    pub(super) fn shard(&self) -> MutexGuard<'_, Shard> {
+        self.shards[SHARD.with(|shard| *shard)].0.lock()
+    }
+
+    /// The shard's open chunk, with room for a record whose names and payload have this size.
+    #[inline]
+    pub(super) fn room<'a>(&self, shard: &'a mut Shard, bytes: usize) -> &'a mut Encoder {
+        if !shard.open.fits(bytes) {
+            self.seal(&mut shard.open, bytes);
         }
-        shard
+        &mut shard.open
     }
 
     /// Seals a copy of the open chunk, whose own buffer thus stays in the processor's cache. Writing records straight to
     /// the ring's memory would wait for a cache miss at every unlock.
     #[cold]
-    fn seal(&self, open: &mut Chunk) {
+    fn seal(&self, open: &mut Encoder, next_bytes: usize) {
         let spare = std::mem::take(&mut self.sealed.lock().spare);
-        let full = (!open.bytes.is_empty()).then(|| open.copy_into(spare));
+        let full = (!open.chunk.bytes.is_empty()).then(|| open.chunk.copy_into(spare));
         let mut sealed = self.sealed.lock();
         if let Some(full) = full {
             sealed.bytes += full.bytes.capacity();
@@ -104,7 +114,7 @@ impl Ring {
         let used = sealed.evict().and_then(Arc::into_inner).map(|chunk| chunk.bytes);
         sealed.spare = used.filter(|bytes| bytes.capacity() == CHUNK_BYTES).unwrap_or_default();
         sealed.begun += 1;
-        *open = Chunk::new(sealed.begun, std::mem::take(&mut open.bytes));
+        open.begin(sealed.begun, next_bytes);
     }
 
     pub(super) fn set_limits(&self, limits: Limits) {
@@ -115,7 +125,7 @@ impl Ring {
 
     /// Forgets all records; `now` becomes the horizon.
     pub(super) fn clear(&self, now: u64) {
-        self.shards.iter().for_each(|shard| shard.0.lock().chunk = Chunk::default());
+        self.shards.iter().for_each(|shard| shard.0.lock().open = Encoder::default());
         let mut sealed = self.sealed.lock();
         sealed.evicted += sealed.chunks.len() as u64;
         (sealed.bytes, sealed.messages, sealed.horizon) = (0, 0, now);
@@ -137,7 +147,8 @@ impl Ring {
     /// Takes the contents, without the first `skipped` chunks that were ever sealed.
     pub(super) fn view(&self, skipped: u64) -> View {
         // A chunk that is sealed between these two steps is seen twice. In the other order it would be missed.
-        let mut open: Vec<Chunk> = self.shards.iter().map(|shard| shard.0.lock().chunk.clone()).collect();
+        let mut open: Vec<Chunk> =
+            self.shards.iter().map(|shard| shard.0.lock().open.chunk.clone()).collect();
         let sealed = self.sealed.lock();
         let from = usize::try_from(skipped.saturating_sub(sealed.evicted)).unwrap_or(usize::MAX);
         let mut chunks: Vec<Arc<Chunk>> = sealed.chunks.iter().skip(from).cloned().collect();

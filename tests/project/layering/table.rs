@@ -302,7 +302,11 @@ pub(crate) const TABLE: &[Row] = &[
     row("tls", &[all("net")], true),
     row("metrics", &[all("black_box"), all("incidents"), all("logs")], false),
     row("workers", &[all("codec")], false),
-    row("black_box", &[all("sorting"), only("net", &["clock"]), only("message", RECORDED)], false),
+    row(
+        "black_box",
+        &[all("hashing"), all("sorting"), only("net", &["clock"]), only("message", RECORDED)],
+        false,
+    ),
     row("message", &[all("topic"), all("codec")], false),
     row("log_position", &[], false),
     row("topic", &[all("hashing")], false),

@@ -19,8 +19,8 @@ use flockmq::broker::{Admission, Attached, Broker, Burst, Settings, Wire};
 use flockmq::cluster::NodeId;
 use flockmq::cluster::routing::table::{Change, Delta, RouteKey, Routes};
 use flockmq::codec::{
-    self, Connect, Outgoing, Packet, PacketId, ProtocolVersion, PubAck, Publish, Qos, ReasonCode, Subscribe,
-    SubscribeFilter, SubscribeOptions,
+    self, Connect, Outgoing, Packet, PacketId, ProtocolVersion, PubAck, Publish, Qos, ReasonCode, Run,
+    Subscribe, SubscribeFilter, SubscribeOptions,
 };
 use flockmq::log_position::LogPosition;
 use flockmq::metrics::Metrics;
@@ -30,8 +30,10 @@ use flockmq::topic::{FilterIndex, TopicFilter, TopicRef};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const TOPIC: &str = "sensors/hall-3/machine-17/temperature";
+const OTHER_TOPIC: &str = "sensors/hall-3/machine-18/temperature";
 const PAYLOAD: [u8; 128] = [0x5a; 128];
 const SUBSCRIBERS: u32 = 500;
+const BURST: u16 = 50;
 const FILTERS: u32 = 100_000;
 const ROUTES: u32 = 1_000;
 
@@ -131,13 +133,19 @@ struct Hall {
 impl Hall {
     fn new(subscribers: u32, qos: Qos) -> Self {
         let authenticator = Authenticator::with_credentials(true, None);
-        let broker = Broker::new(Settings::default(), authenticator, Arc::new(Metrics::new()), None);
+        let metrics = Arc::new(Metrics::new());
+        metrics.black_box.configure(&flockmq::black_box::Settings::default());
+        assert!(metrics.black_box.is_on(), "the black box is on by default");
+        let broker = Broker::new(Settings::default(), authenticator, metrics, None);
         let (broker, now) = (Arc::new(broker), clock::now());
         let publisher = connect(&broker, now, "publisher");
         let options = SubscribeOptions { qos, ..SubscribeOptions::default() };
         let subscribers = (0..subscribers).map(|number| {
             let client = connect(&broker, now, &format!("subscriber-{number}"));
-            let filters = vec![SubscribeFilter { filter: TOPIC, options }];
+            let filters = vec![
+                SubscribeFilter { filter: TOPIC, options },
+                SubscribeFilter { filter: OTHER_TOPIC, options },
+            ];
             let subscribe = Subscribe {
                 packet_id: PacketId::MAX,
                 subscription_id: None,
@@ -202,6 +210,70 @@ fn step_publish_qos_1(hall: &Hall, last_id: &mut u16) {
             Packet::PubAck(PubAck::new(id, ReasonCode::Success)),
         );
     }
+}
+
+/// Handles the bytes of one read, as a connection does.
+fn send_bytes(hall: &Hall, from: &Attached, mut bytes: &[u8]) {
+    let mut burst = Burst::default();
+    while let Ok(Some(header)) = codec::peek(bytes, u32::MAX) {
+        let (frame, rest) = bytes.split_at(header.total_len);
+        let packet = codec::decode(V5, frame).expect("a packet of ours");
+        let mut run = Run::new(V5, u32::MAX, frame, rest);
+        let taken = hall.broker.on_run(hall.now, &from.client, from.generation, packet, &mut run, &mut burst);
+        assert!(taken.is_ok(), "the connection was closed");
+        bytes = &rest[run.taken().1..];
+    }
+    hall.broker.flush(&mut burst);
+    from.client.flush();
+}
+
+/// Measures one read of 50 publishes that go to the topics in turn, and one with the subscriber's PUBACKs at QoS 1.
+fn bench_burst(bencher: Bencher<'_, '_>, qos: Qos, topics: &[&'static str], step: fn(&Hall, &[u8], &[u8])) {
+    let (hall, has_ids) = (Hall::new(1, qos), qos != Qos::AtMostOnce);
+    let publishes = (1..=BURST).zip(topics.iter().cycle()).flat_map(|(id, &topic)| {
+        let packet_id = PacketId::new(id).filter(|_| has_ids);
+        encoded(&Packet::Publish(Publish { topic, packet_id, ..publish(qos) }))
+    });
+    let publishes: Vec<u8> = publishes.collect();
+    let mut ids = (1..=u16::MAX).cycle().filter_map(PacketId::new);
+    let acknowledgements = || -> Vec<u8> {
+        let ids = ids.by_ref().take(if has_ids { usize::from(BURST) } else { 0 });
+        ids.flat_map(|id| encoded(&Packet::PubAck(PubAck::new(id, ReasonCode::Success)))).collect()
+    };
+    bencher.with_inputs(acknowledgements).bench_local_refs(|answers| step(&hall, &publishes, answers));
+}
+
+#[divan::bench]
+fn burst_qos_0(bencher: Bencher<'_, '_>) {
+    bench_burst(bencher, Qos::AtMostOnce, &[TOPIC], step_burst_qos_0);
+}
+
+#[inline(never)]
+fn step_burst_qos_0(hall: &Hall, publishes: &[u8], _: &[u8]) {
+    send_bytes(hall, &hall.publisher, publishes);
+}
+
+#[divan::bench]
+fn burst_qos_1(bencher: Bencher<'_, '_>) {
+    bench_burst(bencher, Qos::AtLeastOnce, &[TOPIC], step_burst_qos_1);
+}
+
+#[inline(never)]
+fn step_burst_qos_1(hall: &Hall, publishes: &[u8], acknowledgements: &[u8]) {
+    send_bytes(hall, &hall.publisher, publishes);
+    send_bytes(hall, &hall.subscribers[0], acknowledgements);
+}
+
+#[divan::bench]
+fn mixed_burst_qos_1(bencher: Bencher<'_, '_>) {
+    bench_burst(bencher, Qos::AtLeastOnce, &[TOPIC, OTHER_TOPIC], step_mixed_burst_qos_1);
+}
+
+#[inline(never)]
+fn step_mixed_burst_qos_1(hall: &Hall, publishes: &[u8], acknowledgements: &[u8]) {
+    // Without `black_box`, the compiler would merge this function with the equal one above.
+    send_bytes(hall, &hall.publisher, black_box(publishes));
+    send_bytes(hall, &hall.subscribers[0], acknowledgements);
 }
 
 /// A peer's next 1,000 routes.

@@ -148,6 +148,7 @@ impl InboundBurst for PeerBurst<'_> {
         if self.is_sound(publication) && !self.broker.delayed.take_from_peer(now, publication) {
             self.publish(now, from, id, &self.receive(now, id, publication));
         }
+        self.is_late = false;
         self.ticket = self.ticket.max(self.broker.context.ticket().number());
     }
 

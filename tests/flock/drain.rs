@@ -2,6 +2,7 @@
 
 use std::process::Output;
 
+use crate::standbys::{destroy, sleeper, wait_copies};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
@@ -90,6 +91,34 @@ fn drain_moves_all_state_to_peers_and_stops_the_node() {
     let mut reader = at(&flock.nodes[1], &Options::new(Version::V5, "reader"));
     reader.subscribe("kept", 1);
     assert_eq!(reader.expect_message().payload, b"kept");
+}
+
+/// The peer hangs while it is given every second message, and is then lost with its disk.
+#[test]
+fn delayed_messages_survive_the_loss_of_the_peer_that_a_drain_gives_them_to() {
+    const MESSAGES: u8 = 10;
+    let mut flock = flock_with(3, "drain_timeout = \"5m\"\n");
+    wait_copies(&flock, 0..3, 2);
+    let sleeper = sleeper(&flock, 1);
+    flock.wait_route("post/#", &["node2"]);
+    let mut publisher = at(&flock.nodes[0], &Options::new(Version::V5, "publisher"));
+    (0..MESSAGES).for_each(|n| publisher.publish("$delayed/3/post/letter", &[n], 2));
+    publisher.disconnect();
+    flock.nodes[2].pause();
+    flock.nodes[0].terminate();
+    let has_given_all = || {
+        let metrics = http::get(flock.nodes[0].http(), "/metrics").ok();
+        metrics.is_none_or(|it| it.body.contains("\nflockmq_delayed 0\n"))
+    };
+    wait_until("the messages are handed over", PATIENCE, has_given_all, |is_done| *is_done);
+    destroy(&mut flock, 2);
+    assert!(flock.nodes[0].wait_exit().success());
+    let mut subscriber = crate::waits::admitted(&flock.nodes[1], &sleeper);
+    let mut payloads: Vec<u8> = (0..MESSAGES).map(|_| subscriber.expect_message().payload[0]).collect();
+    payloads.sort_unstable();
+    assert_eq!(payloads, Vec::from_iter(0..MESSAGES));
+    subscriber.publish("post/end", b"", 1);
+    assert!(subscriber.messages_before("post/end").is_empty());
 }
 
 /// No peer can take the sessions, so the command fails and the node keeps running.

@@ -257,6 +257,8 @@ impl DelayedMessages {
     /// in its topic and returns whether it was accepted. Stops at the first refusal.
     pub(crate) fn hand_over(&self, now: Instant, mut give: impl FnMut(&Publication<'_>) -> bool) {
         for _ in 0..BATCH {
+            // The message leaves the delayed ones and enters a spool in one commit.
+            let _transaction = self.context.transaction();
             let first = self.with_delayed(|delayed, account| {
                 let first = delayed.take_first();
                 account.remove(Departure::Moved, usize::from(first.is_some()));
@@ -279,6 +281,7 @@ impl DelayedMessages {
             }
             self.context.record(now, None, Step::Moved, &publication);
             self.forget_delayed(place);
+            self.context.note_unrepeatable();
         }
     }
 

@@ -524,14 +524,24 @@ impl ForwardingDriver {
         touched.flush(&self.context.metrics);
     }
 
-    /// Sends a message to this peer, and to it only. False when there is no room for it now.
+    /// Sends a message to this peer, and to it only. False when there is no room for it now. At QoS 1 and 2 the message
+    /// is spooled and persisted in the current transaction, so it survives the loss of either node.
     #[must_use]
     pub fn hand_over(&self, to: NodeId, publication: &Publication<'_>) -> bool {
-        let seq = self.context.next_message_seq();
+        let id = self.context.name_message();
         let Some(link) = self.context.links.get(to) else { return false };
+        if publication.qos != Qos::AtMostOnce && 0 < self.context.settings.spool_bytes_max {
+            let message = Publication { tag: Tag::NONE, ..*publication }.to_message();
+            let mut unawaited = DurabilityWait::default();
+            let is_spooled =
+                self.spool(&link, id, Purpose::Deliver, &message, Some(Claim::Rest), &mut unawaited);
+            self.store_now(&link.queue);
+            link.queue.wake();
+            return is_spooled;
+        }
         let mut frame = Vec::new();
         // An expired message needs no handover.
-        let Ok(publish) = Publish::new(seq, publication, now) else { return true };
+        let Ok(publish) = Publish::new(id.seq, publication, now) else { return true };
         let is_sent = publish.encode(&mut frame).is_ok() && link.queue.push(&frame, Claim::Rest).is_ok();
         link.queue.wake();
         is_sent

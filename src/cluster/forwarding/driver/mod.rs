@@ -235,13 +235,15 @@ impl ForwardingDriver {
         self.context.queues.get(peer).map_or(0, |queue| queue.read(Queue::unreceived))
     }
 
-    /// Messages that live peers were sent and have not acknowledged.
+    /// Messages that live peers have not acknowledged, or that wait for the adopter of an absent peer.
     #[must_use]
     pub fn unacknowledged(&self) -> u64 {
-        let live: Vec<NodeId> = self.membership.with_peers(|peers| {
-            peers.iter().filter(|(_, peer)| peer.state() == PeerState::Live).map(|(id, _)| id).collect()
+        let mut awaited = self.context.awaited.lock().all();
+        self.membership.with_peers(|peers| {
+            awaited
+                .extend(peers.iter().filter(|(_, peer)| peer.state() == PeerState::Live).map(|(id, _)| id));
         });
-        let links = live.into_iter().filter_map(|id| self.context.links.get(id));
+        let links = awaited.into_iter().filter_map(|id| self.context.links.get(id));
         links.map(|link| link.queue.read(Queue::unacknowledged)).sum()
     }
 

@@ -1,11 +1,14 @@
 //! With copies, a client waits or is refused while a node that has its session or its messages is out of reach.
 
+use std::io::Write as _;
+use std::net::TcpStream;
+
 use crate::network::{Network, Traffic};
 use crate::standbys::{collect, publish, sleeper, start, wait_copies};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::Node;
-use crate::support::{PATIENCE, wait_for};
+use crate::support::{PATIENCE, wait_for, wire};
 
 const SERVER_UNAVAILABLE: u8 = 0x88;
 
@@ -81,4 +84,28 @@ fn client_is_refused_at_a_node_that_has_no_link_to_its_session() {
     flock.wait_converged(3);
     admitted(&flock.nodes[1], &sleeper).die();
     assert_eq!(collect(&flock, 1, &sleeper), Vec::from_iter(0..20));
+}
+
+/// The paused owner keeps both claims open, and the later one wins before any node has noticed the pause.
+#[test]
+fn resuming_client_that_loses_its_claim_is_refused() {
+    let flock = Flock::start_with(3, |_, spec| {
+        spec.cluster_lines.push_str("dead_after = \"10m\"\nsession_timeout = \"1m\"\n");
+        spec.listener_lines.push_str("connect_timeout = \"1m\"\n");
+    });
+    wait_copies(&flock, 0..3, 2);
+    let sleeper = sleeper(&flock, 0);
+    flock.nodes[0].pause();
+    let rivals = [1, 2].map(|node| {
+        let mut stream = TcpStream::connect(flock.nodes[node].mqtt()).expect("a connection");
+        stream.write_all(&sleeper.connect_packet()).expect("room for a CONNECT");
+        stream.set_nonblocking(true).expect("an open socket");
+        stream
+    });
+    let answer = |stream: &TcpStream| {
+        let mut head = [0; 4];
+        (stream.peek(&mut head).ok()? == head.len()).then_some(head)
+    };
+    let [kind, _, _, code] = wait_for("the loser's CONNACK", PATIENCE, || rivals.iter().find_map(answer));
+    assert_eq!((kind, code), (wire::CONNACK, SERVER_UNAVAILABLE));
 }

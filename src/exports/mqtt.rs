@@ -55,10 +55,11 @@ pub mod seeded_bugs {
 pub mod session {
     #[doc(hidden)]
     pub use flockmq_mqtt::session::{
-        Absent, Ahead, Backlog, Change, ClientId, ClientIdError, Closing, Contents, Copies, Delivery, Expiry,
-        Farewell, History, Incoming, Joined, MountpointError, Negotiated, Outbox, Outlook, Outstanding,
-        Overview, Packets, Page, Place, QueueRoom, Queued, ReadCopy, Remains, Request, Returned, Room,
-        Session, Slices, Snapshot, SnapshotError, Subscription, Tally, Traffic, Wait, Will, queued_bytes,
+        Absent, Ahead, Anchor, Backlog, Change, ClientId, ClientIdError, Closing, Contents, Copies, Delivery,
+        Expiry, Farewell, History, Incoming, Joined, MountpointError, Negotiated, Outbox, Outlook,
+        Outstanding, Overview, Packets, Page, Place, QueueRoom, Queued, ReadCopy, Remains, Request, Returned,
+        Room, Session, Slices, Snapshot, SnapshotError, Subscription, Tally, Traffic, Wait, Will,
+        queued_bytes,
     };
     #[doc(inline)]
     pub use flockmq_mqtt::session::{Mountpoint, Settings};

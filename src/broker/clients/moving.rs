@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use flockmq_cluster::MoveId;
 use flockmq_mqtt::message::MessageId;
-use flockmq_mqtt::session::{Remains, Snapshot};
+use flockmq_mqtt::session::{Anchor, Remains, Snapshot};
 
 /// The state of a session's move. The counts refer to parts of the session's queue, whose limits bound them.
 #[derive(Debug)]
@@ -18,12 +18,17 @@ pub(crate) enum Moving {
         since: usize,
         /// The move was aborted, but the other node may not know yet.
         is_off: bool,
+        /// A merge has changed the queue in a way that no tail can carry. The session is not withdrawn, and the new
+        /// node fetches it again.
+        is_outdated: bool,
     },
     /// The new node has confirmed the session. Messages that still arrive here are collected for it. The
     /// client may meanwhile have another session on this node.
     Withdrawn {
         /// Number of queued messages not yet sent to the new node.
         since: usize,
+        /// The end of the snapshot, until the tail has been taken.
+        anchor: Option<Anchor>,
         /// Guard that keeps the messages already sent to the new node on the local disk.
         remains: Option<Arc<dyn Remains>>,
     },

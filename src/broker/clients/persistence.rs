@@ -339,7 +339,7 @@ impl Client {
 
     /// Prepares the merge of a staged queue, whose messages are only on the disk.
     pub(crate) fn before_staged_merge(&self, state: &mut ClientState) {
-        state.abort_departure();
+        state.outdate_departure();
         if !state.is_kept() && !state.ended {
             self.begin(state, None);
         }

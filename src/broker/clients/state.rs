@@ -523,9 +523,11 @@ impl ClientState {
         may_be_merged: bool,
         elsewhere_since: Option<Instant>,
     ) -> Snapshot {
-        let since = match self.moving.as_deref() {
-            Some(Moving::Leaving { id: known, since, .. }) if *known == id => *since,
-            _ => 0,
+        let (since, is_outdated) = match self.moving.as_deref() {
+            Some(Moving::Leaving { id: known, since, is_outdated, .. }) if *known == id => {
+                (*since, *is_outdated)
+            }
+            _ => (0, false),
         };
         self.session.collect();
         let mut snapshot = match may_be_merged {
@@ -538,7 +540,7 @@ impl ClientState {
         snapshot.ends_in = self.ends_at.map(left);
         snapshot.leave_out_newest(since);
         snapshot.set_stored_as(self.stored().map_or(0, |(_, number)| number));
-        self.moving = Some(Box::new(Moving::Leaving { id, since, is_off: false }));
+        self.moving = Some(Box::new(Moving::Leaving { id, since, is_off: false, is_outdated }));
         snapshot
     }
 
@@ -548,8 +550,18 @@ impl ClientState {
         self.queue_metrics.account().remove(Departure::Moved, moved);
     }
 
-    /// Keeps a leaving session here, because its tail could not carry a staged queue. The other node's copy merges
-    /// with it later.
+    /// Marks the snapshot of a leaving session as outdated.
+    pub(crate) fn outdate_departure(&mut self) {
+        if let Some(Moving::Leaving { is_outdated, .. }) = self.moving.as_deref_mut() {
+            *is_outdated = true;
+        }
+    }
+
+    pub(crate) fn is_outdated(&self) -> bool {
+        matches!(self.moving.as_deref(), Some(Moving::Leaving { is_outdated: true, .. }))
+    }
+
+    /// Keeps a leaving session here. The other node's copy merges with it later.
     pub(crate) fn abort_departure(&mut self) {
         if self.moving.take_if(|moving| matches!(**moving, Moving::Leaving { .. })).is_some() {
             self.session.stay();

@@ -2,6 +2,7 @@
 
 mod fill;
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
@@ -41,6 +42,9 @@ struct Adoption {
     /// The sessions that collect messages and cannot be claimed yet. Held while one of them gets messages or is
     /// admitted, so that nothing falls between the two.
     collecting: Mutex<BTreeMap<ClientId, Arc<Client>>>,
+    /// The anchored tails of those sessions, by their old epochs. A tail is merged last, since its place depends on
+    /// all messages that went to the owner. Locked after `collecting`.
+    tails: Mutex<BTreeMap<ClientId, BTreeMap<Stamp, Snapshot>>>,
     /// The sessions' subscriptions, for the messages that were spooled for the owner.
     subscribers: MovedSessions,
     delayed: Mutex<Vec<DueKey>>,
@@ -146,6 +150,7 @@ impl StandbyHost for Standby {
         let adoption = Adoption {
             through,
             collecting: Mutex::default(),
+            tails: Mutex::default(),
             subscribers: MovedSessions::unlimited(),
             delayed: Mutex::new(self.delayed.adopt(delayed)),
         };
@@ -180,12 +185,15 @@ impl StandbyHost for Standby {
         let Some((adoption, cluster)) = self.adoption(owner).zip(self.context.cluster.as_ref()) else {
             return 0;
         };
+        let _transaction = self.context.transaction();
         let mut queues = LateQueues::new();
         for (id, message) in messages {
+            if self.delayed.take_from_peer(now, &message.publication()) {
+                continue;
+            }
             let left_out = adoption.subscribers.follow(owner, *id, &message.publication(), &mut queues);
             self.context.metrics.dropped(DropReason::QueueFull).inc_by(left_out as u64);
         }
-        let _transaction = self.context.transaction();
         for (id, (epoch, user, queue)) in queues {
             let tail = Snapshot::of_queue(queue).of_user(user);
             let collecting = adoption.collecting.lock();
@@ -205,7 +213,13 @@ impl StandbyHost for Standby {
         let Some(adoption) = self.adoption(owner) else { return };
         let _transaction = self.context.transaction();
         if let Some(client) = adoption.collecting.lock().get(client) {
-            self.takeover.add_unconfirmed_tail(now, client, epoch, tail);
+            match tail.anchor() {
+                Some(_) => match adoption.tails.lock().entry(client.id().clone()).or_default().entry(epoch) {
+                    Entry::Vacant(entry) => _ = entry.insert(tail),
+                    Entry::Occupied(mut entry) => entry.get_mut().append_new(tail),
+                },
+                None => self.takeover.add_unconfirmed_tail(now, client, epoch, tail),
+            }
         }
     }
 
@@ -221,7 +235,13 @@ impl StandbyHost for Standby {
         let _transaction = self.context.transaction();
         let mut collecting = adoption.collecting.lock();
         let clients = std::iter::from_fn(|| collecting.pop_first()).take(count_max);
-        let clients = clients.inspect(|(_, client)| self.dispatcher.on_adopted(now, client));
+        let clients = clients.inspect(|(id, client)| {
+            let tails = adoption.tails.lock().remove(id).unwrap_or_default();
+            for (epoch, tail) in tails {
+                self.takeover.add_unconfirmed_tail(now, client, epoch, tail);
+            }
+            self.dispatcher.on_adopted(now, client);
+        });
         clients.map(|(id, client)| (id, self.takeover.admit(now, &client))).collect()
     }
 

@@ -60,7 +60,7 @@ impl Wanted {
             left: REPETITIONS_MAX,
             inquiry: None,
         });
-        if let Some(mut repetition) = repetition.take_if(|_| standby.expects_two_copies()) {
+        if let Some(mut repetition) = repetition.take_if(|_| standby.may_have_two_copies(&self.client)) {
             repetition.inquire(false);
             return Some(Search { asking: None, repetition: Some(Box::new(repetition)) });
         }
@@ -81,7 +81,7 @@ fn may_be_elsewhere(cluster: &Cluster, clients: &Clients, client: &ClientId) -> 
     let may_lack_a_copy = || {
         cluster.standby().is_used()
             && clients.find(client).is_some_and(has_had_no_connection)
-            && cluster.standby().expects_two_copies()
+            && cluster.standby().may_have_two_copies(client)
     };
     !clients.has_session(client) || may_lack_a_copy()
 }
@@ -101,7 +101,7 @@ impl Repetition {
         let patience = self.wanted.demand.clean.then(|| cluster.standby().clean_start_patience());
         let inquiry = async move {
             let is_found = !is_missing || cluster.standby().await_session(&client).await;
-            if is_found && cluster.standby().expects_two_copies() {
+            if is_found && cluster.standby().may_have_two_copies(&client) {
                 cluster.standby().await_copies(&client).await;
             }
             is_found

@@ -28,6 +28,7 @@ use flockmq_runtime::debug;
 use flockmq_runtime::metrics::{Arrival, Departure, DropReason, FromLabel};
 use inheritance::Inheritance;
 pub(super) use late_messages::{DedupWindow, LateMessages, LateQueues, MovedSessions};
+use parking_lot::ReentrantMutex;
 pub(super) use strict::StrictClients;
 
 use super::access::Access;
@@ -57,6 +58,9 @@ pub struct Takeover {
     dedup_window: Arc<DedupWindow>,
     late_messages: Arc<LateMessages>,
     inheritance: Inheritance,
+    /// Keeps a session from being withdrawn while it gets the messages that it has waited for. Lock order: after the
+    /// transaction, before a client's.
+    merging: ReentrantMutex<()>,
     pub(super) strict_clients: StrictClients,
     /// Settings without queue limits, so that an arriving session loses no messages.
     no_limits: Arc<Settings>,
@@ -177,19 +181,27 @@ impl Sessions for Takeover {
         epoch: Stamp,
     ) -> Option<LogPosition> {
         let client = self.clients.get(client.as_str())?;
+        let transaction = self.context.transaction();
+        let merging = self.merging.lock();
         let filters = client.with_state(|state| {
-            let is_known = state.is_leaving_by(id) && state.epoch == epoch;
+            let is_known = state.is_leaving_by(id) && state.epoch == epoch && !state.is_outdated();
             if state.ended || state.is_connected() || !is_known {
                 return None;
             }
             let Some(Moving::Leaving { since, .. }) = state.moving.take().map(|moving| *moving) else {
                 return None;
             };
-            state.moving = Some(Box::new(Moving::Withdrawn { since, remains: None }));
+            let anchor = Some(state.session.anchor(since));
+            state.moving = Some(Box::new(Moving::Withdrawn { since, anchor, remains: None }));
             state.hand_over(since);
             self.wills.take_pending(state); // The Will has moved with the session.
             Some(state.session.subscriptions().map(|it| it.filter).collect::<Vec<_>>())
-        })?;
+        });
+        drop((merging, transaction));
+        if client.with_state(|state| state.is_leaving_by(id) && state.is_outdated()) {
+            self.keep_session(now, client.id(), id);
+        }
+        let filters = filters?;
         // From here on the client can begin another session here, or come back with this one.
         self.late_messages.begin_collecting(id, &client);
         self.clients.remove(&client);
@@ -245,12 +257,13 @@ impl Sessions for Takeover {
         arrived: Arrived,
     ) -> Result<Option<LogPosition>, NotInstalled> {
         let _transaction = self.context.transaction();
+        let _merging = self.awaits_tail(client).then(|| self.merging.lock());
         let arrived: Vec<Snapshot> = arrived.into_iter().map(|(_, snapshot)| snapshot).collect();
         let is_staged = arrived.iter().any(|snapshot| snapshot.staged().is_some());
         let mut snapshots = arrived.into_iter();
         let stays = |state: &mut ClientState| {
             if is_staged {
-                state.abort_departure();
+                state.outdate_departure();
             }
             state.is_here()
         };
@@ -299,6 +312,7 @@ impl Sessions for Takeover {
             return None;
         }
         let _transaction = self.context.transaction();
+        let _merging = self.awaits_tail(client).then(|| self.merging.lock());
         let is_theirs = |state: &ClientState| state.is_here() && self.access.may_merge(&state.session, &tail);
         let is_ready = |client: &Arc<Client>| {
             client.with_state(|state| is_theirs(state)) && !self.awaits_history(now, client)
@@ -419,6 +433,7 @@ impl Takeover {
             dedup_window: Arc::clone(dedup_window),
             late_messages: Arc::clone(late_messages),
             inheritance: Inheritance::default(),
+            merging: ReentrantMutex::new(()),
             strict_clients: StrictClients(Arc::clone(clients)),
             no_limits: Arc::new(Settings {
                 queue_len_max: usize::MAX,
@@ -539,15 +554,20 @@ impl Takeover {
         let staged = other.staged().cloned();
         let settled_at =
             other.is_session().then(|| self.clients.holds().take_settled_at(client.id())).flatten();
+        let awaits_tail = self.awaits_tail(client.id());
+        let is_adopted = self.inheritance.has(client.id(), client.with_state(|state| state.epoch));
         client.with_state(|state| {
             if staged.is_some() {
                 client.before_staged_merge(state);
             }
             self.context.backup_watch.on_arrived(client.id());
             let sent = ids_in_snapshot(state).filter(|_| staged.is_none());
+            if awaits_tail && sent.is_none() {
+                state.outdate_departure();
+            }
             let (arriving, place) = match state.moving.as_deref() {
                 Some(Moving::Arriving { direct }) => (Some(*direct), place),
-                Some(Moving::Leaving { .. }) if sent.is_some() => (None, place),
+                Some(Moving::Leaving { is_outdated, .. }) if *is_outdated || sent.is_some() => (None, place),
                 // The snapshot has already been sent, so these messages go with the tail.
                 Some(Moving::Leaving { .. } | Moving::Withdrawn { .. }) => (None, Place::Last),
                 None | Some(Moving::Gone) => match settled_at {
@@ -557,10 +577,19 @@ impl Takeover {
                     None => (None, place),
                 },
             };
+            let is_arriving = matches!(state.moving.as_deref(), Some(Moving::Arriving { .. }));
+            let ends_move = is_arriving || awaits_tail || is_adopted && other.is_session();
+            let counted = arriving.unwrap_or_default();
+            let found = (ends_move && settled_at.is_none() && place != Place::Last)
+                .then(|| state.session.count_direct(&other))
+                .flatten();
+            // A tail that comes as late messages still belongs behind its snapshot.
+            let place = if found.is_some() && !other.is_session() { Place::Behind } else { place };
+            let found = found.unwrap_or_default();
             readers::intercept_merged(state, &mut other.queue);
             let (session, out) = state.session_and_outbox();
             let Joined { expected, direct: still_direct, came, added, doubled, left_out } =
-                session.join(other, arriving.unwrap_or_default(), place, out);
+                session.join(other, counted.max(found), place, out);
             session.on_drained(now, out);
             if staged.is_some() {
                 state.after_staged_merge();
@@ -571,6 +600,7 @@ impl Takeover {
                 queue.len() - queue.iter().zip(sent).take_while(|(queued, id)| queued.id == Some(*id)).count()
             });
             match state.moving.as_deref_mut() {
+                Some(Moving::Arriving { direct }) if counted < found => *direct = counted.min(still_direct),
                 Some(Moving::Arriving { direct }) => *direct = still_direct,
                 Some(Moving::Leaving { since, .. } | Moving::Withdrawn { since, .. }) => {
                     *since = tail_len.unwrap_or(*since + added)

@@ -14,14 +14,17 @@ use super::{Node, Peer, Settings, secs};
 use crate::Burst;
 use crate::subscriptions::Sharing;
 
-const THERE: NodeId = NodeId::new(2);
+pub(super) const THERE: NodeId = NodeId::new(2);
 
 /// A message of a third node arrives here.
 fn arrive(node: &Node, seq: u64) {
-    let id = MessageId { node: 3, incarnation: 1, seq };
+    arrive_as(node, MessageId { node: 3, incarnation: 1, seq }, b"x");
+}
+
+pub(super) fn arrive_as(node: &Node, id: MessageId, payload: &[u8]) {
     let publication = Publication {
         topic: TopicRef::parse("t").unwrap(),
-        payload: b"x",
+        payload,
         qos: Qos::ExactlyOnce,
         retain: false,
         properties: &[],
@@ -72,7 +75,7 @@ fn takeover_drops_late_duplicates_of_messages_in_the_snapshot() {
 }
 
 /// Yields the session of the client "c" for this request, and returns its snapshot.
-fn yield_session(node: &Node, request: u64) -> (Snapshot, Stamp) {
+pub(super) fn yield_session(node: &Node, request: u64) -> (Snapshot, Stamp) {
     let request = TakeoverRequest {
         id: MoveId { to: THERE, request },
         client: ClientId::parse("c", 10).unwrap(),

@@ -9,6 +9,7 @@ mod arriving;
 mod authorizing;
 mod backpressure;
 mod banning;
+mod broken_moves;
 mod churn;
 mod connecting;
 mod delayed;

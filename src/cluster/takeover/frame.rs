@@ -19,6 +19,7 @@ pub(super) const FEATURE_LACKING: u64 = 1 << 20;
 /// Feature bit: session requests state the client's mountpoint too.
 const FEATURE_TENANTS: u64 = 1 << 24;
 /// Feature bit: with standbys, the node's claims wait beyond `cluster.session_timeout` for a peer that it hears.
+/// The node also reads the anchor of a tail.
 pub(super) const FEATURE_PATIENCE: u64 = 1 << 31;
 
 /// The kinds of these frames.

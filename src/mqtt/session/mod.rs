@@ -53,7 +53,7 @@ use request::{is_said_by_clients, on_unsubscribe};
 pub use screening::BrokenRestriction;
 pub use settings::Settings;
 pub use shared::Returned;
-pub use snapshot::{Joined, Outstanding, Place, Queued, Remains, Snapshot, SnapshotError};
+pub use snapshot::{Anchor, Joined, Outstanding, Place, Queued, Remains, Snapshot, SnapshotError};
 pub use spilling::{Absent, Page, ReadCopy};
 pub use staging::{DiskState, QueueStore, StagedQueue};
 use subscriptions::Subscriptions;

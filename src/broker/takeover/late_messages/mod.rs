@@ -57,8 +57,12 @@ impl LateMessages {
     pub(super) fn copy_collected(&self, id: MoveId) -> Option<Snapshot> {
         let client = self.withdrawn.lock().get(&id).map(Arc::clone)?;
         client.with_state(|state| {
-            let Some(Moving::Withdrawn { since, .. }) = state.moving.as_deref() else { return None };
-            Some(Snapshot::of_queue(state.session.newest(*since)).of_user(state.session.user().cloned()))
+            let Some(Moving::Withdrawn { since, anchor, .. }) = state.moving.as_deref() else { return None };
+            Some(
+                Snapshot::of_queue(state.session.newest(*since))
+                    .anchored(*anchor)
+                    .of_user(state.session.user().cloned()),
+            )
         })
     }
 
@@ -71,10 +75,11 @@ impl LateMessages {
         let Some(client) = client else { return Snapshot::of_queue([]) };
         let (tail, subscriptions): (_, Vec<Subscription>) = client.with_state(|state| {
             let stored = state.stored().map(|(store, session)| (Arc::clone(store), session));
-            let Some(Moving::Withdrawn { since, remains }) = state.moving.as_deref_mut() else {
+            let Some(Moving::Withdrawn { since, anchor, remains }) = state.moving.as_deref_mut() else {
                 return (Snapshot::of_queue([]), Vec::new());
             };
-            let tail = Snapshot::of_queue(state.session.newest(std::mem::take(since)));
+            let tail =
+                Snapshot::of_queue(state.session.newest(std::mem::take(since))).anchored(anchor.take());
             let mut tail = tail.of_user(state.session.user().cloned());
             if !tail.queue.is_empty() {
                 *remains = remains.take().or_else(|| stored.map(on_disk));

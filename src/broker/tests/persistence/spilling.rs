@@ -527,3 +527,33 @@ proptest! {
         prop_assert_eq!(&ends[0], &ends[1]);
     }
 }
+
+/// No tail can repeat messages that are on the disk, so the session stays and its next node fetches it again.
+#[test]
+fn leaving_session_with_a_queue_on_the_disk_takes_older_messages_in_order() {
+    use flockmq_cluster::Sessions as _;
+
+    use crate::tests::arriving::yield_session;
+    use crate::tests::broken_moves::{MOVE, arrive, client, hold, install, node_with};
+
+    let (dead, mut place) = (node_with(&[1]), Place::new(0, session::Settings::default()));
+    install(&place.disk_node.node, yield_session(&dead, 1));
+    arrive(&dead, &[2]);
+    hold(&place.disk_node.node);
+    arrive(&place.disk_node.node, &[3, 4]);
+    place.disk_node.writer.write();
+    let node = &place.disk_node.node;
+    let (now, takeover) = (node.clock.now(), node.broker.takeover());
+    let (snapshot, epoch) = yield_session(node, 1);
+    assert!(snapshot.queue.len() < 3, "some messages are on the disk");
+    install(node, yield_session(&dead, 2));
+    takeover.end_arrival(now, &client(), true);
+    // A new link repeats the request.
+    yield_session(node, 1);
+    takeover.withdraw_session(now, &client(), MOVE, epoch);
+    assert_eq!(takeover.epoch_of(&client()), Some(epoch));
+    let peer = place.disk_node.connect("c");
+    // A message at QoS 2 waits for a read and then for a commit.
+    let received: Vec<String> = (0..8).flat_map(|_| place.consume(&peer)).collect();
+    assert_eq!(received, ["t:1", "t:2", "t:3", "t:4"]);
+}

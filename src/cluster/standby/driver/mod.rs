@@ -6,6 +6,7 @@ mod comeback;
 mod doubts;
 mod inquiry;
 mod long_queues;
+mod merges;
 mod questions;
 mod records;
 mod relay;
@@ -415,31 +416,6 @@ impl StandbyDriver {
         }
     }
 
-    /// Waits until all copies of the client's session are adopted and merged, since either one alone lacks messages.
-    /// An adopted session also waits for the messages that other dead nodes have spooled for it.
-    pub async fn await_copies(&self, client: &ClientId) {
-        let (settings, name) = (&self.context.settings, client.as_str().to_owned());
-        let question = Question::Copy(name.clone());
-        // A claim would cancel the Will, and the client must not lose that by waiting.
-        self.questions.tell(&self.questions.audience(), &Question::Connected(name, self.context.stamp()));
-        let (mut inquiry, mut merging_since) = (self.inquiry(), now());
-        let until = now() + WAIT_MAX;
-        while now() < until {
-            let (answers, adopted) = inquiry.ask(&question).await;
-            let count = |wanted| answers.iter().filter(|answer| **answer == wanted).count();
-            let unused = count(Some(Answer::Unused));
-            let lacks_spools = 0 < unused && !self.context.awaited.lock().absent().is_empty();
-            if lacks_spools || 0 < count(Some(Answer::Wait)) + count(None) {
-                merging_since = now();
-            } else if unused + count(Some(Answer::Done)) < 2
-                || merging_since + settings.session_timeout <= now()
-            {
-                return;
-            }
-            inquiry.pause(adopted).await;
-        }
-    }
-
     fn inquiry(&self) -> Inquiry<'_> {
         Inquiry::new(&self.questions, &self.adopted, self.context.settings.forward_timeout)
     }
@@ -611,7 +587,7 @@ impl Respondent for StandbyDriver {
                     answer => reply(answer),
                 }
             }
-            Question::Tail(tail) => reply(self.tails.take(tail)),
+            Question::Tail(tail) => self.tails.take(tail, reply),
             Question::Session { client: text, waited_ms } => {
                 let waited = Duration::from_millis(waited_ms);
                 reply(client(&text).map_or(Answer::No, |client| self.adopter.find(&client, waited)));

@@ -14,8 +14,8 @@ use crate::stamp::Stamp;
 use crate::standby::frame::{Answer, Question, Tail};
 use crate::takeover::driver::TakeoverDriver;
 
-/// Most bytes of messages that are sent of one tail. The rest follows as late messages.
-const TAIL_BYTES_MAX: usize = 8 << 20;
+/// Bytes of messages in one part of a tail, beside its last message.
+const PART_BYTES: usize = 1 << 20;
 
 /// Both ends of the way from an old node to an adopter.
 pub(super) struct Tails {
@@ -33,24 +33,36 @@ impl Tails {
             return reply(Answer::Done);
         }
         let bytes = |tail: &Snapshot| tail.queue.iter().map(|queued| queued.bytes()).sum::<usize>();
-        let patience =
-            self.forwarding.patience(tails.iter().map(|(_, _, tail)| bytes(tail).min(TAIL_BYTES_MAX)).sum());
-        let questions = Arc::clone(&self.questions);
+        let patience = self.forwarding.patience(tails.iter().map(|(_, _, tail)| bytes(tail)).sum());
+        let (questions, takeover) = (Arc::clone(&self.questions), Arc::clone(&self.takeover));
         self.context.tasks.spawn("mesh-tails", async move {
-            let question = |(client, epoch, tail): (ClientId, Stamp, Snapshot)| {
+            let parts = |(client, epoch, tail): (ClientId, Stamp, Snapshot)| {
                 let (client, user) = (client.as_str().to_owned(), tail.user.as_deref().map(str::to_owned));
-                Question::Tail(Tail { owner, client, epoch, user, messages: encode(tail) })
+                encode(takeover.readable_by(adopter, tail)).map(move |messages| {
+                    Question::Tail(Tail {
+                        owner,
+                        client: client.clone(),
+                        epoch,
+                        user: user.clone(),
+                        messages,
+                    })
+                })
             };
-            let is_taken = questions
-                .ask_all(adopter, tails.into_iter().map(question).collect(), patience)
-                .await
-                .is_some();
+            let parts: Vec<Question> = tails.into_iter().flat_map(parts).collect();
+            let is_taken = questions.ask_all(adopter, parts, patience).await.is_some();
             reply(if is_taken { Answer::Done } else { Answer::Wait });
         });
     }
 
+    /// Takes a tail. The answer lets the adoption end, so it waits for the direct copies of the tail's newest messages,
+    /// which would otherwise pass for old ones.
+    pub(super) fn take(&self, tail: Tail, reply: Reply) {
+        let answer = self.add(tail);
+        self.takeover.after_direct_messages(move || reply(answer));
+    }
+
     /// Adds a tail to its adopted session. Nothing waits for the disk, since the sender keeps the tail.
-    pub(super) fn take(&self, Tail { owner, client, epoch, user, messages }: Tail) -> Answer {
+    fn add(&self, Tail { owner, client, epoch, user, messages }: Tail) -> Answer {
         let mut tail = Snapshot::default();
         let client = ClientId::parse(&client, usize::MAX).ok();
         let Some(client) = client.filter(|_| tail.take_piece(now(), &messages).is_ok() && tail.is_whole())
@@ -59,23 +71,63 @@ impl Tails {
             return Answer::No;
         };
         let Some(host) = self.context.standby_host() else { return Answer::No };
+        let anchor = tail.anchor();
         host.add_tail(
             now(),
             owner,
             &client,
             epoch,
-            Snapshot::of_queue(tail.queue).of_user(user.map(Arc::from)),
+            Snapshot::of_queue(tail.queue).anchored(anchor).of_user(user.map(Arc::from)),
         );
         Answer::Done
     }
 }
 
-/// Encodes the first messages. Those without an id are left out, because their second copy would be delivered too.
-fn encode(tail: Snapshot) -> Vec<u8> {
-    let mut bytes = 0;
-    let messages = tail.queue.into_iter().filter(|queued| queued.id.is_some()).take_while(|queued| {
-        bytes += queued.bytes();
-        bytes <= TAIL_BYTES_MAX
-    });
-    Snapshot::of_queue(messages).give_piece(now(), usize::MAX).unwrap_or_default()
+/// Encodes a tail in parts, each with its anchor. Messages without an id are left out, because their second copy would
+/// be delivered too.
+fn encode(tail: Snapshot) -> impl Iterator<Item = Vec<u8>> {
+    let anchor = tail.anchor();
+    let mut messages = tail.queue.into_iter().filter(|queued| queued.id.is_some());
+    std::iter::from_fn(move || {
+        let (mut part, mut bytes) = (Vec::new(), 0);
+        while bytes < PART_BYTES {
+            let Some(queued) = messages.next() else { break };
+            bytes += queued.bytes();
+            part.push(queued);
+        }
+        Snapshot::of_queue(part).anchored(anchor).give_piece(now(), usize::MAX)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use flockmq_mqtt::message::{MessageId, Publication, Qos, Tag};
+    use flockmq_mqtt::topic::TopicRef;
+
+    use super::*;
+
+    #[test]
+    fn long_tail_reaches_the_adopter_whole() {
+        let payload = vec![0; PART_BYTES / 2];
+        let publication = Publication {
+            topic: TopicRef::parse("t").unwrap(),
+            payload: &payload,
+            qos: Qos::AtLeastOnce,
+            retain: false,
+            properties: &[],
+            expires_at: None,
+            publisher: None,
+            tag: Tag::NONE,
+        };
+        let mut tail = Snapshot::of_messages(std::iter::repeat_n(publication.to_message(), 20));
+        for (queued, seq) in tail.queue.iter_mut().zip(0..) {
+            queued.id = Some(MessageId { node: 1, incarnation: 1, seq });
+        }
+        let mut taken = Snapshot::default();
+        for part in encode(tail) {
+            taken.take_piece(now(), &part).unwrap();
+            assert!(taken.is_whole() && part.len() < 2 * PART_BYTES);
+        }
+        assert!(taken.queue.iter().map(|queued| queued.id.unwrap().seq).eq(0..20));
+    }
 }

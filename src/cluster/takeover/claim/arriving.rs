@@ -157,7 +157,9 @@ impl Takeover {
         arrival.stage = Stage::Closed;
         let (epoch, tail) = (arrival.epoch, std::mem::take(&mut arrival.snapshot));
         let (client, by) = (claim.client.clone(), &claim.by);
-        let tail = Box::new(tail.of_user(by.user().cloned()));
+        // In a merge of two copies, the other one's messages behind the anchor may be older than this tail.
+        let anchor = tail.anchor().filter(|_| claim.arrivals.len() == 1 && !claim.is_merge());
+        let tail = Box::new(tail.anchored(anchor).of_user(by.user().cloned()));
         self.tails.note(now, from, request);
         // A session that was released without its tail must learn even of an empty one.
         if tail.queue.is_empty() && !tail.is_widened() && claim.phase != Phase::Settled {

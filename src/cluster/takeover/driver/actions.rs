@@ -39,6 +39,7 @@ impl TakeoverDriver {
             Action::Send { to, frame } => self.context.links.send_session_frame(to, frame),
             Action::SendSession { id, begin, snapshot } => {
                 if let Some(link) = self.context.links.get(id.to) {
+                    let snapshot = Box::new(self.readable_by(id.to, *snapshot));
                     link.session_sender.send_session(id.request, begin, snapshot);
                     link.wake_control();
                 }
@@ -50,7 +51,7 @@ impl TakeoverDriver {
             }
             Action::Withdraw { client, id, epoch } => self.withdraw_session(client, id, epoch),
             Action::Install { request, client, epoch, arrived } => {
-                self.install_session(request, client, epoch, arrived)
+                self.on_arrived(request, client, epoch, arrived)
             }
             Action::HearPeers { from, request } => self.hear_peers(from, request),
             Action::AddTail { client, epoch, tail, giver } => self.add_tail(client, epoch, tail, giver),
@@ -78,6 +79,23 @@ impl TakeoverDriver {
                 self.context.counters.takeovers_failed.get_or_create(&label).inc();
             }
         }
+    }
+
+    /// Installs arrived sessions. A copy that stands in for a missing tail first waits, as the tail would, for the
+    /// messages that are on their way here.
+    fn on_arrived(&self, request: u64, client: ClientId, epoch: Stamp, arrived: Arrived) {
+        let awaits_tail =
+            self.context.with_sessions(|sessions| sessions.awaits_tail(&client) && sessions.has(&client));
+        let Some(this) = self.this.upgrade().filter(|_| awaits_tail == Some(true)) else {
+            return self.install_session(request, client, epoch, arrived);
+        };
+        self.after_direct_messages(move || {
+            match this.context.with_sessions(|sessions| sessions.has(&client)) {
+                Some(true) => this.install_session(request, client, epoch, arrived),
+                // The session has moved on, and its new node fetches the copy.
+                _ => this.drive(|takeover, out| takeover.on_installed(now(), request, true, out)),
+            }
+        });
     }
 
     /// Installs an arrived session, and confirms it once the peers have its routes and it is stored.
@@ -191,19 +209,19 @@ impl TakeoverDriver {
 
     /// Takes a session from the broker once the packets already received from its client are handled. Answers
     /// the peer once all other nodes have received the client's publishes. A peer without patience gives up after
-    /// `session_timeout`, so the first wait is limited to half of that, and for such a peer both to three quarters.
+    /// `session_timeout`, so for it the first wait is limited to half of that, and both to three quarters.
     fn yield_session(&self, takeover_request: TakeoverRequest) {
         debug!(client = %takeover_request.client, to = self.context.name_of(takeover_request.id.to), joins = takeover_request.joins, "session asked for");
         let last_packets =
             self.context.with_sessions(|sessions| sessions.last_packets(&takeover_request.client)).flatten();
-        let received_by = match self.is_patient_with(takeover_request.id.to) {
-            true => now() + WAIT_MAX,
-            false => now() + self.context.settings.session_timeout * 3 / 4,
+        let timeout = self.context.settings.session_timeout;
+        let (wait_max, received_by) = match self.is_patient_with(takeover_request.id.to) {
+            true => (LAST_PACKETS_WAIT_MAX, now() + WAIT_MAX),
+            false => (LAST_PACKETS_WAIT_MAX.min(timeout / 2), now() + timeout * 3 / 4),
         };
         let Some((last_packets, this)) = last_packets.zip(self.this.upgrade()) else {
             return self.yield_session_now(takeover_request, received_by);
         };
-        let wait_max = LAST_PACKETS_WAIT_MAX.min(self.context.settings.session_timeout / 2);
         self.context.tasks.spawn("mesh-yield", async move {
             // The takeover proceeds even after a timeout.
             _ = tokio::time::timeout(wait_max, last_packets).await;

@@ -10,7 +10,7 @@ use flockmq_runtime::net::clock::now;
 use super::TakeoverDriver;
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
-use crate::takeover::frame::{FEATURE_LACKING, SessionFrame};
+use crate::takeover::frame::{FEATURE_LACKING, FEATURE_PATIENCE, SessionFrame};
 use crate::takeover::late_messages::driver::STRAGGLERS_MAX;
 use crate::takeover::late_messages::flush_marker::Terms;
 use crate::takeover::{Action, Failure, MoveId, Older};
@@ -19,14 +19,16 @@ impl TakeoverDriver {
     /// Completes a move on the old node: withdraws the session's routes, waits for in-flight messages, then
     /// sends the collected tail. Messages from unlinked peers follow later.
     pub(super) fn withdraw_session(&self, client: ClientId, id: MoveId, epoch: Stamp) {
-        if self.context.with_sessions(|sessions| sessions.awaits_tail(&client)) == Some(true)
-            && self.context.links.get(id.to).is_some_and(|link| link.has(FEATURE_LACKING))
-        {
-            self.context.links.send_session_frame(id.to, SessionFrame::Lacking { request: id.request });
+        if self.context.with_sessions(|sessions| sessions.awaits_tail(&client)) == Some(true) {
+            self.report_lacking(id);
         }
         let withdrawn =
             self.context.with_sessions(|sessions| sessions.withdraw_session(now(), &client, id, epoch));
         let Some(position) = withdrawn.flatten() else {
+            // No client has used the session here, so it stays because it has more than a tail could carry.
+            if self.context.with_sessions(|sessions| sessions.epoch_of(&client)).flatten() == Some(epoch) {
+                self.report_lacking(id);
+            }
             self.drive(|takeover, out| {
                 takeover.on_withdrawn(now(), id, Snapshot::of_queue([]), out);
             });
@@ -57,6 +59,25 @@ impl TakeoverDriver {
                 }),
             );
         });
+    }
+
+    /// Makes the new node hold the session's queue until older messages have been merged.
+    fn report_lacking(&self, id: MoveId) {
+        if self.context.links.get(id.to).is_some_and(|link| link.has(FEATURE_LACKING)) {
+            self.context.links.send_session_frame(id.to, SessionFrame::Lacking { request: id.request });
+        }
+    }
+
+    /// Removes the anchor of a tail for a node of an older release.
+    pub(crate) fn readable_by(&self, node: NodeId, tail: Snapshot) -> Snapshot {
+        let reads_anchors = node == self.context.me()
+            || self.context.links.get(node).is_some_and(|link| link.has(FEATURE_PATIENCE));
+        if reads_anchors { tail } else { tail.anchored(None) }
+    }
+
+    /// Runs `then` once the messages that linked peers have sent so far have arrived, or are overdue.
+    pub(crate) fn after_direct_messages(&self, then: impl FnOnce() + Send + 'static) {
+        self.late_messages.flush_for_move(LogPosition::NONE, false, Box::new(move |_| then()));
     }
 
     fn await_stragglers(

@@ -8,10 +8,8 @@ pub(crate) mod driver;
 pub(crate) mod flush_marker;
 pub(crate) mod tails;
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use flockmq_mqtt::message::MessageId;
 use flockmq_mqtt::session::{ClientId, Snapshot};
 
 use super::frame::Applicant;
@@ -61,14 +59,11 @@ impl Takeover {
             return;
         }
         if let Some(before) = self.late_messages.remove(&client) {
-            let known: BTreeSet<MessageId> = before.messages.queue.iter().filter_map(|it| it.id).collect();
-            messages.queue.retain(|queued| queued.id.is_none_or(|id| !known.contains(&id)));
             if of == Applicant::Unsaid {
                 of = before.of;
             }
             let later = std::mem::replace(&mut messages, *before.messages);
-            messages.queue.extend(later.queue);
-            messages.remains.extend(later.remains);
+            messages.append_new(later);
         }
         let messages = Box::new(messages);
         let late_messages = LateMessages { epoch, of, messages, seek_at: now, until: now + SEEK_MAX };

@@ -1,14 +1,14 @@
 //! The outbound state during a session's move: snapshot, restore and tail.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
 use super::{Inflight, Outbound, Pending, Spilled, Stage};
 use crate::codec::Qos;
-use crate::message::Step;
+use crate::message::{MessageId, Step};
 use crate::session::changes::Change;
 use crate::session::history::{History, Name};
-use crate::session::snapshot::{Queued, Snapshot, Unacknowledged};
+use crate::session::snapshot::{Anchor, Queued, Snapshot, Unacknowledged};
 
 /// Number of Packet Identifiers to skip: larger than a typical window, and odd, so that repeated skips have a
 /// long cycle.
@@ -156,6 +156,59 @@ impl Outbound {
         let mut newest: Vec<Queued> = spilled.chain(here).collect();
         newest.reverse();
         newest
+    }
+
+    /// Names the last message before the newest `count`.
+    pub(in crate::session) fn anchor(&self, count: usize) -> Anchor {
+        let queued = self.queued_ids().rev().skip(count).find_map(|(id, _)| id);
+        Anchor(queued.or_else(|| self.sent_ids().next_back()))
+    }
+
+    /// Counts the queued messages behind the snapshot that `other` continues. A node counts them itself while the
+    /// session arrives, but a fault ends that count, and no replica has it.
+    pub(in crate::session) fn count_direct(&self, other: &Snapshot) -> Option<usize> {
+        match other.anchor() {
+            Some(anchor) => self.count_behind(anchor),
+            None => other.is_session().then(|| self.count_diverging(other)),
+        }
+    }
+
+    fn count_behind(&self, Anchor(anchor): Anchor) -> Option<usize> {
+        // Messages without ids that follow the anchor may have been in the snapshot.
+        let mut behind = 0;
+        for (count, (id, _)) in (1..).zip(self.queued_ids().rev()) {
+            match id {
+                Some(_) if id == anchor => return Some(behind),
+                Some(_) => behind = count,
+                None => {}
+            }
+        }
+        let was_sent = |id| self.sent_ids().chain(self.history.acknowledged()).any(|it| it == id);
+        anchor.is_none_or(was_sent).then_some(behind)
+    }
+
+    /// Counts from the first message that the other copy lacks, or has in another order.
+    fn count_diverging(&self, other: &Snapshot) -> usize {
+        let places: BTreeMap<MessageId, usize> = other.message_ids().zip(0..).collect();
+        let acknowledged: BTreeSet<MessageId> = other.history.acknowledged().collect();
+        let mut latest = 0;
+        let agrees = |(id, is_shared): &(Option<MessageId>, bool)| {
+            // Either copy may have given a shared message to another member.
+            let Some(id) = id.filter(|id| !is_shared && !acknowledged.contains(id)) else { return true };
+            places.get(&id).is_some_and(|place| std::mem::replace(&mut latest, *place) <= *place)
+        };
+        self.queued_ids().skip_while(agrees).count()
+    }
+
+    /// The id of each queued message, oldest first, and whether it came by a shared subscription.
+    fn queued_ids(&self) -> impl DoubleEndedIterator<Item = (Option<MessageId>, bool)> {
+        let here = self.queue.iter().map(|it| (it.name, it.share.is_some()));
+        let spilled = self.spilled.iter().map(|it| (it.name, it.share().is_some()));
+        here.chain(spilled).map(|(name, is_shared)| (self.history.id(name), is_shared))
+    }
+
+    fn sent_ids(&self) -> impl DoubleEndedIterator<Item = MessageId> {
+        self.inflight.iter().filter_map(Inflight::pending).filter_map(|it| self.history.id(it.name))
     }
 
     /// Forgets everything but the newest `count` messages of the queue. Returns how many messages that were.

@@ -65,6 +65,8 @@ pub struct Snapshot {
     pub(crate) history: History,
     /// Guards that keep these messages on the old node's disk until they are durable elsewhere or given up.
     pub remains: Vec<Arc<dyn Remains>>,
+    /// The place of a tail in its session's queue.
+    pub(super) anchor: Option<Box<Anchor>>,
     /// Encoding: bytes not yet handed out. Decoding: the start of an incomplete record.
     carry: Vec<u8>,
     /// Encoding: number of bytes of `carry` already handed out.
@@ -72,6 +74,10 @@ pub struct Snapshot {
     /// Encoding: whether everything but the queue has been encoded.
     has_begun: bool,
 }
+
+/// The last message of the snapshot that a tail follows; `None` if no message in it had an id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Anchor(pub(super) Option<MessageId>);
 
 /// A guard that keeps stored data alive until it is dropped.
 pub trait Remains: fmt::Debug + Send + Sync {}
@@ -172,6 +178,18 @@ impl Snapshot {
     #[must_use]
     pub fn of_user(self, user: Option<Arc<str>>) -> Self {
         Self { user, ..self }
+    }
+
+    /// The place of this tail in its session's queue, if the old node has named it.
+    #[must_use]
+    pub fn anchor(&self) -> Option<Anchor> {
+        self.anchor.as_deref().copied()
+    }
+
+    /// Sets or removes the anchor. Releases before 0.3.0 cannot read one.
+    #[must_use]
+    pub fn anchored(self, anchor: Option<Anchor>) -> Self {
+        Self { anchor: anchor.filter(|_| !self.queue.is_empty()).map(Box::new), ..self }
     }
 
     /// Drops the messages that the client may not have, and returns how many these were.
@@ -311,6 +329,13 @@ impl Snapshot {
         self.queue.extend(more.queue);
     }
 
+    /// Appends the messages of a later tail that this one lacks.
+    pub fn append_new(&mut self, later: Self) {
+        let known: BTreeSet<MessageId> = self.queue.iter().filter_map(|it| it.id).collect();
+        self.queue.extend(later.queue.into_iter().filter(|it| it.id.is_none_or(|id| !known.contains(&id))));
+        self.remains.extend(later.remains);
+    }
+
     /// Only these messages, for the tests of higher crates.
     #[doc(hidden)]
     pub fn of_messages(messages: impl IntoIterator<Item = Arc<Message>>) -> Self {
@@ -363,6 +388,9 @@ impl Snapshot {
     pub fn give_piece(&mut self, now: Instant, bytes_max: usize) -> Option<Vec<u8>> {
         if !std::mem::replace(&mut self.has_begun, true) {
             record::encode_all_but_the_queue(self, now);
+        }
+        if let Some(anchor) = self.anchor.take() {
+            record::encode_anchor(*anchor, &mut self.carry);
         }
         while self.carry.len() - self.given < bytes_max {
             let Some(queued) = self.queue.pop_front() else { break };
@@ -589,6 +617,19 @@ impl Session {
     #[must_use]
     pub fn newest(&self, count: usize) -> Vec<Queued> {
         self.outbound.newest(count)
+    }
+
+    /// The anchor for a tail that has the newest `count` messages.
+    #[must_use]
+    pub fn anchor(&self, count: usize) -> Anchor {
+        self.outbound.anchor(count)
+    }
+
+    /// The number of messages at the end of the queue that came directly during a move, judged by the move's tail or
+    /// by the old node's copy of the session. `None` if `other` does not tell.
+    #[must_use]
+    pub fn count_direct(&self, other: &Snapshot) -> Option<usize> {
+        self.outbound.count_direct(other)
     }
 
     /// Removes the messages that another node now has, all but the newest `count`, and returns their number.

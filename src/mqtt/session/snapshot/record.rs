@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::{Outstanding, Queued, Snapshot, SnapshotError, Unacknowledged};
+use super::{Anchor, Outstanding, Queued, Snapshot, SnapshotError, Unacknowledged};
 use crate::codec::{PacketId, Qos, RetainHandling, SubscribeOptions};
 use crate::message::{MessageId, Publication, Tag};
 use crate::session::connect::Expiry;
@@ -76,6 +76,8 @@ enum Record<'a> {
         /// Time and node.
         until: Option<(u64, u128)>,
     },
+    /// Node, incarnation and number of the message that a tail follows. Only for peers with the feature.
+    Anchor(Option<(u128, u64, u64)>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -206,6 +208,10 @@ fn record_of(subscription: &Subscription) -> Record<'static> {
     Record::Subscription { filter: Cow::Owned(filter.to_string()), options, id: *id }
 }
 
+pub(super) fn encode_anchor(Anchor(id): Anchor, out: &mut Vec<u8>) {
+    encode(&Record::Anchor(id.map(|id| (id.node, id.incarnation, id.seq))), out);
+}
+
 pub(super) fn encode_queued(queued: &Queued, now: Instant, out: &mut Vec<u8>) {
     encode(&Record::Queued(wire_copy(queued, now)), out);
 }
@@ -268,6 +274,10 @@ pub(super) fn decode(snapshot: &mut Snapshot, now: Instant, record: &[u8]) -> Re
             snapshot.inflight.push_back(Unacknowledged { id: packet_id(id)?, copy: Some(copy) });
         }
         Record::Queued(copy) => snapshot.queue.push_back(copy_of(&copy, now)?),
+        Record::Anchor(id) => {
+            let id = id.map(|(node, incarnation, seq)| MessageId { node, incarnation, seq });
+            snapshot.anchor = Some(Box::new(Anchor(id)));
+        }
         Record::Acknowledged { is_widened, origins, messages } => {
             snapshot.history = history_of(is_widened, &origins, &messages)?;
         }

@@ -194,3 +194,14 @@ proptest! {
         let _ = snapshot.take_piece(test_clock::now(), &junk);
     }
 }
+
+#[test]
+fn anchor_is_read_and_written_byte_for_byte() {
+    let id = MessageId { node: 7, incarnation: 3, seq: 5 };
+    for (id, bytes) in [(None, &[0, 0, 0, 2, 9, 0][..]), (Some(id), &[0, 0, 0, 5, 9, 1, 7, 3, 5][..])] {
+        let mut tail = Snapshot::of_queue([]);
+        tail.take_piece(base(), bytes).unwrap();
+        assert_eq!(tail.anchor(), Some(Anchor(id)));
+        assert_eq!(tail.give_piece(base(), 100).unwrap(), bytes);
+    }
+}

@@ -226,8 +226,9 @@ impl Node {
             store.close();
         }
         info!("stopping: tasks");
-        self.tasks.shutdown(STOP_GRACE).await;
-        if self.cluster.as_ref().is_some_and(|cluster| cluster.standby().is_superseded()) {
+        let has_ended = self.tasks.shutdown(STOP_GRACE).await;
+        // A writer that still runs would take the freed sessions for ended ones.
+        if has_ended && self.cluster.as_ref().is_some_and(|cluster| cluster.standby().is_superseded()) {
             self.broker.free_superseded(clock::now());
         }
         info!("stopped");

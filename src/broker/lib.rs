@@ -75,6 +75,7 @@ use flockmq_cluster::Cluster;
 pub use flockmq_cluster::{Claimant, Claimed, LAST_PACKETS_WAIT_MAX};
 use flockmq_mqtt::codec::{Packet, ReasonCode, Run};
 use flockmq_mqtt::session::{ClientId, Request};
+use flockmq_runtime::black_box;
 use flockmq_runtime::error;
 use flockmq_runtime::tasks::Tasks;
 pub use grants::Grants;
@@ -380,6 +381,12 @@ impl Broker {
         self.delayed.give_up();
         self.retained.free();
         self.context.cluster.iter().for_each(|cluster| cluster.free_superseded());
+        self.clients.free();
+        self.context.store.iter().for_each(|store| store.free());
+        self.context
+            .metrics
+            .black_box
+            .configure(&black_box::Settings { enabled: false, ..black_box::Settings::default() });
     }
 
     /// From now on the node takes no clients. Cannot be taken back.

@@ -543,10 +543,15 @@ impl Cluster {
         self.context.stop.cancel();
     }
 
-    /// Frees the routes and the replicas of a superseded node after its stop.
+    /// Frees the tables and queues of a superseded node after its stop.
     pub fn free_superseded(&self) {
         self.routing.free();
         self.standby.free_replicas();
+        self.wills.free();
+        self.session_registry.free();
+        self.queries.free();
+        self.raft.iter().for_each(|raft| raft.free());
+        self.forwarding.free();
     }
 
     /// Waits until the links are flushed. Returns false on timeout.

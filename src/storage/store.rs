@@ -423,6 +423,16 @@ impl Store {
         self.arrived.notify_one();
     }
 
+    /// Drops the writes and callbacks that a stopped node has left. None of them is ever acknowledged.
+    pub fn free(&self) {
+        let mut open = self.open.lock();
+        let empty = Open { ticket: open.ticket, is_closed: true, ..Open::default() };
+        let left = std::mem::replace(&mut *open, empty);
+        // Dropping a callback may push a write.
+        drop(open);
+        drop(left);
+    }
+
     /// Time for which the writer collects writes before committing.
     pub(super) fn pause(&self) -> Duration {
         match self.settings.durability {

@@ -113,6 +113,12 @@ impl Clients {
         self.by_id.get(id).map(|entry| Arc::clone(entry.value()))
     }
 
+    /// Frees the timers and the empty table of a stopped node.
+    pub(super) fn free(&self) {
+        *self.timers.lock() = Timers::default();
+        self.by_id.shrink_to_fit();
+    }
+
     /// All clients, copied out of the table so that no shard stays locked.
     pub(super) fn all(&self) -> Vec<Arc<Client>> {
         self.select(|_, _| true)

@@ -55,6 +55,11 @@ impl WillDriver {
         })
     }
 
+    /// Drops the Wills that a stopped node holds.
+    pub(crate) fn free(&self) {
+        *self.wills.lock() = Wills::new(self.context.me(), 0, 0);
+    }
+
     /// Replicates or revokes a local client's Will. Two other nodes hold it in case this one dies. The update
     /// is sent immediately and not awaited.
     pub fn replicate(&self, client: &ClientId, replica: Option<WillReplica>) {

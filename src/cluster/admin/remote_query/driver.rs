@@ -22,7 +22,7 @@ pub struct QueryDriver {
     /// Never held together with another lock.
     queries: Mutex<OpenQueries>,
     /// Handles remote queries from peers.
-    handler: OnceLock<Arc<dyn QueryHandler>>,
+    handler: Mutex<Option<Arc<dyn QueryHandler>>>,
     /// Handles those of [`QueryDriver::ask_broker`].
     broker: OnceLock<Arc<dyn QueryHandler>>,
 }
@@ -32,14 +32,19 @@ impl QueryDriver {
         Arc::new(Self {
             context: Arc::clone(context),
             queries: Mutex::new(OpenQueries::new(first_number(context.identity.incarnation))),
-            handler: OnceLock::default(),
+            handler: Mutex::default(),
             broker: OnceLock::default(),
         })
     }
 
     /// Sets the handler for remote queries. Only the first call has an effect.
     pub fn set_handler(&self, handler: Arc<dyn QueryHandler>) {
-        let _: Result<(), Arc<dyn QueryHandler>> = self.handler.set(handler);
+        self.handler.lock().get_or_insert(handler);
+    }
+
+    /// Drops the handler of a stopped node, and with it the state of the HTTP interface.
+    pub(crate) fn free(&self) {
+        *self.handler.lock() = None;
     }
 
     /// Sets the handler for the queries of other brokers. Only the first call has an effect.
@@ -95,8 +100,12 @@ impl QueryDriver {
             QueryFrame::Ask { number, query } => {
                 let context = Arc::clone(&self.context);
                 let reply = move |answer| send_answer(&context, from, number, answer);
-                let handler = if query.path == BROKER_PATH { &self.broker } else { &self.handler };
-                match handler.get() {
+                let handler = if query.path == BROKER_PATH {
+                    self.broker.get().cloned()
+                } else {
+                    self.handler.lock().clone()
+                };
+                match handler {
                     Some(handler) => handler.answer(query, Box::new(reply)),
                     None => reply(Answer { status: 503, body: b"null".to_vec() }),
                 }

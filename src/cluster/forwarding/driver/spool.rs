@@ -171,6 +171,16 @@ impl ForwardingDriver {
         }
     }
 
+    /// Empties the queues of a stopped node in memory, and leaves the disk as it is.
+    pub(crate) fn free(&self) {
+        for queue in self.context.queues.all() {
+            queue.with(|queue| {
+                _ = (queue.drop_volatile(), queue.spool.clear(DropReason::NodeStopped.step()));
+                _ = (queue.spool.take_gone(), std::mem::take(&mut queue.spool.steps));
+            });
+        }
+    }
+
     /// Drops all messages spooled for a peer.
     fn empty_queue(&self, queue: &PeerQueue, reason: DropReason) {
         let dropped = self.change(queue, |queue| queue.spool.clear(reason.step()));

@@ -198,6 +198,11 @@ impl RaftDriver {
         Lifecycle::new(self).run(seeds).await;
     }
 
+    /// Drops the log and the registry of a stopped node.
+    pub(crate) fn free(&self) {
+        self.member.store(None);
+    }
+
     /// Notes that a session has begun, arrived, left or ended.
     pub(crate) fn on_session(&self, client: &ClientId) {
         if let Some(member) = &*self.member.load() {

@@ -44,14 +44,22 @@ pub struct RegistryDriver {
 
 impl RegistryDriver {
     pub(crate) fn new(context: &Arc<Context>, listener: Weak<dyn RegistryListener>) -> Arc<Self> {
+        Arc::new(Self { context: Arc::clone(context), registry: Mutex::new(Self::empty(context)), listener })
+    }
+
+    /// Drops the entries of a stopped node.
+    pub(crate) fn free(&self) {
+        *self.registry.lock() = Self::empty(&self.context);
+    }
+
+    fn empty(context: &Context) -> SessionRegistry {
         let settings = &context.settings;
-        let registry = SessionRegistry::new(
+        SessionRegistry::new(
             context.me(),
             settings.directory_nodes_min,
             settings.session_timeout / ANSWERS_PER_TIMEOUT,
             first_number(context.identity.incarnation),
-        );
-        Arc::new(Self { context: Arc::clone(context), registry: Mutex::new(registry), listener })
+        )
     }
 
     /// Registers a new local session in the session registry.

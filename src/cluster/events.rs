@@ -79,8 +79,7 @@ impl PeerObserver for Cluster {
                 self.shared.on_peer_gone(peer);
                 self.wills.on_peer_left(peer);
                 self.retained.on_peer_away(peer);
-                self.routing.keep_offline_interest(peer);
-                self.routing.drop_routes(peer);
+                self.routing.on_peer_left(peer);
                 self.context.links.get_or_create(peer).hang_up();
             }
             PeerEvent::Replaced { peer } => {

@@ -471,7 +471,7 @@ impl Cluster {
         } else if self.membership.is_leaving() {
             "this node is leaving the cluster"
         } else if !self.is_ready() {
-            self.rounds.awaited()
+            return Some(self.rounds.awaited());
         } else {
             return self.raft()?.operator().obstacle();
         };
@@ -479,10 +479,10 @@ impl Cluster {
     }
 
     /// Whether the retained messages that this node holds are those of the flock, as far as it can know: it is ready, or
-    /// has waited long enough since its start.
+    /// has waited long enough since its start and lacks no running peer's routes.
     #[must_use]
     pub fn has_retained(&self) -> bool {
-        self.is_ready() || self.context.is_join_over()
+        self.is_ready() || self.context.is_join_over() && !self.membership.lacks_routes()
     }
 
     /// Waits until this node first becomes [ready](Cluster::is_ready) or the join times out. Earlier

@@ -227,7 +227,7 @@ impl SubscribeHandler {
         let Some(durable) = durable else { return Err(ReasonCode::UnspecifiedError) };
         let durable = durable.ok_or(ReasonCode::QuotaExceeded)?;
         let added = self.subscriptions.add(client, subscription, durable);
-        added.map_err(|Held| ReasonCode::QuotaExceeded)?;
+        let subscription = &added.map_err(|Held| ReasonCode::QuotaExceeded)?;
         let filter = &subscription.filter;
         let retain_handling = subscription.options.retain_handling;
         // No retained messages for a shared subscription [MQTT5-4.8.2].
@@ -387,8 +387,9 @@ impl SubscribeHandler {
         let durable = client.with_state(|state| state.session.is_persistent());
         let mut position = None;
         for subscription in subscriptions {
-            let is_made = !is_foreign(client, subscription)
-                && self.subscriptions.add(client, subscription, durable).is_ok();
+            let add = || self.subscriptions.add(client, subscription, durable).ok();
+            let made = if is_foreign(client, subscription) { None } else { add() };
+            let (is_made, subscription) = (made.is_some(), made.as_ref().unwrap_or(subscription));
             let is_kept = client.with_state(|state| {
                 if is_made && !state.ended {
                     state.session.on_granted(subscription);

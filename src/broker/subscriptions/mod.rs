@@ -1,6 +1,7 @@
 //! The index of this node's subscriptions, with the subscriber counts behind the advertised routes.
 
 mod delivery;
+mod entry;
 mod found;
 mod groups;
 
@@ -8,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(super) use delivery::{Placed, Sink};
+use entry::Entry;
 use flockmq_cluster::GroupState;
 use flockmq_mqtt::codec::{Qos, SubscribeOptions};
 use flockmq_mqtt::hashing::{HashMap, HashMapExt as _};
@@ -30,7 +32,7 @@ const FEW_MAX: usize = 16;
 
 /// All subscriptions of the node's clients.
 pub(super) struct Subscriptions {
-    index: RwLock<FilterIndex<Leaf>>,
+    index: RwLock<FilterIndex<Entry>>,
     chooser: Chooser,
     overlapping: Overlapping,
     /// Every shared subscription that has members. Locked with the index held for writing, or alone.
@@ -107,18 +109,20 @@ impl Subscriptions {
     }
 
     /// Adds or replaces the client's subscription for a filter, unless another client holds it exclusively.
+    /// Returns the subscription for the session to keep: all subscribers of a filter share one text.
     pub(super) fn add(
         &self,
         client: &Arc<Client>,
         subscription: &Subscription,
         durable: bool,
-    ) -> Result<(), Held> {
+    ) -> Result<Subscription, Held> {
         let SubscriptionFilter { kind, filter } = &subscription.filter;
         if let SubscriptionKind::Shared(_) = kind {
             client.be_watched();
         }
         let mut index = self.index.write();
-        let leaf = index.get_or_insert_with(filter, Leaf::default);
+        let (filter, entry) = index.intern(filter, Entry::default);
+        let filter = SubscriptionFilter { kind: kind.clone(), filter: filter.clone() };
         let subscriber = Subscriber {
             client: Arc::clone(client),
             options: subscription.options,
@@ -127,25 +131,25 @@ impl Subscriptions {
             is_leaving: false,
         };
         match kind {
-            SubscriptionKind::Plain => leaf.subscribe(subscriber),
-            SubscriptionKind::Exclusive => leaf.claim(subscriber)?,
+            SubscriptionKind::Plain => entry.change(|leaf| leaf.subscribe(subscriber)),
+            SubscriptionKind::Exclusive => entry.change(|leaf| leaf.claim(subscriber))?,
             SubscriptionKind::Shared(name) => {
-                leaf.groups.get_or_insert_default().add(&subscription.filter, name, subscriber);
+                entry.change(|leaf| leaf.groups.get_or_insert_default().add(&filter, name, subscriber));
                 let mut shares = self.shares.lock();
-                if !shares.contains(&subscription.filter) {
-                    shares.insert(subscription.filter.clone());
+                if !shares.contains(&filter) {
+                    shares.insert(filter.clone());
                 }
             }
         }
-        Ok(())
+        Ok(Subscription { filter, ..*subscription })
     }
 
     /// Removes the client's subscription for a filter. False when it has none.
     pub(super) fn remove(&self, client: &Arc<Client>, subscription: &SubscriptionFilter) -> bool {
         let SubscriptionFilter { kind, filter } = subscription;
         let mut index = self.index.write();
-        let Some(leaf) = index.get_mut(filter) else { return false };
-        let removed = match kind {
+        let Some(entry) = index.get_mut(filter) else { return false };
+        let removed = entry.change(|leaf| match kind {
             SubscriptionKind::Plain => leaf.unsubscribe(client),
             SubscriptionKind::Exclusive => leaf.release(client),
             SubscriptionKind::Shared(name) => {
@@ -155,8 +159,8 @@ impl Subscriptions {
                 }
                 was_member
             }
-        };
-        if leaf.is_empty() {
+        });
+        if matches!(entry, Entry::Empty) {
             index.remove(filter);
         }
         removed
@@ -165,8 +169,8 @@ impl Subscriptions {
     /// The client's session is elsewhere now: its subscription still matches, and no longer counts.
     pub(super) fn stop_counting(&self, client: &Arc<Client>, filter: &SubscriptionFilter) {
         let mut index = self.index.write();
-        let Some(leaf) = index.get_mut(&filter.filter) else { return };
-        match &filter.kind {
+        let Some(entry) = index.get_mut(&filter.filter) else { return };
+        entry.change(|leaf| match &filter.kind {
             SubscriptionKind::Plain => leaf.stop_counting(client),
             SubscriptionKind::Exclusive => {
                 let holder = leaf.exclusive.as_mut().filter(|holder| Arc::ptr_eq(&holder.client, client));
@@ -175,17 +179,17 @@ impl Subscriptions {
             SubscriptionKind::Shared(name) => {
                 leaf.groups.iter_mut().for_each(|groups| groups.stop_counting(name, client));
             }
-        }
+        });
     }
 
     /// Counts a filter's subscribers by class: without and with a durable session. Each shared group is
     /// counted separately; plain and exclusive subscribers are counted together.
     pub(super) fn counts(&self, subscription: &SubscriptionFilter) -> [usize; 2] {
         let SubscriptionFilter { kind, filter } = subscription;
-        self.index.read().get(filter).map_or([0, 0], |leaf| match (kind, &leaf.groups) {
+        self.index.read().get(filter).map_or([0, 0], |entry| match (kind, entry.groups()) {
             (SubscriptionKind::Shared(name), Some(groups)) => groups.counts(name),
             (SubscriptionKind::Shared(_), None) => [0, 0],
-            (SubscriptionKind::Plain | SubscriptionKind::Exclusive, _) => leaf.counts(),
+            (SubscriptionKind::Plain | SubscriptionKind::Exclusive, _) => entry.read(Leaf::counts),
         })
     }
 
@@ -203,7 +207,7 @@ impl Subscriptions {
                     plain.add(subscriber);
                 }
             });
-            if let Some(groups) = &leaf.groups {
+            if let Some(groups) = leaf.groups() {
                 match sharing {
                     Sharing::Here => groups.choose(self.chooser, publication, |target| shared.push(target)),
                     Sharing::Nobody => {}
@@ -221,7 +225,7 @@ impl Subscriptions {
         publication: &Publication<'_>,
     ) -> Option<SharedTarget> {
         let index = self.index.read();
-        let groups = index.get(&share.filter)?.groups.as_ref()?;
+        let groups = index.get(&share.filter)?.groups()?;
         groups.choose_of(share.share()?, self.chooser, publication)
     }
 
@@ -235,8 +239,10 @@ impl Subscriptions {
         let asked = Asked { chooser: self.chooser, publication, only, found_max };
         let mut found = Found { overlapping: self.overlapping, ..Found::default() };
         self.index.read().for_each_matching_filter(publication.topic, |filter, leaf| {
-            leaf.for_each_of(only, |kind, subscriber| found.add_plain(&asked, kind, filter, subscriber));
-            if let Some(groups) = &leaf.groups {
+            leaf.read(|leaf| {
+                leaf.for_each_of(only, |kind, subscriber| found.add_plain(&asked, kind, filter, subscriber))
+            });
+            if let Some(groups) = leaf.groups() {
                 groups.explain(&asked).for_each(|group| found.add_group(&asked, group));
             }
         });
@@ -326,7 +332,7 @@ impl Subscriptions {
         act: impl FnOnce(&Groups, &ShareName) -> T,
     ) -> Option<T> {
         let index = self.index.read();
-        let groups = index.get(&share.filter)?.groups.as_ref()?;
+        let groups = index.get(&share.filter)?.groups()?;
         Some(act(groups, share.share()?))
     }
 }
@@ -352,8 +358,8 @@ impl Overlap {
         Self { targets: SmallVec::new(), overlapping, may_repeat: false, is_mixed: false, next: 0 }
     }
 
-    fn begin(&mut self, leaf: &Leaf) {
-        let is_first = self.targets.is_empty() && leaf.exclusive.is_none();
+    fn begin(&mut self, entry: &Entry) {
+        let is_first = self.targets.is_empty() && !entry.has_exclusive();
         self.may_repeat = !is_first && self.overlapping == Overlapping::Once;
         self.next = 0;
     }
@@ -423,10 +429,6 @@ impl Leaf {
             counts[usize::from(holder.durable)] += 1;
         }
         counts
-    }
-
-    fn is_empty(&self) -> bool {
-        self.subscribers.len() == 0 && self.exclusive.is_none() && self.groups.is_none()
     }
 
     /// Visits all non-shared subscribers. The exclusive holder is visited twice if it also has a plain

@@ -25,7 +25,11 @@ use crate::routing;
 use crate::routing::driver::stream::{Push, RouteReceiver, RouteResponder, on_route_answer};
 use crate::routing::frame::RouteFrame;
 use crate::routing::snapshot::SnapshotResume;
-use crate::routing::table::{Digest, Snapshot};
+use crate::routing::table::{Digest, PackedSnapshot};
+
+/// A task that has handled this many routes, or written this many bytes, lets the others run.
+const BULK_ROUTES_MIN: usize = 256;
+const BULK_BYTES_MIN: usize = 16 * 1_024;
 
 /// Runs a control connection that this node dialed to a peer with these features, to its end.
 pub(super) async fn run_dialed(
@@ -128,6 +132,9 @@ async fn read_answers(
                 Incoming::Heartbeat(Heartbeat::Pong(_)) => {}
                 Incoming::Heartbeat(_) => return Err(frame.misplaced()),
                 Incoming::Routes(frame) => {
+                    if is_bulk(&frame) {
+                        tokio::task::yield_now().await;
+                    }
                     if let Some(snapshot) = on_route_answer(&connections.routing, link, &mut assembly, frame)?
                     {
                         connections.routing.on_snapshot(snapshot).await;
@@ -186,6 +193,9 @@ async fn write_dialed(
         }
         writer.send(&out).await?;
         announcer.on_sent();
+        if BULK_BYTES_MIN <= out.len() {
+            tokio::task::yield_now().await;
+        }
     }
 }
 
@@ -275,6 +285,12 @@ async fn read_dialer(
                 Incoming::Heartbeat(Heartbeat::Ping(number)) => *pong.lock() = Some(number),
                 Incoming::Heartbeat(_) => return Err(frame.misplaced()),
                 Incoming::Routes(frame) => {
+                    if is_bulk(&frame) {
+                        // The dialer's pings may wait behind many such frames.
+                        pong.lock().get_or_insert(0);
+                        wake.notify_one();
+                        tokio::task::yield_now().await;
+                    }
                     if let Some(snapshot) = routes.on_frame(frame)? {
                         take(connections, snapshot, pong, wake).await;
                         routes.repeat_ack();
@@ -292,9 +308,17 @@ async fn read_dialer(
     }
 }
 
+fn is_bulk(frame: &RouteFrame) -> bool {
+    match frame {
+        RouteFrame::Delta(delta) => BULK_ROUTES_MIN <= delta.changes.len(),
+        RouteFrame::SnapshotChunk(chunk) => BULK_ROUTES_MIN <= chunk.keys.len(),
+        _ => false,
+    }
+}
+
 /// Applies a snapshot. The dialer's pings are not read meanwhile, so this sends unsolicited pongs to keep the
 /// link alive.
-async fn take(connections: &Connections, snapshot: Snapshot, pong: &Mutex<Option<u64>>, wake: &Notify) {
+async fn take(connections: &Connections, snapshot: PackedSnapshot, pong: &Mutex<Option<u64>>, wake: &Notify) {
     let taking = connections.routing.on_snapshot(snapshot);
     tokio::pin!(taking);
     loop {
@@ -324,6 +348,9 @@ async fn write_answers(
         routes.encode_next(&mut out)?;
         if !out.is_empty() {
             writer.send(&out).await?;
+            if BULK_BYTES_MIN <= out.len() {
+                tokio::task::yield_now().await;
+            }
             continue;
         }
         if routes.is_busy() {

@@ -5,50 +5,44 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use flockmq_mqtt::topic::{
-    FilterIndex, ShareName, SubscriptionFilter, SubscriptionKind, TopicFilter, TopicRef,
-};
+use flockmq_mqtt::topic::{FilterIndex, FilterRef, PackedIndex, ShareName, SubscriptionFilter, TopicRef};
 use smallvec::SmallVec;
 
 use crate::node_id::NodeId;
 
 /// Offline interest by peer. Cheap to clone, so it can be replaced while readers use it.
 #[derive(Clone, Default)]
-pub(crate) struct OfflineInterest(BTreeMap<NodeId, Arc<Peer>>);
+pub(crate) struct OfflineInterest(BTreeMap<NodeId, Arc<PeerInterest>>);
 
 /// The subscriptions of one peer's persistent sessions.
 #[derive(Default)]
-struct Peer {
-    index: FilterIndex<Wanted>,
-    /// Whether any of the subscriptions is shared.
-    has_groups: bool,
+pub(crate) struct PeerInterest {
+    /// The filters of the subscriptions that are not shared.
+    plain: PackedIndex<()>,
+    groups: FilterIndex<Vec<ShareName>>,
 }
 
-/// The kinds of subscription to one Topic Filter.
-#[derive(Default)]
-struct Wanted {
-    /// Whether there is a non-shared subscription.
-    is_plain: bool,
-    /// The Share Names of the shared subscriptions.
-    shares: Vec<ShareName>,
+impl PeerInterest {
+    pub(crate) fn add(&mut self, filter: FilterRef<'_>, share: Option<&ShareName>) {
+        match share {
+            Some(share) => self.groups.get_or_insert_with(&filter.to_filter(), Vec::new).push(share.clone()),
+            None => _ = self.plain.get_or_insert_with(filter.unshared(), || ()),
+        }
+    }
 }
 
 impl OfflineInterest {
     /// Records the subscriptions of the persistent sessions of a peer that has left.
     pub(crate) fn insert(&mut self, peer: NodeId, filters: impl IntoIterator<Item = SubscriptionFilter>) {
-        let mut wants = Peer::default();
-        for SubscriptionFilter { kind, filter } in filters {
-            let wanted = wants.index.get_or_insert_with(&filter, Wanted::default);
-            match kind {
-                SubscriptionKind::Shared(share) => {
-                    wanted.shares.push(share);
-                    wants.has_groups = true;
-                }
-                SubscriptionKind::Plain | SubscriptionKind::Exclusive => wanted.is_plain = true,
-            }
-        }
-        if !wants.index.is_empty() {
-            self.0.insert(peer, Arc::new(wants));
+        let mut wants = PeerInterest::default();
+        filters.into_iter().for_each(|it| wants.add(FilterRef::from(&it.filter), it.share()));
+        self.set(peer, Arc::new(wants));
+    }
+
+    /// Records a peer's interest, unless that is empty.
+    pub(crate) fn set(&mut self, peer: NodeId, wants: Arc<PeerInterest>) {
+        if !wants.plain.is_empty() || !wants.groups.is_empty() {
+            self.0.insert(peer, wants);
         }
     }
 
@@ -71,14 +65,14 @@ impl OfflineInterest {
 
     /// Whether any offline peer has shared subscriptions.
     pub(crate) fn has_groups(&self) -> bool {
-        self.0.values().any(|wants| wants.has_groups)
+        self.0.values().any(|wants| !wants.groups.is_empty())
     }
 
     /// The offline peers with a non-shared subscription that matches this topic.
     pub(crate) fn peers(&self, topic: TopicRef<'_>) -> SmallVec<[NodeId; 2]> {
-        let wants_it = |wants: &Peer| {
+        let wants_it = |wants: &PeerInterest| {
             let mut is_plain = false;
-            wants.index.for_each_match(topic, |wanted| is_plain |= wanted.is_plain);
+            wants.plain.for_each_match(topic, |()| is_plain = true);
             is_plain
         };
         self.0.iter().filter(|(_, wants)| wants_it(wants)).map(|(peer, _)| *peer).collect()
@@ -87,7 +81,7 @@ impl OfflineInterest {
     /// The shared subscriptions that match this topic, each with the first offline peer that has a member.
     pub(crate) fn groups(&self, topic: TopicRef<'_>) -> BTreeMap<SubscriptionFilter, NodeId> {
         let mut groups = BTreeMap::new();
-        for (peer, _) in self.0.iter().filter(|(_, wants)| wants.has_groups) {
+        for (peer, _) in self.0.iter().filter(|(_, wants)| !wants.groups.is_empty()) {
             let shared = self.filters(*peer, topic).into_iter().filter(|filter| filter.share().is_some());
             shared.for_each(|share| _ = groups.entry(share).or_insert(*peer));
         }
@@ -97,22 +91,24 @@ impl OfflineInterest {
     /// The first peer that has members of this group.
     pub(crate) fn holder(&self, share: &SubscriptionFilter) -> Option<NodeId> {
         let name = share.share()?;
-        let has =
-            |wants: &Peer| wants.index.get(&share.filter).is_some_and(|wanted| wanted.shares.contains(name));
+        let has = |wants: &PeerInterest| {
+            wants.groups.get(&share.filter).is_some_and(|shares| shares.contains(name))
+        };
         self.0.iter().find(|(_, wants)| has(wants)).map(|(peer, _)| *peer)
     }
 
     /// The peer's subscriptions that match this topic.
     pub(crate) fn filters(&self, peer: NodeId, topic: TopicRef<'_>) -> Vec<SubscriptionFilter> {
         let mut filters = Vec::new();
-        let mut add = |filter: &TopicFilter, wanted: &Wanted| {
-            let shares =
-                wanted.is_plain.then_some(None).into_iter().chain(wanted.shares.iter().cloned().map(Some));
-            filters.extend(shares.map(|share| SubscriptionFilter::new(share, filter.clone())));
-        };
-        if let Some(wants) = self.0.get(&peer) {
-            wants.index.for_each_matching_filter(topic, &mut add);
-        }
+        let Some(wants) = self.0.get(&peer) else { return filters };
+        wants.plain.for_each_matching_filter(topic, |filter, ()| {
+            filters.push(SubscriptionFilter::from(filter.to_filter()))
+        });
+        wants.groups.for_each_matching_filter(topic, |filter, shares| {
+            filters.extend(
+                shares.iter().map(|share| SubscriptionFilter::new(Some(share.clone()), filter.clone())),
+            );
+        });
         filters
     }
 }

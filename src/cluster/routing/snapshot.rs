@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::frame::{ROUTE_LEN_MAX, RouteFrame, WireRoute};
-use super::table::{DELTA_BYTES_MAX, Digest, RouteKey, Snapshot, add_hashes};
+use super::table::{DELTA_BYTES_MAX, Digest, PackedSnapshot, RouteKey, RouteRef, Snapshot, add_hashes};
 use crate::frame::{CONTROL_FRAME_LEN_MAX, FrameError, get, write};
 use crate::node_id::NodeId;
 
@@ -107,11 +107,9 @@ impl WireChunk<'_> {
 /// Produces a snapshot's frames one at a time, so other frames can be interleaved. Can resume at any chunk.
 #[derive(Debug)]
 pub struct SnapshotFrames {
-    snapshot: Snapshot,
-    digest: Digest,
-    /// The start offset of each chunk with the hash of the preceding routes, followed by the end of the last
-    /// chunk.
-    starts: Vec<(usize, u64)>,
+    snapshot: PackedSnapshot,
+    /// The hash of the routes before each chunk, as far as chunks have been produced.
+    hashes: Vec<u64>,
     /// Index of the next frame; 0 is the header.
     next: usize,
 }
@@ -120,26 +118,29 @@ impl SnapshotFrames {
     /// Starts at the first frame.
     #[must_use]
     pub fn new(snapshot: Snapshot) -> Self {
-        let (mut starts, mut start, mut hash) = (vec![(0, 0)], 0, 0);
-        while let keys @ [_, ..] = first_chunk(&snapshot.keys[start..]) {
-            (start, hash) = (start + keys.len(), add_hashes(hash, keys));
-            starts.push((start, hash));
-        }
-        let digest = Digest { position: snapshot.position, count: start as u64, hash };
-        Self { snapshot, digest, starts, next: 0 }
+        let mut packed = PackedSnapshot::new(snapshot.owner, snapshot.digest());
+        snapshot.keys.iter().for_each(|key| packed.push(key.borrowed()));
+        let mut frames = Self::of_packed(packed);
+        // Producing every chunk once lets the caller resume at any of them.
+        frames.by_ref().for_each(drop);
+        Self { next: 0, ..frames }
+    }
+
+    /// Starts at the first frame without looking at the routes. Can resume only after chunks that it has produced.
+    pub(super) fn of_packed(snapshot: PackedSnapshot) -> Self {
+        Self { snapshot, hashes: vec![0], next: 0 }
     }
 
     /// The snapshot's position in the route log.
     #[must_use]
     pub fn leads_to(&self) -> LogPosition {
-        self.digest.position
+        self.snapshot.digest.position
     }
 
     /// Resumes where a reconnected receiver left off. Returns false if it was receiving a different snapshot.
     pub fn resume(&mut self, at: SnapshotResume) -> bool {
         let chunk = at.next as usize;
-        let known = self.starts.get(chunk);
-        let is_same = at.digest == self.digest && known.is_some_and(|(_, hash)| *hash == at.hash);
+        let is_same = at.digest == self.snapshot.digest && self.hashes.get(chunk) == Some(&at.hash);
         if is_same {
             self.next = 1 + chunk;
         }
@@ -152,38 +153,30 @@ impl Iterator for SnapshotFrames {
 
     fn next(&mut self) -> Option<RouteFrame> {
         let owner = self.snapshot.owner;
-        let frame = match self.next.checked_sub(1).map(|chunk| (chunk, &self.starts[chunk..])) {
-            None => RouteFrame::SnapshotBegin(SnapshotBegin { owner, digest: self.digest }),
-            Some((index, [(start, _), (end, _), ..])) => {
-                let keys = self.snapshot.keys[*start..*end].to_vec();
+        let frame = match self.next.checked_sub(1).map(|chunk| (chunk, self.snapshot.blocks.get(chunk..))) {
+            None => RouteFrame::SnapshotBegin(SnapshotBegin { owner, digest: self.snapshot.digest }),
+            Some((index, Some([block, ..]))) => {
+                let keys: Vec<RouteKey> = block.routes().map(RouteRef::to_key).collect();
+                if let [before] = self.hashes[index..] {
+                    self.hashes.push(add_hashes(before, &keys));
+                }
                 RouteFrame::SnapshotChunk(SnapshotChunk { owner, index: index as u32, keys })
             }
-            Some((_, [_])) => RouteFrame::SnapshotEnd { owner },
-            Some((_, [])) => return None,
+            Some((_, Some([]))) => RouteFrame::SnapshotEnd { owner },
+            Some((_, None)) => return None,
         };
         self.next += 1;
         Some(frame)
     }
 }
 
-/// The leading routes that fit into one frame.
-fn first_chunk(keys: &[RouteKey]) -> &[RouteKey] {
-    let mut bytes = 0;
-    let fits = |key: &&RouteKey| {
-        let is_first = bytes == 0;
-        bytes += key.encoded_len_max();
-        is_first || bytes <= DELTA_BYTES_MAX
-    };
-    &keys[..keys.iter().take_while(fits).count()]
-}
-
 /// A snapshot being received.
 #[derive(Debug)]
 pub struct Assembly {
-    begin: SnapshotBegin,
+    snapshot: PackedSnapshot,
     next: u32,
-    keys: Vec<RouteKey>,
-    /// The set hash of `keys`.
+    /// The number and the set hash of the routes so far.
+    count: u64,
     hash: u64,
 }
 
@@ -210,19 +203,19 @@ impl Assembly {
         if SNAPSHOT_KEYS_MAX < begin.digest.count {
             return Err(AssemblyError::TooMany);
         }
-        Ok(Self { begin, next: 0, keys: Vec::new(), hash: 0 })
+        Ok(Self { snapshot: PackedSnapshot::new(begin.owner, begin.digest), next: 0, count: 0, hash: 0 })
     }
 
     /// The owner of the routes.
     #[must_use]
     pub fn owner(&self) -> NodeId {
-        self.begin.owner
+        self.snapshot.owner
     }
 
     /// The progress to report in order to resume on another connection.
     #[must_use]
     pub fn standing(&self) -> SnapshotResume {
-        SnapshotResume { digest: self.begin.digest, next: self.next, hash: self.hash }
+        SnapshotResume { digest: self.snapshot.digest, next: self.next, hash: self.hash }
     }
 
     /// Adds the next chunk.
@@ -231,16 +224,17 @@ impl Assembly {
     /// The chunk is out of order or exceeds the announced count. The assembly must then be discarded.
     pub fn on_chunk(&mut self, chunk: SnapshotChunk) -> Result<(), AssemblyError> {
         // Refuse empty chunks, which make no progress.
-        if chunk.owner != self.begin.owner || chunk.index != self.next || chunk.keys.is_empty() {
+        if chunk.owner != self.snapshot.owner || chunk.index != self.next || chunk.keys.is_empty() {
             return Err(AssemblyError::OutOfOrder);
         }
-        let count = self.keys.len() as u64 + chunk.keys.len() as u64;
-        if self.begin.digest.count < count {
+        let count = self.count + chunk.keys.len() as u64;
+        if self.snapshot.digest.count < count {
             return Err(AssemblyError::TooMany);
         }
         self.next += 1;
         self.hash = add_hashes(self.hash, &chunk.keys);
-        self.keys.extend(chunk.keys);
+        self.count = count;
+        chunk.keys.iter().for_each(|key| self.snapshot.push(key.borrowed()));
         Ok(())
     }
 
@@ -249,13 +243,18 @@ impl Assembly {
     /// # Errors
     /// When it is another snapshot's end, or routes are missing or wrong.
     pub fn on_end(self, owner: NodeId) -> Result<Snapshot, AssemblyError> {
-        if owner != self.begin.owner {
+        self.finish(owner).map(|snapshot| snapshot.unpack())
+    }
+
+    /// Takes the end, and leaves the routes packed.
+    pub(super) fn finish(self, owner: NodeId) -> Result<PackedSnapshot, AssemblyError> {
+        if owner != self.snapshot.owner {
             return Err(AssemblyError::OutOfOrder);
         }
-        let Digest { position, count, hash } = self.begin.digest;
-        if (self.keys.len() as u64, self.hash) != (count, hash) {
+        let Digest { count, hash, .. } = self.snapshot.digest;
+        if (self.count, self.hash) != (count, hash) {
             return Err(AssemblyError::Digest);
         }
-        Ok(Snapshot { owner, position, keys: self.keys })
+        Ok(self.snapshot)
     }
 }

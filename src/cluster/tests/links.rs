@@ -237,6 +237,41 @@ async fn a_large_table_comes_as_a_snapshot() {
     Node::kill_all(vec![first, second]);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_lacks_the_routes_of_an_unlinked_peer_is_not_ready_and_says_why() {
+    let registry = Registry::default();
+    // The log is too short for gossip to carry the routes.
+    let setup = Setup {
+        registry: Some(registry.clone()),
+        route_log_max: 8,
+        dead_after: Duration::from_secs(60),
+        ..Setup::default()
+    };
+    let ((there, there_listener), (back, back_listener)) = (Proxy::unbound().await, Proxy::unbound().await);
+    [&there, &back].into_iter().for_each(|proxy| proxy.refuse(true));
+    registry.detour(id(2), id(1), there.address.clone());
+    registry.detour(id(1), id(2), back.address.clone());
+    let owner = Node::start(1, &setup).await;
+    there.lead_to(there_listener, owner.cluster.local_addr());
+    for n in 0..100 {
+        owner.cluster.routing().advertise(&route(&format!("t/{n}")));
+    }
+    let joiner =
+        Node::start(2, &Setup { seeds: vec![owner.address()], join_grace: Duration::ZERO, ..setup }).await;
+    back.lead_to(back_listener, joiner.cluster.local_addr());
+    until("a dial has failed", || joiner.state_of(owner.id) == Some(PeerState::Suspect)).await;
+    until("it names the peer", || {
+        joiner.cluster.obstacle().is_some_and(|it| it.contains("no link to node1 ("))
+    })
+    .await;
+    assert!(!joiner.cluster.is_ready());
+    [&there, &back].into_iter().for_each(|proxy| proxy.refuse(false));
+    until("it is ready", || joiner.cluster.is_ready()).await;
+    assert_eq!(joiner.publish("t/99", b"first"), 1);
+    until("the first message arrives", || owner.inbound.count() == 1).await;
+    Node::kill_all(vec![owner, joiner]);
+}
+
 /// A table would never arrive over a link that breaks again and again, if each connection began it anew.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn route_snapshot_resumes_across_broken_connections() {

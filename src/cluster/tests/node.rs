@@ -41,6 +41,7 @@ pub(super) struct Setup {
     pub(super) session_timeout: Duration,
     pub(super) link_buffer_bytes: usize,
     pub(super) route_log_max: usize,
+    pub(super) join_grace: Duration,
     /// Maximum number of retained messages.
     pub(super) retained_max: usize,
     /// Whether the node keeps only the retained messages that are published there.
@@ -66,6 +67,7 @@ impl Default for Setup {
             session_timeout: Duration::from_secs(2),
             link_buffer_bytes: 16 * 1_024 * 1_024,
             route_log_max: 65_536,
+            join_grace: Duration::from_secs(60),
             retained_max: usize::MAX,
             retained_fetch: false,
             registry: None,
@@ -102,7 +104,7 @@ impl Node {
             route_log_max: setup.route_log_max,
             autoclean: setup.autoclean,
             retained_fetch: setup.retained_fetch,
-            join_grace: Duration::from_secs(60),
+            join_grace: setup.join_grace,
             ..Settings::default()
         };
         let id = id(number);

@@ -100,6 +100,14 @@ impl<T> SplitTable<T> {
         Some(value)
     }
 
+    /// Shrinks the part for this hash if most of it is unused.
+    pub fn shrink_part(&mut self, hash: u64, hasher: impl Fn(&T) -> u64) {
+        let table = self.table_mut(Cursor::of(hash));
+        if 64 < table.capacity() && table.len() < table.capacity() / 8 {
+            table.shrink_to(table.len() * 2, hasher);
+        }
+    }
+
     /// Visits all entries at once.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.tables().iter().flatten()

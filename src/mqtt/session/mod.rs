@@ -226,11 +226,7 @@ impl Session {
 
     /// All subscriptions, by filter.
     pub fn subscriptions(&self) -> impl Iterator<Item = Subscription> {
-        self.subscriptions.iter().map(|(filter, (options, id))| Subscription {
-            filter: filter.clone(),
-            options: *options,
-            id: *id,
-        })
+        self.subscriptions.iter().map(|(filter, (options, id))| Subscription { filter, options, id })
     }
 
     /// Messages that wait for the client or for its acknowledgement.

@@ -26,9 +26,7 @@ pub struct Returned {
 impl Session {
     /// The filters of its shared subscriptions.
     pub fn shared_filters(&self) -> impl Iterator<Item = &SubscriptionFilter> {
-        // Shared filters sort after all others.
-        let filters = self.subscriptions.iter().rev().map(|(filter, _)| filter);
-        filters.take_while(|filter| filter.share().is_some())
+        self.subscriptions.shared()
     }
 
     /// Returns the room for one more message with this QoS that takes `message_bytes` if queued.

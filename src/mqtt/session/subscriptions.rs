@@ -2,14 +2,17 @@
 //! they need.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map;
-use std::slice;
 
 use crate::codec::SubscribeOptions;
-use crate::topic::SubscriptionFilter;
+use crate::topic::{SubscriptionFilter, SubscriptionKind, TopicFilter};
 
 /// Maximum subscriptions kept in a sorted list. More go into a tree, where insertion stays cheap.
 const LISTED_MAX: usize = 32;
+
+/// A run of a [`Tree`] is split when it reaches this length.
+const RUN_LEN_MAX: usize = 64;
+/// A full run grows by this many places, since doubling would leave a quarter of all places unused.
+const RUN_GROWTH: usize = 8;
 
 /// The options of a subscription and its Subscription Identifier.
 pub(super) type Terms = (SubscribeOptions, Option<u32>);
@@ -20,7 +23,7 @@ pub(super) enum Subscriptions {
     /// Ordered by filter, at most [`LISTED_MAX`].
     List(Vec<(SubscriptionFilter, Terms)>),
     /// Any number.
-    Tree(BTreeMap<SubscriptionFilter, Terms>),
+    Tree(Box<Tree>),
 }
 
 impl Subscriptions {
@@ -57,7 +60,8 @@ impl Subscriptions {
         match list.binary_search_by(|(known, _)| known.cmp(&filter)) {
             Ok(place) => list.get_mut(place).map(|(_, known)| std::mem::replace(known, terms)),
             Err(_) if list.len() == LISTED_MAX => {
-                let mut tree: BTreeMap<_, _> = std::mem::take(list).into_iter().collect();
+                let mut tree = Box::<Tree>::default();
+                list.drain(..).for_each(|(filter, terms)| _ = tree.insert(filter, terms));
                 tree.insert(filter, terms);
                 *self = Self::Tree(tree);
                 None
@@ -88,7 +92,7 @@ impl Subscriptions {
                 let terms = tree.remove(filter);
                 // Convert back only at half the threshold, to avoid switching with every change.
                 if tree.len() <= LISTED_MAX / 2 {
-                    *self = Self::List(std::mem::take(tree).into_iter().collect());
+                    *self = Self::List(self.iter().collect());
                 }
                 terms
             }
@@ -96,11 +100,26 @@ impl Subscriptions {
     }
 
     /// All subscriptions, ordered by filter.
-    pub(super) fn iter(&self) -> Iter<'_> {
-        match self {
-            Self::List(list) => Iter::List(list.iter()),
-            Self::Tree(tree) => Iter::Tree(tree.iter()),
-        }
+    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = (SubscriptionFilter, Terms)> {
+        let runs = match self {
+            Self::List(_) => &[][..],
+            Self::Tree(tree) => &tree.runs,
+        };
+        let plain = runs.iter().flatten().map(|(filter, terms)| (filter.clone().into(), *terms));
+        plain.chain(self.outside_runs().map(|(filter, terms)| (filter.clone(), *terms)))
+    }
+
+    /// The filters of the shared subscriptions, which sort after all others, from the last one on.
+    pub(super) fn shared(&self) -> impl Iterator<Item = &SubscriptionFilter> {
+        self.outside_runs().rev().map(|(filter, _)| filter).take_while(|filter| filter.share().is_some())
+    }
+
+    fn outside_runs(&self) -> impl DoubleEndedIterator<Item = (&SubscriptionFilter, &Terms)> {
+        let (list, prefixed) = match self {
+            Self::List(list) => (&list[..], None),
+            Self::Tree(tree) => (&[][..], Some(&tree.prefixed)),
+        };
+        list.iter().map(|(filter, terms)| (filter, terms)).chain(prefixed.into_iter().flatten())
     }
 }
 
@@ -114,31 +133,74 @@ impl FromIterator<(SubscriptionFilter, Terms)> for Subscriptions {
     }
 }
 
-/// An iterator over subscriptions, from either end.
-pub(super) enum Iter<'a> {
-    /// Iterates over a list.
-    List(slice::Iter<'a, (SubscriptionFilter, Terms)>),
-    /// Iterates over a tree.
-    Tree(btree_map::Iter<'a, SubscriptionFilter, Terms>),
+/// Many subscriptions. The plain ones are in a B-tree of two levels, where they take a third of the memory of a map.
+#[derive(Debug, Default)]
+pub(super) struct Tree {
+    /// The plain subscriptions in order. No run is empty.
+    runs: Vec<Vec<(TopicFilter, Terms)>>,
+    plain_len: usize,
+    /// The exclusive and shared subscriptions.
+    prefixed: BTreeMap<SubscriptionFilter, Terms>,
 }
 
-impl<'a> Iterator for Iter<'a> {
-    type Item = (&'a SubscriptionFilter, &'a Terms);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        match self {
-            Self::List(list) => list.next().map(|(filter, terms)| (filter, terms)),
-            Self::Tree(tree) => tree.next(),
-        }
+impl Tree {
+    fn len(&self) -> usize {
+        self.plain_len + self.prefixed.len()
     }
-}
 
-impl DoubleEndedIterator for Iter<'_> {
-    fn next_back(&mut self) -> Option<Self::Item> {
-        match self {
-            Self::List(list) => list.next_back().map(|(filter, terms)| (filter, terms)),
-            Self::Tree(tree) => tree.next_back(),
+    fn get(&self, filter: &SubscriptionFilter) -> Option<&Terms> {
+        if filter.kind != SubscriptionKind::Plain {
+            return self.prefixed.get(filter);
         }
+        let (run, place) = self.search(&filter.filter);
+        place.ok().map(|place| &self.runs[run][place].1)
+    }
+
+    fn insert(&mut self, filter: SubscriptionFilter, terms: Terms) -> Option<Terms> {
+        if filter.kind != SubscriptionKind::Plain {
+            return self.prefixed.insert(filter, terms);
+        }
+        let (run, place) = match self.search(&filter.filter) {
+            (run, Ok(place)) => return Some(std::mem::replace(&mut self.runs[run][place].1, terms)),
+            (run, Err(place)) => (run, place),
+        };
+        if self.runs.is_empty() {
+            self.runs.push(Vec::new());
+        }
+        let entries = &mut self.runs[run];
+        if entries.len() == entries.capacity() {
+            entries.reserve_exact(RUN_GROWTH);
+        }
+        entries.insert(place, (filter.filter, terms));
+        self.plain_len += 1;
+        if entries.len() == RUN_LEN_MAX {
+            let upper = entries.split_off(RUN_LEN_MAX / 2);
+            entries.shrink_to_fit();
+            self.runs.insert(run + 1, upper);
+        }
+        None
+    }
+
+    fn remove(&mut self, filter: &SubscriptionFilter) -> Option<Terms> {
+        if filter.kind != SubscriptionKind::Plain {
+            return self.prefixed.remove(filter);
+        }
+        let (run, Ok(place)) = self.search(&filter.filter) else { return None };
+        let entries = &mut self.runs[run];
+        let (_, terms) = entries.remove(place);
+        self.plain_len -= 1;
+        if entries.is_empty() {
+            self.runs.remove(run);
+        } else if entries.len() < entries.capacity() / 4 {
+            entries.shrink_to_fit();
+        }
+        Some(terms)
+    }
+
+    /// Returns the run to which a filter belongs, and the result of a binary search in that run.
+    fn search(&self, filter: &TopicFilter) -> (usize, Result<usize, usize>) {
+        let run = self.runs.partition_point(|run| run[0].0 <= *filter).saturating_sub(1);
+        (run, self.runs.get(run).map_or(Err(0), |run| run.binary_search_by(|(known, _)| known.cmp(filter))))
     }
 }
 
@@ -185,8 +247,8 @@ mod tests {
                 prop_assert_eq!(subscriptions.get(&filter), model.get(&filter));
                 prop_assert_eq!(subscriptions.len(), model.len());
             }
-            prop_assert!(subscriptions.iter().eq(model.iter()));
-            prop_assert!(subscriptions.iter().rev().eq(model.iter().rev()));
+            prop_assert!(subscriptions.iter().eq(model.clone()));
+            prop_assert!(subscriptions.iter().rev().eq(model.into_iter().rev()));
         }
     }
 

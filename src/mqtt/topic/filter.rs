@@ -64,6 +64,11 @@ impl TopicFilter {
         Ok(Self(text.into()))
     }
 
+    /// Copies text that comes from a valid filter.
+    pub(super) fn of_checked(text: &str) -> Self {
+        Self(text.into())
+    }
+
     /// The text as sent on the wire.
     #[must_use]
     pub fn as_str(&self) -> &str {
@@ -120,7 +125,7 @@ fn check(text: &str) -> Result<(), FilterError> {
     if text.len() > TOPIC_BYTES_MAX {
         return Err(FilterError::TooLong);
     }
-    if text.contains('\0') {
+    if memchr::memchr(0, text.as_bytes()).is_some() {
         return Err(FilterError::Null);
     }
     if share::is_shared(text) {
@@ -129,23 +134,17 @@ fn check(text: &str) -> Result<(), FilterError> {
     if share::is_exclusive(text) {
         return Err(FilterError::MisplacedExclusive);
     }
-    let mut levels = 0;
+    let bytes = text.as_bytes();
     let mut wildcards = false;
-    let mut rest = Some(text);
-    while let Some(text) = rest {
-        let (level, tail) = split_level(text);
-        let fills_level = level.len() == 1;
-        match memchr::memchr2(b'+', b'#', level.as_bytes()).map(|at| level.as_bytes()[at]) {
-            None => {}
-            Some(b'#') if fills_level && tail.is_none() => wildcards = true,
-            Some(b'+') if fills_level => wildcards = true,
-            Some(b'#') => return Err(FilterError::MisplacedHash),
-            Some(_) => return Err(FilterError::MisplacedPlus),
+    for at in memchr::memchr2_iter(b'+', b'#', bytes) {
+        let starts_level = at == 0 || bytes[at - 1] == b'/';
+        match (bytes[at], bytes.get(at + 1)) {
+            (_, None) | (b'+', Some(b'/')) if starts_level => wildcards = true,
+            (b'#', _) => return Err(FilterError::MisplacedHash),
+            _ => return Err(FilterError::MisplacedPlus),
         }
-        levels += 1;
-        rest = tail;
     }
-    if wildcards && levels > LEVELS_MAX {
+    if wildcards && LEVELS_MAX <= bytes.len() && LEVELS_MAX < text.split('/').count() {
         return Err(FilterError::TooManyLevels);
     }
     Ok(())

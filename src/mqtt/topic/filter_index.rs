@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::exact::{Exact, SHARDS};
+use super::texts::Key;
 use super::trie::Trie;
 use super::{TopicFilter, TopicRef};
 
@@ -31,6 +32,50 @@ pub struct Walk {
 }
 
 impl Walk {
+    /// Visits the next slice. False when it was the last.
+    pub(super) fn visit<'s, V, K: Key>(
+        &mut self,
+        exact: &'s Exact<V, K>,
+        wildcards: &'s Trie<V, K>,
+        mut found: impl FnMut(&'s K, &'s V),
+    ) -> bool {
+        let mut seen = 0;
+        while self.shard < SHARDS && seen < SLICE_FILTERS {
+            for (filter, value) in exact.iter_shard(self.shard) {
+                seen += 1;
+                found(filter, value);
+            }
+            self.shard += 1;
+        }
+        if seen < SLICE_FILTERS {
+            let places = self.next_leaves();
+            wildcards.range(places).for_each(|(filter, value)| found(filter, value));
+        }
+        self.shard < SHARDS || self.leaf < wildcards.places()
+    }
+
+    /// Removes the filters of the next slice that `keep` refuses. False when it was the last.
+    pub(super) fn retain<V, K: Key>(
+        &mut self,
+        exact: &mut Exact<V, K>,
+        wildcards: &mut Trie<V, K>,
+        texts: &mut K::Store,
+        mut keep: impl FnMut(&K, &mut V) -> bool,
+    ) -> bool {
+        let mut seen = 0;
+        while self.shard < SHARDS && seen < SLICE_FILTERS {
+            exact.retain_shard(texts, self.shard, |filter, value| {
+                seen += 1;
+                keep(filter, value)
+            });
+            self.shard += 1;
+        }
+        if seen < SLICE_FILTERS {
+            wildcards.retain_range(texts, self.next_leaves(), keep);
+        }
+        self.shard < SHARDS || self.leaf < wildcards.places()
+    }
+
     fn next_leaves(&mut self) -> Range<usize> {
         let start = self.leaf;
         self.leaf += SLICE_FILTERS;
@@ -49,33 +94,42 @@ impl<V> FilterIndex<V> {
     #[must_use]
     pub fn get(&self, filter: &TopicFilter) -> Option<&V> {
         if filter.has_wildcards() {
-            return self.wildcards.get(filter);
+            return self.wildcards.get(&(), filter.as_str()).map(|(_, value)| value);
         }
-        self.exact.get(filter.as_str()).map(|(_, value)| value)
+        self.exact.get(&(), filter.as_str()).map(|(_, value)| value)
     }
 
     /// Like [`FilterIndex::get`], to change it.
     #[must_use]
     pub fn get_mut(&mut self, filter: &TopicFilter) -> Option<&mut V> {
         if filter.has_wildcards() {
-            self.wildcards.get_mut(filter)
+            self.wildcards.get_mut(&(), filter.as_str())
         } else {
-            self.exact.get_mut(filter.as_str())
+            self.exact.get_mut(&(), filter.as_str())
         }
     }
 
     /// The value of exactly this filter, made first when there is none. The index shares the filter's text.
     pub fn get_or_insert_with(&mut self, filter: &TopicFilter, make: impl FnOnce() -> V) -> &mut V {
+        self.intern(filter, make).1
+    }
+
+    /// Like [`FilterIndex::get_or_insert_with`], and returns the index's filter too, so that callers can share its text.
+    pub fn intern(&mut self, filter: &TopicFilter, make: impl FnOnce() -> V) -> (&TopicFilter, &mut V) {
         if filter.has_wildcards() {
-            self.wildcards.get_or_insert_with(filter, make)
+            self.wildcards.get_or_insert_with(&mut (), filter.into(), make)
         } else {
-            self.exact.get_or_insert_with(filter, make)
+            self.exact.get_or_insert_with(&mut (), filter.into(), make)
         }
     }
 
     /// Takes the filter out; its memory is used again or given back.
     pub fn remove(&mut self, filter: &TopicFilter) -> Option<V> {
-        if filter.has_wildcards() { self.wildcards.remove(filter) } else { self.exact.remove(filter) }
+        if filter.has_wildcards() {
+            self.wildcards.remove(&mut (), filter.as_str())
+        } else {
+            self.exact.remove(&mut (), filter.as_str())
+        }
     }
 
     /// Number of filters.
@@ -96,40 +150,13 @@ impl<V> FilterIndex<V> {
     }
 
     /// Calls `found` for the next filters, about a thousand. False when these were the last.
-    pub fn walk(&self, walk: &mut Walk, mut found: impl FnMut(&TopicFilter, &V)) -> bool {
-        let mut seen = 0;
-        while walk.shard < SHARDS && seen < SLICE_FILTERS {
-            for (filter, value) in self.exact.iter_shard(walk.shard) {
-                seen += 1;
-                found(filter, value);
-            }
-            walk.shard += 1;
-        }
-        if seen < SLICE_FILTERS {
-            let places = walk.next_leaves();
-            self.wildcards.range(places).for_each(|(filter, value)| found(filter, value));
-        }
-        walk.shard < SHARDS || walk.leaf < self.wildcards.places()
+    pub fn walk(&self, walk: &mut Walk, found: impl FnMut(&TopicFilter, &V)) -> bool {
+        walk.visit(&self.exact, &self.wildcards, found)
     }
 
     /// Keeps, of the next filters, about a thousand, those for which `keep` is true. False when these were the last.
-    pub fn retain_slice(
-        &mut self,
-        walk: &mut Walk,
-        mut keep: impl FnMut(&TopicFilter, &mut V) -> bool,
-    ) -> bool {
-        let mut seen = 0;
-        while walk.shard < SHARDS && seen < SLICE_FILTERS {
-            self.exact.retain_shard(walk.shard, |filter, value| {
-                seen += 1;
-                keep(filter, value)
-            });
-            walk.shard += 1;
-        }
-        if seen < SLICE_FILTERS {
-            self.wildcards.retain_range(walk.next_leaves(), keep);
-        }
-        walk.shard < SHARDS || walk.leaf < self.wildcards.places()
+    pub fn retain_slice(&mut self, walk: &mut Walk, keep: impl FnMut(&TopicFilter, &mut V) -> bool) -> bool {
+        walk.retain(&mut self.exact, &mut self.wildcards, &mut (), keep)
     }
 
     /// Calls `found` once for the value of every filter that matches `name`.
@@ -143,10 +170,10 @@ impl<V> FilterIndex<V> {
         name: TopicRef<'_>,
         mut found: impl FnMut(&'s TopicFilter, &'s V),
     ) {
-        if let Some((filter, value)) = self.exact.get(name.as_str()) {
+        if let Some((filter, value)) = self.exact.get(&(), name.as_str()) {
             found(filter, value);
         }
-        self.wildcards.for_each_match(name, &mut found);
+        self.wildcards.for_each_match(&(), name, &mut found);
     }
 
     /// Approximate heap size of the index itself, excluding the shared filter texts and anything that the

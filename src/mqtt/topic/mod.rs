@@ -1,4 +1,4 @@
-//! Topic Names, Topic Filters and the two indexes that match them: pure text and data structures.
+//! Topic Names, Topic Filters and the indexes that match them: pure text and data structures.
 //!
 //! A Topic Name is what a message is published to; a Topic Filter is what a subscription asks for, and may
 //! hold the wildcards `+` (one level) and `#` (the rest). Values of these types are checked once, at
@@ -7,11 +7,13 @@
 //!
 //! Nothing here recurses over levels: 65,535 slashes cost time in proportion to their number, never stack.
 
+mod arena;
 mod automatic;
 mod delay;
 mod exact;
 mod filter;
 mod filter_index;
+mod filter_ref;
 mod mismatch;
 mod mounted_id;
 #[cfg(test)]
@@ -19,19 +21,24 @@ mod naive;
 mod name;
 #[cfg(test)]
 mod oracle;
+mod packed_index;
 mod rewrite;
 mod share;
 mod template;
+mod texts;
 mod topic_index;
 mod trie;
 
+pub use arena::Arena;
 pub use automatic::{FilterTemplate, FilterTemplateError};
 pub use delay::{DELAY_PREFIX, split_delay};
 pub use filter::{FilterError, TopicFilter};
 pub use filter_index::{FilterIndex, Walk};
+pub use filter_ref::{FilterList, FilterRef};
 pub use mismatch::Mismatch;
 pub use mounted_id::{MOUNTED_ID_PREFIX, unmounted_id};
 pub use name::{NameError, TopicName, TopicRef};
+pub use packed_index::PackedIndex;
 pub use rewrite::{REWRITES_MAX, Rewrite, RewriteAction, RewriteError, RewriteRefusal, Rewrites, Rewriting};
 pub use share::{ShareName, SubscriptionFilter, SubscriptionKind};
 pub use template::{TemplateError, Unfilled, Whose};

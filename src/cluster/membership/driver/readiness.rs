@@ -88,6 +88,25 @@ impl MembershipDriver {
         is_ready
     }
 
+    /// Whether this node is starting, and still lacks the routes of a running peer.
+    pub(crate) fn lacks_routes(&self) -> bool {
+        !self.has_been_ready() && self.with_peers(|peers| peers.iter().any(|(_, peer)| peer.owes_routes()))
+    }
+
+    /// Names the first peer that this starting node waits for, and the state of the link to it.
+    pub(crate) fn awaited_peer(&self) -> Option<String> {
+        let (id, link_up, error) = self.with_peers(|peers| {
+            let (id, peer) = peers.iter().find(|(_, peer)| peer.is_awaited(now()))?;
+            Some((id, peer.link_up, peer.link_error.clone()))
+        })?;
+        let name = self.context.name_of(id);
+        Some(match error {
+            _ if link_up => format!("the exchange with {name} is under way"),
+            Some(error) => format!("there is no link to {name} ({error})"),
+            None => format!("there is no link to {name} yet"),
+        })
+    }
+
     /// Whether this node has ever been ready.
     pub(crate) fn has_been_ready(&self) -> bool {
         self.was_ready.load(Ordering::Acquire)

@@ -31,6 +31,8 @@ pub const LAST_PEERS_OBSTACLE: &str =
 /// Maximum number of changes in one gossiped delta; each takes at least 3 bytes.
 const CHANGES_PER_DELTA_MAX: usize = RECENT_BYTES_MAX / 3;
 
+const ROUTES_OBSTACLE: &str = "the routes of the live peers are not all here yet";
+
 /// The task that runs the rounds.
 pub(crate) struct Rounds {
     context: Arc<Context>,
@@ -96,7 +98,14 @@ impl Rounds {
     }
 
     /// The reason for which this node has not caught up yet.
-    pub(crate) fn awaited(&self) -> &'static str {
+    pub(crate) fn awaited(&self) -> String {
+        match self.membership.awaited_peer() {
+            Some(peer) => format!("{ROUTES_OBSTACLE}: {peer}"),
+            None => self.awaited_beside_routes().to_owned(),
+        }
+    }
+
+    fn awaited_beside_routes(&self) -> &'static str {
         if self.context.grace_age().is_none() {
             return "this node has not met a peer yet, and cluster.join_required is set: see `flockmq cluster seeds`";
         }
@@ -104,7 +113,7 @@ impl Rounds {
         if !grace_is_over && !self.seeds_are_known() {
             return "not all seeds have answered yet: this node waits for them until cluster.join_grace is over";
         }
-        self.missing_data(grace_is_over).unwrap_or("the routes of the live peers are not all here yet")
+        self.missing_data(grace_is_over).unwrap_or(ROUTES_OBSTACLE)
     }
 
     /// Whether no node serves yet, and one that may have newer state has not returned.

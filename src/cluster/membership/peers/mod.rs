@@ -370,6 +370,9 @@ impl Peers {
     /// Records a failed dial. `is_nobody_there` means that no process listens at the peer's address.
     pub(crate) fn on_dialed(&mut self, id: NodeId, is_nobody_there: bool) {
         if let Some(peer) = self.peers.get_mut(&id) {
+            if !peer.is_nobody_there {
+                peer.sign_before_refusal = peer.last_sign;
+            }
             peer.is_nobody_there = is_nobody_there;
         }
     }

@@ -10,9 +10,8 @@ use super::{HEARD_WITHIN, PeerState};
 use crate::node_id::NodeId;
 use crate::routing::table::Digest;
 
-/// Time that a starting node waits for the routes of a running peer without a link. Only gossip can deliver
-/// them in that case.
-const ROUTES_PATIENCE: Duration = Duration::from_secs(10);
+/// Time that a starting node waits for its first link to a peer. The wait for the routes of a running peer has no limit.
+const LINK_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Overlap after which two incarnations of a peer count as two processes with one id. A quick restart causes
 /// a shorter overlap.
@@ -67,6 +66,8 @@ pub(crate) struct Peer {
     pub(crate) link_error: Option<String>,
     /// Whether the last dial found no process listening at the peer's address.
     pub(super) is_nobody_there: bool,
+    /// The last sign of life before dials began to find nobody.
+    pub(super) sign_before_refusal: Instant,
     /// The peer's digest of its own routes.
     pub(crate) claim: Option<Digest>,
     /// The peer's reported positions in other nodes' route logs.
@@ -117,6 +118,7 @@ impl Peer {
             link_up: false,
             link_error: None,
             is_nobody_there: false,
+            sign_before_refusal: now,
             claim: None,
             have: BTreeMap::new(),
             summary: None,
@@ -171,12 +173,20 @@ impl Peer {
         self.was_heard && !self.state().is_gone() && now.saturating_duration_since(self.last_sign) < time
     }
 
-    /// Whether the peer is running and its routes are still worth waiting for.
-    pub(super) fn is_awaited(&self, now: Instant) -> bool {
-        let is_there = self.was_heard && !(self.is_nobody_there || self.is_down || self.has_left);
-        let is_new = now.saturating_duration_since(self.known_since) < ROUTES_PATIENCE;
+    /// Whether the peer is running and this node lacks its routes.
+    pub(crate) fn owes_routes(&self) -> bool {
+        // A firewall that rejects dials looks like an ended process, but the heartbeat goes on.
+        let runs = !self.has_ended() || self.sign_before_refusal < self.last_sign;
+        self.was_heard && runs && !self.state().is_gone() && !self.have_theirs
+    }
+
+    /// Whether a starting node waits for the peer: for its routes, or for a first link to it.
+    pub(crate) fn is_awaited(&self, now: Instant) -> bool {
+        // One mention in gossip does not show whether a peer runs. The dial or the next heartbeat will.
+        let may_run = (self.was_heard || !self.address.is_empty()) && !self.is_down && !self.has_ended();
+        let is_new = now.saturating_duration_since(self.known_since) < LINK_PATIENCE;
         let is_half_synced = self.link_up && self.state() == PeerState::Joining;
-        is_half_synced || (is_there && is_new && !self.have_theirs)
+        self.owes_routes() || is_half_synced || (may_run && is_new && !self.was_in_step)
     }
 
     /// Whether a later incarnation replaces this one. It does not while this one is running, which means that

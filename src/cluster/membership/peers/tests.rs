@@ -448,11 +448,14 @@ fn a_node_that_starts_waits_for_the_routes_of_peers_that_live() {
     let check =
         |what, case: &Case, expected| assert_eq!(case.peers.none_awaited(case.now), expected, "{what}");
     let mut case = Case::new();
-    check("nothing shows that it lives", &case, true);
+    check("gossip names it, and no dial has ended yet", &case, false);
     case.round(true);
     check("it lives, and there is no link", &case, false);
     case.peers.on_dialed(PEER, true);
     check("nobody listens there", &case, true);
+    case.round(true);
+    case.peers.on_dialed(PEER, true);
+    check("dials are rejected, but its heartbeat goes on", &case, false);
     case.peers.on_dialed(PEER, false);
     case.link_up();
     check("all is here", &case, true);
@@ -466,7 +469,16 @@ fn a_node_that_starts_waits_for_the_routes_of_peers_that_live() {
     case.peers.on_link_down(case.now, PEER, "cut".to_owned());
     check("the link broke before that", &case, false);
     case.rounds(50, true);
-    check("no link can be made", &case, true);
+    check("no link can be made, and its routes are missing", &case, false);
+    let position = LogPosition::start_of(case.peers.get(PEER).unwrap().incarnation);
+    case.peers.on_claim(PEER, Digest { position, count: 0, hash: 0 });
+    case.peers.on_applied(PEER, position, &mut Vec::new());
+    check("its routes have come another way", &case, true);
+
+    let mut case = Case::new();
+    case.round(true);
+    case.rounds(13, false);
+    check("it has died before its routes came", &case, true);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::message::Qos;
-use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
+use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef, Walk};
 use flockmq_runtime::info;
 use smallvec::SmallVec;
 
@@ -14,10 +14,14 @@ use super::RoutingDriver;
 use crate::forwarding::spool_store::SpoolStore;
 use crate::frame::feature_bits::{FEATURE_COPIED, FEATURE_GROUPS_COPIED};
 use crate::link::Link;
+use crate::membership::peers::{PeerState, Peers};
 use crate::node_id::NodeId;
-use crate::routing::offline_interest::OfflineInterest;
-use crate::routing::table::{Change, Delta, Holders, RouteKey, Scanned, Shared, Snapshot};
+use crate::routing::offline_interest::{OfflineInterest, PeerInterest};
+use crate::routing::table::{Change, Delta, Holders, RouteRef, Shared};
 use crate::shared::RemoteGroup;
+
+/// Number of slices of the table that are searched at once when a peer leaves. A task searches the rest.
+const PROMPT_SLICES: usize = 16;
 
 impl RoutingDriver {
     /// The subscriptions of persistent sessions at peers that have left.
@@ -99,22 +103,59 @@ impl RoutingDriver {
         away.clone().find(returns).or_else(|| away.next()).copied()
     }
 
-    /// Records the offline interest of a peer that has left, so messages are spooled until its persistent
-    /// sessions return.
-    pub(crate) fn keep_offline_interest(&self, peer: NodeId) {
+    /// Replaces the routes of a peer that has left by its offline interest, so messages are spooled until its
+    /// persistent sessions return.
+    pub(crate) fn on_peer_left(&self, peer: NodeId) {
         if !self.context.links.get_or_create(peer).keeps_sessions() {
             self.forget_wanted(peer, LogPosition::MAX);
-            return;
+            return self.drop_routes(peer);
         }
-        let Some(mut scan) = self.routes.read().start_scan(peer) else { return };
-        while self.routes.read().scan(&mut scan) == Scanned::More {}
-        let keys = scan.take_snapshot().keys;
-        let wanted: Vec<SubscriptionFilter> = keys.iter().filter_map(wanted_by_sessions).collect();
+        let (mut walk, mut interest) = (Walk::default(), PeerInterest::default());
+        let has_more = (0..PROMPT_SLICES).all(|_| self.collect_interest(peer, &mut walk, &mut interest));
+        if !has_more {
+            return self.replace_routes(peer, interest);
+        }
+        let left_life = move |peers: &Peers| {
+            peers.get(peer).filter(|it| it.state() == PeerState::Left).map(|it| it.incarnation)
+        };
+        let (Some(this), Some(life)) = (self.this.upgrade(), self.membership.with_peers(left_life)) else {
+            return;
+        };
+        // Until the task is done, messages are spooled by the masked routes, as for a peer that is down.
+        self.set_live(peer, false);
+        self.context.tasks.spawn("mesh-interest", async move {
+            while this.collect_interest(peer, &mut walk, &mut interest) {
+                if this.context.stop.is_cancelled() {
+                    return;
+                }
+                tokio::task::yield_now().await;
+            }
+            // The lock keeps the peer from returning or being forgotten between the check and the change.
+            this.membership.with_peers(|peers| {
+                if left_life(peers) == Some(life) {
+                    this.replace_routes(peer, interest);
+                }
+            });
+        });
+    }
+
+    /// Adds the routes of a peer's persistent sessions from one slice of the table. Returns true if there are more.
+    fn collect_interest(&self, peer: NodeId, walk: &mut Walk, interest: &mut PeerInterest) -> bool {
+        self.routes.read().walk_owner(peer, walk, |route| {
+            if route.durable {
+                interest.add(route.filter, route.share);
+            }
+        })
+    }
+
+    fn replace_routes(&self, peer: NodeId, interest: PeerInterest) {
+        let interest = Arc::new(interest);
         self.offline.rcu(|offline| {
             let mut offline = OfflineInterest::clone(offline);
-            offline.insert(peer, wanted.iter().cloned());
+            offline.set(peer, Arc::clone(&interest));
             offline
         });
+        self.drop_routes(peer);
     }
 
     /// Removes a peer's offline interest, because its routes are back or it is no longer expected.
@@ -136,7 +177,7 @@ impl RoutingDriver {
             spool_store.forget_wanted(delta.owner, delta.since);
         }
         let wanted = |change: &Change| {
-            let filter = wanted_by_sessions(change.key())?;
+            let filter = wanted_by_sessions(change.key().borrowed())?;
             Some((filter, matches!(change, Change::Advertise(_))))
         };
         let changes: Vec<_> = delta.changes.iter().filter_map(wanted).collect();
@@ -146,10 +187,10 @@ impl RoutingDriver {
     }
 
     /// Persists the subscriptions of persistent sessions from one slice of a snapshot.
-    pub(super) fn note_all_wanted(&self, snapshot: &Snapshot, keys: &[RouteKey]) {
-        let Some(spool_store) = self.spool_store_for(snapshot.owner) else { return };
-        let wanted = keys.iter().filter_map(wanted_by_sessions).map(|filter| (filter, true));
-        spool_store.note_wanted(snapshot.owner, snapshot.position, wanted.collect());
+    pub(super) fn note_all_wanted(&self, owner: NodeId, position: LogPosition, routes: &[RouteRef<'_>]) {
+        let Some(spool_store) = self.spool_store_for(owner) else { return };
+        let wanted = routes.iter().copied().filter_map(wanted_by_sessions).map(|filter| (filter, true));
+        spool_store.note_wanted(owner, position, wanted.collect());
     }
 
     pub(crate) fn forget_wanted(&self, peer: NodeId, before: LogPosition) {
@@ -204,6 +245,6 @@ impl RoutingDriver {
 }
 
 /// The subscription of this route, if a persistent session holds it.
-fn wanted_by_sessions(key: &RouteKey) -> Option<SubscriptionFilter> {
-    key.durable.then(|| SubscriptionFilter::new(key.share.clone(), key.filter.clone()))
+fn wanted_by_sessions(key: RouteRef<'_>) -> Option<SubscriptionFilter> {
+    key.durable.then(|| SubscriptionFilter::new(key.share.cloned(), key.filter.to_filter()))
 }

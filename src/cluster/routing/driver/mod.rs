@@ -21,7 +21,7 @@ use self::stream::RouteLink;
 use super::offline_interest::OfflineInterest;
 use super::suback_barrier::{Done, Reach};
 use super::sync::{self, AntiEntropy};
-use super::table::{Applied, Delta, Digest, RouteKey, Routes, Snapshot};
+use super::table::{Applied, Delta, Digest, PackedSnapshot, RouteKey, RouteRef, Routes};
 use crate::context::Context;
 use crate::feature::Feature;
 use crate::frame::Kinds;
@@ -213,12 +213,13 @@ impl RoutingDriver {
 
     /// Applies an owner's snapshot in slices, so the table is never locked for long. Loading must not be
     /// cancelled, so it runs in its own task.
-    pub(crate) async fn on_snapshot(&self, snapshot: Snapshot) {
+    pub(crate) async fn on_snapshot(&self, snapshot: PackedSnapshot) {
         let Some(this) = self.this.upgrade() else { return };
         let (done, ended) = oneshot::channel();
         self.context.tasks.spawn("mesh-load", async move {
-            let applied = this.load_routes(&snapshot).await;
-            this.on_applied(snapshot.owner, applied);
+            let owner = snapshot.owner;
+            let applied = this.load_routes(snapshot).await;
+            this.on_applied(owner, applied);
             // The caller may have stopped waiting.
             let _ = done.send(());
         });
@@ -226,22 +227,28 @@ impl RoutingDriver {
         let _ = ended.await;
     }
 
-    async fn load_routes(&self, snapshot: &Snapshot) -> Applied {
-        let (owner, digest) = (snapshot.owner, snapshot.digest());
+    async fn load_routes(&self, snapshot: PackedSnapshot) -> Applied {
+        let PackedSnapshot { owner, digest, blocks } = snapshot;
         self.on_owner(owner, digest.position.incarnation);
         let started = self.routes.write().start_load(owner, digest);
         let mut load = match started {
             Ok(load) => load,
             Err(refusal) => return refusal,
         };
-        for keys in snapshot.keys.chunks(LOAD_SLICE) {
-            self.routes.write().load(&mut load, keys);
-            self.note_all_wanted(snapshot, keys);
+        for block in blocks {
+            let routes: Vec<RouteRef<'_>> = block.routes().collect();
+            for slice in routes.chunks(LOAD_SLICE) {
+                {
+                    let mut table = self.routes.write();
+                    slice.iter().for_each(|route| table.load_route(&mut load, *route));
+                }
+                self.note_all_wanted(owner, digest.position, slice);
+                tokio::task::yield_now().await;
+            }
             self.on_pull_progress(owner);
-            tokio::task::yield_now().await;
         }
         let applied = self.change_routes(owner, |routes| routes.finish_load(load));
-        self.forget_wanted(owner, snapshot.position);
+        self.forget_wanted(owner, digest.position);
         applied
     }
 

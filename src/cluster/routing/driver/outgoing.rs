@@ -12,7 +12,7 @@ use crate::routing::table::{Scan, Scanned};
 /// The state of an outgoing snapshot.
 pub(super) enum Outgoing {
     /// The routes are being collected.
-    Scan(Scan),
+    Scan { scan: Box<Scan>, has_all: bool },
     /// The frames are being sent.
     Frames(SnapshotFrames),
 }
@@ -31,27 +31,30 @@ pub(super) enum Step {
 impl Outgoing {
     /// `None` when nothing is known of the owner.
     pub(super) fn new(routing: &RoutingDriver, owner: NodeId) -> Option<Self> {
-        routing.routes.read().start_scan(owner).map(Self::Scan)
+        routing
+            .routes
+            .read()
+            .start_scan(owner)
+            .map(|scan| Self::Scan { scan: Box::new(scan), has_all: false })
     }
 
-    /// Collects one more slice or appends the next frame. Each step takes at most a few milliseconds, except
-    /// the switch from collecting to sending.
+    /// Collects one more slice or appends the next frame. Each step takes at most a few milliseconds.
     pub(super) fn encode_next(
         &mut self,
         routing: &RoutingDriver,
         out: &mut Vec<u8>,
     ) -> Result<Step, LinkError> {
         match self {
-            Self::Scan(scan) => {
-                let scanned = routing.routes.read().scan(scan);
-                match scanned {
-                    Scanned::More => {}
-                    Scanned::Gone => return Ok(Step::Gone),
-                    Scanned::All => {
-                        *self = Self::Frames(SnapshotFrames::new(scan.take_snapshot()));
-                    }
+            Self::Scan { scan, has_all: true } => {
+                if let Some(snapshot) = scan.settle() {
+                    *self = Self::Frames(SnapshotFrames::of_packed(snapshot));
                 }
                 Ok(Step::More)
+            }
+            Self::Scan { scan, has_all } => {
+                let scanned = routing.routes.read().scan(scan);
+                *has_all = scanned == Scanned::All;
+                Ok(if scanned == Scanned::Gone { Step::Gone } else { Step::More })
             }
             Self::Frames(frames) => {
                 let Some(frame) = frames.next() else { return Ok(Step::Sent(frames.leads_to())) };

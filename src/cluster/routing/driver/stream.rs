@@ -15,7 +15,7 @@ use crate::link::{Link, LinkError};
 use crate::node_id::NodeId;
 use crate::routing::frame::RouteFrame;
 use crate::routing::snapshot::{Assembly, SnapshotFrames, SnapshotResume};
-use crate::routing::table::{Digest, Snapshot, Tail};
+use crate::routing::table::{Digest, LogHold, PackedSnapshot, Tail};
 
 /// Maximum number of changes in one delta.
 const CHANGES_MAX: usize = 4_096;
@@ -91,6 +91,8 @@ pub(crate) struct Push<'a> {
     link: &'a Link,
     position: LogPosition,
     snapshot: Option<Outgoing>,
+    /// Kept from the start of a snapshot until the peer has loaded it and was sent the changes since.
+    hold: Option<LogHold>,
 }
 
 impl<'a> Push<'a> {
@@ -119,7 +121,7 @@ impl<'a> Push<'a> {
         let cut_off = link.state::<RouteLink>().cut_off.lock().take();
         let snapshot =
             cut_off.and_then(|mut frames| goes_on(&mut frames).then_some(Outgoing::Frames(frames)));
-        Self { link, position, snapshot }
+        Self { link, position, snapshot, hold: None }
     }
 
     /// The position up to which the peer has, or was sent, this node's log.
@@ -155,6 +157,7 @@ impl<'a> Push<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(), LinkError> {
         if let Some(snapshot) = &mut self.snapshot {
+            self.hold.get_or_insert_with(|| routing.routes.read().hold_own_log());
             match snapshot.encode_next(routing, out)? {
                 Step::More => {}
                 Step::Sent(position) => {
@@ -167,7 +170,9 @@ impl<'a> Push<'a> {
         }
         let tail = routing.routes.read().tail(routing.context.me(), self.position, CHANGES_MAX);
         match tail {
-            Tail::UpToDate => {}
+            Tail::UpToDate => {
+                self.hold.take_if(|_| self.link.state::<RouteLink>().cut_off.lock().is_none());
+            }
             Tail::Delta(delta) => {
                 self.position = delta.end();
                 RouteFrame::Delta(delta).encode(out)?;
@@ -190,7 +195,7 @@ pub(crate) fn on_route_answer(
     link: &Link,
     assembly: &mut Option<Assembly>,
     frame: RouteFrame,
-) -> Result<Option<Snapshot>, LinkError> {
+) -> Result<Option<PackedSnapshot>, LinkError> {
     match frame {
         RouteFrame::Ack(position) => {
             link.state::<RouteLink>().cut_off.lock().take_if(|frames| frames.leads_to() <= position);
@@ -241,7 +246,7 @@ impl<'a> RouteReceiver<'a> {
     }
 
     /// Takes a frame of the dialer. A snapshot that is returned is to be loaded, and [`Self::repeat_ack`] called then.
-    pub(crate) fn on_frame(&mut self, frame: RouteFrame) -> Result<Option<Snapshot>, LinkError> {
+    pub(crate) fn on_frame(&mut self, frame: RouteFrame) -> Result<Option<PackedSnapshot>, LinkError> {
         match frame {
             RouteFrame::Delta(delta) if delta.owner == self.link.peer => {
                 *self.partial = None; // The dialer will not resume the snapshot.
@@ -359,7 +364,7 @@ fn on_snapshot_frame(
     routing: &RoutingDriver,
     assembly: &mut Option<Assembly>,
     frame: RouteFrame,
-) -> Result<Option<Snapshot>, LinkError> {
+) -> Result<Option<PackedSnapshot>, LinkError> {
     match frame {
         RouteFrame::SnapshotBegin(begin) => *assembly = Some(Assembly::new(begin)?),
         RouteFrame::SnapshotChunk(chunk) => {
@@ -371,7 +376,7 @@ fn on_snapshot_frame(
         }
         RouteFrame::SnapshotEnd { owner } => {
             let whole = assembly.take().ok_or(LinkError::Misplaced("snapshot end"))?;
-            return Ok(Some(whole.on_end(owner)?));
+            return Ok(Some(whole.finish(owner)?));
         }
         other => return Err(LinkError::Misplaced(other.name())),
     }

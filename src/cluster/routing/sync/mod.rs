@@ -16,8 +16,14 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
 
+use super::snapshot::SNAPSHOT_KEYS_MAX;
 use super::table::{Digest, Routes};
 use crate::node_id::NodeId;
+
+/// A sender is silent while it collects a snapshot, and gets this much more time for every [`COLLECTED_ROUTES`].
+/// Asking again earlier would only double the work.
+const COLLECTING_TIME: Duration = Duration::from_millis(50);
+const COLLECTED_ROUTES: u64 = 100_000;
 
 /// The timing of anti-entropy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -232,6 +238,8 @@ impl AntiEntropy {
             return None;
         }
 
+        let missing = own.map_or(0, |own| own.count).min(self.lag(owner, routes)).min(SNAPSHOT_KEYS_MAX);
+        let collecting = COLLECTING_TIME * (missing / COLLECTED_ROUTES) as u32;
         let lag = self.lags.entry(owner).or_insert_with(|| Lag::new(now, have));
         lag.note_progress(now, have);
         if let Some(pull) = lag.pull {
@@ -244,7 +252,7 @@ impl AntiEntropy {
         }
         lag.wake = None;
 
-        let grace = if is_wrong { Duration::ZERO } else { self.settings.lag_grace };
+        let grace = if is_wrong { Duration::ZERO } else { self.settings.lag_grace + collecting };
         if let Some(start) = lag.stuck_since.map(|since| since + grace).filter(|&start| now < start) {
             lag.wake = Some(start);
             return None;
@@ -256,7 +264,7 @@ impl AntiEntropy {
             lag.wake = Some(start);
             return None;
         }
-        let deadline = now + self.settings.pull_timeout;
+        let deadline = now + self.settings.pull_timeout + collecting;
         lag.pull = Some(Pull { from, deadline });
         lag.wake = Some(deadline);
         Some(Action::Pull { from, owner, since: (!is_wrong).then_some(have) })

@@ -1,7 +1,7 @@
 //! Route keys (filter, share group and class), and the changes, deltas and snapshots built from them.
 
 use flockmq_mqtt::log_position::LogPosition;
-use flockmq_mqtt::topic::{ShareName, TopicFilter};
+use flockmq_mqtt::topic::{FilterRef, ShareName, TopicFilter};
 
 use super::position::Digest;
 use crate::hash::{FNV_OFFSET, fnv, mix};
@@ -31,10 +31,38 @@ impl RouteKey {
     /// first, and the group; the filter.
     #[must_use]
     pub fn hash64(&self) -> u64 {
+        self.borrowed().hash64()
+    }
+
+    /// Upper bound of the bytes that it takes in a frame.
+    #[must_use]
+    pub fn encoded_len_max(&self) -> usize {
+        self.borrowed().encoded_len_max()
+    }
+
+    pub(crate) fn borrowed(&self) -> RouteRef<'_> {
+        RouteRef { filter: FilterRef::from(&self.filter), share: self.share.as_ref(), durable: self.durable }
+    }
+}
+
+/// A borrowed [`RouteKey`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RouteRef<'a> {
+    pub(crate) filter: FilterRef<'a>,
+    pub(crate) share: Option<&'a ShareName>,
+    pub(crate) durable: bool,
+}
+
+impl RouteRef<'_> {
+    pub(crate) fn to_key(self) -> RouteKey {
+        RouteKey { filter: self.filter.to_filter(), share: self.share.cloned(), durable: self.durable }
+    }
+
+    pub(crate) fn hash64(self) -> u64 {
         let flags =
             if self.durable { FLAG_DURABLE } else { 0 } | if self.share.is_some() { FLAG_SHARED } else { 0 };
         let mut hash = fnv(FNV_OFFSET, &[flags]);
-        if let Some(share) = &self.share {
+        if let Some(share) = self.share {
             // A share name is part of a filter, so its length fits into 16 bits; the lossless cast needs no care.
             let len = (share.as_str().len() as u64).to_be_bytes();
             hash = fnv(hash, &len[6..]);
@@ -43,15 +71,12 @@ impl RouteKey {
         mix(fnv(hash, self.filter.as_str().as_bytes()))
     }
 
-    /// Upper bound of the bytes that it takes in a frame.
-    #[must_use]
-    pub fn encoded_len_max(&self) -> usize {
+    pub(super) fn encoded_len_max(self) -> usize {
         self.text_len() + ENCODED_OVERHEAD
     }
 
-    /// Bytes of the texts in it.
-    pub(super) fn text_len(&self) -> usize {
-        self.filter.as_str().len() + self.share.as_ref().map_or(0, |share| share.as_str().len())
+    pub(super) fn text_len(self) -> usize {
+        self.filter.as_str().len() + self.share.map_or(0, |share| share.as_str().len())
     }
 }
 

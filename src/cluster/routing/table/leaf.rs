@@ -10,14 +10,14 @@ const _: () = assert!(NODES_MAX <= DURABLE as usize);
 
 /// One witness of an ordinary route: node and class in 16 bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) struct Entry(u16);
+pub(super) struct Entry(pub(super) u16);
 
 impl Entry {
     fn new(node: NodeIdx, durable: bool) -> Self {
         Self(node.0 | if durable { DURABLE } else { 0 })
     }
 
-    fn node(self) -> NodeIdx {
+    pub(super) fn node(self) -> NodeIdx {
         NodeIdx(self.0 & !DURABLE)
     }
 
@@ -61,6 +61,18 @@ impl Leaf {
         Leaf::Few { len: 0, entries: [Entry::default(); FEW] }
     }
 
+    pub(super) fn of(entry: Entry) -> Self {
+        Leaf::Few { len: 1, entries: [entry; FEW] }
+    }
+
+    /// The witness, if there is only one and it has no share group.
+    pub(super) fn sole(&self) -> Option<Entry> {
+        match self {
+            Leaf::Few { len: 1, entries } => Some(entries[0]),
+            Leaf::Few { .. } | Leaf::Many(_) => None,
+        }
+    }
+
     /// True when the witness is new.
     pub(super) fn insert(&mut self, node: NodeIdx, share: Option<&ShareName>, durable: bool) -> bool {
         let entry = Entry::new(node, durable);
@@ -100,6 +112,7 @@ impl Leaf {
         before - self.len()
     }
 
+    #[cfg(test)]
     pub(super) fn contains(&self, node: NodeIdx, share: Option<&ShareName>, durable: bool) -> bool {
         self.contains_entry(Entry::new(node, durable), share)
     }

@@ -5,7 +5,7 @@
 
 use flockmq_mqtt::topic::Walk;
 
-use super::key::{Change, RouteKey};
+use super::key::{Change, RouteKey, RouteRef};
 use super::nodes::{NODES_MAX, NodeIdx};
 use super::owner::Owner;
 use super::position::Digest;
@@ -49,10 +49,12 @@ impl Routes {
 
     /// Loads one slice of the routes.
     pub fn load(&mut self, load: &mut Load, keys: &[RouteKey]) {
-        for key in keys {
-            if self.insert_at(load.node, key) {
-                load.owner.count_in(key);
-            }
+        keys.iter().for_each(|key| self.load_route(load, key.borrowed()));
+    }
+
+    pub(crate) fn load_route(&mut self, load: &mut Load, route: RouteRef<'_>) {
+        if self.index.insert(load.node, route) {
+            load.owner.count_in(route);
         }
     }
 
@@ -95,7 +97,7 @@ impl Routes {
         }
         let Some(place) = self.take_place() else {
             let mut walk = Walk::default();
-            while self.sweep_slice(node, &mut walk) {}
+            while self.index.sweep(node, &mut walk) {}
             return node;
         };
         let known = self.owner_mut(node);
@@ -109,7 +111,7 @@ impl Routes {
     /// reuse, if any.
     pub fn sweep(&mut self) -> Option<NodeIdx> {
         let mut sweep = self.sweeping.pop()?;
-        if self.sweep_slice(sweep.node, &mut sweep.walk) {
+        if self.index.sweep(sweep.node, &mut sweep.walk) {
             self.sweeping.push(sweep);
             return None;
         }
@@ -165,13 +167,5 @@ impl Routes {
         }
         self.taken.insert(node);
         self.sweeping.push(Sweep { node, walk: Walk::default() });
-    }
-
-    /// True when there is more.
-    fn sweep_slice(&mut self, node: NodeIdx, walk: &mut Walk) -> bool {
-        self.index.retain_slice(walk, |_, leaf| {
-            leaf.remove_node(node);
-            !leaf.is_empty()
-        })
     }
 }

@@ -1,11 +1,22 @@
 //! The recent changes of one owner, so a slightly lagging peer gets a delta instead of a snapshot.
 
 use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
 
 use super::key::Change;
 
 /// Maximum bytes of filter text in one log. Fits 65,536 changes of ordinary filters, and fewer of long ones.
 pub const LOG_BYTES_MAX: usize = 4 * 1_024 * 1_024;
+
+/// The factor by which a [`LogHold`] raises the limits of a log.
+const HELD_FACTOR: usize = 16;
+
+/// Lets a log grow beyond its usual limits, so that it still has the changes after a snapshot when a peer has
+/// loaded that. Otherwise a large table that changes quickly would be sent again and again.
+#[derive(Debug)]
+pub(crate) struct LogHold {
+    _count: Weak<()>,
+}
 
 /// A bounded, gapless tail of one incarnation's changes.
 #[derive(Clone, Debug)]
@@ -15,22 +26,32 @@ pub(super) struct Log {
     changes: VecDeque<Change>,
     text_bytes: usize,
     len_max: usize,
+    /// Each weak reference is a [`LogHold`].
+    holds: Arc<()>,
 }
 
 impl Log {
     pub(super) fn new(len_max: usize) -> Self {
-        Self { trimmed: 0, changes: VecDeque::new(), text_bytes: 0, len_max }
+        Self { trimmed: 0, changes: VecDeque::new(), text_bytes: 0, len_max, holds: Arc::default() }
+    }
+
+    pub(super) fn hold(&self) -> LogHold {
+        LogHold { _count: Arc::downgrade(&self.holds) }
     }
 
     /// Appends the change numbered one higher than the last.
     pub(super) fn push(&mut self, change: Change) {
-        self.text_bytes += change.key().text_len();
+        self.text_bytes += change.key().borrowed().text_len();
         self.changes.push_back(change);
-        while self.len_max < self.changes.len() || LOG_BYTES_MAX < self.text_bytes {
+        let factor = if Arc::weak_count(&self.holds) == 0 { 1 } else { HELD_FACTOR };
+        let len_max = self.len_max.saturating_mul(factor);
+        while len_max < self.changes.len() || LOG_BYTES_MAX * factor < self.text_bytes {
             let Some(oldest) = self.changes.pop_front() else { break };
-            self.text_bytes -= oldest.key().text_len();
+            self.text_bytes -= oldest.key().borrowed().text_len();
             self.trimmed = self.trimmed.saturating_add(1);
         }
+        // A ring buffer touches all its memory in turn, so spare room is not free.
+        self.changes.shrink_to(len_max.saturating_add(1));
     }
 
     /// Forgets the changes; the next one will be numbered `seq + 1`.

@@ -10,7 +10,9 @@
 //! A dead owner is masked, not deleted. Only `forget` deletes routes that their owner did not withdraw; it is
 //! local, and the owner's return undoes it.
 
+mod blocks;
 mod crdt;
+mod index;
 mod key;
 mod leaf;
 mod load;
@@ -27,15 +29,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use crdts::CmRDT as _;
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
-use flockmq_mqtt::topic::{FilterIndex, ShareName, SubscriptionFilter, TopicFilter, TopicRef, Walk};
+use flockmq_mqtt::topic::{ShareName, SubscriptionFilter, TopicFilter, TopicRef, Walk};
 use smallvec::SmallVec;
 
+pub(crate) use self::blocks::PackedSnapshot;
+use self::index::RouteIndex;
+pub(crate) use self::key::RouteRef;
 pub use self::key::{Change, Delta, RouteKey, Snapshot, add_hashes};
-use self::leaf::Leaf;
 pub use self::leaf::RouteInfo;
 pub use self::load::Load;
 use self::load::Sweep;
 pub use self::log::LOG_BYTES_MAX;
+pub(crate) use self::log::LogHold;
 pub use self::nodes::{NODES_MAX, NodeIdx, NodeSet};
 use self::owner::Owner;
 pub use self::owner::{DELTA_BYTES_MAX, Tail};
@@ -95,7 +100,7 @@ pub struct Holders {
 /// The table of one node: its own routes and those of every other owner.
 #[derive(Clone, Debug)]
 pub struct Routes {
-    index: FilterIndex<Leaf>,
+    index: RouteIndex,
     /// Indexed by [`NodeIdx`]; the first is this node. `None` marks a free or reserved index.
     owners: Vec<Option<Owner>>,
     /// Indexes reserved for a load or sweep. Lookups ignore them.
@@ -123,7 +128,7 @@ impl Routes {
         let mut own = Owner::new(me, incarnation, log_len_max);
         own.restart_at(LogPosition::start_of(incarnation));
         Self {
-            index: FilterIndex::new(),
+            index: RouteIndex::default(),
             owners: vec![Some(own)],
             taken: NodeSet::new(),
             sweeping: Vec::new(),
@@ -147,18 +152,22 @@ impl Routes {
         self.own().position
     }
 
+    pub(crate) fn hold_own_log(&self) -> LogHold {
+        self.own().hold_log()
+    }
+
     /// Adds an own route. Returns the position at which peers know it; nothing changes when it is there already.
     pub fn advertise(&mut self, key: &RouteKey) -> LogPosition {
-        if !self.contains(NodeIdx::ME, key) {
-            self.change(NodeIdx::ME, &Change::Advertise(key.clone()));
+        if self.insert(NodeIdx::ME, key) {
+            self.owner_mut(NodeIdx::ME).record(Change::Advertise(key.clone()));
         }
         self.own_position()
     }
 
     /// Takes an own route out. Returns the position at which peers know that; nothing changes when there is none.
     pub fn withdraw(&mut self, key: &RouteKey) -> LogPosition {
-        if self.contains(NodeIdx::ME, key) {
-            self.change(NodeIdx::ME, &Change::Withdraw(key.clone()));
+        if self.remove(NodeIdx::ME, key) {
+            self.owner_mut(NodeIdx::ME).record(Change::Withdraw(key.clone()));
         }
         self.own_position()
     }
@@ -334,7 +343,11 @@ impl Routes {
         self.index.for_each_matching_filter(topic, |filter, leaf| {
             leaf.for_each(|node, share, durable| {
                 if node != NodeIdx::ME && !self.taken.contains(node) {
-                    f(filter, node, &RouteInfo { share, durable, live: self.live.contains(node) });
+                    f(
+                        &filter.to_filter(),
+                        node,
+                        &RouteInfo { share, durable, live: self.live.contains(node) },
+                    );
                 }
             });
         });
@@ -378,7 +391,7 @@ impl Routes {
                 let known = found[of_filter..].iter().position(|known| known.share.share() == Some(name));
                 let at = known.map_or(found.len(), |at| of_filter + at);
                 if known.is_none() {
-                    let share = SubscriptionFilter::new(Some(name.clone()), filter.clone());
+                    let share = SubscriptionFilter::new(Some(name.clone()), filter.to_filter());
                     found.push(Shared { share, holders: Holders::default() });
                 }
                 self.add_holder(node, durable, &mut found[at].holders);
@@ -392,24 +405,24 @@ impl Routes {
     #[must_use]
     pub fn holders(&self, share: &SubscriptionFilter) -> Holders {
         let mut holders = Holders::default();
-        if let Some(leaf) = self.index.get(&share.filter) {
+        self.index.read(&share.filter, |leaf| {
             leaf.for_each(|node, name, durable| {
                 if name.is_some() && name == share.share() {
                     self.add_holder(node, durable, &mut holders);
                 }
             });
-        }
+        });
         holders
     }
 
     /// Whether a node has members of a group without a persistent session, and whether it has members with one.
     pub(crate) fn member_classes(&self, owner: NodeId, share: &SubscriptionFilter) -> [bool; 2] {
         let (index, mut classes) = (self.index(owner), [false; 2]);
-        if let Some(leaf) = self.index.get(&share.filter) {
+        self.index.read(&share.filter, |leaf| {
             leaf.for_each(|node, name, durable| {
                 classes[usize::from(durable)] |= Some(node) == index && name == share.share();
             });
-        }
+        });
         classes
     }
 
@@ -460,7 +473,7 @@ impl Routes {
             });
             for ((share, durable), mut owners) in owners {
                 owners.sort_unstable();
-                found(RouteKey { filter: filter.clone(), share, durable }, owners);
+                found(RouteKey { filter: filter.to_filter(), share, durable }, owners);
             }
         })
     }
@@ -529,38 +542,35 @@ impl Routes {
         Some(node)
     }
 
+    #[cfg(test)]
     fn contains(&self, node: NodeIdx, key: &RouteKey) -> bool {
-        self.index.get(&key.filter).is_some_and(|leaf| leaf.contains(node, key.share.as_ref(), key.durable))
+        self.index.read(&key.filter, |leaf| leaf.contains(node, key.share.as_ref(), key.durable))
+            == Some(true)
     }
 
     fn change(&mut self, node: NodeIdx, change: &Change) {
         match change {
             Change::Advertise(key) => self.insert(node, key),
             Change::Withdraw(key) => self.remove(node, key),
-        }
+        };
         self.owner_mut(node).record(change.clone());
     }
 
-    fn insert(&mut self, node: NodeIdx, key: &RouteKey) {
-        if self.insert_at(node, key) {
-            self.owner_mut(node).count_in(key);
+    /// True when the route is new.
+    fn insert(&mut self, node: NodeIdx, key: &RouteKey) -> bool {
+        let is_new = self.index.insert(node, key.borrowed());
+        if is_new {
+            self.owner_mut(node).count_in(key.borrowed());
         }
+        is_new
     }
 
-    /// True when the route is new there.
-    fn insert_at(&mut self, node: NodeIdx, key: &RouteKey) -> bool {
-        let leaf = self.index.get_or_insert_with(&key.filter, Leaf::new);
-        leaf.insert(node, key.share.as_ref(), key.durable)
-    }
-
-    fn remove(&mut self, node: NodeIdx, key: &RouteKey) {
-        let Some(leaf) = self.index.get_mut(&key.filter) else { return };
-        let was_there = leaf.remove(node, key.share.as_ref(), key.durable);
-        if leaf.is_empty() {
-            self.index.remove(&key.filter);
-        }
+    /// True when the route was there.
+    fn remove(&mut self, node: NodeIdx, key: &RouteKey) -> bool {
+        let was_there = self.index.remove(node, key);
         if was_there {
-            self.owner_mut(node).count_out(key);
+            self.owner_mut(node).count_out(key.borrowed());
         }
+        was_there
     }
 }

@@ -2,8 +2,8 @@
 
 use flockmq_mqtt::log_position::LogPosition;
 
-use super::key::{Change, Delta, RouteKey};
-use super::log::Log;
+use super::key::{Change, Delta, RouteRef};
+use super::log::{Log, LogHold};
 use super::position::Digest;
 use crate::node_id::NodeId;
 
@@ -59,14 +59,18 @@ impl Owner {
         self.log.after(position.seq).filter(|_| may_repair)
     }
 
+    pub(super) fn hold_log(&self) -> LogHold {
+        self.log.hold()
+    }
+
     /// The set gained a route.
-    pub(super) fn count_in(&mut self, key: &RouteKey) {
+    pub(super) fn count_in(&mut self, key: RouteRef<'_>) {
         self.count += 1;
         self.hash = self.hash.wrapping_add(key.hash64());
     }
 
     /// The set lost a route.
-    pub(super) fn count_out(&mut self, key: &RouteKey) {
+    pub(super) fn count_out(&mut self, key: RouteRef<'_>) {
         self.count -= 1;
         self.hash = self.hash.wrapping_sub(key.hash64());
     }

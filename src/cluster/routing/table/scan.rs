@@ -3,18 +3,22 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::hashing::SplitMap;
 use flockmq_mqtt::topic::Walk;
 
 use super::Routes;
-use super::key::{Change, RouteKey, Snapshot};
+use super::blocks::{Block, PackedSnapshot};
+use super::key::{Change, RouteKey, RouteRef, Snapshot};
 use super::nodes::NodeIdx;
 use super::position::Digest;
 use crate::node_id::NodeId;
 
-/// Number of restarts allowed when more changes arrive during a scan than the log keeps. The next attempt
+/// Number of restarts allowed when more changes arrive between two slices than the log keeps. The next attempt
 /// runs without pausing.
 const OVERTAKEN_MAX: u32 = 2;
+
+/// Number of changed routes that one step adds to the result.
+const CHANGES_SLICE: usize = 4_096;
 
 /// A scan in progress.
 ///
@@ -22,15 +26,18 @@ const OVERTAKEN_MAX: u32 = 2;
 /// consistent.
 #[derive(Debug)]
 pub struct Scan {
-    owner: NodeId,
     node: NodeIdx,
-    /// The owner's position when the scan began.
-    since: LogPosition,
     walk: Walk,
-    keys: Vec<RouteKey>,
-    /// The changes made during the scan, and the resulting digest. Set after the last slice.
-    changes: Vec<Change>,
-    end: Digest,
+    /// The routes found so far, with the owner's digest at the last slice.
+    found: PackedSnapshot,
+    /// The routes that have changed during the scan, and whether each is there now.
+    changed: BTreeMap<RouteKey, bool>,
+    /// The hashes of the changed routes, which spare most routes a search among them.
+    changed_hashes: SplitMap<u64, ()>,
+    /// The blocks that may still hold changed routes. Set after the last slice.
+    unchecked: Vec<Block>,
+    /// Whether the log has lost changes before this scan could note them.
+    has_gap: bool,
     overtaken: u32,
 }
 
@@ -49,23 +56,31 @@ impl Routes {
     /// Begins to collect an owner's routes; `None` when nothing of it was applied.
     #[must_use]
     pub fn start_scan(&self, owner: NodeId) -> Option<Scan> {
-        let end = self.digest(owner)?;
-        let since = end.position;
-        let node = self.index(owner)?;
-        let keys = Vec::with_capacity(self.routes_of(owner));
-        let (changes, walk) = (Vec::new(), Walk::default());
-        Some(Scan { owner, node, since, walk, keys, changes, end, overtaken: 0 })
+        Some(Scan {
+            node: self.index(owner)?,
+            walk: Walk::default(),
+            found: PackedSnapshot::new(owner, self.digest(owner)?),
+            changed: BTreeMap::new(),
+            changed_hashes: SplitMap::default(),
+            unchecked: Vec::new(),
+            has_gap: false,
+            overtaken: 0,
+        })
     }
 
     /// Looks at the next slice of the table: about a thousand filters. Not to be called after it was the last one.
     pub fn scan(&self, scan: &mut Scan) -> Scanned {
-        let is_same = self.index(scan.owner) == Some(scan.node);
+        let is_same = self.index(scan.found.owner) == Some(scan.node);
         if !is_same && !self.restart_scan(scan) {
             return Scanned::Gone;
         }
+        scan.has_gap |= !self.note_changes(scan);
         loop {
-            let is_last = !self.scan_slice(scan);
-            if is_last && self.end_scan(scan) {
+            let is_last = !self.index.walk_node(scan.node, &mut scan.walk, |route| scan.found.push(route));
+            if is_last && !scan.has_gap {
+                if !scan.changed.is_empty() {
+                    scan.unchecked = mem::take(&mut scan.found.blocks);
+                }
                 return Scanned::All;
             }
             if is_last && !self.restart_scan(scan) {
@@ -77,33 +92,30 @@ impl Routes {
         }
     }
 
-    /// True when there is more to look at.
-    fn scan_slice(&self, scan: &mut Scan) -> bool {
-        let Scan { walk, keys, node, .. } = scan;
-        self.index.walk(walk, |filter, leaf| {
-            leaf.for_each(|other, share, durable| {
-                if other == *node {
-                    keys.push(RouteKey { filter: filter.clone(), share: share.cloned(), durable });
-                }
-            });
-        })
+    /// Calls `found` for an owner's routes in the next slice, regardless of changes. Returns true if there are more.
+    pub(crate) fn walk_owner(&self, owner: NodeId, walk: &mut Walk, found: impl FnMut(RouteRef<'_>)) -> bool {
+        self.index(owner).is_some_and(|node| self.index.walk_node(node, walk, found))
     }
 
-    /// False when the log does not reach back to the begin of the scan.
-    fn end_scan(&self, scan: &mut Scan) -> bool {
-        let Some(owner) = self.owner(scan.owner) else { return false };
-        let is_same_life = owner.position.incarnation == scan.since.incarnation;
-        let Some(changes) = owner.changes_after(scan.since.seq).filter(|_| is_same_life) else {
+    /// False when the log does not reach back to the previous slice.
+    fn note_changes(&self, scan: &mut Scan) -> bool {
+        let Some(owner) = self.owner(scan.found.owner) else { return false };
+        let since = scan.found.digest.position;
+        let is_same_life = owner.position.incarnation == since.incarnation;
+        let Some(changes) = owner.changes_after(since.seq).filter(|_| is_same_life) else {
             return false;
         };
-        scan.changes = changes.cloned().collect();
-        scan.end = owner.digest();
+        for change in changes {
+            scan.changed.insert(change.key().clone(), matches!(change, Change::Advertise(_)));
+            scan.changed_hashes.insert(change.key().hash64(), ());
+        }
+        scan.found.digest = owner.digest();
         true
     }
 
     /// False when there is nothing to collect any more.
     fn restart_scan(&self, scan: &mut Scan) -> bool {
-        let Some(fresh) = self.start_scan(scan.owner) else { return false };
+        let Some(fresh) = self.start_scan(scan.found.owner) else { return false };
         *scan = Scan { overtaken: scan.overtaken + 1, ..fresh };
         true
     }
@@ -113,19 +125,38 @@ impl Scan {
     /// The owner's incrementally maintained digest as of the last slice.
     #[must_use]
     pub fn digest(&self) -> Digest {
-        self.end
+        self.found.digest
     }
 
     /// The owner's routes at the position where the table stood at the last slice.
     #[must_use]
     pub fn take_snapshot(&mut self) -> Snapshot {
-        let (mut keys, changes) = (mem::take(&mut self.keys), mem::take(&mut self.changes));
-        let is_there: BTreeMap<&RouteKey, bool> =
-            changes.iter().map(|change| (change.key(), matches!(change, Change::Advertise(_)))).collect();
-        if !is_there.is_empty() {
-            keys.retain(|key| !is_there.contains_key(key));
-            keys.extend(is_there.into_iter().filter(|(_, is_there)| *is_there).map(|(key, _)| key.clone()));
+        loop {
+            if let Some(snapshot) = self.settle() {
+                return snapshot.unpack();
+            }
         }
-        Snapshot { owner: self.owner, position: self.end.position, keys }
+    }
+
+    /// Does one step of replaying the changes, after the last slice. The last step returns the result.
+    pub(crate) fn settle(&mut self) -> Option<PackedSnapshot> {
+        if let Some(block) = self.unchecked.pop() {
+            let has_changed = |route: &RouteRef<'_>| {
+                self.changed_hashes.get(&route.hash64()).is_some()
+                    && self.changed.contains_key(&route.to_key())
+            };
+            block.routes().filter(|route| !has_changed(route)).for_each(|route| self.found.push(route));
+            return None;
+        }
+        for _ in 0..CHANGES_SLICE {
+            match self.changed.pop_first() {
+                Some((key, true)) => self.found.push(key.borrowed()),
+                Some((_, false)) => {}
+                None => {
+                    return Some(PackedSnapshot { blocks: mem::take(&mut self.found.blocks), ..self.found });
+                }
+            }
+        }
+        None
     }
 }

@@ -14,25 +14,24 @@ use std::hash::{BuildHasher, Hasher};
 use std::mem;
 use std::ops::Range;
 
-use hashbrown::HashTable;
-use slab::Slab;
 use smallvec::SmallVec;
 
 use self::link::{Child, Link};
 use self::place::{Place, Step};
 use super::filter::levels_match;
-use super::{LEVELS_MAX, TopicFilter, TopicRef, split_level};
-use crate::hashing::RandomState;
+use super::texts::Key;
+use super::{Arena, FilterRef, LEVELS_MAX, TopicFilter, TopicRef, split_level};
+use crate::hashing::{RandomState, SplitTable};
 
 /// The node of the empty prefix; it is never removed.
 const ROOT: u32 = 0;
 
 /// Filters with wildcards, each with its value.
 #[derive(Clone, Debug)]
-pub(super) struct Trie<V> {
-    nodes: Slab<Node>,
-    leaves: Slab<Leaf<V>>,
-    edges: HashTable<Edge>,
+pub(super) struct Trie<V, K = TopicFilter> {
+    nodes: Arena<Node>,
+    leaves: Arena<Leaf<V, K>>,
+    edges: SplitTable<Edge>,
     /// Randomly seeded, because levels are untrusted input.
     hasher: RandomState,
 }
@@ -54,8 +53,8 @@ struct Node {
 }
 
 #[derive(Clone, Debug)]
-struct Leaf<V> {
-    filter: TopicFilter,
+struct Leaf<V, K> {
+    filter: K,
     parent: u32,
     /// The byte range, within the filter, of the level on the edge from `parent`. Empty and at the end if the
     /// filter ends at `parent`.
@@ -98,85 +97,87 @@ impl Node {
     }
 }
 
-impl<V> Leaf<V> {
+impl<V, K: Key> Leaf<V, K> {
     /// The filter's levels after that of its edge.
-    fn tail(&self) -> Option<&str> {
-        self.filter.as_str().get(usize::from(self.end) + 1..)
+    fn tail<'a>(&'a self, texts: &'a K::Store) -> Option<&'a str> {
+        self.filter.text(texts).get(usize::from(self.end) + 1..)
     }
 }
 
-impl<V> Trie<V> {
+impl<V, K: Key> Trie<V, K> {
     pub(super) fn new() -> Self {
-        let mut nodes = Slab::new();
+        let mut nodes = Arena::default();
         nodes.insert(Node::new(ROOT, "", 0));
-        Self { nodes, leaves: Slab::new(), edges: HashTable::new(), hasher: RandomState::default() }
+        Self { nodes, leaves: Arena::default(), edges: SplitTable::new(), hasher: RandomState::default() }
     }
 
     pub(super) fn len(&self) -> usize {
         self.leaves.len()
     }
 
-    pub(super) fn get(&self, filter: &TopicFilter) -> Option<&V> {
-        let (_, link) = self.descend(ROOT, Some(filter.as_str()));
-        let leaf = self.leaf_of(link, filter)?;
-        Some(&self.leaves[leaf as usize].value)
+    pub(super) fn get(&self, texts: &K::Store, text: &str) -> Option<(&K, &V)> {
+        let leaf = &self.leaves[self.find_leaf(texts, text)?];
+        Some((&leaf.filter, &leaf.value))
     }
 
-    pub(super) fn get_mut(&mut self, filter: &TopicFilter) -> Option<&mut V> {
-        let (_, link) = self.descend(ROOT, Some(filter.as_str()));
-        let leaf = self.leaf_of(link, filter)?;
-        Some(&mut self.leaves[leaf as usize].value)
+    pub(super) fn get_mut(&mut self, texts: &K::Store, text: &str) -> Option<&mut V> {
+        let leaf = self.find_leaf(texts, text)?;
+        Some(&mut self.leaves[leaf].value)
     }
 
-    pub(super) fn get_or_insert_with(&mut self, filter: &TopicFilter, make: impl FnOnce() -> V) -> &mut V {
-        let (mut place, mut link) = self.descend(ROOT, Some(filter.as_str()));
+    pub(super) fn get_or_insert_with(
+        &mut self,
+        texts: &mut K::Store,
+        filter: FilterRef<'_>,
+        make: impl FnOnce() -> V,
+    ) -> (&K, &mut V) {
+        let text = filter.as_str();
+        let (mut place, mut link) = self.descend(texts, ROOT, Some(text));
         let key = loop {
-            let Some(Child::Leaf(other)) = link.child() else { break self.add_leaf(place, filter, make()) };
-            if self.leaves[other as usize].filter == *filter {
+            let Some(Child::Leaf(other)) = link.child() else {
+                break self.add_leaf(place, K::store(filter, texts), text.len(), make());
+            };
+            if self.leaves[other].filter.text(texts) == text {
                 break other;
             }
-            let node = self.branch(place, other);
-            (place, link) = self.descend(node, place.tail);
+            let node = self.branch(texts, place, other);
+            (place, link) = self.descend(texts, node, place.tail);
         };
-        &mut self.leaves[key as usize].value
+        let leaf = &mut self.leaves[key];
+        (&leaf.filter, &mut leaf.value)
     }
 
-    pub(super) fn remove(&mut self, filter: &TopicFilter) -> Option<V> {
-        let (place, link) = self.descend(ROOT, Some(filter.as_str()));
-        let key = self.leaf_of(link, filter)?;
-        self.unlink(place);
-        let leaf = self.leaves.remove(key as usize);
-        self.collapse(place.node);
-        self.give_back();
-        Some(leaf.value)
+    pub(super) fn remove(&mut self, texts: &mut K::Store, text: &str) -> Option<V> {
+        let leaf = self.find_leaf(texts, text)?;
+        Some(self.remove_leaf(texts, leaf))
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&TopicFilter, &V)> {
-        self.leaves.iter().map(|(_, leaf)| (&leaf.filter, &leaf.value))
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.leaves.iter().map(|leaf| (&leaf.filter, &leaf.value))
     }
 
     /// The number of slots in the leaf arena. A filter keeps its slot until it is removed.
     pub(super) fn places(&self) -> usize {
-        self.leaves.capacity()
+        self.leaves.places()
     }
 
     /// The filters in these slots.
-    pub(super) fn range(&self, places: Range<usize>) -> impl Iterator<Item = (&TopicFilter, &V)> {
-        let leaves = places.filter_map(|place| self.leaves.get(place));
+    pub(super) fn range(&self, places: Range<usize>) -> impl Iterator<Item = (&K, &V)> {
+        let leaves = places.filter_map(|place| self.leaves.get(place as u32));
         leaves.map(|leaf| (&leaf.filter, &leaf.value))
     }
 
     /// Removes the filters in these slots for which `keep` is false.
     pub(super) fn retain_range(
         &mut self,
+        texts: &mut K::Store,
         places: Range<usize>,
-        mut keep: impl FnMut(&TopicFilter, &mut V) -> bool,
+        mut keep: impl FnMut(&K, &mut V) -> bool,
     ) {
         for place in places {
-            let Some(leaf) = self.leaves.get_mut(place) else { continue };
+            let Some(leaf) = self.leaves.get_mut(place as u32) else { continue };
             if !keep(&leaf.filter, &mut leaf.value) {
-                let filter = leaf.filter.clone();
-                self.remove(&filter);
+                self.remove_leaf(texts, place as u32);
             }
         }
     }
@@ -185,8 +186,9 @@ impl<V> Trie<V> {
     /// most one branch, and no filter here has more than [`LEVELS_MAX`] levels.
     pub(super) fn for_each_match<'s>(
         &'s self,
+        texts: &K::Store,
         name: TopicRef<'_>,
-        found: &mut impl FnMut(&'s TopicFilter, &'s V),
+        found: &mut impl FnMut(&'s K, &'s V),
     ) {
         if self.leaves.is_empty() {
             return;
@@ -195,24 +197,24 @@ impl<V> Trie<V> {
         let mut pending: SmallVec<[(u32, usize); LEVELS_MAX]> = SmallVec::new();
         pending.push((ROOT, 0));
         while let Some((key, at)) = pending.pop() {
-            let node = &self.nodes[key as usize];
+            let node = &self.nodes[key];
             let (level, tail) = split_level(&text[at..]);
             // [MQTT-4.7.2-1] [MQTT5-4.7.2-1]
             let takes_wildcards = key != ROOT || !name.is_dollar();
-            let named = if node.named > 0 { self.find_edge(key, level) } else { Link::NONE };
+            let named = if node.named > 0 { self.find_edge(texts, key, level) } else { Link::NONE };
             for link in [named, if takes_wildcards { node.plus } else { Link::NONE }] {
                 match link.child() {
                     None => {}
                     Some(Child::Leaf(leaf)) => {
-                        let leaf = &self.leaves[leaf as usize];
-                        if levels_match(leaf.tail(), tail) {
+                        let leaf = &self.leaves[leaf];
+                        if levels_match(leaf.tail(texts), tail) {
                             found(&leaf.filter, &leaf.value);
                         }
                     }
                     Some(Child::Node(next)) if tail.is_some() => pending.push((next, at + level.len() + 1)),
                     Some(Child::Node(next)) => {
                         // The name ends here; `#` stands for its parent level too [MQTT5-4.7.1-1].
-                        let node = &self.nodes[next as usize];
+                        let node = &self.nodes[next];
                         for link in [node.hash, node.end] {
                             self.report(link, found);
                         }
@@ -225,26 +227,18 @@ impl<V> Trie<V> {
         }
     }
 
-    fn report<'s>(&'s self, link: Link, found: &mut impl FnMut(&'s TopicFilter, &'s V)) {
+    fn report<'s>(&'s self, link: Link, found: &mut impl FnMut(&'s K, &'s V)) {
         if let Some(Child::Leaf(leaf)) = link.child() {
-            let leaf = &self.leaves[leaf as usize];
+            let leaf = &self.leaves[leaf];
             found(&leaf.filter, &leaf.value);
         }
     }
 
     /// Heap bytes of the arenas and the table; the texts of the filters, which are shared, not counted.
     pub(super) fn heap_bytes(&self) -> usize {
-        let levels: usize = self
-            .nodes
-            .iter()
-            .filter(|(_, node)| node.level.spilled())
-            .map(|(_, node)| node.level.capacity())
-            .sum();
-        // The slab keeps a discriminant beside an entry that has no spare value to hold it.
-        self.nodes.capacity() * mem::size_of::<Option<Node>>()
-            + self.leaves.capacity() * mem::size_of::<Option<Leaf<V>>>()
-            + self.edges.allocation_size()
-            + levels
+        let levels: usize =
+            self.nodes.iter().filter(|node| node.level.spilled()).map(|node| node.level.capacity()).sum();
+        self.nodes.heap_bytes() + self.leaves.heap_bytes() + self.edges.allocation_size() + levels
     }
 
     /// The numbers of nodes, leaves and edges, which depend only on the set of filters.
@@ -255,10 +249,10 @@ impl<V> Trie<V> {
 
     /// Follows the levels `rest` from `node` to the position where the filter is or would be attached: the
     /// first that does not lead to another node.
-    fn descend<'t>(&self, mut node: u32, mut rest: Option<&'t str>) -> (Place<'t>, Link) {
+    fn descend<'t>(&self, texts: &K::Store, mut node: u32, mut rest: Option<&'t str>) -> (Place<'t>, Link) {
         loop {
             let place = Place::new(node, rest);
-            let link = self.link(place);
+            let link = self.link(texts, place);
             match link.child() {
                 Some(Child::Node(next)) => (node, rest) = (next, place.tail),
                 None | Some(Child::Leaf(_)) => return (place, link),
@@ -266,45 +260,58 @@ impl<V> Trie<V> {
         }
     }
 
-    fn leaf_of(&self, link: Link, filter: &TopicFilter) -> Option<u32> {
+    fn find_leaf(&self, texts: &K::Store, text: &str) -> Option<u32> {
+        let (_, link) = self.descend(texts, ROOT, Some(text));
         match link.child() {
-            Some(Child::Leaf(leaf)) if self.leaves[leaf as usize].filter == *filter => Some(leaf),
+            Some(Child::Leaf(leaf)) if self.leaves[leaf].filter.text(texts) == text => Some(leaf),
             _ => None,
         }
     }
 
-    fn link(&self, place: Place<'_>) -> Link {
-        let node = &self.nodes[place.node as usize];
+    fn remove_leaf(&mut self, texts: &mut K::Store, key: u32) -> V {
+        let Leaf { filter, parent, start, .. } = &self.leaves[key];
+        let (filter, parent, start) = (filter.clone(), *parent, usize::from(*start));
+        let goes_on = self.nodes[parent].end != Link::leaf(key);
+        self.unlink(texts, Place::new(parent, goes_on.then(|| &filter.text(texts)[start..])));
+        let leaf = self.leaves.remove(key);
+        self.collapse(texts, parent);
+        filter.free(texts);
+        if self.leaves.is_empty() {
+            *self = Self::new();
+        }
+        leaf.value
+    }
+
+    fn link(&self, texts: &K::Store, place: Place<'_>) -> Link {
+        let node = &self.nodes[place.node];
         match place.step {
             Step::End => node.end,
             Step::Hash => node.hash,
             Step::Plus => node.plus,
-            Step::Named(level) => self.find_edge(place.node, level),
+            Step::Named(level) => self.find_edge(texts, place.node, level),
         }
     }
 
-    fn add_leaf(&mut self, place: Place<'_>, filter: &TopicFilter, value: V) -> u32 {
-        make_room(&mut self.leaves);
+    fn add_leaf(&mut self, place: Place<'_>, filter: K, text_len: usize, value: V) -> u32 {
         let behind = place.tail.map_or(0, |tail| tail.len() + 1);
-        let end = filter.as_str().len() - behind;
+        let end = text_len - behind;
         let start = offset(end - place.level_len());
-        let leaf = Leaf { filter: filter.clone(), parent: place.node, start, end: offset(end), value };
-        let key = arena_key(self.leaves.insert(leaf));
+        let leaf = Leaf { filter, parent: place.node, start, end: offset(end), value };
+        let key = self.leaves.insert(leaf);
         self.hang(place, Link::leaf(key));
         key
     }
 
     /// Puts a node where `leaf` hangs, and `leaf` below that node.
-    fn branch(&mut self, place: Place<'_>, leaf: u32) -> u32 {
-        make_room(&mut self.nodes);
-        let Leaf { filter, start, end, .. } = &self.leaves[leaf as usize];
+    fn branch(&mut self, texts: &K::Store, place: Place<'_>, leaf: u32) -> u32 {
+        let Leaf { filter, start, end, .. } = &self.leaves[leaf];
         let (filter, start, end) = (filter.clone(), *start, usize::from(*end));
-        let level = &filter.as_str()[usize::from(start)..end];
-        let node = arena_key(self.nodes.insert(Node::new(place.node, level, start)));
-        self.replace(place, Link::node(node));
-        let below = Place::new(node, filter.as_str().get(end + 1..));
-        let start = filter.as_str().len().min(end + 1);
-        let moved = &mut self.leaves[leaf as usize];
+        let level = &filter.text(texts)[usize::from(start)..end];
+        let node = self.nodes.insert(Node::new(place.node, level, start));
+        self.replace(texts, place, Link::node(node));
+        let below = Place::new(node, filter.text(texts).get(end + 1..));
+        let start = filter.text(texts).len().min(end + 1);
+        let moved = &mut self.leaves[leaf];
         moved.parent = node;
         moved.start = offset(start);
         moved.end = offset(start + below.level_len());
@@ -313,40 +320,27 @@ impl<V> Trie<V> {
     }
 
     /// Undoes [`Trie::branch`], from `key` upwards, as long as a node has nothing below it but one leaf.
-    fn collapse(&mut self, mut key: u32) {
+    fn collapse(&mut self, texts: &K::Store, mut key: u32) {
         while key != ROOT {
-            let Some(Child::Leaf(leaf)) = self.nodes[key as usize].only_child() else { return };
+            let Some(Child::Leaf(leaf)) = self.nodes[key].only_child() else { return };
             // The leaf's edge goes with the node.
-            let filter = self.leaves[leaf as usize].filter.clone();
-            let Node { parent, start, level, .. } = &self.nodes[key as usize];
+            let filter = self.leaves[leaf].filter.clone();
+            let Node { parent, start, level, .. } = &self.nodes[key];
             let (parent, start, level_len) = (*parent, usize::from(*start), level.len());
-            let behind = filter.as_str().get(start + level_len + 1..);
-            self.unlink(Place::new(key, behind));
-            self.replace(Place::new(parent, Some(&filter.as_str()[start..])), Link::leaf(leaf));
-            let moved = &mut self.leaves[leaf as usize];
+            let behind = filter.text(texts).get(start + level_len + 1..);
+            self.unlink(texts, Place::new(key, behind));
+            self.replace(texts, Place::new(parent, Some(&filter.text(texts)[start..])), Link::leaf(leaf));
+            let moved = &mut self.leaves[leaf];
             moved.parent = parent;
             moved.start = offset(start);
             moved.end = offset(start + level_len);
-            self.nodes.remove(key as usize);
+            self.nodes.remove(key);
             key = parent;
         }
     }
 
-    /// Shrinks a sparse edge table, and frees the arenas once the trie is empty. Until then they reuse freed
-    /// slots.
-    fn give_back(&mut self) {
-        let capacity = self.edges.capacity();
-        if capacity > 64 && self.edges.len() < capacity / 8 {
-            self.edges.shrink_to(self.edges.len() * 2, |edge| spread(edge.tag));
-        }
-        if self.leaves.is_empty() {
-            self.leaves = Slab::new();
-            self.nodes.shrink_to_fit();
-        }
-    }
-
     fn hang(&mut self, place: Place<'_>, link: Link) {
-        let node = &mut self.nodes[place.node as usize];
+        let node = &mut self.nodes[place.node];
         match place.step {
             Step::End => node.end = link,
             Step::Hash => node.hash = link,
@@ -360,36 +354,38 @@ impl<V> Trie<V> {
         }
     }
 
-    fn unlink(&mut self, place: Place<'_>) {
+    fn unlink(&mut self, texts: &K::Store, place: Place<'_>) {
         let Step::Named(level) = place.step else { return self.hang(place, Link::NONE) };
         let tag = self.tag(place.node, level);
         let (nodes, leaves) = (&self.nodes, &self.leaves);
-        let entry =
-            self.edges.find_entry(spread(tag), |edge| is_edge(nodes, leaves, *edge, tag, place.node, level));
-        let Ok(entry) = entry else { unreachable!("an edge that was found before is in the table") };
-        let (edge, _) = entry.remove();
-        let node = &mut self.nodes[place.node as usize];
+        let edge = self
+            .edges
+            .remove(spread(tag), |edge| is_edge(texts, nodes, leaves, *edge, tag, place.node, level));
+        let Some(edge) = edge else { unreachable!("an edge that was found before is in the table") };
+        self.edges.shrink_part(spread(tag), |edge| spread(edge.tag));
+        let node = &mut self.nodes[place.node];
         node.named -= 1;
         node.named_xor ^= edge.link.0;
     }
 
     /// Exchanges the child at `place`, which keeps its level.
-    fn replace(&mut self, place: Place<'_>, link: Link) {
+    fn replace(&mut self, texts: &K::Store, place: Place<'_>, link: Link) {
         let Step::Named(level) = place.step else { return self.hang(place, link) };
         let tag = self.tag(place.node, level);
         let (nodes, leaves) = (&self.nodes, &self.leaves);
-        let edge =
-            self.edges.find_mut(spread(tag), |edge| is_edge(nodes, leaves, *edge, tag, place.node, level));
+        let edge = self
+            .edges
+            .find_mut(spread(tag), |edge| is_edge(texts, nodes, leaves, *edge, tag, place.node, level));
         let Some(edge) = edge else { unreachable!("an edge that was found before is in the table") };
         let old = mem::replace(&mut edge.link, link);
-        self.nodes[place.node as usize].named_xor ^= old.0 ^ link.0;
+        self.nodes[place.node].named_xor ^= old.0 ^ link.0;
     }
 
     #[inline(always)]
-    fn find_edge(&self, node: u32, level: &str) -> Link {
+    fn find_edge(&self, texts: &K::Store, node: u32, level: &str) -> Link {
         let tag = self.tag(node, level);
         self.edges
-            .find(spread(tag), |edge| is_edge(&self.nodes, &self.leaves, *edge, tag, node, level))
+            .find(spread(tag), |edge| is_edge(texts, &self.nodes, &self.leaves, *edge, tag, node, level))
             .map_or(Link::NONE, |edge| edge.link)
     }
 
@@ -406,9 +402,10 @@ impl<V> Trie<V> {
 
 /// Whether `edge` leaves `node` with `level`.
 #[inline]
-fn is_edge<V>(
-    nodes: &Slab<Node>,
-    leaves: &Slab<Leaf<V>>,
+fn is_edge<V, K: Key>(
+    texts: &K::Store,
+    nodes: &Arena<Node>,
+    leaves: &Arena<Leaf<V, K>>,
     edge: Edge,
     tag: u32,
     node: u32,
@@ -420,12 +417,12 @@ fn is_edge<V>(
     match edge.link.child() {
         None => false,
         Some(Child::Node(key)) => {
-            let child = &nodes[key as usize];
+            let child = &nodes[key];
             child.parent == node && *child.level == *level.as_bytes()
         }
         Some(Child::Leaf(key)) => {
-            let child = &leaves[key as usize];
-            let text = &child.filter.as_str().as_bytes()[usize::from(child.start)..usize::from(child.end)];
+            let child = &leaves[key];
+            let text = &child.filter.text(texts).as_bytes()[usize::from(child.start)..usize::from(child.end)];
             child.parent == node && *text == *level.as_bytes()
         }
     }
@@ -433,21 +430,9 @@ fn is_edge<V>(
 
 /// Spreads a tag over 64 bits, since the table takes its bucket from the low bits and its control byte from
 /// the high ones.
+#[inline]
 fn spread(tag: u32) -> u64 {
     u64::from(tag).wrapping_mul(0x9e37_79b9_7f4a_7c15)
-}
-
-/// Grows a full arena by an eighth: doubling would leave up to half of it unused.
-fn make_room<T>(arena: &mut Slab<T>) {
-    if arena.len() == arena.capacity() {
-        arena.reserve_exact(arena.len() / 8 + 16);
-    }
-}
-
-fn arena_key(key: usize) -> u32 {
-    let key = u32::try_from(key).unwrap_or(u32::MAX);
-    assert!(key < Link::LEAF_BIT - 1, "an arena holds fewer than 2^31 entries");
-    key
 }
 
 fn offset(bytes: usize) -> u16 {

@@ -21,6 +21,7 @@ pub(super) enum Step<'t> {
 
 impl<'t> Place<'t> {
     /// The place below `node` of a filter whose remaining levels are `rest`.
+    #[inline]
     pub(super) fn new(node: u32, rest: Option<&'t str>) -> Self {
         let Some(rest) = rest else { return Self { node, step: Step::End, tail: None } };
         let (level, tail) = split_level(rest);

@@ -169,6 +169,41 @@ fn scan_finishes_although_changes_overflow_the_log() {
 }
 
 #[test]
+fn scan_does_not_restart_if_the_log_covers_the_changes_between_two_slices() {
+    let mut routes = filled(FILTERS, 10);
+    let undisturbed = finish(&routes, &mut routes.start_scan(B).unwrap());
+    let (mut scan, mut slices) = (routes.start_scan(B).unwrap(), 1);
+    while routes.scan(&mut scan) == Scanned::More {
+        (0..10).for_each(|n| change(&mut routes, slices * 10 + n));
+        slices += 1;
+    }
+    assert!(slices <= undisturbed + 1, "{slices} slices instead of {undisturbed}");
+    assert!(sorted(Some(scan.take_snapshot())) == sorted(routes.snapshot(B)));
+}
+
+#[test]
+fn a_held_log_keeps_more_changes_until_the_hold_ends() {
+    let mut routes = Routes::new(A, 1, 10);
+    let hold = routes.hold_own_log();
+    (0..100).for_each(|n| _ = routes.advertise(&numbered(n)));
+    assert!(matches!(routes.tail(A, at(1, 0), 1), Tail::Delta(_)));
+    (100..1_000).for_each(|n| _ = routes.advertise(&numbered(n)));
+    assert_eq!(routes.held().log_len, 160);
+    drop(hold);
+    routes.withdraw(&numbered(0));
+    assert_eq!((routes.held().log_len, routes.held().log_room), (10, 11));
+}
+
+#[test]
+fn an_own_route_shares_the_text_of_its_filter() {
+    let mut routes = Routes::new(A, 1, 10);
+    let keys = [key("a/#"), key("b")];
+    keys.iter().for_each(|key| _ = routes.advertise(key));
+    let text = |key: &RouteKey| key.filter.as_str().as_ptr();
+    assert!(routes.all_routes().map(|(key, _)| text(&key)).eq(keys.iter().map(text)));
+}
+
+#[test]
 fn scan_ends_with_its_owner_and_restarts_on_a_new_incarnation() {
     let mut routes = filled(FILTERS, 100);
     let mut scan = routes.start_scan(B).unwrap();

@@ -4,6 +4,7 @@
 mod admitted;
 mod auth_waits;
 mod last_packets;
+mod linger;
 mod parked;
 mod refusals;
 
@@ -27,6 +28,7 @@ use tracing::field::display;
 
 use self::admitted::Earlier;
 pub(super) use self::admitted::Entrance;
+use self::linger::{LINGER, linger};
 pub(super) use self::parked::Parked;
 use super::Shared;
 use super::connection::{Connection, Input, Wants};
@@ -42,10 +44,6 @@ const READS_MAX: usize = 8;
 const PACKETS_PER_LOCK: usize = 32;
 /// Size limit for packets from a client that is not yet admitted.
 const CONNECT_BYTES_MAX: u32 = 64 << 10;
-/// Limits on closing: the time allowed for writing the final packets and again for the client to read them,
-/// and the bytes the client may still send.
-const LINGER: Duration = Duration::from_millis(500);
-const LINGER_BYTES_MAX: usize = 1 << 20;
 /// Longest delay before a client is told that the node is busy.
 const TURNED_AWAY_MAX: Duration = Duration::from_secs(2);
 
@@ -156,7 +154,7 @@ impl Conversation {
         // An `async fn` would store `self` twice.
         let mut this = self;
         async move {
-            let Err(end) = this.talk().await else { return this.park() };
+            let Err(end) = this.talk().await else { return parked::park(&mut this) };
             this.tell_end(end);
             let is_closing = end != End::Network;
             if is_closing {
@@ -236,18 +234,20 @@ impl Conversation {
             let wants = if is_working { Wants { bytes: false, turn: true, ..wants } } else { wants };
             let input = if duty == Duty::AwaitWakeUp && self.may_be_stale() {
                 Box::pin(self.next_or_hang_up(wants)).await?
-            } else if self.may_park(wants) {
+            } else if parked::may_park(self, wants) {
                 let Some(input) = self.connection.next(wants).now_or_never() else { return Ok(()) };
                 input
             } else {
                 self.connection.next(wants).await
             };
-            if self.shared.broker.is_frozen() {
+            let mut now = clock::now();
+            if self.shared.broker.is_frozen_at(now) {
                 Box::pin(self.shared.broker.thawed()).await;
+                now = clock::now();
             }
             match input {
                 Input::Readable => {
-                    let (mut burst, read, must_wait) = self.read_burst();
+                    let (mut burst, read, must_wait) = self.read_burst(now);
                     if must_wait {
                         tokio::task::yield_now().await;
                     }
@@ -448,11 +448,11 @@ impl Conversation {
     /// Reads and handles the available bytes. The returned flag says whether to yield before flushing, so
     /// that output from the thread's other connections to the same clients is batched. Yielding before a
     /// large flush also lets another thread poll the network.
-    fn read_burst(&mut self) -> (Box<Burst>, Result<(), End>, bool) {
-        let (is_shared, mut burst) = (turns::begin(), Box::<Burst>::default());
+    fn read_burst(&mut self, now: Instant) -> (Burst, Result<(), End>, bool) {
+        let (is_shared, mut burst) = (turns::begin(), Burst::default());
         self.follow_reload();
         self.set_being_read(true);
-        let read = SCRATCH.with_borrow_mut(|scratch| self.read_all(clock::now(), scratch, &mut burst));
+        let read = SCRATCH.with_borrow_mut(|scratch| self.read_all(now, scratch, &mut burst));
         self.set_being_read(false);
         let may_wait = read.is_ok() && self.held_until().is_none();
         let must_wait = may_wait && (is_shared || self.has_backlog || burst.is_large());
@@ -777,24 +777,4 @@ impl Drop for Conversation {
             self.shared.grants.on_closed(it);
         }
     }
-}
-
-/// Reads and discards until the peer closes, so that unread input does not reset the connection before the
-/// peer has read our last packets.
-async fn linger(connection: &Connection) {
-    let drained = async {
-        let mut bytes = 0;
-        while bytes < LINGER_BYTES_MAX {
-            match SCRATCH.with_borrow_mut(|scratch| connection.try_read(scratch)) {
-                Ok(0) => return,
-                Ok(read) => bytes += read,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    _ = connection.next(Wants::BYTES).await;
-                }
-                Err(_) => return,
-            }
-        }
-    };
-    // On timeout the connection is dropped anyway.
-    _ = tokio::time::timeout(LINGER, drained).await;
 }

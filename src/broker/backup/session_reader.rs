@@ -103,7 +103,7 @@ impl SessionReader {
                 (
                     head(state),
                     changes,
-                    [state.ends_at, state.will_at()],
+                    [state.rare.ends_at, state.will_at()],
                     QueueReader::new(client, state, &places),
                 )
             })

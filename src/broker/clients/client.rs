@@ -445,7 +445,7 @@ impl Client {
             is_connected: state.is_staying(),
             arrival: state.wire.as_ref().and_then(|wire| wire.arrival()),
             away_since: state.away_since(),
-            ends_at: state.away.as_ref().map_or(state.ends_at, |away| away.ends_at),
+            ends_at: state.rare.away.as_ref().map_or(state.rare.ends_at, |away| away.ends_at),
             epoch: state.epoch,
         })
     }
@@ -580,7 +580,7 @@ impl Client {
 
     /// Frees the memory that only a busy client needs.
     pub fn shrink(&self) {
-        self.state.lock().session.shrink();
+        self.state.lock().shrink();
     }
 
     /// Starts tracking the client's load, before it joins a shared subscription.

@@ -166,7 +166,7 @@ impl Client {
             let Some(wire) = wire else { return Some(state.generation) };
             wire.wake();
             let server_reference = server_reference.map(Box::from);
-            state.ending.get_or_insert_default().notice = Some(LeaveNotice { reason, server_reference });
+            state.rare.ending.get_or_insert_default().notice = Some(LeaveNotice { reason, server_reference });
             None
         });
         if let Some(generation) = generation {
@@ -204,20 +204,20 @@ impl ClientState {
     /// Leaves the final packets of the ending connection to the thread that is writing to it.
     pub(super) fn leave_to_writer(&mut self, packets: Packets) {
         let parting = Parting { generation: self.generation, packets };
-        self.ending.get_or_insert_default().parting = Some(parting);
+        self.rare.ending.get_or_insert_default().parting = Some(parting);
     }
 
     /// Returns the unwritten final packets of a detached connection.
     pub(super) fn parting(&mut self, generation: Generation) -> Option<&mut Parting> {
-        let parting = self.ending.as_mut()?.parting.as_mut();
+        let parting = self.rare.if_used()?.ending.as_mut()?.parting.as_mut();
         parting.filter(|parting| parting.generation == generation)
     }
 
     fn end_parting(&mut self, generation: Generation) {
-        if let Some(ending) = &mut self.ending {
+        if let Some(ending) = &mut self.rare.ending {
             ending.parting.take_if(|parting| parting.generation == generation);
         }
-        self.ending.take_if(|ending| ending.is_over());
+        self.rare.ending.take_if(|ending| ending.is_over());
     }
 
     /// Whether the client has a connection, other than `heard`, that may have unprocessed packets.
@@ -234,26 +234,26 @@ impl ClientState {
 
     /// Registers a newcomer. Returns `None` if there are neither last packets nor a Will to wait for.
     fn await_last_packets(&mut self) -> Option<oneshot::Receiver<()>> {
-        let has_will = self.ending.as_ref().is_some_and(|ending| ending.has_will);
+        let has_will = self.rare.ending.as_ref().is_some_and(|ending| ending.has_will);
         match self.open_wire() {
             Some(wire) => wire.wake(),
             None if has_will && self.wire.is_none() => {}
             None => return None,
         }
         let (newcomer, handled) = oneshot::channel();
-        self.ending.get_or_insert_default().newcomers.0.push(newcomer);
+        self.rare.ending.get_or_insert_default().newcomers.0.push(newcomer);
         Some(handled)
     }
 
     /// The connection has ended and its Will is published now: newcomers wait for that.
     pub(crate) fn begin_will(&mut self) {
-        self.ending.get_or_insert_default().has_will = true;
+        self.rare.ending.get_or_insert_default().has_will = true;
     }
 
     /// Finishes the cleanup of the last connection. Returns the newcomers to release, unless a new connection
     /// is responsible for them.
     pub(crate) fn end_will(&mut self) -> Newcomers {
-        if let Some(ending) = &mut self.ending {
+        if let Some(ending) = &mut self.rare.ending {
             ending.has_will = false;
         }
         if self.wire.is_none() { self.take_newcomers() } else { Newcomers::default() }
@@ -261,19 +261,22 @@ impl ClientState {
 
     /// Whether somebody waits for the last packets of the present connection.
     pub(super) fn awaits_last_packets(&self) -> bool {
-        self.ending.as_ref().is_some_and(|ending| !ending.newcomers.is_empty() || ending.notice.is_some())
+        self.rare
+            .ending
+            .as_ref()
+            .is_some_and(|ending| !ending.newcomers.is_empty() || ending.notice.is_some())
     }
 
     pub(super) fn take_notice(&mut self) -> Option<LeaveNotice> {
-        let notice = self.ending.as_mut()?.notice.take();
-        self.ending.take_if(|ending| ending.is_over());
+        let notice = self.rare.ending.as_mut()?.notice.take();
+        self.rare.ending.take_if(|ending| ending.is_over());
         notice
     }
 
     /// Takes the waiting newcomers, because the last packets are now being processed or never will be.
     pub(crate) fn take_newcomers(&mut self) -> Newcomers {
-        let newcomers = self.ending.as_mut().map(|ending| std::mem::take(&mut ending.newcomers));
-        self.ending.take_if(|ending| ending.is_over());
+        let newcomers = self.rare.ending.as_mut().map(|ending| std::mem::take(&mut ending.newcomers));
+        self.rare.ending.take_if(|ending| ending.is_over());
         newcomers.unwrap_or_default()
     }
 }

@@ -10,6 +10,7 @@ mod member_load;
 mod moving;
 mod persistence;
 mod queue_metrics;
+mod rare;
 pub(super) mod readers;
 mod replays;
 mod roster;
@@ -247,7 +248,7 @@ impl Clients {
 
     /// Sets the Will and expiry timers of a session that has never had a connection on this node.
     pub(super) fn set_timers(&self, client: &Arc<Client>, generation: Generation) {
-        let (will_at, ends_at) = client.with_state(|state| (state.will_at(), state.ends_at));
+        let (will_at, ends_at) = client.with_state(|state| (state.will_at(), state.rare.ends_at));
         let mut timers = self.timers.lock();
         if let Some(at) = will_at {
             timers.add(at, client, generation, Due::Will);

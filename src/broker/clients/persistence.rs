@@ -5,13 +5,15 @@
 //! client: the store's thread reads, the connection task sends.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::message::{DurabilityWait, Message};
-use flockmq_mqtt::session::{Change, Outbox, Packets, ReadCopy, Remains, Snapshot, StagedQueue, Will};
+use flockmq_mqtt::session::{
+    Blank, Change, Lazy, Outbox, Packets, ReadCopy, Remains, Snapshot, StagedQueue, Will,
+};
 use flockmq_mqtt::session_log::{Entry, Log as _, Restated};
 use flockmq_storage::{Away, Head, LastWill, Store, Ticket, WillWrite, Write};
 use parking_lot::Mutex;
@@ -31,10 +33,6 @@ const SHARE: usize = 16;
 /// The persistence state of one client's session.
 pub(crate) struct Kept {
     pub(crate) store: Arc<Store>,
-    /// The session's number in the store; `None` if it ends with its connection.
-    pub(crate) session: Option<u64>,
-    /// The number of the Will's own record, used when the session is not stored.
-    last_will: Option<u64>,
     /// Whether the client is in the broker's client map, so that it can no longer lose the race for its
     /// identifier.
     is_listed: bool,
@@ -46,6 +44,18 @@ pub(crate) struct Kept {
     latest: Ticket,
     /// The ticket of the latest [`ClientState::note_input`].
     input: Ticket,
+    /// Memory for the queues of all sessions, in bytes.
+    pub(crate) queue_memory_max: usize,
+    pub(super) holdings: Lazy<Holdings>,
+}
+
+/// The records and pending operations that a client has in the store. An idle clean session has none.
+#[derive(Default)]
+pub(super) struct Holdings {
+    /// The session's number in the store; `None` if it ends with its connection.
+    session: Option<u64>,
+    /// The number of the Will's own record, used when the session is not stored.
+    last_will: Option<u64>,
     /// The ticket that all further output waits for. See [`Client::hold_until_confirmed`].
     barrier: Ticket,
     /// The latest ticket whose commit wakes the connection.
@@ -58,10 +68,15 @@ pub(crate) struct Kept {
     reading: Option<ReadSlot>,
     /// Size of one read, in queue bytes.
     read_ahead: usize,
-    /// Memory for the queues of all sessions, in bytes.
-    pub(crate) queue_memory_max: usize,
     /// Spilled messages up to this queue position were queued under different rights.
     pub(super) withheld_through: u64,
+}
+
+impl Blank for Holdings {
+    fn blank() -> &'static Self {
+        static BLANK: LazyLock<Holdings> = LazyLock::new(Holdings::default);
+        &BLANK
+    }
 }
 
 struct OnDisk {
@@ -75,38 +90,42 @@ pub(crate) type ReadSlot = Arc<Mutex<Option<Vec<ReadCopy>>>>;
 impl Kept {
     /// `session` is the number of a session that is already stored; `None` if it is not stored yet.
     pub(crate) fn new(store: &Arc<Store>, session: Option<u64>, queue_memory_max: usize) -> Self {
-        let (latest, awaited) = (Ticket::default(), Ticket::default());
-        let is_listed = session.is_some();
         Self {
             store: Arc::clone(store),
-            session,
-            last_will: None,
-            is_listed,
+            is_listed: session.is_some(),
             is_pinned: false,
             has_other_head: false,
-            latest,
+            latest: Ticket::default(),
             input: Ticket::default(),
-            barrier: Ticket::default(),
-            awaited,
-            durability_wait: DurabilityWait::default(),
-            awaits_peers: Arc::default(),
-            reading: None,
-            read_ahead: 0,
             queue_memory_max,
-            withheld_through: 0,
+            holdings: session
+                .map(|_| Lazy::from(Holdings { session, ..Holdings::default() }))
+                .unwrap_or_default(),
         }
+    }
+
+    /// Frees the holdings if nothing is stored or awaited. No output may be held.
+    pub(super) fn shrink(&mut self) {
+        self.holdings.free_if(|it| {
+            it.session.is_none()
+                && it.last_will.is_none()
+                && it.reading.is_none()
+                && it.withheld_through == 0
+                && it.durability_wait.is_kept()
+                && self.store.has_written(it.awaited.max(it.barrier))
+        });
     }
 
     /// Whether the Will of a non-persisted session may have changed since the last call.
     fn takes_last_will(&mut self) -> bool {
-        self.session.is_none()
+        self.holdings.session.is_none()
             && self.is_listed
             && self.store.has_disk()
             && std::mem::take(&mut self.has_other_head)
     }
 
     /// Arranges to wake the connection when the peer copies that block the first held packet become durable.
-    fn await_peers(&self, outbox: &Outbox, wire: &Arc<dyn Wire>) {
+    fn await_peers(&mut self, outbox: &Outbox, wire: &Arc<dyn Wire>) {
         let Some((ticket, durability_wait)) = outbox.first_held() else { return };
         if durability_wait.is_kept() {
             // The last copy may have become durable since the caller's look, with no callback waiting for it.
@@ -115,10 +134,11 @@ impl Kept {
             }
             return;
         }
-        if self.awaits_peers.swap(true, Ordering::AcqRel) {
+        let Holdings { awaits_peers, .. } = &mut *self.holdings;
+        if awaits_peers.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (awaits_peers, wire) = (Arc::clone(&self.awaits_peers), Arc::clone(wire));
+        let (awaits_peers, wire) = (Arc::clone(awaits_peers), Arc::clone(wire));
         durability_wait.on_news(Box::new(move || {
             awaits_peers.store(false, Ordering::Release);
             wire.wake();
@@ -160,16 +180,16 @@ impl ClientState {
 
     /// Resets the pending wake-ups and reads, which belonged to the previous connection.
     pub(super) fn on_other_wire(&mut self) {
-        if let Some(kept) = &mut self.kept {
-            kept.awaited = Ticket::default();
-            kept.awaits_peers = Arc::default();
-            kept.reading = None;
+        if let Some(holdings) = self.kept.as_mut().and_then(|kept| kept.holdings.if_used()) {
+            holdings.awaited = Ticket::default();
+            holdings.awaits_peers = Arc::default();
+            holdings.reading = None;
         }
     }
 
     /// Whether the session is persisted.
     pub(crate) fn is_kept(&self) -> bool {
-        self.kept.as_ref().is_some_and(|kept| kept.session.is_some())
+        self.kept.as_ref().is_some_and(|kept| kept.holdings.session.is_some())
     }
 
     /// Notes input whose effects would remain if the session were dropped: a CONNECT, a PUBLISH, a Will or a merge.
@@ -181,7 +201,9 @@ impl ClientState {
 
     /// Whether such input came after this batch of the log, or a message of the client still waits for a peer.
     pub(crate) fn has_input_after(&self, batch: u64) -> bool {
-        self.kept.as_ref().is_some_and(|kept| batch < kept.input.number() || !kept.durability_wait.is_kept())
+        self.kept
+            .as_ref()
+            .is_some_and(|kept| batch < kept.input.number() || !kept.holdings.durability_wait.is_kept())
     }
 
     /// Whether the session has changed after this batch of the log.
@@ -192,22 +214,22 @@ impl ClientState {
     /// Returns the store and the session's number in it.
     pub(crate) fn stored(&self) -> Option<(&Arc<Store>, u64)> {
         let kept = self.kept.as_ref()?;
-        Some((&kept.store, kept.session?))
+        Some((&kept.store, kept.holdings.session?))
     }
 
     /// Stops persisting an ended session but leaves it on disk while a guard from [`on_disk`] exists.
     pub(crate) fn leave_on_disk(&mut self) {
         self.session.stop_changes();
         if let Some(kept) = &mut self.kept {
-            kept.session = None;
+            kept.holdings.session = None;
         }
     }
 
     /// Has the messages of a merged staged queue supplied to the standbys, and checked against the client's rights.
     pub(crate) fn after_staged_merge(&mut self) {
         let Some(kept) = &mut self.kept else { return };
-        kept.withheld_through = self.session.spilled_through();
-        kept.session.inspect(|number| kept.store.append(Entry::Awaited(*number, Vec::new())));
+        kept.holdings.withheld_through = self.session.spilled_through();
+        kept.holdings.session.inspect(|number| kept.store.append(Entry::Awaited(*number, Vec::new())));
     }
 
     /// Returns the snapshot of a session that ends by a merge on this node. A spilled queue becomes a staged one.
@@ -225,7 +247,7 @@ impl ClientState {
 
     /// Takes the part of the outbox that is no longer held.
     pub(super) fn take_free(&mut self) -> Packets {
-        let Some(kept) = &self.kept else { return self.outbox.take_free(|_| true) };
+        let Some(kept) = &mut self.kept else { return self.outbox.take_free(|_| true) };
         let free = self.outbox.take_free(|ticket| kept.store.has_written(Ticket::of_number(ticket)));
         if let Some(wire) = &self.wire {
             kept.await_peers(&self.outbox, wire);
@@ -235,7 +257,7 @@ impl ClientState {
 
     /// The Will, pending or armed, with its whole delay.
     pub(crate) fn will_with_delay(&self) -> Option<(Box<Will>, Duration)> {
-        match (&self.pending_will, self.session.armed_will()) {
+        match (&self.rare.pending_will, self.session.armed_will()) {
             (Some(pending), _) => Some((pending.will.clone(), pending.will.delay())),
             (None, will) => will.map(|(will, wait)| (Box::new(will.clone()), wait)),
         }
@@ -249,7 +271,7 @@ impl ClientState {
             client: self.session.client_id().clone(),
             epoch: stored_stamp(self.epoch),
             clean_since: self.clean_since.as_deref().copied().map(stored_stamp),
-            away: is_away.then_some(Away { ends_at: self.ends_at, will_at: self.will_at() }),
+            away: is_away.then_some(Away { ends_at: self.rare.ends_at, will_at: self.will_at() }),
             snapshot: Box::new(snapshot),
         }
     }
@@ -257,10 +279,10 @@ impl ClientState {
     /// Takes the result of the current connection's read, if it has completed.
     fn take_answer(&mut self) -> Option<Vec<ReadCopy>> {
         let kept = self.kept.as_mut()?;
-        let copies = kept.reading.as_ref()?.lock().take()?;
-        kept.reading = None;
+        let copies = kept.holdings.reading.as_ref()?.lock().take()?;
+        kept.holdings.reading = None;
         if self.session.queued_here() == 0 {
-            kept.read_ahead *= 2; // The client had to wait for this read.
+            kept.holdings.read_ahead *= 2; // The client had to wait for this read.
         }
         Some(copies)
     }
@@ -272,17 +294,17 @@ impl ClientState {
             return;
         }
         let will = self.session.armed_will().filter(|_| !self.ended);
-        match (kept.last_will, will) {
+        match (kept.holdings.last_will, will) {
             (None, Some((will, _))) => {
                 let number = kept.store.new_session();
-                kept.last_will = Some(number);
+                kept.holdings.last_will = Some(number);
                 let (client, epoch) = (self.session.client_id().clone(), stored_stamp(self.epoch));
                 let snapshot = Box::new(Snapshot::of_will(will));
                 let armed = LastWill { number, client, epoch, snapshot };
                 kept.store.push(Write::Will(WillWrite::Armed(armed)));
             }
             (Some(number), None) => {
-                kept.last_will = None;
+                kept.holdings.last_will = None;
                 kept.store.push(Write::Will(WillWrite::Over { number }));
             }
             (Some(_), Some(_)) | (None, None) => {}
@@ -313,7 +335,7 @@ impl Client {
             // A session that now ends with its connection may have been persistent before and still have
             // spilled messages.
             let is_needed = state.session.has_spilled() && (!state.ended || state.is_redispatching);
-            match kept.session {
+            match kept.holdings.session {
                 None if is_persistent && kept.is_listed => self.begin(state, None),
                 None => state.keep_last_will(),
                 Some(session) if is_persistent || is_needed => self.write_changes(state, session),
@@ -351,7 +373,7 @@ impl Client {
         let Some(kept) = &mut state.kept else { return };
         let session = number.unwrap_or_else(|| kept.store.new_session());
         kept.store.append(Entry::Begun(session));
-        kept.session = Some(session);
+        kept.holdings.session = Some(session);
         kept.has_other_head = true;
         self.write_changes(state, session);
     }
@@ -359,7 +381,7 @@ impl Client {
     fn end(&self, state: &mut ClientState, session: u64) {
         state.session.stop_changes();
         if let Some(kept) = &mut state.kept {
-            kept.session = None;
+            kept.holdings.session = None;
             kept.latest = kept.store.push(Write::Ended { session });
         }
     }
@@ -384,9 +406,9 @@ impl Client {
         if is_binding {
             let latest = kept.latest;
             self.hold(state, latest, DurabilityWait::default());
-        } else if !kept.store.has_written(kept.barrier) && !kept.store.is_failing() {
+        } else if !kept.store.has_written(kept.holdings.barrier) && !kept.store.is_failing() {
             // A full disk does not stop a worker, whose deliveries make room on it.
-            let barrier = kept.barrier;
+            let barrier = kept.holdings.barrier;
             self.hold(state, barrier, DurabilityWait::default());
         }
     }
@@ -395,10 +417,10 @@ impl Client {
     /// QoS 2 message that the adopter does not know, and the publisher's resend would follow it with another id.
     pub(super) fn hold_until_confirmed(&self, state: &mut ClientState) {
         // The first hold of a packet decides, so the earlier barrier must not get the new copy.
-        let earlier = state.kept.as_mut().map(|kept| std::mem::take(&mut kept.barrier));
+        let earlier = state.kept.as_mut().map(|kept| std::mem::take(&mut kept.holdings.barrier));
         self.keep(state);
         if let Some(kept) = &mut state.kept {
-            kept.barrier = kept.latest.max(earlier.unwrap_or_default());
+            kept.holdings.barrier = kept.latest.max(earlier.unwrap_or_default());
         }
         self.keep(state);
     }
@@ -410,13 +432,13 @@ impl Client {
         if kept.store.has_written(ticket) && durability_wait.is_kept() {
             return;
         }
-        kept.durability_wait.extend(&durability_wait);
+        kept.holdings.durability_wait.extend(&durability_wait);
         outbox.hold(ticket.number(), durability_wait);
         // Set the flag before registering callbacks, which may run at once.
         self.is_held.store(true, Ordering::Relaxed);
         kept.await_peers(outbox, wire);
-        if kept.awaited < ticket {
-            kept.awaited = ticket;
+        if kept.holdings.awaited < ticket {
+            kept.holdings.awaited = ticket;
             let wire = Arc::clone(wire);
             kept.store.on_news(ticket, Box::new(move || wire.wake()));
         }
@@ -454,25 +476,27 @@ impl Client {
         let ClientState { session, kept: Some(kept), wire, queue_metrics, closing, .. } = state else {
             return;
         };
-        let Some(number) = kept.session.filter(|_| kept.store.has_disk() && !kept.is_pinned) else { return };
+        let Some(number) = kept.holdings.session.filter(|_| kept.store.has_disk() && !kept.is_pinned) else {
+            return;
+        };
         if session.queued_here() == 0 && !session.has_spilled() {
             return;
         }
         let is_short = kept.queue_memory_max < queue_metrics.bytes_here_in_all();
         let share = if is_short { 0 } else { kept.queue_memory_max / SHARE };
         // The next read starts when half of the read-ahead is left, and a single message may exceed it.
-        kept.read_ahead = kept.read_ahead.min(share / 2).max(READ_AHEAD_MIN);
-        session.spill(share.max(if wire.is_some() { 2 * kept.read_ahead } else { 0 }));
-        if !session.has_spilled() || kept.reading.is_some() || *closing {
+        kept.holdings.read_ahead = kept.holdings.read_ahead.min(share / 2).max(READ_AHEAD_MIN);
+        session.spill(share.max(if wire.is_some() { 2 * kept.holdings.read_ahead } else { 0 }));
+        if !session.has_spilled() || kept.holdings.reading.is_some() || *closing {
             return;
         }
         let Some(wire) = wire else { return };
-        let places = session.next_spilled(kept.read_ahead);
+        let places = session.next_spilled(kept.holdings.read_ahead);
         if places.is_empty() {
             return;
         }
         let (answer, wire) = (ReadSlot::default(), Arc::clone(wire));
-        kept.reading = Some(Arc::clone(&answer));
+        kept.holdings.reading = Some(Arc::clone(&answer));
         self.is_reading.store(true, Ordering::Relaxed);
         kept.store.read(number, places, move |copies| {
             *answer.lock() = Some(copies);
@@ -522,7 +546,7 @@ impl Clients {
     pub(crate) fn hold_again(&self, client: &Client, generation: Generation) {
         client.with_connected(generation, |state| {
             if let Some(kept) = &state.kept {
-                let (latest, durability_wait) = (kept.latest, kept.durability_wait.clone());
+                let (latest, durability_wait) = (kept.latest, kept.holdings.durability_wait.clone());
                 client.hold(state, latest, durability_wait);
             }
         });
@@ -543,7 +567,7 @@ impl Clients {
             let Some(copies) = state.take_answer() else { return };
             client.is_reading.store(false, Ordering::Relaxed);
             let (rights, withheld_through) =
-                (state.rights.clone(), state.kept.as_ref().map_or(0, |kept| kept.withheld_through));
+                (state.rights.clone(), state.kept.as_ref().map_or(0, |kept| kept.holdings.withheld_through));
             let may_have = |place: u64, message: &Message| {
                 let is_allowed = || {
                     rights

@@ -9,18 +9,18 @@ use flockmq_cluster::{MoveId, NodeId, Stamp, WillReplica};
 use flockmq_mqtt::codec::{Qos, ReasonCode};
 use flockmq_mqtt::message::MessageId;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
-use flockmq_mqtt::session::{Closing, Farewell, Outbox, Room, Session, Snapshot, Will};
+use flockmq_mqtt::session::{Closing, Farewell, Lazy, Outbox, QueueRoom, Room, Session, Snapshot, Will};
 use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
 use flockmq_runtime::metrics::{Departure, Metrics};
 use flockmq_runtime::workers::EventKind;
 
 use super::client::{Generation, WRITE_BYTES, Wire, write_all};
 use super::client_events;
-use super::closing::Ending;
 use super::member_load::MemberLoad;
 use super::moving::{EXPECTED_MAX, Expected, Moving};
 use super::persistence::Kept;
 use super::queue_metrics::QueueMetrics;
+use super::rare::Rare;
 use super::readers;
 use super::replays::{Replays, WHOLE};
 use crate::events::is_of_worker;
@@ -39,7 +39,7 @@ pub(crate) struct ClientState {
     /// half the space.
     pub(crate) exchange: Option<Box<Box<dyn Exchange>>>,
     pub(crate) wire: Option<Arc<dyn Wire>>,
-    pub(crate) outbox: Outbox,
+    pub(crate) outbox: Lazy<Outbox>,
     pub(super) output: Output,
     /// Already in some burst's list of clients to flush.
     pub(super) touched: bool,
@@ -53,10 +53,6 @@ pub(crate) struct ClientState {
     pub(super) is_mid_packet: bool,
     /// Reading is paused by backpressure: see `Backpressure::must_wait`.
     pub(crate) is_waiting: bool,
-    /// The Will of an offline client, kept until its delay has passed.
-    pub(crate) pending_will: Option<Box<PendingWill>>,
-    /// The session expiry time of an offline client.
-    pub(crate) ends_at: Option<Instant>,
     /// Time and node of the client's latest CONNECT; decides which node owns the session.
     pub(crate) epoch: Stamp,
     /// The epoch with which a Clean Start began the session.
@@ -69,18 +65,13 @@ pub(crate) struct ClientState {
     pub(crate) has_given_away: bool,
     /// The session is on its way from or to another node.
     pub(crate) moving: Option<Box<Moving>>,
-    /// Ids of messages whose duplicates are still expected after a move.
-    expected: Option<Box<Expected>>,
     /// Retained messages not yet sent to new subscriptions. `None` is equivalent to the default value.
     pub(crate) replays: Option<Box<Replays>>,
     /// The session has ended: its subscriptions are being removed and nothing may be added.
     pub(crate) ended: bool,
     /// The ended session's spilled shared subscription messages are being redispatched to other members.
     pub(crate) is_redispatching: bool,
-    /// The disconnect time and session expiry time of an offline client.
-    pub(super) away: Option<Box<Absence>>,
-    /// Work left over from the end of a connection.
-    pub(super) ending: Option<Box<Ending>>,
+    pub(crate) rare: Lazy<Rare>,
 }
 
 /// A Will that is to be published unless its client returns.
@@ -131,7 +122,8 @@ impl ClientState {
             rights: None,
             exchange: None,
             wire: None,
-            outbox: Outbox::default(),
+            outbox: Lazy::default(),
+            rare: Lazy::default(),
             output: Output::Idle,
             touched: false,
             closing: false,
@@ -139,20 +131,15 @@ impl ClientState {
             is_isolated: false,
             is_mid_packet: false,
             is_waiting: false,
-            pending_will: None,
-            ends_at: None,
             epoch: Stamp { time: 0, node: NodeId::new(0) },
             clean_since: None,
             may_lack_history: false,
             is_reserved: false,
             has_given_away: false,
             moving: None,
-            expected: None,
             replays: None,
             ended: false,
             is_redispatching: false,
-            away: None,
-            ending: None,
             session,
         }
     }
@@ -163,12 +150,13 @@ impl ClientState {
         self.on_other_head();
         self.epoch = epoch.unwrap_or(self.epoch);
         self.moving = None;
-        self.ends_at = None;
         self.generation = self.generation.next();
         self.exchange = None;
         self.wire = Some(wire);
         self.on_other_wire();
-        self.away = None;
+        if let Some(rare) = self.rare.if_used() {
+            (rare.ends_at, rare.away) = (None, None);
+        }
         self.outbox.clear();
         self.output = Output::Idle;
         (self.closing, self.is_isolated, self.is_mid_packet) = (false, false, false);
@@ -208,7 +196,7 @@ impl ClientState {
         }
         let farewell = self.session.on_closed(now, closing);
         let ends_at = farewell.as_ref().and_then(|farewell| farewell.ends_at);
-        self.away = Some(Box::new(Absence { since: now, ends_at }));
+        self.rare.away = Some(Absence { since: now, ends_at });
         self.replays.iter_mut().for_each(|replays| replays.on_gone());
         readers::on_gone(self, now);
         self.on_other_head();
@@ -231,6 +219,7 @@ impl ClientState {
         }
         self.exchange = None;
         self.generation = self.generation.next();
+        self.shrink();
         if !is_kept {
             wire.wake();
         }
@@ -283,7 +272,8 @@ impl ClientState {
         self.report_observed();
         let steps = self.session.take_steps();
         self.queue_metrics.black_box().record_for_client(self.session.client_id().as_str(), &steps);
-        let (tally, traffic) = (self.outbox.take_tally(), self.outbox.take_traffic());
+        let Some(outbox) = self.outbox.if_used() else { return };
+        let (tally, traffic) = (outbox.take_tally(), outbox.take_traffic());
         if tally == Default::default() && traffic == Default::default() {
             return;
         }
@@ -332,8 +322,22 @@ impl ClientState {
     /// limit for all outboxes is exceeded.
     #[inline]
     pub(super) fn look_at_room(&mut self) {
-        self.outbox.set_closed(self.output == Output::Blocked && self.queue_metrics.are_outboxes_full());
-        self.outbox.set_queue_room(self.queue_metrics.queue_room());
+        let is_closed = self.output == Output::Blocked && self.queue_metrics.are_outboxes_full();
+        let room = self.queue_metrics.queue_room();
+        if let Some(outbox) = self.outbox.if_needed(is_closed || room != QueueRoom::Plenty) {
+            outbox.set_closed(is_closed);
+            outbox.set_queue_room(room);
+        }
+    }
+
+    /// Frees the parts that hold nothing.
+    pub(super) fn shrink(&mut self) {
+        self.session.shrink();
+        self.outbox.free_if(Outbox::is_blank);
+        self.rare.free_if(Rare::is_blank);
+        if let Some(kept) = self.kept.as_mut().filter(|_| !self.outbox.is_held()) {
+            kept.shrink();
+        }
     }
 
     /// Wakes the connection task, if there is one.
@@ -389,12 +393,12 @@ impl ClientState {
 
     /// Whether the client has ever had a connection here.
     pub(crate) fn has_been_connected(&self) -> bool {
-        self.wire.is_some() || self.away.is_some()
+        self.wire.is_some() || self.rare.away.is_some()
     }
 
     /// Returns the disconnect time; `None` if the client is connected or has never connected to this node.
     pub(crate) fn away_since(&self) -> Option<Instant> {
-        self.away.as_ref().map(|away| away.since)
+        self.rare.away.as_ref().map(|away| away.since)
     }
 
     /// The facts on which the rights of the current or last connection depend.
@@ -428,7 +432,7 @@ impl ClientState {
         self.session
             .withhold(|message| rights.to_receive(message.topic().as_ref()).is_allowed, &mut self.outbox);
         if let Some(kept) = &mut self.kept {
-            kept.withheld_through = self.session.spilled_through();
+            kept.holdings.withheld_through = self.session.spilled_through();
         }
     }
 
@@ -437,7 +441,8 @@ impl ClientState {
         if self.ended || seeded_bugs::has(Bug::WillUntold) {
             return None;
         }
-        let pending = self.pending_will.as_deref().and_then(|PendingWill { will, at }| Some((will, (*at)?)));
+        let pending =
+            self.rare.pending_will.as_deref().and_then(|PendingWill { will, at }| Some((will, (*at)?)));
         let pending = pending.map(|(will, at)| (&**will, at.saturating_duration_since(now), true));
         let (will, wait, is_away): (&Will, _, _) =
             pending.or_else(|| self.session.armed_will().map(|(will, wait)| (will, wait, false)))?;
@@ -471,10 +476,12 @@ impl ClientState {
     /// Whether this message is in the session already, because it came with the tail.
     #[inline]
     pub(super) fn takes_expected(&mut self, now: Instant, name: Option<MessageId>) -> bool {
-        let Some(expected) = &mut self.expected else { return false };
+        let Some(expected) = self.rare.if_used().and_then(|rare| rare.expected.as_mut()) else {
+            return false;
+        };
         let is_known = name.is_some_and(|name| expected.names.remove(&name));
         if expected.names.is_empty() || expected.until <= now {
-            self.expected = None;
+            self.rare.expected = None;
         }
         is_known
     }
@@ -496,7 +503,7 @@ impl ClientState {
 
     /// Returns the due time of the pending Will, if any.
     pub(crate) fn will_at(&self) -> Option<Instant> {
-        self.pending_will.as_ref()?.at
+        self.rare.pending_will.as_ref()?.at
     }
 
     /// A message was put into the session's queue.
@@ -535,9 +542,9 @@ impl ClientState {
             false => self.session.snapshot(),
         };
         let left = |at: Instant| at.saturating_duration_since(now);
-        snapshot.will = self.pending_will.as_ref().and_then(|it| Some((it.will.clone(), left(it.at?))));
+        snapshot.will = self.rare.pending_will.as_ref().and_then(|it| Some((it.will.clone(), left(it.at?))));
         snapshot.outstanding = self.replays.as_ref().map_or_else(Vec::new, |replays| replays.outstanding());
-        snapshot.ends_in = self.ends_at.map(left);
+        snapshot.ends_in = self.rare.ends_at.map(left);
         snapshot.leave_out_newest(since);
         snapshot.set_stored_as(self.stored().map_or(0, |(_, number)| number));
         self.moving = Some(Box::new(Moving::Leaving { id, since, is_off: false, is_outdated }));
@@ -579,7 +586,7 @@ impl ClientState {
         }
         let until = now + EXPECTED_MAX;
         let expected =
-            self.expected.get_or_insert_with(|| Box::new(Expected { names: BTreeSet::new(), until }));
+            self.rare.expected.get_or_insert_with(|| Box::new(Expected { names: BTreeSet::new(), until }));
         expected.names.append(&mut names);
         expected.until = until;
     }

@@ -302,7 +302,7 @@ impl Gatekeeper {
         let Some(will) = negotiated.will().filter(|will| !will.delay().is_zero()) else { return Ok(()) };
         // The new Will replaces the client's pending one.
         let own = known.map_or(0, |it| {
-            it.with_state(|state| state.pending_will.as_ref().map_or(0, |it| it.will.bytes()))
+            it.with_state(|state| state.rare.pending_will.as_ref().map_or(0, |it| it.will.bytes()))
         });
         let others = self.wills.pending_bytes().saturating_sub(own);
         if others + will.bytes() <= will_bytes_max { Ok(()) } else { Err(ReasonCode::QuotaExceeded) }

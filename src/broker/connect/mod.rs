@@ -335,7 +335,7 @@ impl Connector {
                 return Err(NotYet::Unheard);
             }
             // The session may have expired without its timer having fired yet.
-            let is_over = state.ends_at.is_some_and(|at| at <= now);
+            let is_over = state.rare.ends_at.is_some_and(|at| at <= now);
             let continues = !negotiated.clean_start && state.session.is_persistent() && !is_over;
             let was_connected = state.is_connected();
             let from = state.address();

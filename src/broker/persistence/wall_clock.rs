@@ -129,10 +129,10 @@ impl WallClock {
     fn plan_end(&self, client: &Client, end: End) {
         let (generation, due) = (end.generation, end.due);
         let Some(at) = self.known.lock().as_mut().map(|known| known.add(end)) else { return };
-        client.with_state(|state| match (due, &mut state.pending_will) {
+        client.with_state(|state| match (due, &mut state.rare.pending_will) {
             _ if state.generation != generation => {}
             (Due::Will, Some(pending)) => pending.at = Some(at),
-            (Due::SessionEnd, _) => state.ends_at = Some(at),
+            (Due::SessionEnd, _) => state.rare.ends_at = Some(at),
             (Due::Will | Due::Announce, _) => {}
         });
     }

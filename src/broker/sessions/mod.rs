@@ -83,7 +83,7 @@ impl Lifecycle {
                 self.wills.keep_pending(state, will, Some(at));
                 at
             });
-            state.ends_at = farewell.ends_at;
+            state.rare.ends_at = farewell.ends_at;
             if farewell.will.is_some() {
                 state.begin_will();
             }
@@ -220,7 +220,7 @@ impl Lifecycle {
             }
             if 0 < redispatch {
                 // If the node stops before these are redispatched, the session ends again after the restart.
-                (state.is_redispatching, state.ends_at) = (true, Some(now));
+                (state.is_redispatching, state.rare.ends_at) = (true, Some(now));
                 state.on_other_head();
             }
             state.queue_metrics.account().remove(Departure::Returned, shared.len());
@@ -266,7 +266,7 @@ impl Lifecycle {
                 None => {}
             }
             client.with_state(|state| {
-                state.ends_at = farewell.ends_at;
+                state.rare.ends_at = farewell.ends_at;
                 state.on_other_head();
                 if !state.session.is_persistent() {
                     report_end(now, state);
@@ -306,7 +306,7 @@ impl Lifecycle {
 
 /// Raises the events of a session's end: the drops of its messages, and then the end itself.
 fn report_end(now: Instant, state: &mut ClientState) {
-    let reason = match state.ends_at {
+    let reason = match state.rare.ends_at {
         _ if !state.session.is_persistent() => "disconnected",
         Some(at) if at <= now => "expired",
         _ => "discarded",

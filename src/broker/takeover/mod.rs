@@ -115,7 +115,7 @@ impl Sessions for Takeover {
                 return (TakeoverReply::Nothing, was_connected, farewell, state.generation);
             }
             if let Some(farewell) = &farewell {
-                state.ends_at = farewell.ends_at;
+                state.rare.ends_at = farewell.ends_at;
             }
             if must_widen {
                 state.session.widen_dedup_window();
@@ -159,7 +159,7 @@ impl Sessions for Takeover {
                 *is_off = true;
                 state.session.stay();
             }
-            (state.ends_at, state.generation)
+            (state.rare.ends_at, state.generation)
         });
         self.dedup_window.on_widened();
         if let Some(at) = ends_at {
@@ -534,7 +534,7 @@ impl Takeover {
         let client = Arc::new(Client::new(session, self.clients.new_kept(), &self.context.metrics));
         client.with_state(|state| {
             state.epoch = epoch;
-            state.ends_at = ends_at;
+            state.rare.ends_at = ends_at;
             state.queue_metrics.account().add(Arrival::Moved, state.session.pending());
             state.moving = Some(Box::new(Moving::Arriving { direct: 0 }));
             state.expect(now, names);

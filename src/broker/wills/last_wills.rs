@@ -145,7 +145,7 @@ impl Wills {
     /// Whether the client has a recovered Will that may not be published yet.
     pub(crate) fn is_early_for_will(&self, now: Instant, client: &Client) -> bool {
         !self.may_publish_late_wills(now)
-            && client.with_state(|state| state.pending_will.is_some() && !state.has_been_connected())
+            && client.with_state(|state| state.rare.pending_will.is_some() && !state.has_been_connected())
     }
 
     /// Publishes the Wills of clients that did not reconnect in time. Returns true if more are due.

@@ -131,11 +131,11 @@ impl Wills {
     pub(super) fn keep_pending(&self, state: &mut ClientState, will: Box<Will>, at: Option<Instant>) {
         state.on_other_head();
         self.pending_bytes.fetch_add(will.bytes(), Ordering::Relaxed);
-        state.pending_will = Some(Box::new(PendingWill { will, at }));
+        state.rare.pending_will = Some(Box::new(PendingWill { will, at }));
     }
 
     pub(super) fn take_pending(&self, state: &mut ClientState) -> Option<Box<Will>> {
-        let PendingWill { will, .. } = *state.pending_will.take()?;
+        let PendingWill { will, .. } = *state.rare.pending_will.take()?;
         state.on_other_head();
         self.pending_bytes.fetch_sub(will.bytes(), Ordering::Relaxed);
         Some(will)

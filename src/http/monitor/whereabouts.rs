@@ -4,6 +4,7 @@
 //! newcomer was before, also if its session was clean or has died with that node. The table serves only displays.
 
 use std::collections::VecDeque;
+use std::num::NonZeroU64;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -22,12 +23,16 @@ const NODES_MAX: usize = 4_096;
 const NODE_BITS: u32 = 16;
 
 /// A connect: its time in Unix milliseconds, above the index of its node. Visits sort by time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Visit(u64);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Visit(NonZeroU64);
 
 impl Visit {
+    fn new(at_ms: u64, node: usize) -> Self {
+        Self(NonZeroU64::new(at_ms.max(1) << NODE_BITS | node as u64).unwrap_or(NonZeroU64::MAX))
+    }
+
     fn node(self) -> usize {
-        (self.0 % (1 << NODE_BITS)) as usize
+        (self.0.get() % (1 << NODE_BITS)) as usize
     }
 }
 
@@ -69,7 +74,7 @@ impl Whereabouts {
         }
         self.log.push_back((client, at_ms));
         self.logged += 1;
-        self.note(client, Visit(at_ms << NODE_BITS))
+        self.note(client, Visit::new(at_ms, 0))
     }
 
     /// Notes the connects in a peer's report, whose clock is `behind_ms`. Returns the number of those clients that
@@ -83,7 +88,7 @@ impl Whereabouts {
         let (node, mut arrivals) = (self.index_of(peer), 0);
         for [client, at_ms] in numbers.as_chunks::<2>().0 {
             let at_ms = u64::from_be_bytes(*at_ms).saturating_add_signed(behind_ms);
-            let visit = Visit(at_ms << NODE_BITS | node as u64);
+            let visit = Visit::new(at_ms, node);
             arrivals += u32::from(self.note(Fingerprint(u64::from_be_bytes(*client)), visit).is_some());
         }
         arrivals
@@ -109,7 +114,7 @@ impl Whereabouts {
             return Vec::new();
         };
         let both = visits.before.into_iter().chain([visits.latest]);
-        both.filter_map(|visit| Some((*self.nodes.get(visit.node())?, visit.0 >> NODE_BITS))).collect()
+        both.filter_map(|visit| Some((*self.nodes.get(visit.node())?, visit.0.get() >> NODE_BITS))).collect()
     }
 
     /// Enters a connect. Returns the other node if this shows, for the first time, that the client has moved here.

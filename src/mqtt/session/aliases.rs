@@ -27,6 +27,10 @@ pub(super) struct Alias {
 }
 
 impl Aliases {
+    pub(super) fn is_unused(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// For a new connection.
     pub(super) fn new(max: u16) -> Self {
         Self((0 < max).then(|| Box::new(Made { max, numbers: BTreeMap::new() })))

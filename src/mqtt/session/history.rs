@@ -69,6 +69,10 @@ struct Memory {
 }
 
 impl History {
+    pub(super) fn is_unused(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// Widens the window, because another node may hold an older session of the client.
     pub(super) fn widen(&mut self) {
         self.0.get_or_insert_default().is_widened = true;

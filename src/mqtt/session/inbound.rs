@@ -125,6 +125,14 @@ impl Inbound {
             .flat_map(|known| known.unreleased.iter().chain(known.unreleased_before.iter().copied()))
     }
 
+    /// Frees the tables if they are empty.
+    pub(super) fn shrink(&mut self) {
+        self.known.take_if(|known| {
+            let Known { aliases, unreleased, unreleased_before } = &**known;
+            aliases.is_empty() && unreleased.len() == 0 && unreleased_before.is_empty()
+        });
+    }
+
     /// A new connection: aliases and unfinished QoS 1 publishes do not outlive the old one [MQTT5-3.3.2-7].
     pub(super) fn on_connected(&mut self) {
         self.unacknowledged = 0;

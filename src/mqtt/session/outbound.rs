@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub(super) use lazy::LazyOutbound;
+pub(super) use lazy::{LazyOutbound, shrink};
 pub use log::QueueLog;
 use observing::Extras;
 pub use observing::Observation;

@@ -3,11 +3,12 @@
 mod packets;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 pub(super) use packets::SHARED_BYTES_MIN;
 pub use packets::{Packets, Slices};
 
+use super::lazy::Blank;
 use crate::codec::{Packet, PacketId, PacketType, ProtocolVersion, Qos, ReasonCode, encode_acknowledgement};
 use crate::message::{DurabilityWait, Message};
 
@@ -124,7 +125,35 @@ pub struct Outbox {
     pub(super) traffic: Traffic,
 }
 
+impl Blank for Outbox {
+    fn blank() -> &'static Self {
+        static BLANK: LazyLock<Outbox> = LazyLock::new(Outbox::default);
+        &BLANK
+    }
+}
+
 impl Outbox {
+    /// Whether a new outbox would do the same.
+    #[must_use]
+    pub fn is_blank(&self) -> bool {
+        let Self {
+            packets,
+            taken: _,
+            writing: 0,
+            is_closed: false,
+            queue_room: QueueRoom::Plenty,
+            exactly_once: 0,
+            contents,
+            held: None,
+            tally,
+            traffic,
+        } = self
+        else {
+            return false;
+        };
+        packets.is_empty() && (*contents, *tally, *traffic) == Default::default()
+    }
+
     /// Bytes that wait, and those that are being written.
     #[inline]
     #[must_use]

@@ -41,6 +41,12 @@ impl Page {
 }
 
 impl Session {
+    /// Frees the windows and buffers that hold nothing. The session behaves as before.
+    pub fn shrink(&mut self) {
+        self.inbound.shrink();
+        super::outbound::shrink(&mut self.outbound);
+    }
+
     /// Returns the changes that build this persisted session anew, and the positions of its queued messages, which
     /// [`Session::page`] supplies.
     #[must_use]

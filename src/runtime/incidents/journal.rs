@@ -72,6 +72,8 @@ struct Ring {
     /// Record `n`, counted from 1, is at `(n - 1) % RECORDS_MAX`.
     records: Vec<Record>,
     written: u64,
+    /// The reasons that have occurred, of which the program has a few dozen.
+    reasons: Vec<&'static str>,
     /// The number of each bucket's newest record; 0 for none.
     newest: Vec<u64>,
     /// The connects since the last [`Journal::take_connects`]; `None` before the first call.
@@ -89,7 +91,8 @@ struct Record {
 #[derive(Clone, Copy, Debug)]
 struct Content {
     at_ms: u64,
-    reason: &'static str,
+    /// An index into [`Ring::reasons`].
+    reason: u16,
     address: Option<(Ipv6Addr, u16)>,
     change: Change,
 }
@@ -127,6 +130,7 @@ impl Journal {
         let entry = |place: usize| {
             let Content { at_ms, reason, address, change } = ring.records[place].content;
             let address = address.map(|(ip, port)| SocketAddr::new(ip.to_canonical(), port));
+            let reason = ring.reasons[usize::from(reason)];
             JournalEntry { at: began + Duration::from_millis(at_ms), change, reason, address }
         };
         let mut entries: Vec<JournalEntry> = ring.places_of(client).map(entry).collect();
@@ -154,6 +158,7 @@ impl Ring {
             IpAddr::V4(ip) => (ip.to_ipv6_mapped(), address.port()),
             IpAddr::V6(ip) => (ip, address.port()),
         });
+        let reason = self.index_of(reason);
         let mut content = Content { at_ms: self.latest_ms, reason, address, change };
 
         let (mut own, mut count) = ([0; CLIENT_RECORDS_MAX], 0);
@@ -173,6 +178,14 @@ impl Ring {
             Some(oldest) => *oldest = record,
             None => self.records.push(record),
         }
+    }
+
+    fn index_of(&mut self, reason: &'static str) -> u16 {
+        let index = self.reasons.iter().position(|known| *known == reason).unwrap_or_else(|| {
+            self.reasons.push(reason);
+            self.reasons.len() - 1
+        });
+        index as u16
     }
 
     /// The places of a client's records, newest first.

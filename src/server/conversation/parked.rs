@@ -37,33 +37,31 @@ impl Parked {
     }
 }
 
-impl Conversation {
-    /// Whether the connection needs no task for this wait.
-    pub(super) fn may_park(&self, wants: Wants) -> bool {
-        !self.connection.activity().is_busy()
-            && wants == Wants::BYTES
-            && self.tail.is_empty()
-            && self.attached().is_some()
-    }
+/// Whether the connection needs no task for this wait.
+pub(super) fn may_park(conversation: &Conversation, wants: Wants) -> bool {
+    !conversation.connection.activity().is_busy()
+        && wants == Wants::BYTES
+        && conversation.tail.is_empty()
+        && conversation.attached().is_some()
+}
 
-    /// Parks the connection. Dropping the conversation does not close it afterwards.
-    pub(super) fn park(&mut self) {
-        let Stage::Attached(Attached { client, generation }) =
-            std::mem::replace(&mut self.stage, Stage::Refused)
-        else {
-            return;
-        };
-        let parked = Parked {
-            connection: Arc::clone(&self.connection),
-            client,
-            generation,
-            settings: Arc::clone(&self.settings),
-            version: self.version,
-            throttle: self.throttle.take(),
-            reloads: self.reloads,
-        };
-        if let Some(refused) = self.shared.parking.park(parked) {
-            refused.resume(&self.shared);
-        }
+/// Parks the connection. Dropping the conversation does not close it afterwards.
+pub(super) fn park(conversation: &mut Conversation) {
+    let Stage::Attached(Attached { client, generation }) =
+        std::mem::replace(&mut conversation.stage, Stage::Refused)
+    else {
+        return;
+    };
+    let parked = Parked {
+        connection: Arc::clone(&conversation.connection),
+        client,
+        generation,
+        settings: Arc::clone(&conversation.settings),
+        version: conversation.version,
+        throttle: conversation.throttle.take(),
+        reloads: conversation.reloads,
+    };
+    if let Some(refused) = conversation.shared.parking.park(parked) {
+        refused.resume(&conversation.shared);
     }
 }

@@ -221,8 +221,12 @@ impl Listings {
         let client = self.clients.get(client_id)?;
         let state = client.state.lock();
         let left = state.will_at().map_or(Duration::MAX, |at| at.saturating_duration_since(now));
-        let will =
-            state.pending_will.as_ref().map(|it| (&*it.will, left)).or_else(|| state.session.armed_will());
+        let will = state
+            .rare
+            .pending_will
+            .as_ref()
+            .map(|it| (&*it.will, left))
+            .or_else(|| state.session.armed_will());
         let will = will.map(|(will, delay)| WillListing {
             topic: will.heading().0.as_str().to_owned(),
             delay_seconds: delay.as_secs(),

@@ -1,59 +1,54 @@
 //! The outbound state of a session, which takes no memory before there is a message for the client.
 
-use std::ops::{Deref, DerefMut};
 use std::sync::LazyLock;
 
 use super::Outbound;
-
-/// State of a session to which nothing was ever sent.
-static UNUSED: LazyLock<Outbound> = LazyLock::new(Outbound::default);
+use crate::session::lazy::{Blank, Lazy};
 
 /// An [`Outbound`] that is made when it is first changed. Most clients of a node only publish, or are idle.
-#[derive(Debug, Default)]
-pub(in crate::session) struct LazyOutbound(Option<Box<Outbound>>);
+pub(in crate::session) type LazyOutbound = Lazy<Outbound>;
 
-impl LazyOutbound {
-    /// Returns the state if it is allocated; for changes that have no effect on an unused one.
-    pub(in crate::session) fn if_used(&mut self) -> Option<&mut Outbound> {
-        self.0.as_deref_mut()
+impl Blank for Outbound {
+    fn blank() -> &'static Self {
+        static BLANK: LazyLock<Outbound> = LazyLock::new(Outbound::default);
+        &BLANK
     }
+}
 
-    /// Frees the buffers that hold nothing.
-    pub(in crate::session) fn shrink(&mut self) {
-        let Some(outbound) = self.if_used() else { return };
-        if outbound.load() == 0 {
-            outbound.inflight.shrink_to_fit();
-            outbound.queue.shrink_to_fit();
+/// Frees an empty window and queue, and the whole state if only QoS 0 messages have passed through it.
+pub(in crate::session) fn shrink(lazy: &mut LazyOutbound) {
+    let Some(outbound) = lazy.if_used().filter(|outbound| outbound.load() == 0) else { return };
+    outbound.inflight.shrink_to_fit();
+    outbound.queue.shrink_to_fit();
+    // The pattern names every field, so that a new one cannot be lost unnoticed.
+    lazy.free_if(|outbound| match outbound {
+        Outbound {
+            last_id: 0,
+            lapped: false,
+            inflight: _,
+            weight: 0,
+            sent: 0,
+            released: 0,
+            queue: _,
+            queue_bytes: 0,
+            extras,
+            spilled: _,
+            collects: false,
+            is_held: false,
+            awaits_replay: false,
+            enqueued: 0,
+            aliases,
+            keeps_names: false,
+            history,
+            journal,
+            steps,
+        } => {
+            extras.is_unused()
+                && aliases.is_unused()
+                && history.is_unused()
+                && !journal.is_on()
+                && steps.is_empty()
         }
-    }
-
-    /// The state if it was ever changed or is about to be.
-    pub(in crate::session) fn if_needed(&mut self, is_changing: bool) -> Option<&mut Outbound> {
-        if is_changing { Some(self) } else { self.if_used() }
-    }
-}
-
-impl From<Outbound> for LazyOutbound {
-    fn from(outbound: Outbound) -> Self {
-        Self(Some(Box::new(outbound)))
-    }
-}
-
-impl Deref for LazyOutbound {
-    type Target = Outbound;
-
-    #[inline]
-    fn deref(&self) -> &Outbound {
-        match &self.0 {
-            Some(outbound) => outbound,
-            None => &UNUSED,
-        }
-    }
-}
-
-impl DerefMut for LazyOutbound {
-    #[inline]
-    fn deref_mut(&mut self) -> &mut Outbound {
-        self.0.get_or_insert_default()
-    }
+        _ => false,
+    });
 }

@@ -30,6 +30,10 @@ struct ExtraFields {
 }
 
 impl Extras {
+    pub(super) fn is_unused(&self) -> bool {
+        self.0.is_none()
+    }
+
     pub(super) fn cleared_at(&mut self) -> &mut Option<Instant> {
         &mut self.0.get_or_insert_default().cleared_at
     }

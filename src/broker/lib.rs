@@ -365,9 +365,9 @@ impl Broker {
         };
         let coming = clients.iter().filter(is_coming).map(|client| client.id().clone()).collect();
         let mut burst = Burst::default();
-        for client in &clients {
-            self.lifecycle.on_shutdown(now, client, &mut burst);
-        }
+        self.clients.in_bulk(|| {
+            clients.iter().for_each(|client| self.lifecycle.on_shutdown(now, client, &mut burst))
+        });
         self.wills.publish_all_last_wills(now, &mut burst);
         self.delayed.shutdown(); // Wills may have added delayed messages.
         burst.flush(&self.context);

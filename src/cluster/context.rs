@@ -34,8 +34,11 @@ use crate::counters::{ClusterMetrics, CopiesMetrics, RaftMetrics};
 /// Minimum interval between warnings that a remote party can trigger.
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
 
-/// Maximum time that a starting node waits for retained messages before it reports ready anyway.
+/// Time that a starting node waits for retained messages before it reports ready anyway.
 const JOIN_MAX: Duration = Duration::from_secs(30);
+/// The wait goes on while those messages arrive without a gap this long, up to the second limit.
+const JOIN_GAP_MAX: Duration = Duration::from_secs(5);
+const PROLONGED_JOIN_MAX: Duration = Duration::from_secs(600);
 
 /// Longest time between two checks of an awaited condition. Some conditions come true without a wake-up, by the
 /// passing of time or a change in another driver.
@@ -80,6 +83,8 @@ pub struct Context {
     started_at: OnceLock<Instant>,
     /// The time from which the waits of a start are limited.
     grace_began_at: OnceLock<Instant>,
+    /// The length of the startup wait for retained messages.
+    join_max: Mutex<Duration>,
 }
 
 impl Context {
@@ -118,6 +123,7 @@ impl Context {
             warned_at: Mutex::default(),
             started_at: OnceLock::new(),
             grace_began_at: OnceLock::new(),
+            join_max: Mutex::new(JOIN_MAX),
         })
     }
 
@@ -163,7 +169,16 @@ impl Context {
 
     /// Whether the startup wait for retained messages has timed out.
     pub(super) fn is_join_over(&self) -> bool {
-        Some(JOIN_MAX) <= self.grace_age()
+        Some(*self.join_max.lock()) <= self.grace_age()
+    }
+
+    /// Prolongs that wait, unless it is over, because a retained message has arrived.
+    pub(super) fn prolong_join(&self, now: Instant) {
+        let Some(began_at) = self.grace_began_at.get() else { return };
+        let (age, mut join_max) = (now.saturating_duration_since(*began_at), self.join_max.lock());
+        if age < *join_max {
+            *join_max = (age + JOIN_GAP_MAX).clamp(*join_max, PROLONGED_JOIN_MAX);
+        }
     }
 
     /// Whether this node may have been adopted during a pause, and must take no input until it knows.

@@ -18,9 +18,6 @@ use super::node_id::NodeId;
 use super::stamp::Stamp;
 use super::takeover::session_registry::driver::RegistryListener;
 
-/// Interval for checking timeouts.
-const TICK: Duration = Duration::from_millis(20);
-
 /// Interval for checking patient flush markers, which wait for late messages to moved sessions.
 const FLUSH_MARKERS_PAUSE: Duration = Duration::from_millis(200);
 
@@ -160,7 +157,7 @@ impl Cluster {
 
     /// Runs the takeover, registry and Will timers until the cluster stops.
     pub(super) async fn run_session_timer(&self) {
-        let mut ticks = tokio::time::interval(TICK);
+        let mut ticks = tokio::time::interval(self.context.settings.tick());
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut looked_at = now();
         loop {

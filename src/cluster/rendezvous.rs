@@ -8,18 +8,38 @@ use super::node_id::NodeId;
 
 /// The `count` nodes that come first for this client, best first; fewer when there are fewer.
 pub fn first_nodes(count: usize, client: &ClientId, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
-    let mut first: Vec<(u64, NodeId)> = Vec::with_capacity(count + 1);
-    for node in nodes {
-        let scored = (score(client, node), node);
-        let place = first.partition_point(|better| scored < *better);
-        first.insert(place, scored);
-        first.truncate(count);
-    }
-    first.into_iter().map(|(_, node)| node).collect()
+    choose(count, client, nodes.into_iter().map(with_seed))
 }
 
-fn score(client: &ClientId, node: NodeId) -> u64 {
-    mix(fnv(fnv(FNV_OFFSET, &node.as_u128().to_be_bytes()), client.as_str().as_bytes()))
+/// Nodes among which many clients choose. Their ids are hashed only once.
+#[derive(Debug, Default)]
+pub(crate) struct Candidates(Vec<(u64, NodeId)>);
+
+impl Candidates {
+    pub(crate) fn new(nodes: &[NodeId]) -> Self {
+        Self(nodes.iter().copied().map(with_seed).collect())
+    }
+
+    /// Chooses as [`first_nodes`] does.
+    pub(crate) fn first(&self, count: usize, client: &ClientId) -> Vec<NodeId> {
+        choose(count, client, self.0.iter().copied())
+    }
+}
+
+fn with_seed(node: NodeId) -> (u64, NodeId) {
+    (fnv(FNV_OFFSET, &node.as_u128().to_be_bytes()), node)
+}
+
+fn choose(count: usize, client: &ClientId, nodes: impl Iterator<Item = (u64, NodeId)>) -> Vec<NodeId> {
+    let mut first: Vec<(u64, NodeId)> = Vec::with_capacity(count + 1);
+    for (seed, node) in nodes {
+        let scored = (mix(fnv(seed, client.as_str().as_bytes())), node);
+        if first.len() < count || first.last().is_some_and(|last| *last < scored) {
+            first.insert(first.partition_point(|better| scored < *better), scored);
+            first.truncate(count);
+        }
+    }
+    first.into_iter().map(|(_, node)| node).collect()
 }
 
 #[cfg(test)]

@@ -13,6 +13,11 @@ use flockmq_runtime::tls;
 pub use self::raft::{Compression, Consistency, HealthSettings, Isolated, RaftSettings};
 use super::node_id::NodeId;
 
+const TICKS_PER_HEARTBEAT: u32 = 25;
+const TICK_MIN: Duration = Duration::from_millis(20);
+/// A longer gap between two ticks could be taken for a pause of the process.
+const TICK_MAX: Duration = Duration::from_millis(100);
+
 /// The `[cluster]` settings. `config` fills them and checks what concerns more than one of them.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -101,6 +106,16 @@ pub struct Settings {
 impl Settings {
     /// The value of `advertise` that stands for this machine's address on the route to its seeds.
     pub const ADVERTISE_AUTO: &'static str = "auto";
+
+    /// The interval at which timeouts are checked. Each check looks at every peer, so slow heartbeats get slow ticks.
+    pub(crate) fn tick(&self) -> Duration {
+        (self.heartbeat_interval.min(self.forward_timeout) / TICKS_PER_HEARTBEAT).clamp(TICK_MIN, TICK_MAX)
+    }
+
+    /// The number of ticks in this time; at least two.
+    pub(crate) fn ticks(&self, time: Duration) -> u32 {
+        u32::try_from(time.as_millis() / self.tick().as_millis()).unwrap_or(u32::MAX).max(2)
+    }
 
     /// The seeds of the form `host:port`, without those that name a way of discovery.
     pub fn fixed_seeds(&self) -> impl Iterator<Item = &str> {

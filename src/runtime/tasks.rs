@@ -10,10 +10,14 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use pin_project_lite::pin_project;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::{error, warn};
+
+/// Work on fewer entries than this takes only milliseconds.
+const BULK_MIN: usize = 20_000;
 
 /// A handle to the node's tasks; clones share them.
 #[derive(Clone, Debug, Default)]
@@ -89,6 +93,25 @@ impl Tasks {
     }
 }
 
+/// Runs work on this many entries that cannot be done in slices. If they are many, another thread takes over this one's
+/// tasks, sockets and timers meanwhile, so that heartbeats go on.
+pub fn in_bulk<T>(entries: usize, work: impl FnOnce() -> T) -> T {
+    if needs_own_thread(entries) { tokio::task::block_in_place(work) } else { work() }
+}
+
+/// Frees a value with this many entries, on another thread if they are many.
+pub fn drop_in_bulk(entries: usize, value: impl Send + 'static) {
+    if needs_own_thread(entries) {
+        tokio::task::spawn_blocking(move || drop(value));
+    }
+}
+
+/// A runtime with a single thread, as in the simulation, gets no further one.
+fn needs_own_thread(entries: usize) -> bool {
+    BULK_MIN <= entries
+        && Handle::try_current().is_ok_and(|it| it.runtime_flavor() == RuntimeFlavor::MultiThread)
+}
+
 /// Spawns a task for a library that waits for its own tasks, and ends them.
 pub fn spawn_for_library<F: Future<Output: Send + 'static> + Send + 'static>(
     task: F,
@@ -133,6 +156,16 @@ impl<F: Future<Output = ()>> Future for Guarded<F> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_during_bulk_work() {
+        let worker = spawn_for_library(async {
+            let (beat, heard) = std::sync::mpsc::sync_channel(1);
+            spawn_for_library(async move { beat.send(()) });
+            in_bulk(BULK_MIN, || heard.recv_timeout(Duration::from_secs(60)))
+        });
+        assert_eq!(worker.await.unwrap(), Ok(()));
+    }
 
     #[tokio::test]
     async fn a_panic_in_an_ordinary_task_stops_nothing() {

@@ -165,8 +165,10 @@ impl Drain {
         let is_time_to_look = self.looked_at.is_none_or(|at| LOOK_PAUSE <= now.saturating_duration_since(at));
         if is_time_to_look {
             self.looked_at = Some(now);
-            let offline = self.look(now);
-            self.offer(now, offline, &heirs);
+            Arc::clone(&self.clients).in_bulk(|| {
+                let offline = self.look(now);
+                self.offer(now, offline, &heirs);
+            });
         }
         self.send_clients_away(now);
         self.turned_at = now;

@@ -14,6 +14,7 @@ use flapping::Flapping;
 use flockmq_cluster::{self as cluster, Ban, NodeId, Stamp};
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::session::Negotiated;
+use flockmq_runtime::tasks::in_bulk;
 use flockmq_runtime::{debug, info, warn};
 use flockmq_storage::{self as storage, Write};
 use parking_lot::Mutex;
@@ -251,7 +252,7 @@ impl Bans {
             Banned::Client(id)
             | Banned::ClientOf { client: id, .. }
             | Banned::ClientAt { client: id, .. } => self.clients_named(id),
-            Banned::User(_) | Banned::Address(_) => self.clients.all(),
+            Banned::User(_) | Banned::Address(_) => self.clients.connected(),
         };
         let is_meant = |client: &&Arc<Client>| {
             let survey = client.survey().filter(|survey| survey.is_connected && !client.is_worker());
@@ -269,7 +270,7 @@ impl Bans {
                 }
             })
         };
-        let meant: Vec<&Arc<Client>> = clients.iter().filter(is_meant).collect();
+        let meant: Vec<&Arc<Client>> = in_bulk(clients.len(), || clients.iter().filter(is_meant).collect());
         meant.iter().for_each(|client| client.close(client.generation(), ReasonCode::AdministrativeAction));
         meant.len()
     }

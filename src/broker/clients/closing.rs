@@ -328,9 +328,12 @@ impl Clients {
 
     /// Waits for the last packets of all connections, before the node stops.
     pub async fn all_last_packets(&self) {
-        let clients: Vec<ClientId> = self.by_id.iter().map(|entry| entry.key().clone()).collect();
+        let clients = self.select(|_, client| {
+            let state = client.state.lock();
+            state.is_connected() || state.rare.ending.is_some()
+        });
         for clients in clients.chunks(ASKED_MAX) {
-            let asked = clients.iter().filter_map(|client| self.last_packets(client, None));
+            let asked = clients.iter().filter_map(|client| self.last_packets(client.id(), None));
             for mut last in asked.collect::<Vec<_>>() {
                 last.handled().await;
             }

@@ -15,6 +15,7 @@ pub(super) mod readers;
 mod replays;
 mod roster;
 mod state;
+mod table;
 mod timers;
 
 use std::collections::BTreeMap;
@@ -28,10 +29,9 @@ pub use burst::Burst;
 pub use client::{Arrival, Attached, Client, Duty, Generation, Gone, Wire};
 pub(super) use client::{Offered, Prospect, Survey};
 pub use closing::{LastPackets, Newcomers};
-use dashmap::{DashMap, Entry};
 use flockmq_mqtt::codec::ReasonCode;
-use flockmq_mqtt::hashing::RandomState;
 use flockmq_mqtt::session::{self, ClientId};
+use flockmq_runtime::tasks::in_bulk;
 use holds::Holds;
 use last_publishes::LastPublishes;
 pub(super) use moving::{Moving, end_of};
@@ -42,6 +42,8 @@ pub(super) use replays::Replay;
 pub(super) use replays::TURN_VISITS_MAX;
 pub(super) use roster::Roster;
 pub(super) use state::{ClientState, PendingWill, is_withheld};
+use table::ClientTable;
+pub(super) use table::Walk;
 pub(super) use timers::Due;
 use timers::Timers;
 
@@ -52,7 +54,7 @@ use super::settings::SessionsSettings;
 /// The table of this node's clients, connected or away, with their timers.
 pub struct Clients {
     context: Context,
-    by_id: DashMap<ClientId, Arc<Client>, RandomState>,
+    by_id: ClientTable,
     settings: ArcSwap<SessionsSettings>,
     /// The limits for sessions whose clients have never connected to this node.
     away_limits: ArcSwap<session::Settings>,
@@ -77,11 +79,7 @@ impl Clients {
         limit_totals(context, &settings);
         Self {
             context: context.clone(),
-            #[cfg(not(feature = "simulation"))]
-            by_id: DashMap::default(),
-            // The shards decide the order of iteration, and their default number depends on the cores.
-            #[cfg(feature = "simulation")]
-            by_id: DashMap::with_hasher_and_shard_amount(RandomState::default(), 8),
+            by_id: ClientTable::default(),
             settings: ArcSwap::from_pointee(settings),
             away_limits: ArcSwap::from_pointee(away_limits),
             worker_limits: ArcSwap::default(),
@@ -105,13 +103,12 @@ impl Clients {
 
     /// The client of this name, if it has a session here.
     pub(super) fn get(&self, id: &str) -> Option<Arc<Client>> {
-        let id = ClientId::parse(id, usize::MAX).ok()?;
-        self.find(&id)
+        self.by_id.get(id)
     }
 
     /// The client with this identifier, if it is in the table.
     pub(super) fn find(&self, id: &ClientId) -> Option<Arc<Client>> {
-        self.by_id.get(id).map(|entry| Arc::clone(entry.value()))
+        self.get(id.as_str())
     }
 
     /// Frees the timers and the empty table of a stopped node.
@@ -125,34 +122,57 @@ impl Clients {
         self.select(|_, _| true)
     }
 
-    /// The clients that `is_wanted` accepts. A shard of the table is locked while it runs.
+    /// The clients that `is_wanted` accepts. The table is not locked while it runs.
     pub(super) fn select(&self, is_wanted: impl Fn(&ClientId, &Client) -> bool) -> Vec<Arc<Client>> {
-        let wanted = self.by_id.iter().filter(|entry| is_wanted(entry.key(), entry.value()));
-        wanted.map(|entry| Arc::clone(entry.value())).collect()
+        let (mut walk, mut wanted) = (Walk::default(), Vec::new());
+        self.in_bulk(|| {
+            while !walk.is_over() {
+                wanted.extend(
+                    self.next_slice(&mut walk).into_iter().filter(|client| is_wanted(client.id(), client)),
+                );
+            }
+        });
+        wanted
+    }
+
+    /// Runs work that visits every client at once, without holding up other tasks.
+    pub(super) fn in_bulk<T>(&self, work: impl FnOnce() -> T) -> T {
+        in_bulk(self.by_id.len(), work)
+    }
+
+    /// The next few thousand clients of a walk.
+    pub(super) fn next_slice(&self, walk: &mut Walk) -> Vec<Arc<Client>> {
+        self.by_id.next_slice(walk)
+    }
+
+    /// Yields what `look` finds in each client. The first slice is read now, and each further one when it is needed.
+    pub(super) fn walk<T: Send + 'static>(
+        self: &Arc<Self>,
+        look: fn(Arc<Client>) -> Option<T>,
+    ) -> Box<dyn Iterator<Item = T> + Send> {
+        let (clients, mut walk) = (Arc::clone(self), Walk::default());
+        let mut slices = std::iter::from_fn(move || {
+            (!walk.is_over())
+                .then(|| clients.next_slice(&mut walk).into_iter().filter_map(look).collect::<Vec<T>>())
+        });
+        Box::new(slices.next().into_iter().chain(slices).flatten())
     }
 
     /// Adds a client. Returns false when its identifier is taken.
     pub(super) fn insert(&self, client: &Arc<Client>) -> bool {
-        match self.by_id.entry(client.id().clone()) {
-            Entry::Occupied(_) => false,
-            Entry::Vacant(place) => {
-                if client.is_worker() {
-                    self.workers.lock().insert(client.id().clone(), Arc::clone(client));
-                }
-                place.insert(Arc::clone(client));
-                true
+        self.by_id.insert(client, || {
+            if client.is_worker() {
+                self.workers.lock().insert(client.id().clone(), Arc::clone(client));
             }
-        }
+        })
     }
 
     /// Removes this client, but not a successor with the same identifier.
     pub(super) fn remove(&self, client: &Arc<Client>) {
-        self.by_id.remove_if(client.id(), |id, found| {
-            let is_it = Arc::ptr_eq(found, client);
-            if is_it && client.is_worker() {
-                self.workers.lock().remove(id);
+        self.by_id.remove(client, || {
+            if client.is_worker() {
+                self.workers.lock().remove(client.id());
             }
-            is_it
         });
     }
 
@@ -242,8 +262,7 @@ impl Clients {
     /// All clients that are connected, without the workers of bridges.
     #[must_use]
     pub fn connected(&self) -> Vec<Arc<Client>> {
-        let clients = self.select(|_, client| !client.is_worker());
-        clients.into_iter().filter(|client| client.with_state(|state| state.is_connected())).collect()
+        self.select(|_, client| !client.is_worker() && client.with_state(|state| state.is_connected()))
     }
 
     /// Sets the Will and expiry timers of a session that has never had a connection on this node.

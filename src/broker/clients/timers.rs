@@ -1,23 +1,26 @@
 //! Timers for Will delays and session expiry.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use super::client::{Client, Generation};
 
-/// Minimum number of entries before stale ones are swept.
-const SWEEP_MIN: usize = 1_024;
+/// After this many new timers, a step of the sweep looks at twice as many.
+const SWEEP_EVERY: u64 = 256;
+const SWEEP_STEP: usize = 2 * SWEEP_EVERY as usize;
+
+/// The time of a timer, and its serial number.
+type Key = (Instant, u64);
 
 /// Pending timers, soonest first. Each entry holds the client's generation and becomes stale when the client
-/// reconnects. Stale entries are swept when the heap has doubled; they do not keep sessions in memory.
+/// reconnects. Stale entries are swept as new ones are added; they do not keep sessions in memory.
 #[derive(Default)]
 pub(super) struct Timers {
-    due: BinaryHeap<Reverse<Timer>>,
+    due: BTreeMap<Key, Timer>,
     next_serial: u64,
-    /// Number of entries that triggers the next sweep.
-    sweep_at: usize,
+    /// The timer with which the sweep goes on; `None` for the first.
+    sweep_from: Option<Key>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -29,8 +32,6 @@ pub(crate) enum Due {
 }
 
 struct Timer {
-    at: Instant,
-    serial: u64,
     client: Weak<Client>,
     generation: Generation,
     due: Due,
@@ -50,43 +51,33 @@ impl Timers {
 
     /// `generation` is the client's after its connection ended.
     pub(super) fn add(&mut self, at: Instant, client: &Arc<Client>, generation: Generation, due: Due) {
-        if self.due.len() >= self.sweep_at.max(SWEEP_MIN) {
-            self.due.retain(|Reverse(entry)| !entry.is_void());
-            self.sweep_at = 2 * self.due.len();
-        }
         self.next_serial += 1;
-        let client = Arc::downgrade(client);
-        self.due.push(Reverse(Timer { at, serial: self.next_serial, client, generation, due }));
+        if self.next_serial.is_multiple_of(SWEEP_EVERY) {
+            self.sweep();
+        }
+        self.due.insert((at, self.next_serial), Timer { client: Arc::downgrade(client), generation, due });
+    }
+
+    fn sweep(&mut self) {
+        let mut rest = self.sweep_from.map_or_else(|| self.due.range(..), |from| self.due.range(from..));
+        let void: Vec<Key> = rest
+            .by_ref()
+            .take(SWEEP_STEP)
+            .filter(|(_, timer)| timer.is_void())
+            .map(|(key, _)| *key)
+            .collect();
+        self.sweep_from = rest.next().map(|(key, _)| *key);
+        void.iter().for_each(|key| _ = self.due.remove(key));
     }
 
     /// Removes the next timer that is due at `now`.
     pub(super) fn pop(&mut self, now: Instant) -> Option<(Arc<Client>, Generation, Due)> {
-        while self.due.peek().is_some_and(|Reverse(entry)| entry.at <= now) {
-            let Reverse(entry) = self.due.pop()?;
+        while let Some(first) = self.due.first_entry().filter(|first| first.key().0 <= now) {
+            let entry = first.remove();
             if let Some(client) = entry.client.upgrade() {
                 return Some((client, entry.generation, entry.due));
             }
         }
         None
-    }
-}
-
-impl PartialEq for Timer {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl Eq for Timer {}
-
-impl PartialOrd for Timer {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Timer {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.at, self.serial).cmp(&(other.at, other.serial))
     }
 }

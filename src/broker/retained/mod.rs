@@ -57,6 +57,9 @@ const FETCHES_KEPT: usize = 64;
 
 /// Minimum number of tombstones on disk before those that the cluster has forgotten are purged.
 const BURIED_KEPT: usize = 1_024;
+/// Tombstones on disk that one step of a purge looks at: in a gossip round, and with each deletion.
+const PURGE_STEP: usize = 2_048;
+const PURGE_STEP_PER_DELETION: usize = 2;
 
 /// A fetch and its results. The replay holds the only strong reference, so ending the replay cancels the
 /// fetch.
@@ -106,6 +109,8 @@ pub(super) struct RetainedTable {
     buried: BTreeSet<TopicName>,
     /// Number of tombstones at which forgotten ones are purged.
     buried_max: usize,
+    /// The topic with which a running purge goes on.
+    purge_from: Option<TopicName>,
 }
 
 /// One retained message.
@@ -152,6 +157,7 @@ impl Retained {
             readings: context.disk().cloned().map(|disk| Readings::new(disk, read_bytes_max)),
             buried: BTreeSet::new(),
             buried_max: BURIED_KEPT,
+            purge_from: None,
         };
         let settings = ArcSwap::from_pointee(settings);
         Self { context: context.clone(), settings, store: RwLock::new(store), told_at: Mutex::default() }
@@ -599,7 +605,7 @@ impl RetainedStore for Retained {
         let mut store = self.store.write();
         if let Some(replica) = &mut store.replica {
             change(replica);
-            store.forget_buried();
+            store.forget_buried(PURGE_STEP);
         }
     }
 }
@@ -698,19 +704,22 @@ impl RetainedTable {
     }
 
     /// Removes the tombstones that every node has seen from the disk.
-    fn forget_buried(&mut self) {
-        if self.buried.len() < self.buried_max {
-            return;
-        }
-        let buried = std::mem::take(&mut self.buried);
+    fn forget_buried(&mut self, visits: usize) {
+        let first = self.buried.first().filter(|_| self.buried_max <= self.buried.len());
+        let Some(from) = self.purge_from.as_ref().or(first) else { return };
+        let mut rest = self.buried.range::<TopicName, _>(from..);
         let is_dead = |topic: &TopicName| {
             let known = self.replica.as_ref().and_then(|replica| replica.get(topic.as_str()));
             known.is_some_and(|(_, is_dead)| is_dead)
         };
-        let (dead, others): (BTreeSet<_>, BTreeSet<_>) = buried.into_iter().partition(is_dead);
-        others.iter().for_each(|topic| self.keep_removal(topic));
-        self.buried_max = 2 * dead.len() + BURIED_KEPT;
-        self.buried = dead;
+        let forgotten: Vec<TopicName> =
+            rest.by_ref().take(visits).filter(|it| !is_dead(it)).cloned().collect();
+        self.purge_from = rest.next().cloned();
+        for topic in forgotten {
+            self.buried.remove(&topic);
+            self.keep_removal(&topic);
+        }
+        self.buried_max = 2 * self.buried.len() + BURIED_KEPT;
     }
 
     /// When the topic's message was written or deleted, where that is known.
@@ -758,6 +767,9 @@ impl RetainedTable {
             replica.bury(now, &topic, stamp);
         }
         self.keep_removal(&topic);
+        if self.purge_from.is_some() {
+            self.forget_buried(PURGE_STEP_PER_DELETION);
+        }
     }
 
     fn remove(&mut self, topic: TopicRef<'_>) {

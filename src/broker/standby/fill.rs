@@ -1,5 +1,6 @@
 //! Restates the delayed messages and the sessions in the log, for a standby that lacks its start.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use flockmq_cluster::{FillStep, Filler};
@@ -13,15 +14,18 @@ use crate::publish::{DelayedMessages, DueKey};
 /// The cost of a session without messages, in bytes of a step.
 const SESSION_BYTES: usize = 256;
 
+/// The clients that a fill has yet to visit.
+pub(super) type Unvisited = Box<dyn Iterator<Item = Arc<Client>> + Send>;
+
 /// A fill in progress.
 pub(super) struct Fill {
     store: Option<Arc<Store>>,
     /// The delayed messages and the last one restated; `None` after all.
     delayed: Option<(Arc<DelayedMessages>, Option<DueKey>)>,
-    clients: Vec<Arc<Client>>,
+    clients: Unvisited,
     current: Option<Current>,
-    /// Whether the standbys have the sessions already, and lack only queued messages.
-    is_supply: bool,
+    /// For a supply, the sessions of which the standbys lack only queued messages.
+    supplied: Option<BTreeSet<u64>>,
 }
 
 /// A session whose queue is being supplied.
@@ -34,17 +38,13 @@ struct Current {
 }
 
 impl Fill {
-    pub(super) fn new(
-        store: Option<Arc<Store>>,
-        delayed: &Arc<DelayedMessages>,
-        clients: Vec<Arc<Client>>,
-    ) -> Self {
-        Self { store, delayed: Some((Arc::clone(delayed), None)), clients, current: None, is_supply: false }
+    pub(super) fn new(store: Option<Arc<Store>>, delayed: &Arc<DelayedMessages>, clients: Unvisited) -> Self {
+        Self { store, delayed: Some((Arc::clone(delayed), None)), clients, current: None, supplied: None }
     }
 
-    /// Repeats only the queued messages of these clients.
-    pub(super) fn of_queues(store: Option<Arc<Store>>, clients: Vec<Arc<Client>>) -> Self {
-        Self { store, delayed: None, clients, current: None, is_supply: true }
+    /// Repeats only the queued messages of the sessions with these numbers.
+    pub(super) fn of_queues(store: Option<Arc<Store>>, clients: Unvisited, sessions: BTreeSet<u64>) -> Self {
+        Self { store, delayed: None, clients, current: None, supplied: Some(sessions) }
     }
 }
 
@@ -58,9 +58,12 @@ impl Filler for Fill {
         let mut bytes = 0;
         while bytes < bytes_max {
             let Some(current) = &mut self.current else {
-                let Some(client) = self.clients.pop() else { return FillStep::Done };
-                let number = client.with_state(|state| {
-                    if self.is_supply { state.stored().map(|(_, number)| number) } else { state.restate() }
+                let Some(client) = self.clients.next() else { return FillStep::Done };
+                let number = client.with_state(|state| match &self.supplied {
+                    Some(sessions) => {
+                        state.stored().map(|(_, number)| number).filter(|it| sessions.contains(it))
+                    }
+                    None => state.restate(),
                 });
                 self.current = number.map(|number| Current { client, number, through: 0, reading: None });
                 bytes += SESSION_BYTES;

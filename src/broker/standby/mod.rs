@@ -18,7 +18,7 @@ use flockmq_runtime::metrics::DropReason;
 use flockmq_storage::Write;
 use parking_lot::Mutex;
 
-use self::fill::Fill;
+use self::fill::{Fill, Unvisited};
 use super::clients::{Client, Clients, Moving};
 use super::context::{Context, cluster_stamp};
 use super::publish::{DelayedMessages, DueKey};
@@ -69,13 +69,12 @@ impl Standby {
     }
 
     /// The clients of the table, and those that are being adopted.
-    fn all_clients(&self) -> Vec<Arc<Client>> {
+    fn all_clients(&self) -> Unvisited {
         // A session goes from an adoption to the table, so look in this order.
         let adoptions: Vec<Arc<Adoption>> = self.adoptions.lock().values().cloned().collect();
         let mut clients = Vec::new();
         adoptions.iter().for_each(|adoption| clients.extend(adoption.collecting.lock().values().cloned()));
-        clients.extend(self.clients.all());
-        clients
+        Box::new(self.clients.walk(Some).chain(clients))
     }
 
     /// Returns the messages that an adopter must confirm before this node gives up the moved sessions.
@@ -128,9 +127,7 @@ impl StandbyHost for Standby {
     }
 
     fn begin_supply(&self, sessions: &BTreeSet<u64>) -> Option<Box<dyn Filler>> {
-        let mut clients = self.all_clients();
-        clients.retain(|it| it.state.lock().stored().is_some_and(|(_, number)| sessions.contains(&number)));
-        Some(Box::new(Fill::of_queues(self.context.store.clone(), clients)))
+        Some(Box::new(Fill::of_queues(self.context.store.clone(), self.all_clients(), sessions.clone())))
     }
 
     fn queue_store(&self) -> Option<Arc<dyn QueueStore>> {
@@ -146,7 +143,7 @@ impl StandbyHost for Standby {
     fn begin_adoption(&self, owner: NodeId, through: u64, delayed: Vec<(Instant, Later)>) -> u64 {
         let _transaction = self.context.transaction();
         self.takeover.end_reservation(owner);
-        self.takeover.inheritance().forget(owner);
+        self.clients.in_bulk(|| drop(self.takeover.inheritance().forget(owner)));
         let adoption = Adoption {
             through,
             collecting: Mutex::default(),
@@ -250,7 +247,7 @@ impl StandbyHost for Standby {
     }
 
     fn reserve_unused(&self, owner: NodeId) -> Vec<ClientId> {
-        self.takeover.reserve_unused(owner)
+        self.clients.in_bulk(|| self.takeover.reserve_unused(owner))
     }
 
     fn is_reserved(&self, client: &ClientId) -> bool {
@@ -258,15 +255,19 @@ impl StandbyHost for Standby {
     }
 
     fn unused(&self, owner: NodeId) -> Vec<(ClientId, Stamp)> {
-        let mut sessions = self.takeover.inheritance().sessions(owner);
-        sessions.retain(|(client, epoch)| self.takeover.epoch_of(client) == Some(*epoch));
-        sessions
+        self.clients.in_bulk(|| {
+            let mut sessions = self.takeover.inheritance().sessions(owner);
+            sessions.retain(|(client, epoch)| self.takeover.epoch_of(client) == Some(*epoch));
+            sessions
+        })
     }
 
     fn reserved(&self, owner: NodeId) -> Vec<(ClientId, Stamp)> {
-        let mut sessions = self.takeover.inheritance().sessions(owner);
-        sessions.retain(|(client, _)| self.is_reserved(client));
-        sessions
+        self.clients.in_bulk(|| {
+            let mut sessions = self.takeover.inheritance().sessions(owner);
+            sessions.retain(|(client, _)| self.is_reserved(client));
+            sessions
+        })
     }
 
     fn end_reservation(&self, owner: NodeId) {
@@ -326,7 +327,7 @@ impl StandbyHost for Standby {
         moved.iter().filter_map(|id| self.clients.find(id)).for_each(|it| self.takeover.give_up(now, &it));
         let _transaction = self.context.transaction();
         self.delayed.give_up();
-        self.clients.holds().await_hand_back(&kept);
+        self.clients.in_bulk(|| self.clients.holds().await_hand_back(&kept));
         Ok(())
     }
 
@@ -346,13 +347,15 @@ impl StandbyHost for Standby {
     }
 
     fn end_adoption(&self, now: Instant, owner: NodeId, is_superseded: bool) -> Vec<(ClientId, Stamp)> {
-        let _adoption = self.adoptions.lock().remove(&owner);
-        self.takeover.end_reservation(owner);
-        let mut sessions = self.takeover.inheritance().forget(owner);
-        if is_superseded {
-            sessions.drain(..).for_each(|(client, epoch)| self.takeover.end_unused(now, &client, epoch));
-        }
-        sessions
+        self.clients.in_bulk(|| {
+            let _adoption = self.adoptions.lock().remove(&owner);
+            self.takeover.end_reservation(owner);
+            let mut sessions = self.takeover.inheritance().forget(owner);
+            if is_superseded {
+                sessions.drain(..).for_each(|(client, epoch)| self.takeover.end_unused(now, &client, epoch));
+            }
+            sessions
+        })
     }
 
     fn expect_copies(&self) {
@@ -361,7 +364,7 @@ impl StandbyHost for Standby {
 
     fn stop_expecting_copies(&self, now: Instant) {
         let _transaction = self.context.transaction();
-        self.clients.holds().stop_expecting(now);
+        self.clients.in_bulk(|| self.clients.holds().stop_expecting(now));
     }
 
     fn keep_adoptions(&self, bytes: Vec<u8>) {

@@ -180,9 +180,12 @@ impl Takeover {
     }
 
     pub(crate) fn end_reservation(&self, owner: NodeId) {
-        for client in self.inheritance.sessions(owner).iter().filter_map(|(id, _)| self.clients.find(id)) {
-            client.state.lock().is_reserved = false;
-        }
+        self.clients.in_bulk(|| {
+            for client in self.inheritance.sessions(owner).iter().filter_map(|(id, _)| self.clients.find(id))
+            {
+                client.state.lock().is_reserved = false;
+            }
+        });
     }
 
     /// Drops a session that has gone on at an adopter, and closes its connection unread.

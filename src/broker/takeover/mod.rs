@@ -397,11 +397,19 @@ impl Sessions for Takeover {
     }
 
     fn held(&self) -> Vec<(ClientId, Stamp)> {
-        self.sessions_that(|state| !state.is_leaving())
+        self.walk_held().collect()
     }
 
     fn all(&self) -> Vec<(ClientId, Stamp)> {
-        [self.sessions_that(|_| true), self.wills.last_wills()].concat()
+        self.walk_all().collect()
+    }
+
+    fn walk_held(&self) -> Box<dyn Iterator<Item = (ClientId, Stamp)> + Send> {
+        self.clients.walk(|client| listing(&client, |state| !state.is_leaving()))
+    }
+
+    fn walk_all(&self) -> Box<dyn Iterator<Item = (ClientId, Stamp)> + Send> {
+        Box::new(self.clients.walk(|client| listing(&client, |_| true)).chain(self.wills.last_wills()))
     }
 }
 
@@ -441,17 +449,6 @@ impl Takeover {
                 ..Settings::default()
             }),
         }
-    }
-
-    fn sessions_that(&self, is_wanted: impl Fn(&ClientState) -> bool) -> Vec<(ClientId, Stamp)> {
-        let clients = self.clients.all();
-        let epoch = |client: &Arc<Client>| {
-            client.with_state(|state| {
-                let is_held = state.is_here() && is_wanted(state);
-                is_held.then(|| (state.session.client_id().clone(), state.epoch))
-            })
-        };
-        clients.iter().filter_map(epoch).collect()
     }
 
     /// Whether late messages must wait. The client may have acknowledged them in an older session that has not been
@@ -634,4 +631,10 @@ fn ids_in_snapshot(state: &ClientState) -> Option<Vec<MessageId>> {
     let Some(Moving::Leaving { since, .. }) = state.moving.as_deref() else { return None };
     let queue = (!state.session.has_spilled()).then(|| state.session.newest(usize::MAX))?;
     queue[..queue.len().saturating_sub(*since)].iter().map(|queued| queued.id).collect()
+}
+
+/// The identifier and the epoch of a session that is here, if it is wanted.
+fn listing(client: &Client, is_wanted: impl Fn(&ClientState) -> bool) -> Option<(ClientId, Stamp)> {
+    let state = client.state.lock();
+    (state.is_here() && is_wanted(&state)).then(|| (client.id().clone(), state.epoch))
 }

@@ -273,6 +273,21 @@ fn session_expiry_timer_does_not_keep_an_ended_session_in_memory() {
 }
 
 #[test]
+fn a_walk_meets_each_lasting_session_once_while_others_come() {
+    let case = Case::new();
+    let add = |name: String| case.close(case.connect(&name, false, 3_600));
+    (0..6_000).for_each(|number| add(format!("old{number}")));
+    let walk = case.broker.clients.walk(|client| Some(client.id().as_str().to_owned()));
+    (0..1_000).for_each(|number| add(format!("new{number}")));
+    let (mut old, new): (Vec<String>, Vec<String>) = walk.partition(|name| name.starts_with("old"));
+    assert!((1..1_000).contains(&new.len()), "only the later slice has new sessions");
+    assert_eq!(old.len(), 6_000);
+    old.sort_unstable();
+    old.dedup();
+    assert_eq!(old.len(), 6_000);
+}
+
+#[test]
 fn reconnections_do_not_pile_up_timers() {
     let mut case = Case::new();
     for _ in 0..10_000 {

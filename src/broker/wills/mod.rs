@@ -157,7 +157,7 @@ impl Wills {
     /// Cancels the Wills of clients that have not connected in this incarnation; an earlier incarnation has
     /// handled them.
     pub(super) fn void_recovered_wills(&self, now: Instant) -> usize {
-        let clients = self.clients.all();
+        let clients = self.clients.select(|_, client| client.state.lock().rare.pending_will.is_some());
         let last_wills = self.last_wills();
         last_wills.iter().for_each(|(client, epoch)| self.void_last_will_before(now, client, *epoch));
         let mut voided = last_wills.len();

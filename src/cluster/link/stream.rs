@@ -11,6 +11,9 @@ const READ_BYTES_MAX: usize = 2 * RECORD_BYTES_MAX;
 /// A buffer that grew beyond this size for a large frame is freed once it is empty.
 const KEPT_BYTES_MAX: usize = 4 * RECORD_BYTES_MAX;
 
+/// A task that has read this many bytes at once lets others run. The runtime would allow it a hundred such turns.
+const TURN_BYTES: usize = 16 << 10;
+
 /// Why a link ended.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StreamError {
@@ -33,23 +36,37 @@ pub(crate) struct Reader<R> {
     sealed_len: usize,
     plain: Vec<u8>,
     consumed: usize,
+    /// The bytes of the last read.
+    last_read: usize,
 }
 
 impl<R: AsyncRead + Unpin> Reader<R> {
     pub(crate) fn new(io: R, opener: Opener) -> Self {
-        Self { io, opener, sealed: vec![0; READ_BYTES_MAX], sealed_len: 0, plain: Vec::new(), consumed: 0 }
+        Self {
+            io,
+            opener,
+            sealed: vec![0; READ_BYTES_MAX],
+            sealed_len: 0,
+            plain: Vec::new(),
+            consumed: 0,
+            last_read: 0,
+        }
     }
 
     /// Waits for bytes and decrypts the complete records into [`Reader::bytes`].
     ///
     /// Cancel safe.
     pub(crate) async fn fill(&mut self) -> Result<(), StreamError> {
+        if TURN_BYTES <= std::mem::take(&mut self.last_read) {
+            tokio::task::yield_now().await;
+        }
         self.plain.drain(..self.consumed);
         self.consumed = 0;
         if self.plain.is_empty() && self.plain.capacity() > KEPT_BYTES_MAX {
             self.plain = Vec::new();
         }
         let read = self.io.read(&mut self.sealed[self.sealed_len..]).await?;
+        self.last_read = read;
         if read == 0 {
             return Err(StreamError::Closed);
         }

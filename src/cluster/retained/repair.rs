@@ -167,6 +167,11 @@ impl Repair {
         Some(ask)
     }
 
+    /// Whether [`Repair::next`] may have a request.
+    pub(super) fn may_ask(&self) -> bool {
+        self.asked.is_none() && self.peers.values().any(|peer| !peer.confirmed.is_empty())
+    }
+
     /// Whether the peer's latest digest matched; `None` if it has sent none.
     #[must_use]
     pub fn agrees(&self, peer: NodeId) -> Option<bool> {

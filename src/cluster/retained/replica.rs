@@ -21,8 +21,10 @@ use super::digest::{BUCKETS, Hashes, bucket_of, fingerprint};
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
 
-/// Maximum number of tombstones. Beyond it, the bucket's oldest is dropped even if some node has not seen it.
+/// Maximum number of tombstones. Beyond it, the bucket's oldest are dropped even if some node has not seen them.
 const DEAD_MAX: usize = 1_000_000;
+/// One in this many of a bucket's tombstones is dropped then, so that few deletions have to search for them.
+const DROPPED_SHARE: usize = 8;
 /// Memory of one bucket's archived tombstones. Beyond it, the oldest are dropped.
 const ARCHIVE_BYTES_MAX: usize = 16 << 10;
 /// Maximum number of nodes whose clocks are tracked.
@@ -183,9 +185,12 @@ impl Replica {
         if self.dead_max < self.dead {
             let bucket = &self.buckets[usize::from(bucket_of(topic.as_str()))];
             let dead = bucket.entries.iter().filter_map(|(topic, mark)| Some((mark.dead_since?, topic)));
-            if let Some(oldest) = dead.min().map(|(_, topic)| topic.clone()) {
-                self.drop_entry(&oldest);
-            }
+            let mut dead: Vec<(Instant, &TopicName)> = dead.collect();
+            let last = dead.len() / DROPPED_SHARE;
+            // The list has at least the new tombstone.
+            dead.select_nth_unstable(last);
+            let oldest: Vec<TopicName> = dead[..=last].iter().map(|(_, topic)| (*topic).clone()).collect();
+            oldest.iter().for_each(|topic| self.drop_entry(topic));
         }
     }
 
@@ -269,6 +274,9 @@ impl Replica {
 
     /// Forgets the deletions of one bucket that every one of `peers` has seen, or that are too old. Returns how many.
     pub fn collect(&mut self, now: Instant, bucket: u8, peers: &[NodeId]) -> usize {
+        if self.dead == 0 {
+            return 0;
+        }
         let at = usize::from(bucket);
         let time = |peer: &NodeId| self.known.get(peer).map_or(0, |known| known.until[at]);
         let seen_until = peers.iter().map(time).min().unwrap_or(u64::MAX);

@@ -132,6 +132,17 @@ pub trait Sessions: Send + Sync {
 
     /// All sessions and their epochs, including those being transferred away.
     fn all(&self) -> Vec<(ClientId, Stamp)>;
+
+    /// Like [`Sessions::held`], but reads a long list only as it is consumed. Sessions that begin or end meanwhile may be
+    /// listed or not.
+    fn walk_held(&self) -> Box<dyn Iterator<Item = (ClientId, Stamp)> + Send> {
+        Box::new(self.held().into_iter())
+    }
+
+    /// Like [`Sessions::walk_held`], for [`Sessions::all`].
+    fn walk_all(&self) -> Box<dyn Iterator<Item = (ClientId, Stamp)> + Send> {
+        Box::new(self.all().into_iter())
+    }
 }
 
 /// The state of a client that is waiting for its session.

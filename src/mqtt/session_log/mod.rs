@@ -12,7 +12,9 @@ mod tests;
 
 pub use entry::{Away, Entry, Head, Later, Restated, Spooled, Stamp};
 pub use record::encode;
-pub use replica::{Contents, MalformedBatch, QueueSize, Replica, STUB_BYTES, SessionCopy, StoredInFlight};
+pub use replica::{
+    Contents, MalformedBatch, QueueSize, Replica, ReplicaClients, STUB_BYTES, SessionCopy, StoredInFlight,
+};
 
 /// The log of this node, for the sender. Batches are numbered in ascending order, with gaps.
 pub trait Log: Send + Sync {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use flockmq_cluster::Cluster;
 use parking_lot::Mutex;
 
-use crate::clients::Clients;
+use crate::clients::{Clients, Walk};
 use crate::context::Context;
 
 /// Time for which all nodes must be reachable. By then duplicate sessions have been merged and their late
@@ -20,7 +20,7 @@ const SETTLED_AFTER: Duration = Duration::from_secs(60);
 const MERGED_AFTER: Duration = Duration::from_secs(3);
 
 /// Whether sessions on this node need a wide deduplication window.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 enum DedupPhase {
     /// No session has a wide window.
     #[default]
@@ -29,6 +29,8 @@ enum DedupPhase {
     Present,
     /// All nodes have been reachable since this time; the windows are still wide.
     OverSince(Instant),
+    /// The windows are being narrowed, a slice of the clients at a time.
+    Narrowing(Walk),
 }
 
 /// Tracks whether any session has a widened deduplication window, and narrows them all again.
@@ -78,37 +80,38 @@ impl DedupWindow {
     /// Records that some session has widened its window.
     pub(crate) fn on_widened(&self) {
         let mut phase = self.phase.lock();
-        if matches!(*phase, DedupPhase::None) {
+        if matches!(*phase, DedupPhase::None | DedupPhase::Narrowing(_)) {
             *phase = DedupPhase::Present;
         }
     }
 
     /// Narrows all windows once the cluster has been stable for long enough. Call periodically.
     pub(crate) fn narrow_when_settled(&self, now: Instant) {
-        let is_over = match *self.phase.lock() {
-            DedupPhase::None => return,
-            DedupPhase::Present => None,
-            DedupPhase::OverSince(at) => Some(SETTLED_AFTER <= now.saturating_duration_since(at)),
-        };
+        let phase = *self.phase.lock();
+        if matches!(phase, DedupPhase::None) {
+            return;
+        }
         if self.must_widen(now) {
             // Late messages that come just after the node is reachable again need this time.
             self.note_unheard(now);
             return;
         }
-        let next = match is_over {
-            None => DedupPhase::OverSince(now),
-            Some(false) => return,
-            Some(true) => {
-                let clients = self.clients.all();
-                for client in &clients {
-                    client.with_state(|state| {
-                        state.may_lack_history = false;
-                        state.session.narrow_dedup_window();
-                    });
-                }
-                DedupPhase::None
-            }
+        let next = match phase {
+            DedupPhase::None | DedupPhase::Present => DedupPhase::OverSince(now),
+            DedupPhase::OverSince(at) if now < at + SETTLED_AFTER => return,
+            DedupPhase::OverSince(_) => self.narrow_slice(Walk::default()),
+            DedupPhase::Narrowing(walk) => self.narrow_slice(walk),
         };
         *self.phase.lock() = next;
+    }
+
+    fn narrow_slice(&self, mut walk: Walk) -> DedupPhase {
+        for client in self.clients.next_slice(&mut walk) {
+            client.with_state(|state| {
+                state.may_lack_history = false;
+                state.session.narrow_dedup_window();
+            });
+        }
+        if walk.is_over() { DedupPhase::None } else { DedupPhase::Narrowing(walk) }
     }
 }

@@ -6,6 +6,7 @@
 mod fragments;
 mod keys;
 mod replay_window;
+mod rotation;
 pub mod seal;
 pub(crate) mod task;
 mod transport;
@@ -34,6 +35,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use self::keys::{Parsed, RING_KEYS};
+use self::rotation::Rotation;
 use self::transport::{Rejection, RejectionCounters, SealedSocket, SealedTransport};
 use self::tunnel::Tunnel;
 use self::validate::Inspector;
@@ -202,8 +204,7 @@ pub struct Gossip {
     rejections: Arc<RejectionCounters>,
     /// Next place of the ring that a new delta overwrites.
     ring_next: AtomicUsize,
-    /// Counts advertisements, to rotate through long lists.
-    round: AtomicUsize,
+    rotation: Mutex<Rotation>,
     /// State versions in which malformed values were counted, so that each counts once.
     malformed: Mutex<BTreeMap<Life, u64>>,
     stopped: Arc<AtomicBool>,
@@ -287,7 +288,7 @@ impl Gossip {
             own_version,
             rejections,
             ring_next: AtomicUsize::new(0),
-            round: AtomicUsize::new(0),
+            rotation: Mutex::default(),
             malformed: Mutex::default(),
             stopped: Arc::default(),
             seeds: SeedList::new(&settings.seeds, metrics),
@@ -424,7 +425,7 @@ impl Membership for Gossip {
     }
 
     async fn advertise(&self, advertised: Advertised) {
-        let values = keys::values(&advertised, self.round.fetch_add(1, Ordering::Relaxed));
+        let values = keys::values(&advertised, self.rotation.lock().on_round(&advertised));
         let recent = keys::ring_values(&advertised.recent);
         self.handle.with_chitchat(|chitchat| self.write_locked(chitchat, &values, &recent)).await;
     }

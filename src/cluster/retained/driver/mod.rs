@@ -165,7 +165,7 @@ impl RetainedDriver {
 
     /// Sends the next repair request, if any.
     fn ask_for_retained(&self, now: Instant) {
-        let Some(store) = self.store() else { return };
+        let Some(store) = self.store().filter(|_| self.repair.lock().may_ask()) else { return };
         let mut own: Option<(Hashes, Vec<usize>)> = None;
         store.look_at(&mut |replica, _| {
             let lens = (0..=u8::MAX).map(|bucket| replica.bucket_len(bucket)).collect();
@@ -207,7 +207,11 @@ impl RetainedDriver {
 
     /// A part of an answer to this node has arrived.
     fn on_retain_progress(&self, ask: u64) {
-        self.repair.lock().on_progress(now(), ask);
+        let now = now();
+        self.repair.lock().on_progress(now, ask);
+        if !self.membership.has_been_ready() {
+            self.context.prolong_join(now);
+        }
     }
 
     /// Extends the timeouts of requests to this peer while a long frame from it is arriving.

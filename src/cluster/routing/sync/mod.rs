@@ -103,6 +103,8 @@ pub struct AntiEntropy {
     me: NodeId,
     settings: Settings,
     peers: BTreeMap<NodeId, Peer>,
+    /// The furthest position in each owner's log that one of `peers` reports.
+    furthest: BTreeMap<NodeId, LogPosition>,
     lags: BTreeMap<NodeId, Lag>,
     /// The time of the latest input that has not been evaluated yet.
     changed: Option<Instant>,
@@ -112,7 +114,14 @@ impl AntiEntropy {
     /// Nothing is known of any peer.
     #[must_use]
     pub fn new(me: NodeId, settings: Settings) -> Self {
-        Self { me, settings, peers: BTreeMap::new(), lags: BTreeMap::new(), changed: None }
+        Self {
+            me,
+            settings,
+            peers: BTreeMap::new(),
+            furthest: BTreeMap::new(),
+            lags: BTreeMap::new(),
+            changed: None,
+        }
     }
 
     /// Frames can, or can no longer, be exchanged with a peer.
@@ -136,20 +145,29 @@ impl AntiEntropy {
 
     /// Replaces a peer's reported positions in other owners' logs.
     pub fn on_claims(&mut self, now: Instant, peer: NodeId, have: &[(NodeId, LogPosition)]) {
-        self.peers.entry(peer).or_default().have = have.iter().copied().collect();
+        let known = &mut self.peers.entry(peer).or_default().have;
+        if !known.iter().map(|(owner, position)| (*owner, *position)).eq(have.iter().copied()) {
+            let before = std::mem::replace(known, have.iter().copied().collect());
+            if before.iter().all(|(owner, position)| Some(position) <= known.get(owner)) {
+                known.iter().for_each(|(owner, position)| raise(&mut self.furthest, *owner, *position));
+            } else {
+                self.find_furthest();
+            }
+        }
         self.changed = Some(now);
     }
 
     /// Adds a single position for a peer, inferred from a delta that left a gap.
     pub fn on_claim(&mut self, now: Instant, peer: NodeId, owner: NodeId, position: LogPosition) {
-        let claim = self.peers.entry(peer).or_default().have.entry(owner).or_insert(position);
-        *claim = position.max(*claim);
+        raise(&mut self.peers.entry(peer).or_default().have, owner, position);
+        raise(&mut self.furthest, owner, position);
         self.changed = Some(now);
     }
 
     /// Discards the reported positions of a peer that has left the membership.
     pub fn on_gone(&mut self, now: Instant, peer: NodeId) {
         self.peers.remove(&peer);
+        self.find_furthest();
         self.changed = Some(now);
     }
 
@@ -172,6 +190,7 @@ impl AntiEntropy {
             && let Some(peer) = self.peers.get_mut(&from)
         {
             peer.have.remove(&owner);
+            self.find_furthest();
         }
         if let Some(lag) = self.lags.get_mut(&owner)
             && lag.pull.is_some_and(|pull| pull.from == from)
@@ -191,7 +210,7 @@ impl AntiEntropy {
     /// Compares and decides. Cheap when nothing lags, so it may be called more often than asked for.
     pub fn on_timeout(&mut self, now: Instant, routes: &Routes, actions: &mut Vec<Action>) {
         self.changed = None;
-        let claimed = self.peers.values().flat_map(|peer| peer.have.keys());
+        let claimed = self.furthest.keys();
         let owners: BTreeSet<NodeId> =
             claimed.chain(self.peers.keys()).chain(self.lags.keys()).copied().collect();
         for owner in owners {
@@ -224,8 +243,15 @@ impl AntiEntropy {
     /// The furthest position of an owner's log that anyone claims to have.
     fn target(&self, owner: NodeId) -> LogPosition {
         let own = self.peers.get(&owner).and_then(|peer| peer.own).map(|digest| digest.position);
-        let claims = self.peers.values().filter_map(|peer| peer.have.get(&owner).copied());
-        claims.chain(own).max().unwrap_or(LogPosition::NONE)
+        self.furthest.get(&owner).copied().max(own).unwrap_or(LogPosition::NONE)
+    }
+
+    /// Computes the furthest positions anew, after a report has been taken back.
+    fn find_furthest(&mut self) {
+        self.furthest.clear();
+        for (owner, position) in self.peers.values().flat_map(|peer| &peer.have) {
+            raise(&mut self.furthest, *owner, *position);
+        }
     }
 
     fn look_at(&mut self, now: Instant, owner: NodeId, routes: &Routes) -> Option<Action> {
@@ -269,6 +295,11 @@ impl AntiEntropy {
         lag.wake = Some(deadline);
         Some(Action::Pull { from, owner, since: (!is_wrong).then_some(have) })
     }
+}
+
+fn raise(positions: &mut BTreeMap<NodeId, LogPosition>, owner: NodeId, position: LogPosition) {
+    let known = positions.entry(owner).or_insert(position);
+    *known = position.max(*known);
 }
 
 /// Chooses the linked peer to ask: fewest failures first, then the owner, then the most advanced.

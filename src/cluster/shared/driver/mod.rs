@@ -359,7 +359,9 @@ impl SharedDriver {
             if !self.context.is_frozen() {
                 self.redispatch_spooled(members, looks);
             }
-            pause = LOOK_PAUSE.max(now().saturating_duration_since(started) * LOOK_SHARE);
+            pause = LOOK_PAUSE
+                .max(2 * self.context.settings.tick())
+                .max(now().saturating_duration_since(started) * LOOK_SHARE);
         }
     }
 

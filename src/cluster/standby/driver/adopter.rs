@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::ClientId;
-use flockmq_mqtt::session_log::{Contents, Replica, Spooled};
+use flockmq_mqtt::session_log::{Contents, Replica, ReplicaClients, Spooled};
 use flockmq_runtime::net::clock::{now, unix_ms};
 use flockmq_runtime::{error, info, warn};
 use parking_lot::Mutex;
@@ -77,7 +77,7 @@ struct Adoption {
     /// The owner's incarnation, and the last batch of its log.
     position: LogPosition,
     /// The clients whose sessions cannot be claimed yet.
-    collecting: BTreeSet<ClientId>,
+    collecting: ReplicaClients,
     /// The clients whose Wills other nodes may still hold.
     with_will: BTreeSet<ClientId>,
     /// The last position taken from each node's spool for the owner; `None` until the sessions exist.
@@ -140,10 +140,10 @@ impl Adopter {
         let has_disk = self.context.links.get(owner.0).is_none_or(|link| link.has(FEATURE_DISK));
         let (is_chosen, seal) = self.vote_and_seal(owner, has_disk).await;
         let began = now();
-        let announce = |replica: &Replica, seq| {
+        let announce = |replica: &mut Replica, seq| {
             let adoption = Adoption {
                 position: LogPosition { incarnation: owner.1, seq },
-                collecting: replica.clients().cloned().collect(),
+                collecting: replica.take_clients(),
                 with_will: BTreeSet::new(),
                 taken: None,
                 shared_taken: BTreeMap::new(),
@@ -471,15 +471,13 @@ impl Adopter {
             if sessions.is_empty() {
                 break;
             }
-            self.change(owner.0, |it| {
-                sessions.iter().for_each(|(client, _)| _ = it.collecting.remove(client))
-            });
+            self.change(owner.0, |it| sessions.iter().for_each(|(client, _)| it.collecting.remove(client)));
             // Another node may have a session of the same client.
             self.takeover.announce_sessions(&sessions);
             tokio::task::yield_now().await;
         }
         let ticket = self.change(owner.0, |adoption| {
-            adoption.collecting.clear();
+            adoption.collecting = ReplicaClients::default();
             adoption.ticket
         });
         if let Some((inbound, ticket)) = self.context.inbound().zip(ticket) {

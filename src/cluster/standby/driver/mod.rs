@@ -64,7 +64,6 @@ use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::driver::TakeoverDriver;
 use crate::wills::driver::WillDriver;
 
-const TICK: Duration = Duration::from_millis(20);
 /// Longest time for which a stopping node waits until other nodes have what it alone has.
 const RETIRE_MAX: Duration = Duration::from_secs(10);
 /// Longest time for which forgetting a node waits for its adoption.
@@ -216,7 +215,7 @@ impl StandbyDriver {
         let ticks = async {
             loop {
                 let is_used = self.is_used.load(Ordering::Relaxed);
-                tokio::time::sleep(TICK).await;
+                tokio::time::sleep(self.context.settings.tick()).await;
                 self.resumption.on_tick();
                 let now = now();
                 self.sender
@@ -741,11 +740,6 @@ impl Drop for StandbyWriter<'_> {
     fn drop(&mut self) {
         self.driver.questions.set_open(self.link, false);
     }
-}
-
-/// The number of ticks in this time; at least two.
-fn ticks(time: Duration) -> u32 {
-    u32::try_from(time.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX).max(2)
 }
 
 fn spooled_entry(peer: NodeId, message: &SpooledMessage) -> Entry {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::session::{ClientId, DiskState};
 use flockmq_mqtt::session_log::Replica;
 use flockmq_runtime::net::clock::now;
+use flockmq_runtime::tasks::drop_in_bulk;
 use flockmq_runtime::warn;
 use parking_lot::Mutex;
 
@@ -79,7 +80,7 @@ impl Replicas {
         let mut _dropped = None;
         let mut all = self.held.lock();
         if before == 0 && all.get(&owner).is_none_or(|held| held.stream < stream) {
-            _dropped = all.insert(owner, Held { stream, may_cut, ..Held::default() });
+            _dropped = all.insert(owner, Held::new(stream, may_cut));
         }
         let others: usize =
             all.iter().filter(|(life, _)| **life != owner).map(|(_, held)| held.replica.bytes()).sum();
@@ -237,11 +238,15 @@ impl Replicas {
 
     /// Takes a full replica out, with its last batch. `announce` runs first, so that no question finds its sessions
     /// in neither place.
-    pub(super) fn take(&self, owner: Life, announce: impl FnOnce(&Replica, u64)) -> Option<(Replica, u64)> {
+    pub(super) fn take(
+        &self,
+        owner: Life,
+        announce: impl FnOnce(&mut Replica, u64),
+    ) -> Option<(Replica, u64)> {
         let mut all = self.held.lock();
-        let held = all.get(&owner).filter(|held| held.replica.is_full())?;
-        announce(&held.replica, held.through);
-        all.remove(&owner).map(|held| (held.replica, held.through))
+        let held = all.get_mut(&owner).filter(|held| held.replica.is_full())?;
+        announce(&mut held.replica, held.through);
+        all.remove(&owner).map(|mut held| (std::mem::take(&mut held.replica), held.through))
     }
 
     fn update_metrics(&self, now: Instant) {
@@ -256,7 +261,19 @@ impl Replicas {
     }
 }
 
+impl Drop for Held {
+    fn drop(&mut self) {
+        drop_in_bulk(self.replica.sessions(), std::mem::take(&mut self.replica));
+    }
+}
+
 impl Held {
+    fn new(stream: u64, may_cut: bool) -> Self {
+        let mut held = Self::default();
+        (held.stream, held.may_cut) = (stream, may_cut);
+        held
+    }
+
     fn bytes(&self) -> usize {
         self.replica.bytes() + self.assembly.len()
     }
@@ -274,6 +291,8 @@ impl Held {
 
     /// Gives the stream up, and returns what it held.
     fn refuse(&mut self) -> Self {
-        std::mem::replace(self, Self { stream: self.stream, is_refused: true, ..Self::default() })
+        let held = std::mem::replace(self, Self::new(self.stream, false));
+        self.is_refused = true;
+        held
     }
 }

@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 use super::comeback::Comeback;
 use super::sender::LogSender;
 use super::settling::Settling;
-use super::{TICK, ticks};
 use crate::context::Context;
 use crate::forwarding::driver::ForwardingDriver;
 use crate::link::LinkError;
@@ -91,7 +90,9 @@ impl Resumption {
                     .iter()
                     .all(|(_, it)| it.state() == PeerState::Live || it.state().is_gone() || it.has_ended())
             });
-            if 0 < frozen.released_ticks && is_in_step || ticks(dead_after) <= frozen.released_ticks {
+            if 0 < frozen.released_ticks && is_in_step
+                || self.context.settings.ticks(dead_after) <= frozen.released_ticks
+            {
                 info!("this node reads from its clients again");
                 state.frozen = None;
                 if std::mem::take(&mut state.expects_copies) {
@@ -149,7 +150,7 @@ impl Resumption {
                 moved.extend(clients);
             }
             // Lets the bursts end that had begun before the freeze.
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(self.context.settings.tick()).await;
             let passed = self.pass_local_messages(&mut settling, &seal, &moved).await?;
             settling.send(&self.settle(&seal, &moved, &passed)).await?;
         }
@@ -177,7 +178,7 @@ impl Resumption {
             return Settlement::Restarting;
         }
         let is_ahead = self.sender.has_released(seal.position.seq.saturating_add(1))
-            || state.frozen.as_ref().is_some_and(|it| ticks(WAIT_MAX) <= it.ticks);
+            || state.frozen.as_ref().is_some_and(|it| self.context.settings.ticks(WAIT_MAX) <= it.ticks);
         match state.ended.get(&seal.adopter).copied().filter(|(number, _)| *number == seal.number) {
             // The adopter has missed the answer, and further sessions may have moved since.
             Some((_, Settlement::Settled)) if has_names && !is_ahead => {}

@@ -15,7 +15,7 @@ use flockmq_runtime::{info, warn};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{spooled_entry, ticks};
+use super::spooled_entry;
 use crate::context::Context;
 use crate::frame::feature_bits::FEATURE_SESSIONS;
 use crate::frame::{ControlFrame, FrameError, PIECE_BYTES_MAX};
@@ -65,8 +65,8 @@ impl LogSender {
     pub(super) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>, address: &str) -> Self {
         let settings = &context.settings;
         let patience = Patience {
-            silent_ticks: ticks(settings.forward_timeout),
-            lost_ticks: ticks(settings.forward_timeout + settings.dead_after),
+            silent_ticks: settings.ticks(settings.forward_timeout),
+            lost_ticks: settings.ticks(settings.forward_timeout + settings.dead_after),
             bytes_max: settings.link_buffer_bytes.saturating_mul(BUFFERS_PER_STANDBY),
         };
         let streams = Streams::new(context.me(), context.identity.incarnation, settings.copies, patience);

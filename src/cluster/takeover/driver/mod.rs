@@ -391,7 +391,7 @@ impl TakeoverDriver {
         self.drive(|takeover, out| takeover.on_link(peer, out));
         // Reconcile after the outage: both ends list their sessions, and the lower epoch yields.
         if is_ours
-            && let Some(held) = self.context.with_sessions(|sessions| sessions.held())
+            && let Some(held) = self.context.with_sessions(|sessions| sessions.walk_held())
             && let Some(link) = self.context.links.get(peer)
         {
             link.session_sender.send_list(SessionFrame::held(held));

@@ -22,6 +22,16 @@ use crate::stamp::Stamp;
 /// nodes.
 const ANSWERS_PER_TIMEOUT: u32 = 4;
 
+/// Sessions that one tick registers.
+const SESSIONS_PER_TICK: usize = 4_096;
+
+/// A registration round in progress.
+struct Round {
+    number: u64,
+    /// The sessions that are not registered yet.
+    sessions: Box<dyn Iterator<Item = (ClientId, Stamp)> + Send>,
+}
+
 /// Receives the registry's news for the features that are built on it. No lock is held during a call.
 pub(crate) trait RegistryListener: Send + Sync {
     /// The node `from` claims the client's session under this epoch.
@@ -39,12 +49,19 @@ pub struct RegistryDriver {
     context: Arc<Context>,
     /// Lock order: after `takeover`.
     registry: Mutex<SessionRegistry>,
+    /// Never held together with another lock.
+    round: Mutex<Option<Round>>,
     listener: Weak<dyn RegistryListener>,
 }
 
 impl RegistryDriver {
     pub(crate) fn new(context: &Arc<Context>, listener: Weak<dyn RegistryListener>) -> Arc<Self> {
-        Arc::new(Self { context: Arc::clone(context), registry: Mutex::new(Self::empty(context)), listener })
+        Arc::new(Self {
+            context: Arc::clone(context),
+            round: Mutex::default(),
+            registry: Mutex::new(Self::empty(context)),
+            listener,
+        })
     }
 
     /// Drops the entries of a stopped node.
@@ -106,13 +123,29 @@ impl RegistryDriver {
     /// Starts a due registration round, times out lookups and updates the metric.
     pub(crate) fn on_tick(&self) {
         let begun = self.registry.lock().begin_telling(now());
-        if let Some(number) = begun {
-            let sessions = self.context.with_sessions(|sessions| sessions.all()).unwrap_or_default();
-            self.drive(|registry, out| registry.tell(number, sessions, out));
+        let begun = begun.map(|number| {
+            let sessions = self.context.with_sessions(|sessions| sessions.walk_all());
+            Round { number, sessions: sessions.unwrap_or_else(|| Box::new(std::iter::empty())) }
+        });
+        let running = self.round.lock().take();
+        if let Some(round) = begun.or(running) {
+            self.continue_round(round);
         }
         self.drive(|registry, out| registry.on_timeout(now(), out));
         let records = self.registry.lock().records();
         self.context.counters.directory_records.set(i64::try_from(records).unwrap_or(i64::MAX));
+    }
+
+    fn continue_round(&self, mut round: Round) {
+        if !self.registry.lock().is_collecting(round.number) {
+            return;
+        }
+        let sessions: Vec<_> = round.sessions.by_ref().take(SESSIONS_PER_TICK).collect();
+        if sessions.len() < SESSIONS_PER_TICK {
+            return self.drive(|registry, out| registry.tell(round.number, sessions, out));
+        }
+        self.drive(|registry, out| registry.tell_part(round.number, sessions, out));
+        *self.round.lock() = Some(round);
     }
 
     fn on_frame(&self, from: NodeId, frame: RegistryFrame) {

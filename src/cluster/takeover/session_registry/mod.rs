@@ -26,10 +26,11 @@ use flockmq_mqtt::session::ClientId;
 
 use self::frame::RegistryFrame;
 use self::question::Question;
-use self::records::Heard;
+use self::records::{Heard, VoidRecords};
+use super::frame::in_chunks;
 use crate::hash::{FNV_OFFSET, fnv, mix};
 use crate::node_id::NodeId;
-use crate::rendezvous::first_nodes;
+use crate::rendezvous::Candidates;
 use crate::stamp::Stamp;
 
 /// Registry nodes per client.
@@ -122,6 +123,8 @@ enum Telling {
     No,
     /// The sessions are being collected. Concurrent changes are already being sent.
     Begun,
+    /// Like `Begun`, and some of the sessions have been sent.
+    Partly,
     /// All collected sessions are queued for sending.
     Done,
 }
@@ -136,9 +139,12 @@ pub struct SessionRegistry {
     linked: BTreeMap<NodeId, Linked>,
     /// The records from each node, including this node's own sessions for which it is a registry node.
     heard: BTreeMap<NodeId, Heard>,
+    void: VoidRecords,
     /// The sorted nodes of the view, and their hash. Empty and 0 when the registry is not in use.
     members: Vec<NodeId>,
     view: u64,
+    /// The nodes of the view, prepared for choosing registry nodes.
+    candidates: Candidates,
     /// The number of the current or next registration round.
     number: u64,
     telling: Telling,
@@ -174,7 +180,9 @@ impl SessionRegistry {
             answer_max,
             linked: BTreeMap::new(),
             heard: BTreeMap::new(),
+            void: VoidRecords::default(),
             members: Vec::new(),
+            candidates: Candidates::default(),
             view: 0,
             number: first_number,
             telling: Telling::No,
@@ -203,7 +211,9 @@ impl SessionRegistry {
 
     /// Discards the records of a peer that is down, has left or has restarted.
     pub fn on_gone(&mut self, peer: NodeId) {
-        self.heard.remove(&peer);
+        if let Some(heard) = self.heard.remove(&peer) {
+            self.void.add(heard);
+        }
     }
 
     fn on_links_changed(&mut self, now: Instant, out: &mut Vec<Action>) {
@@ -228,6 +238,7 @@ impl SessionRegistry {
         } else {
             (self.view, self.members, self.tell_at) = (0, Vec::new(), None);
         }
+        self.candidates = Candidates::new(&self.members);
     }
 
     fn send_all(&self, frame: &RegistryFrame, out: &mut Vec<Action>) {
@@ -255,28 +266,59 @@ impl SessionRegistry {
         sessions: impl IntoIterator<Item = (ClientId, Stamp)>,
         out: &mut Vec<Action>,
     ) {
-        if self.telling != Telling::Begun || self.number != number {
+        if !self.is_collecting(number) {
             return;
         }
-        self.telling = Telling::Done;
+        let has_parts = std::mem::replace(&mut self.telling, Telling::Done) == Telling::Partly;
         let view = self.view;
-        let mut shares: BTreeMap<NodeId, Vec<(ClientId, Stamp)>> =
-            self.members.iter().map(|node| (*node, Vec::new())).collect();
-        let claimed: Vec<(ClientId, Stamp)> =
-            self.claimed.iter().map(|(client, it)| (client.clone(), it.epoch)).collect();
-        for (client, epoch) in sessions.into_iter().chain(claimed) {
+        let claimed = self.claimed.iter().map(|(client, it)| (client.clone(), it.epoch));
+        let shares = self.shares(sessions.into_iter().chain(claimed));
+        for (to, sessions) in shares {
+            // A list could overtake the parts, so the end of the round takes their way.
+            if to == self.me || has_parts {
+                RegistryFrame::telling(number, view, sessions).for_each(|frame| self.send(to, frame, out));
+            } else {
+                out.push(Action::Tell { to, number, view, sessions });
+            }
+        }
+    }
+
+    /// Registers some of many sessions. [`SessionRegistry::tell`] gets the last ones.
+    fn tell_part(&mut self, number: u64, sessions: Vec<(ClientId, Stamp)>, out: &mut Vec<Action>) {
+        if !self.is_collecting(number) {
+            return;
+        }
+        self.telling = Telling::Partly;
+        for (to, share) in self.shares(sessions) {
+            in_chunks(share)
+                .for_each(|sessions| self.send(to, RegistryFrame::Records { number, sessions }, out));
+        }
+    }
+
+    /// Whether this round is the current one, and still takes sessions.
+    fn is_collecting(&self, number: u64) -> bool {
+        matches!(self.telling, Telling::Begun | Telling::Partly) && self.number == number
+    }
+
+    /// Divides sessions among their registry nodes. Every node of the view gets a list.
+    fn shares(
+        &self,
+        sessions: impl IntoIterator<Item = (ClientId, Stamp)>,
+    ) -> BTreeMap<NodeId, Vec<(ClientId, Stamp)>> {
+        let mut shares: BTreeMap<_, _> = self.members.iter().map(|node| (*node, Vec::new())).collect();
+        for (client, epoch) in sessions {
             for registry_node in self.registry_nodes(&client) {
                 shares.entry(registry_node).or_default().push((client.clone(), epoch));
             }
         }
-        for (to, sessions) in shares {
-            if to == self.me {
-                for frame in RegistryFrame::telling(number, view, sessions) {
-                    self.hear(to, frame);
-                }
-            } else {
-                out.push(Action::Tell { to, number, view, sessions });
-            }
+        shares
+    }
+
+    fn send(&mut self, to: NodeId, frame: RegistryFrame, out: &mut Vec<Action>) {
+        if to == self.me {
+            self.hear(to, frame);
+        } else {
+            out.push(Action::Send { to, frame });
         }
     }
 
@@ -301,16 +343,12 @@ impl SessionRegistry {
 
     fn tell_registry_nodes(&mut self, client: &ClientId, frame: &RegistryFrame, out: &mut Vec<Action>) {
         for to in self.registry_nodes(client) {
-            if to == self.me {
-                self.hear(to, frame.clone());
-            } else {
-                out.push(Action::Send { to, frame: frame.clone() });
-            }
+            self.send(to, frame.clone(), out);
         }
     }
 
     fn registry_nodes(&self, client: &ClientId) -> Vec<NodeId> {
-        first_nodes(REGISTRY_NODES, client, self.members.iter().copied())
+        self.candidates.first(REGISTRY_NODES, client)
     }
 
     /// A frame of a peer arrived.
@@ -343,7 +381,7 @@ impl SessionRegistry {
     }
 
     fn hear(&mut self, from: NodeId, frame: RegistryFrame) {
-        self.heard.entry(from).or_default().on_frame(frame);
+        self.heard.entry(from).or_default().on_frame(frame, &mut self.void);
     }
 
     /// The nodes other than `asker` that are registered as having or claiming the session.

@@ -97,8 +97,9 @@ impl SessionRegistry {
         }
     }
 
-    /// Ends lookups that have timed out.
+    /// Ends lookups that have timed out, and frees some void records.
     pub fn on_timeout(&mut self, now: Instant, out: &mut Vec<Action>) {
+        self.void.free_some();
         let due: Vec<u64> =
             self.queries.iter().filter(|(_, it)| it.deadline <= now).map(|(id, _)| *id).collect();
         for request in due {

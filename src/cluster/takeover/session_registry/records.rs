@@ -1,12 +1,40 @@
 //! The records that a registry node keeps for one node.
 
-use std::collections::BTreeMap;
-
+use flockmq_mqtt::hashing::SplitMap;
 use flockmq_mqtt::session::ClientId;
 
 use super::RECORDS_MAX;
 use super::frame::RegistryFrame;
 use crate::stamp::Stamp;
+
+/// Void records that are freed in one step: twice as many as a registry node gets in a tick.
+const FREED_PER_STEP: usize = 16_384;
+
+type Records = SplitMap<ClientId, Stamp>;
+
+/// The records of earlier rounds, which are freed in steps.
+#[derive(Debug, Default)]
+pub(super) struct VoidRecords(Vec<<Records as IntoIterator>::IntoIter>);
+
+impl VoidRecords {
+    pub(super) fn add(&mut self, heard: Heard) {
+        self.0.extend(
+            [heard.records, heard.ended].into_iter().filter(|it| !it.is_empty()).map(Records::into_iter),
+        );
+    }
+
+    pub(super) fn free_some(&mut self) {
+        let mut left = FREED_PER_STEP;
+        while 0 < left
+            && let Some(records) = self.0.last_mut()
+        {
+            left -= records.by_ref().take(left).count();
+            if 0 < left {
+                self.0.pop();
+            }
+        }
+    }
+}
 
 /// The registered sessions of one node.
 #[derive(Debug, Default)]
@@ -15,16 +43,16 @@ pub(super) struct Heard {
     number: u64,
     /// The view in which the round was completed; 0 until then.
     view: u64,
-    records: BTreeMap<ClientId, Stamp>,
+    records: Records,
     /// Tombstones for sessions that ended during the round, so that records collected earlier do not restore
     /// them.
-    ended: BTreeMap<ClientId, Stamp>,
+    ended: Records,
     /// Whether records were dropped at the limit.
     is_cut: bool,
 }
 
 impl Heard {
-    pub(super) fn on_frame(&mut self, frame: RegistryFrame) {
+    pub(super) fn on_frame(&mut self, frame: RegistryFrame, void: &mut VoidRecords) {
         let (RegistryFrame::View { number, .. }
         | RegistryFrame::Records { number, .. }
         | RegistryFrame::Gone { number, .. }) = &frame
@@ -35,12 +63,12 @@ impl Heard {
             return;
         }
         if self.number < *number {
-            *self = Self { number: *number, ..Self::default() };
+            void.add(std::mem::replace(self, Self { number: *number, ..Self::default() }));
         }
         match frame {
             RegistryFrame::View { view, .. } => {
                 self.view = view;
-                self.ended.clear();
+                self.ended = Records::default();
             }
             RegistryFrame::Records { sessions, .. } => {
                 sessions.into_iter().for_each(|(client, epoch)| self.add(client, epoch));
@@ -58,7 +86,7 @@ impl Heard {
             self.is_cut = true;
             return;
         }
-        let known = self.records.entry(client).or_insert(epoch);
+        let known = self.records.get_or_insert_with(client, || epoch);
         *known = epoch.max(*known);
     }
 

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::rendezvous::first_nodes;
 use crate::takeover::Claimed;
 use crate::takeover::tests::world::{World, client, node};
 
@@ -195,4 +196,26 @@ proptest! {
         world.settle();
         prop_assert!(world.missed.is_empty(), "{:?}", world.missed);
     }
+}
+
+#[test]
+fn a_round_in_parts_is_complete_only_after_its_last_part() {
+    let (now, mut out) = (flockmq_runtime::net::clock::now(), Vec::new());
+    let [mut owner, mut peer] = [1, 2].map(|id| SessionRegistry::new(node(id), 2, SETTLE_PAUSE, 1));
+    let mut deliver = |out: &mut Vec<Action>| {
+        for action in out.drain(..) {
+            let Action::Send { frame, .. } = action else { panic!("{action:?} could overtake a part") };
+            peer.on_frame(node(1), frame, &mut Vec::new());
+        }
+        (peer.records(), peer.heard[&node(1)].told_number())
+    };
+    let [first, ended, last] =
+        ["a", "b", "c"].map(|id| (ClientId::parse(id, 1).unwrap(), Stamp { time: 1, node: node(1) }));
+    owner.on_open(now, node(2), true, &mut out);
+    let number = owner.begin_telling(now + SETTLE_PAUSE).unwrap();
+    owner.forget(&ended.0, ended.1, &mut out);
+    owner.tell_part(number, vec![first, ended], &mut out);
+    assert_eq!(deliver(&mut out), (1, None));
+    owner.tell(number, [last], &mut out);
+    assert_eq!(deliver(&mut out), (2, Some(number)));
 }

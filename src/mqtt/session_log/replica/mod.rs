@@ -36,7 +36,7 @@ pub struct MalformedBatch(&'static str);
 pub struct Replica {
     sessions: BTreeMap<u64, Box<Session>>,
     /// The sessions of each client. A session that has moved away can linger beside a new one.
-    numbers: BTreeSet<(ClientId, u64)>,
+    numbers: ReplicaClients,
     delayed: BTreeMap<u64, (Instant, Later)>,
     delayed_through: u64,
     spooled: BTreeMap<(u128, LogPosition), Spooled>,
@@ -58,6 +58,23 @@ enum Fill {
     Awaited,
     Running,
     Done,
+}
+
+/// The clients of a replica, each with the numbers of its sessions.
+#[derive(Debug, Default)]
+pub struct ReplicaClients(BTreeSet<(ClientId, u64)>);
+
+impl ReplicaClients {
+    /// Whether the client has a session.
+    #[must_use]
+    pub fn contains(&self, client: &ClientId) -> bool {
+        self.0.range((client.clone(), 0)..).next().is_some_and(|(found, _)| found == client)
+    }
+
+    /// Forgets all sessions of the client.
+    pub fn remove(&mut self, client: &ClientId) {
+        self.0.extract_if((client.clone(), 0)..=(client.clone(), u64::MAX), |_| true).for_each(drop);
+    }
 }
 
 /// The state between the records of one batch.
@@ -139,12 +156,17 @@ impl Replica {
     /// Whether the owner has a session of this client.
     #[must_use]
     pub fn has(&self, client: &ClientId) -> bool {
-        self.numbers.range((client.clone(), 0)..).next().is_some_and(|(found, _)| found == client)
+        self.numbers.contains(client)
     }
 
     /// The clients that have sessions.
     pub fn clients(&self) -> impl Iterator<Item = &ClientId> {
-        self.numbers.iter().map(|(client, _)| client)
+        self.numbers.0.iter().map(|(client, _)| client)
+    }
+
+    /// Takes the set of clients out, at the start of an adoption.
+    pub fn take_clients(&mut self) -> ReplicaClients {
+        std::mem::take(&mut self.numbers)
     }
 
     /// Applies the next batch.
@@ -232,6 +254,7 @@ impl Replica {
                 session.apply(now, record, messages, cause, &mut self.memory)?;
                 long.extend((was_long || session.queue.is_long()).then_some(number));
                 self.numbers
+                    .0
                     .extend(session.head.iter().filter(|_| is_new).map(|it| (it.client.clone(), number)));
             }
         }
@@ -244,7 +267,7 @@ impl Replica {
         self.memory.bytes -= SESSION_BYTES;
         if let Some(head) = head {
             self.memory.bytes -= head.bytes();
-            self.numbers.remove(&(head.client, number));
+            self.numbers.0.remove(&(head.client, number));
         }
         self.memory.bytes -= filters.iter().map(|(_, _, record)| filter_bytes(record)).sum::<usize>();
         queue.end_all(&mut self.memory);

@@ -1,5 +1,7 @@
 //! The HTTP router, and the handlers for health, metrics and cluster status.
 
+use std::sync::{Arc, OnceLock};
+
 use axum::Json;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
@@ -64,6 +66,26 @@ fn register(routes: &mut Routes) {
     super::search::register(routes);
     super::traces::register(routes);
     super::topics::register(routes);
+}
+
+/// The routers for callers who may make changes and for the others, shared by clones. A router holds a copy of the
+/// state for each route, so it is built at its first request.
+#[derive(Clone)]
+pub(super) struct Routers(Arc<(State, [OnceLock<Router>; 2])>);
+
+impl Routers {
+    pub(super) fn new(state: &State) -> Self {
+        Self(Arc::new((state.clone(), Default::default())))
+    }
+
+    pub(super) fn get(&self, may_change: bool) -> &Router {
+        let (state, routers) = &*self.0;
+        routers[usize::from(may_change)].get_or_init(|| {
+            let mut state = state.clone();
+            state.changes.allowed = may_change;
+            router(state)
+        })
+    }
 }
 
 pub(super) fn router(state: State) -> Router {

@@ -15,10 +15,9 @@ use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 
-use super::answer::{refuse, router};
+use super::answer::{Routers, refuse};
 use super::audit::Entry;
 use super::backups::STEP_BODY_BYTES_MAX;
-use super::changes::Changes;
 use super::dashboard;
 use super::hosts::HostNames;
 use super::logins::{Caller, Logins};
@@ -41,9 +40,7 @@ pub(super) struct Sender {
 /// The routers, and the checks that decide which one serves a request.
 #[derive(Clone)]
 pub(super) struct Gate {
-    reader: TowerToHyperService<Router>,
-    /// The router for callers that may make changes.
-    changer: TowerToHyperService<Router>,
+    routers: Routers,
     anonymous_may_change: bool,
     cluster: Option<Arc<Cluster>>,
     logins: Logins,
@@ -51,14 +48,9 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    pub(super) fn new(state: &State, host_names: HostNames, tasks: Tasks) -> Self {
-        let [reader, changer] = [false, true].map(|allowed| {
-            let changes = Changes { allowed, ..state.changes.clone() };
-            TowerToHyperService::new(router(State { changes, ..state.clone() }))
-        });
+    pub(super) fn new(state: &State, routers: Routers, host_names: HostNames, tasks: Tasks) -> Self {
         Self {
-            reader,
-            changer,
+            routers,
             anonymous_may_change: state.changes.allowed,
             cluster: state.cluster.clone(),
             logins: Logins::new(state.changes.accounts.clone(), Arc::clone(&state.metrics), tasks),
@@ -103,7 +95,7 @@ impl Gate {
             Caller::TokenHolder => true,
             Caller::User(user) => user.role == Role::Operator,
         };
-        let router = if may_change { &self.changer } else { &self.reader };
+        let router = self.routers.get(may_change);
         // Strangers who can change nothing must not be able to fill the log.
         let is_stranger = caller == Caller::Anonymous && !may_change;
         let login = Login {
@@ -136,8 +128,8 @@ impl Gate {
     }
 }
 
-async fn route(router: &TowerToHyperService<Router>, request: Request<Body>) -> Response {
-    let Ok(response) = router.call(request).await;
+async fn route(router: &Router, request: Request<Body>) -> Response {
+    let Ok(response) = TowerToHyperService::new(router.clone()).call(request).await;
     response
 }
 

@@ -137,12 +137,17 @@ impl Server {
     pub fn start(self, state: State, tasks: &Tasks) {
         let state = State { readers: Readers::new(tasks.clone()), tasks: tasks.clone(), ..state };
         tasks.spawn("monitor", monitor::run(state.clone()));
+        let routers = answer::Routers::new(&state);
         if let Some(cluster) = &state.cluster {
-            cluster.queries().set_handler(Arc::new(HttpQueryHandler::new(&state, tasks.clone())));
+            cluster.queries().set_handler(Arc::new(HttpQueryHandler::new(
+                &state,
+                routers.clone(),
+                tasks.clone(),
+            )));
         }
         tasks.spawn("log-levels", log::expire_levels(tasks.clone()));
         tasks.spawn("trace-offers", traces::offer_to_newcomers(state.clone(), tasks.clone()));
-        let gate = Gate::new(&state, self.host_names, tasks.clone());
+        let gate = Gate::new(&state, routers, self.host_names, tasks.clone());
         let (responder, own_tasks) = (Responder::Api(Arc::new(gate)), tasks.clone());
         let (listener, certificates) = (self.listener, self.certificates);
         tasks.spawn_essential("http", async move {

@@ -14,10 +14,10 @@ use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use tokio::sync::Semaphore;
 
-use super::answer::router;
+use super::answer::Routers;
 use super::audit::Entry;
 use super::backups;
-use super::changes::{Changes, Refusal, allow};
+use super::changes::{Refusal, allow};
 use super::flock::{PEER_ANSWER_BYTES_MAX, ask_one, parts};
 use super::openapi::{Routes, serve};
 use super::settings::{ANSWER_TIME_MAX, PEER_QUESTIONS_MAX};
@@ -28,9 +28,7 @@ pub(super) const PREFIX: &str = "/api/v1/at/";
 
 /// Handles remote queries from peers.
 pub(super) struct HttpQueryHandler {
-    /// The router for callers that may make changes on the node they contacted.
-    answers: Router,
-    answers_to_others: Router,
+    routers: Routers,
     /// This node's state. Its own permissions also apply.
     state: State,
     free: Arc<Semaphore>,
@@ -38,16 +36,8 @@ pub(super) struct HttpQueryHandler {
 }
 
 impl HttpQueryHandler {
-    pub(super) fn new(state: &State, tasks: Tasks) -> Self {
-        let own = State { changes: Changes { allowed: true, ..state.changes.clone() }, ..state.clone() };
-        let others = State { changes: Changes { allowed: false, ..state.changes.clone() }, ..state.clone() };
-        Self {
-            answers: router(own),
-            answers_to_others: router(others),
-            state: state.clone(),
-            free: Arc::new(Semaphore::new(PEER_QUESTIONS_MAX)),
-            tasks,
-        }
+    pub(super) fn new(state: &State, routers: Routers, tasks: Tasks) -> Self {
+        Self { routers, state: state.clone(), free: Arc::new(Semaphore::new(PEER_QUESTIONS_MAX)), tasks }
     }
 }
 
@@ -70,7 +60,7 @@ impl QueryHandler for HttpQueryHandler {
                 drop(place);
             });
         }
-        let router = if query.may_change && takes_changes { &self.answers } else { &self.answers_to_others };
+        let router = self.routers.get(query.may_change && takes_changes);
         let answers = TowerToHyperService::new(router.clone());
         self.tasks.spawn("peer-question", async move {
             let answer = tokio::time::timeout(ANSWER_TIME_MAX, look_up(answers, query)).await;

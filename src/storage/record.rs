@@ -10,7 +10,7 @@ use flockmq_mqtt::message::{Message, MessageId, Publication, Qos, Tag};
 use flockmq_mqtt::session::Queued;
 use flockmq_mqtt::session_log::Spooled;
 use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 
 use super::engine::EngineError;
@@ -52,8 +52,15 @@ pub(super) struct MessageRecord<'a> {
     retain: bool,
     /// Milliseconds since 1970.
     pub(super) expires_ms: Option<u64>,
+    #[serde(serialize_with = "as_bytes")]
     properties: &'a [u8],
+    #[serde(serialize_with = "as_bytes")]
     payload: &'a [u8],
+}
+
+/// Serializes the bytes in bulk; the encoding is the same as byte by byte.
+fn as_bytes<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
 }
 
 /// The body number of a [`CopyRecord`] whose message is stored inline, after the record. No message has this
@@ -313,6 +320,11 @@ pub(super) fn split_session_key(key: &[u8]) -> Result<(u64, u8, &[u8]), Malforme
 pub(super) fn encode(record: &impl Serialize) -> Vec<u8> {
     // Cannot fail: the output is a `Vec`, and all sequences have known lengths.
     postcard::to_stdvec(record).unwrap_or_default()
+}
+
+/// Like [`encode`] for a record that holds this message, without growing the buffer.
+pub(super) fn encode_with(message: &Message, record: &impl Serialize) -> Vec<u8> {
+    postcard::to_extend(record, Vec::with_capacity(message.bytes())).unwrap_or_default()
 }
 
 pub(super) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8], kind: &'static str) -> Result<T, Malformed> {

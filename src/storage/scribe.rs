@@ -206,7 +206,7 @@ impl Scribe {
                     Some(IS_ALONE | IS_INSIDE) => {
                         message.set_stored_as(IS_INSIDE);
                         let copy = CopyRecord::of(INSIDE, id, copy);
-                        record::encode(&(copy, MessageRecord::of(message, moment)))
+                        record::encode_with(message, &(copy, MessageRecord::of(message, moment)))
                     }
                     number => {
                         let body = self.refer(moment, message, number, batch);
@@ -291,7 +291,7 @@ impl Scribe {
         let references = self.references.entry(body).or_default();
         *references += 1;
         if *references == 1 {
-            batch.put_new(body_key(body), record::encode(&MessageRecord::of(message, moment)));
+            batch.put_new(body_key(body), record::encode_with(message, &MessageRecord::of(message, moment)));
         }
         self.bodies.add(body, message);
         body

@@ -388,7 +388,9 @@ impl Client {
 
     fn write_changes(&self, state: &mut ClientState, session: u64) {
         let (mut changes, is_binding) = state.session.take_changes();
-        changes.extend(state.replays.iter_mut().flat_map(|replays| replays.take_changes()));
+        if let Some(replays) = &mut state.replays {
+            changes.extend(replays.take_changes());
+        }
         let has_other_head = state.kept.as_mut().is_some_and(|kept| std::mem::take(&mut kept.has_other_head));
         let head = has_other_head.then(|| state.head());
         let Some(kept) = &mut state.kept else { return };

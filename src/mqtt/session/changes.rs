@@ -7,6 +7,9 @@ use crate::codec::PacketId;
 use crate::message::Message;
 use crate::topic::SubscriptionFilter;
 
+/// The most changes for which a journal reserves memory in advance.
+const RESERVED_MAX: usize = 128;
+
 /// One change. Each delivery has a unique position that is never reused; deliveries are ordered by position.
 #[derive(Clone, Debug)]
 pub enum Change {
@@ -85,6 +88,8 @@ pub(super) struct Journal(Option<Box<Log>>);
 #[derive(Debug, Default)]
 struct Log {
     changes: Vec<Change>,
+    /// The number of changes that were taken last, as a guess of the next.
+    last_len: usize,
     /// The position assigned last.
     last_place: u64,
     /// See [`Journal::bind`].
@@ -107,6 +112,9 @@ impl Journal {
     /// Records a change. The closure runs only if the session is persisted.
     pub(super) fn note(&mut self, change: impl FnOnce() -> Change) {
         if let Some(log) = &mut self.0 {
+            if log.changes.capacity() == 0 {
+                log.changes = Vec::with_capacity(log.last_len.clamp(1, RESERVED_MAX));
+            }
             log.changes.push(change());
         }
     }
@@ -135,8 +143,12 @@ impl Journal {
     }
 
     /// Returns the changes since the last call, and whether output must be held until they are on disk.
+    #[inline]
     pub(super) fn take(&mut self) -> (Vec<Change>, bool) {
         let Some(log) = &mut self.0 else { return (Vec::new(), false) };
+        if !log.changes.is_empty() {
+            log.last_len = log.changes.len();
+        }
         (std::mem::take(&mut log.changes), std::mem::take(&mut log.is_binding))
     }
 }

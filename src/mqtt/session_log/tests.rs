@@ -9,13 +9,14 @@ use std::time::{Duration, Instant};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
+use super::record::{Decoder, Record};
 use super::*;
 use crate::codec::{PacketId, Qos};
 use crate::log_position::LogPosition;
 use crate::message::{Message, MessageId, Publication, Tag};
 use crate::session::{Change, ClientId, Expiry, Queued, Snapshot};
 use crate::test_clock::now;
-use crate::topic::TopicRef;
+use crate::topic::{SubscriptionFilter, TopicRef};
 
 const PAGE: &str = include_str!("../../../docs/internals/standbys.md");
 const MINUTE: Duration = Duration::from_secs(60);
@@ -106,6 +107,71 @@ fn records_have_these_bytes() {
         assert_eq!(hex, golden.replace(' ', ""), "{entry:?}");
     }
     assert!(PAGE.contains(table[2].1));
+}
+
+/// Copies of every form that a replica has, from changing origins.
+fn varied_copies(now: Instant) -> Vec<Queued> {
+    let plain = message(b"hi");
+    let of = |publication: Publication<'_>, seq| Queued { message: publication.to_message(), ..copy(seq) };
+    let far = |seq| Some(MessageId { node: u128::MAX - 5, incarnation: 1 << 40, seq });
+    let share = Some(Arc::new(SubscriptionFilter::parse("$share/g/a").unwrap()));
+    let topic = TopicRef::parse("é/b").unwrap();
+    vec![
+        Queued { message: Arc::clone(&plain), ..copy(1) },
+        Queued { message: Arc::clone(&plain), retain: true, ..copy(2) },
+        Queued { id: far(3), qos: Qos::AtLeastOnce, retain: true, ..copy(0) },
+        Queued { id: None, ..copy(0) },
+        Queued { id: far(300), subscription_ids: Box::from([7_u32, 70_000]), ..copy(0) },
+        Queued { share, ..copy(4) },
+        of(Publication { topic, publisher: Some("p"), properties: &[1, 1], ..plain.publication() }, 5),
+        of(Publication { expires_at: Some(now + MINUTE), ..plain.publication() }, 6),
+        of(Publication { payload: &[7; 2_000], ..plain.publication() }, 7),
+    ]
+}
+
+fn keep_all(copies: &[Queued]) -> [Entry; 1] {
+    let kept = (1..).zip(copies).map(|(place, copy)| Change::Kept { place, copy: copy.clone(), id: None });
+    [Entry::Changes(1, kept.collect())]
+}
+
+#[test]
+fn decoder_reads_the_records_as_postcard_does() {
+    let bytes = encode(&keep_all(&varied_copies(now())), now());
+    let (mut decoder, mut rest) = (Decoder::new(&bytes), bytes.as_slice());
+    while !rest.is_empty() {
+        let (expected, behind) = postcard::take_from_bytes::<Record<'_>>(rest).unwrap();
+        assert_eq!(format!("{:?}", decoder.take().unwrap()), format!("{expected:?}"));
+        assert_eq!(decoder.last(), &rest[..rest.len() - behind.len()]);
+        rest = behind;
+    }
+}
+
+#[test]
+fn copies_of_every_form_come_back_unchanged_and_leave_no_memory() {
+    let now = now();
+    let copies = varied_copies(now);
+    let [mut adopted, mut ended] = [(); 2].map(|()| {
+        let mut replica = Replica::default();
+        apply(&mut replica, now, &begun(1, None));
+        apply(&mut replica, now, &keep_all(&copies));
+        replica
+    });
+    let queue = adopted.take_session(now, now).unwrap().unwrap().snapshot.queue;
+    assert_eq!(format!("{queue:?}"), format!("{copies:?}"));
+    assert!(queue.iter().zip(&copies).all(|(got, sent)| got.message.has_contents_of(&sent.message)));
+    apply(&mut ended, now, &[Entry::Ended(1)]);
+    assert_eq!(ended.bytes(), 0);
+}
+
+#[test]
+fn message_with_a_bad_text_is_refused_behind_a_good_one() {
+    let record = |topic: u8, publisher: u8| [0, 1, topic, 1, 1, publisher, 1, 0, 0, 0, 0];
+    for (topic, publisher, is_good) in
+        [(b'b', b'q', true), (b'#', b'p', false), (0xff, b'p', false), (b'a', 0xff, false)]
+    {
+        let batch = [record(b'a', b'p'), record(topic, publisher)].concat();
+        assert_eq!(Replica::default().apply(now(), &batch).is_ok(), is_good, "{topic} {publisher}");
+    }
 }
 
 #[test]

@@ -289,6 +289,7 @@ pub(crate) const TABLE: &[Row] = &[
     row(
         "session_log",
         &[
+            all("hashing"),
             all("session"),
             all("message"),
             all("topic"),

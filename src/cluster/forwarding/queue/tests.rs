@@ -161,6 +161,26 @@ fn dropping_volatile_entries_counts_only_messages() {
 }
 
 #[test]
+fn run_has_the_bytes_and_the_limit_of_its_single_messages() {
+    let spooled = message(now(), 1, None);
+    let publication = spooled.message.publication();
+    let frame = |seq: u64, payload: &[u8]| {
+        let mut frame = Vec::new();
+        Publish { payload, ..Publish::new(seq, &publication, now).unwrap() }.encode(&mut frame).unwrap();
+        frame
+    };
+    let bytes = [7; 3_000];
+    let payloads: Vec<&[u8]> = (0..100).map(|at| &bytes[..30 * at]).collect();
+    let [mut together, mut singly] = [100_000; 2].map(connected);
+    let pushed = together.push_run(&frame(0, &[]), 5, &payloads, Claim::Rest);
+    let frames = (5..).zip(&payloads).map(|(seq, payload)| frame(seq, payload));
+    assert_eq!(pushed, frames.take_while(|frame| singly.push(frame, Claim::Rest, true).is_ok()).count());
+    assert!(pushed < payloads.len());
+    assert_eq!(together.take_flow(), singly.take_flow());
+    assert!(std::iter::from_fn(|| take(&mut together)).eq(std::iter::from_fn(|| take(&mut singly))));
+}
+
+#[test]
 fn a_large_backlog_is_given_in_pieces() {
     let mut queue = connected(1_000_000);
     (0..1_000).for_each(|_| _ = queue.push(&[0; 500], Claim::Rest, true).unwrap());

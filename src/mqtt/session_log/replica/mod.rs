@@ -1,8 +1,10 @@
 //! A standby's replica of another node's sessions, delayed messages and spools.
 
+mod copy;
 mod gaps;
 mod long_queues;
 mod memory;
+mod place_map;
 mod queue;
 mod stored;
 
@@ -10,17 +12,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use self::copy::BatchMessages;
 pub use self::long_queues::{QueueSize, StoredInFlight};
 use self::memory::Memory;
 pub use self::queue::STUB_BYTES;
 use self::queue::{GapCause, Queue};
 use super::entry::{Later, Spooled, Stamp};
-use super::record::{CopyRecord, Record};
-use crate::codec::{PublishProperties, Qos};
+use super::record::{Decoder, Record};
+use crate::codec::Qos;
 use crate::log_position::LogPosition;
-use crate::message::{Message, MessageId, Publication, Tag};
-use crate::session::{ClientId, History, Queued, Snapshot};
-use crate::topic::{SubscriptionFilter, TopicRef};
+use crate::session::{ClientId, History, Snapshot};
+use crate::topic::SubscriptionFilter;
 
 /// Estimated memory of a session and of a list entry, without their texts and messages.
 const SESSION_BYTES: usize = size_of::<Session>() + 96;
@@ -79,8 +81,8 @@ impl ReplicaClients {
 
 /// The state between the records of one batch.
 #[derive(Default)]
-struct Cursor {
-    messages: Vec<Arc<Message>>,
+struct Cursor<'a> {
+    messages: BatchMessages<'a>,
     /// The session to which records apply, and the cause of the gaps that they announce.
     selected: Option<(u64, GapCause)>,
     /// The changed sessions whose queues are or were long.
@@ -173,44 +175,58 @@ impl Replica {
     ///
     /// # Errors
     /// The batch is malformed.
-    pub fn apply(&mut self, now: Instant, mut batch: &[u8]) -> Result<(), MalformedBatch> {
-        let mut cursor = Cursor::default();
-        while !batch.is_empty() {
-            let (record, rest) = postcard::take_from_bytes(batch).map_err(|_| MalformedBatch("record"))?;
+    pub fn apply(&mut self, now: Instant, batch: &[u8]) -> Result<(), MalformedBatch> {
+        let (mut records, mut cursor) = (Decoder::new(batch), Cursor::default());
+        while let Some(record) = self.apply_to_selected(now, &mut records, &mut cursor)? {
             self.apply_record(now, record, &mut cursor)?;
-            batch = rest;
         }
-        cursor.messages.into_iter().for_each(|message| self.memory.release(&message));
+        cursor.messages.release(&mut self.memory);
         cursor.long.into_iter().for_each(|number| self.classify(number));
         Ok(())
+    }
+
+    /// Takes messages and the records of the selected session. Returns the first other record; `None` at the end.
+    fn apply_to_selected<'a>(
+        &mut self,
+        now: Instant,
+        records: &mut Decoder<'a>,
+        Cursor { messages, selected, long }: &mut Cursor<'a>,
+    ) -> Result<Option<Record<'a>>, MalformedBatch> {
+        let (number, cause) = selected.unwrap_or_default();
+        let mut session = selected.and_then(|_| self.sessions.get_mut(&number));
+        let before = session.as_ref().map(|it| (it.head.is_none(), it.queue.is_long()));
+        let mut other = None;
+        while other.is_none() && !records.is_empty() {
+            let record = records.take();
+            match (record.as_ref().ok_or(MalformedBatch("record"))?, &mut session) {
+                (Record::Message(message), _) => {
+                    messages.add(now, message, records.last(), &mut self.memory)?
+                }
+                (taken, _) if !taken.is_of_session() => other = record,
+                (taken, Some(session)) => session.apply(now, taken, messages, cause, &mut self.memory)?,
+                // A session that is not here yet will be restated.
+                (_, None) => {}
+            }
+        }
+        if let Some((session, (was_headless, was_long))) = session.zip(before) {
+            if was_long || session.queue.is_long() {
+                long.insert(number);
+            }
+            if let Some(head) = session.head.as_ref().filter(|_| was_headless) {
+                self.numbers.insert((head.client.clone(), number));
+            }
+        }
+        Ok(other)
     }
 
     fn apply_record(
         &mut self,
         now: Instant,
         record: Record<'_>,
-        Cursor { messages, selected, long }: &mut Cursor,
+        Cursor { messages, selected, .. }: &mut Cursor<'_>,
     ) -> Result<(), MalformedBatch> {
         let at = |left_ms| now.checked_add(Duration::from_millis(left_ms));
         match record {
-            Record::Message { topic, publisher, qos, retain, left_ms, properties, payload } => {
-                let topic = TopicRef::parse(topic).map_err(|_| MalformedBatch("topic"))?;
-                PublishProperties::from_forwarded(properties).map_err(|_| MalformedBatch("properties"))?;
-                let (qos, expires_at) = (qos_of(qos)?, left_ms.and_then(at));
-                let message = Publication {
-                    topic,
-                    payload,
-                    qos,
-                    retain,
-                    properties,
-                    expires_at,
-                    publisher,
-                    tag: Tag::NONE,
-                }
-                .to_message();
-                self.memory.bytes += message.bytes();
-                messages.push(message);
-            }
             Record::Session(number) => *selected = Some((number, GapCause::Staged)),
             Record::Restated(_) if self.is_full() => *selected = None,
             Record::Begun(number) | Record::Restated(number) => {
@@ -221,7 +237,10 @@ impl Replica {
             }
             Record::Ended(number) => self.end(number),
             Record::Delayed { serial, left_ms, message, author } => {
-                let later = Later { message: message_at(messages, message)?, author: author.map(Arc::from) };
+                let later = Later {
+                    message: messages.decoded(message, &mut self.memory)?,
+                    author: author.map(Arc::from),
+                };
                 let due = at(left_ms).ok_or(MalformedBatch("delay"))?;
                 self.delayed.entry(serial).or_insert((due, later));
                 self.delayed_through = self.delayed_through.max(serial);
@@ -230,7 +249,8 @@ impl Replica {
                 self.delayed.remove(&serial).inspect(|(_, later)| self.memory.release(&later.message));
             }
             Record::Spooled { peer, place, seq, stamp, share, left_ms, message } => {
-                let (message, share) = (message_at(messages, message)?, share_of(share.as_deref())?);
+                let (message, share) =
+                    (messages.decoded(message, &mut self.memory)?, share_of(share.as_deref())?);
                 let (stamp, until) = (stamp.map(stamp_of), at(left_ms).ok_or(MalformedBatch("age"))?);
                 self.spooled_through = self.spooled_through.max(place);
                 let spooled = Spooled { peer, place, seq, stamp, share, until, message };
@@ -246,17 +266,7 @@ impl Replica {
             Record::FillBegun if self.fill == Fill::Awaited => self.fill = Fill::Running,
             Record::FillEnded if self.fill == Fill::Running => self.fill = Fill::Done,
             Record::FillBegun | Record::FillEnded => {}
-            // A session that is not here yet will be restated.
-            record => {
-                let Some((number, cause)) = *selected else { return Ok(()) };
-                let Some(session) = self.sessions.get_mut(&number) else { return Ok(()) };
-                let (is_new, was_long) = (session.head.is_none(), session.queue.is_long());
-                session.apply(now, record, messages, cause, &mut self.memory)?;
-                long.extend((was_long || session.queue.is_long()).then_some(number));
-                self.numbers
-                    .0
-                    .extend(session.head.iter().filter(|_| is_new).map(|it| (it.client.clone(), number)));
-            }
+            _ => return Err(MalformedBatch("record")),
         }
         Ok(())
     }
@@ -300,12 +310,12 @@ impl Session {
     fn apply(
         &mut self,
         now: Instant,
-        record: Record<'_>,
-        messages: &[Arc<Message>],
+        record: &Record<'_>,
+        messages: &mut BatchMessages<'_>,
         cause: GapCause,
         memory: &mut Memory,
     ) -> Result<(), MalformedBatch> {
-        match record {
+        match *record {
             Record::Head { client, epoch, clean_since, is_away, snapshot } => {
                 let client = match &self.head {
                     Some(head) => head.client.clone(),
@@ -317,11 +327,13 @@ impl Session {
                 memory.bytes -= self.head.replace(head).map_or(0, |old| old.bytes());
                 self.acknowledged = History::default();
             }
-            Record::Kept { place, copy, packet } => {
-                self.queue.keep(place, copy_of(&copy, messages)?, packet, memory)
+            Record::Kept { place, ref copy, packet } => {
+                self.queue.keep(place, messages.copy(copy, memory)?, packet, memory)
             }
             Record::Awaited(place) => self.queue.expect(place, cause, memory),
-            Record::Supplied { place, copy } => self.queue.supply(place, copy_of(&copy, messages)?, memory),
+            Record::Supplied { place, ref copy } => {
+                self.queue.supply(place, messages.copy(copy, memory)?, memory)
+            }
             Record::Moved { from, to } => self.queue.shift(from, to, memory),
             Record::Sent { place, packet } => self.queue.on_sent(place, packet, memory),
             Record::Released { place, packet } => {
@@ -387,25 +399,6 @@ impl Head {
 /// The record holds the filter's text a second time.
 fn filter_bytes(record: &[u8]) -> usize {
     FILTER_BYTES + 2 * record.len()
-}
-
-fn copy_of(record: &CopyRecord<'_>, messages: &[Arc<Message>]) -> Result<Queued, MalformedBatch> {
-    let qos = qos_of(record.qos)?;
-    if qos == Qos::AtMostOnce {
-        return Err(MalformedBatch("quality of service"));
-    }
-    Ok(Queued {
-        message: message_at(messages, record.message)?,
-        qos,
-        retain: record.retain,
-        subscription_ids: (*record.subscription_ids).into(),
-        share: share_of(record.share.as_deref())?,
-        id: record.id.map(|(node, incarnation, seq)| MessageId { node, incarnation, seq }),
-    })
-}
-
-fn message_at(messages: &[Arc<Message>], index: usize) -> Result<Arc<Message>, MalformedBatch> {
-    messages.get(index).cloned().ok_or(MalformedBatch("message"))
 }
 
 fn share_of(text: Option<&str>) -> Result<Option<Arc<SubscriptionFilter>>, MalformedBatch> {

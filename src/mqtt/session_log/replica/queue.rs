@@ -1,16 +1,17 @@
 //! The deliveries of one session of a replica. Each message is in memory, on the disk, or missing.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::copy::KeptCopy;
 use super::gaps::Gaps;
 use super::memory::Memory;
+use super::place_map::PlaceMap;
 use super::stored::StoredQueue;
 use crate::message::MessageId;
 use crate::session::{QueueStore, Queued, Snapshot, SnapshotError};
 
-/// Estimated memory of a delivery without its message.
-const DELIVERY_BYTES: usize = 2 * size_of::<Delivery>();
+/// Estimated memory of a delivery without its message, with the unused part of its page.
+const DELIVERY_BYTES: usize = 224;
 /// Estimated memory of a message that is on the standby's disk, and of a run of missing ones.
 pub const STUB_BYTES: usize = 48;
 
@@ -18,7 +19,7 @@ pub const STUB_BYTES: usize = 48;
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     /// The deliveries that are in flight, or whose messages are in memory.
-    deliveries: BTreeMap<u64, Delivery>,
+    deliveries: PlaceMap<Delivery>,
     /// The size of the messages in memory, shared or not.
     bytes: usize,
     overflow: Option<Box<Overflow>>,
@@ -27,7 +28,7 @@ pub(super) struct Queue {
 #[derive(Debug, Default)]
 struct Delivery {
     /// `None` if the message is not in memory, and after the PUBREC.
-    copy: Option<Queued>,
+    copy: Option<KeptCopy>,
     packet: Option<u16>,
     is_released: bool,
 }
@@ -54,8 +55,8 @@ pub(super) enum GapCause {
 }
 
 impl Queue {
-    pub(super) fn keep(&mut self, place: u64, copy: Queued, packet: Option<u16>, memory: &mut Memory) {
-        self.take_message(place, memory);
+    pub(super) fn keep(&mut self, place: u64, copy: KeptCopy, packet: Option<u16>, memory: &mut Memory) {
+        self.take_overflow(place, memory);
         self.put(place, copy, memory).packet = packet;
     }
 
@@ -67,22 +68,24 @@ impl Queue {
     }
 
     /// Takes a message if it is missing.
-    pub(super) fn supply(&mut self, place: u64, copy: Queued, memory: &mut Memory) {
+    pub(super) fn supply(&mut self, place: u64, copy: KeptCopy, memory: &mut Memory) {
         if self.change_overflow(memory, |it| it.gaps.remove(place)) == Some(true) {
             self.put(place, copy, memory);
+        } else {
+            copy.release(memory);
         }
     }
 
     /// Replaces a message on the disk by one in memory.
     pub(super) fn restore(&mut self, place: u64, copy: Queued, memory: &mut Memory) {
-        self.take_message(place, memory);
-        self.put(place, copy, memory);
+        self.take_overflow(place, memory);
+        self.put(place, KeptCopy::of(copy), memory);
     }
 
     pub(super) fn shift(&mut self, from: u64, to: u64, memory: &mut Memory) {
         self.end(to, memory);
-        if let Some(delivery) = self.deliveries.remove(&from) {
-            self.deliveries.insert(to, delivery);
+        if let Some(delivery) = self.deliveries.remove(from) {
+            self.deliveries.get_or_insert_with(to, || delivery);
         }
         self.change_overflow(memory, |it| {
             it.stored.iter_mut().for_each(|stored| stored.shift(from, to));
@@ -106,18 +109,20 @@ impl Queue {
     /// Ends a delivery, and returns the id of its message if that was sent. A copy that was never sent may have given
     /// way to its duplicate, which is still to be delivered.
     pub(super) fn end(&mut self, place: u64, memory: &mut Memory) -> Option<MessageId> {
-        let id = self.take_message(place, memory);
-        let delivery = self.deliveries.remove(&place)?;
+        let Some(Delivery { copy, packet, .. }) = self.deliveries.remove(place) else {
+            self.take_overflow(place, memory);
+            return None;
+        };
         memory.bytes -= DELIVERY_BYTES;
-        if self.deliveries.is_empty() {
-            self.deliveries = BTreeMap::new(); // An emptied map keeps its last node.
-        }
-        id.filter(|_| delivery.packet.is_some())
+        self.drop_message(place, copy, memory).filter(|_| packet.is_some())
     }
 
     pub(super) fn end_all(self, memory: &mut Memory) {
-        memory.bytes -= self.deliveries.len() * DELIVERY_BYTES + self.overflow.map_or(0, |it| it.bytes());
-        self.deliveries.into_values().filter_map(|it| it.copy).for_each(|copy| memory.release(&copy.message));
+        memory.bytes -= self.overflow.map_or(0, |it| it.bytes());
+        for (_, delivery) in self.deliveries.into_entries() {
+            memory.bytes -= DELIVERY_BYTES;
+            delivery.copy.into_iter().for_each(|copy| _ = copy.release(memory));
+        }
     }
 
     /// Whether some messages are on the disk, or are missing for another reason than a fill.
@@ -158,7 +163,7 @@ impl Queue {
     ) -> (usize, usize) {
         let (places, before) = (self.oldest(bytes_max, with_sent), self.bytes);
         for place in &places {
-            let Some(copy) = self.evict(*place, memory) else { continue };
+            let Some(copy) = self.evict(*place, memory).map(KeptCopy::into_queued) else { continue };
             memory.lend(&copy.message);
             self.overflow.get_or_insert_default();
             self.change_overflow(memory, |it| {
@@ -174,7 +179,7 @@ impl Queue {
         let places = self.oldest(usize::MAX, true);
         let count = places.len() + self.stored().map_or(0, StoredQueue::len);
         for place in &places {
-            self.evict(*place, memory).inspect(|copy| memory.release(&copy.message));
+            self.evict(*place, memory).into_iter().for_each(|copy| _ = copy.release(memory));
         }
         self.overflow.get_or_insert_default();
         self.change_overflow(memory, |it| {
@@ -194,8 +199,8 @@ impl Queue {
     /// Adds the deliveries to a snapshot. A partly stored queue is stored whole.
     pub(super) fn add_to(self, snapshot: &mut Snapshot) -> Result<(), SnapshotError> {
         let mut stored = self.overflow.and_then(|it| it.stored);
-        for (place, Delivery { copy, packet, is_released }) in self.deliveries {
-            match (packet, copy, &mut stored) {
+        for (place, Delivery { copy, packet, is_released }) in self.deliveries.into_entries() {
+            match (packet, copy.map(KeptCopy::into_queued), &mut stored) {
                 (Some(packet), copy, _) if copy.is_some() || is_released => {
                     snapshot.add_unacknowledged(packet, copy)?;
                 }
@@ -218,8 +223,8 @@ impl Queue {
     }
 
     /// Takes a message out of memory. The caller must release it.
-    fn evict(&mut self, place: u64, memory: &mut Memory) -> Option<Queued> {
-        let delivery = self.deliveries.get_mut(&place)?;
+    fn evict(&mut self, place: u64, memory: &mut Memory) -> Option<KeptCopy> {
+        let delivery = self.deliveries.get_mut(place)?;
         let copy = delivery.copy.take()?;
         self.bytes -= copy.bytes();
         if delivery.packet.is_none() {
@@ -230,30 +235,40 @@ impl Queue {
 
     /// Removes a message from wherever it is, and returns its id.
     fn take_message(&mut self, place: u64, memory: &mut Memory) -> Option<MessageId> {
-        if let Some(copy) = self.deliveries.get_mut(&place).and_then(|it| it.copy.take()) {
-            self.bytes -= copy.bytes();
-            memory.release(&copy.message);
-            return copy.id;
-        }
+        let copy = self.deliveries.get_mut(place).and_then(|it| it.copy.take());
+        self.drop_message(place, copy, memory)
+    }
+
+    /// Drops the copy that a position had in memory, or else its stub or gap. Returns the message's id.
+    #[inline]
+    fn drop_message(&mut self, place: u64, copy: Option<KeptCopy>, memory: &mut Memory) -> Option<MessageId> {
+        let Some(copy) = copy else { return self.take_overflow(place, memory) };
+        self.bytes -= copy.bytes();
+        copy.release(memory)
+    }
+
+    #[inline]
+    fn take_overflow(&mut self, place: u64, memory: &mut Memory) -> Option<MessageId> {
         self.change_overflow(memory, |it| {
             it.gaps.remove(place);
             it.stored.as_mut()?.remove(place)
         })?
     }
 
-    /// Sets the message of a position that has none.
-    fn put(&mut self, place: u64, copy: Queued, memory: &mut Memory) -> &mut Delivery {
+    /// Sets the message of a position that has no stub or gap.
+    #[inline]
+    fn put(&mut self, place: u64, copy: KeptCopy, memory: &mut Memory) -> &mut Delivery {
         self.bytes += copy.bytes();
-        let delivery = self.delivery(place, memory);
-        delivery.copy = Some(copy);
+        let delivery = self.deliveries.get_or_insert_with(place, || Delivery::new(memory));
+        if let Some(old) = delivery.copy.replace(copy) {
+            self.bytes -= old.bytes();
+            old.release(memory);
+        }
         delivery
     }
 
     fn delivery(&mut self, place: u64, memory: &mut Memory) -> &mut Delivery {
-        self.deliveries.entry(place).or_insert_with(|| {
-            memory.bytes += DELIVERY_BYTES;
-            Delivery::default()
-        })
+        self.deliveries.get_or_insert_with(place, || Delivery::new(memory))
     }
 
     /// Changes the overflow if there is one, accounts for its memory, and removes the parts that have run empty.
@@ -268,6 +283,13 @@ impl Queue {
             self.overflow.take_if(|it| it.stored.is_none());
         }
         Some(result)
+    }
+}
+
+impl Delivery {
+    fn new(memory: &mut Memory) -> Self {
+        memory.bytes += DELIVERY_BYTES;
+        Self::default()
     }
 }
 

@@ -16,16 +16,19 @@ use std::time::Instant;
 use divan::Bencher;
 use flockmq::auth::Authenticator;
 use flockmq::broker::{Admission, Attached, Broker, Burst, Settings, Wire};
-use flockmq::cluster::NodeId;
+use flockmq::cluster::forwarding::frame::ForwardData;
 use flockmq::cluster::routing::table::{Change, Delta, RouteKey, Routes};
+use flockmq::cluster::{Inbound as _, NodeId, PublishRun, frame};
 use flockmq::codec::{
     self, Connect, Outgoing, Packet, PacketId, ProtocolVersion, PubAck, Publish, Qos, ReasonCode, Run,
     Subscribe, SubscribeFilter, SubscribeOptions,
 };
 use flockmq::log_position::LogPosition;
+use flockmq::message::{MessageId, Publication, Tag};
 use flockmq::metrics::Metrics;
 use flockmq::net::clock;
 use flockmq::session;
+use flockmq::session_log::{self, Entry, Replica};
 use flockmq::topic::{FilterIndex, TopicFilter, TopicRef};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
@@ -293,4 +296,76 @@ fn merge_routes(bencher: Bencher<'_, '_>) {
 #[inline(never)]
 fn step_merge_routes(routes: &mut Routes, delta: &Delta) {
     routes.on_delta(delta);
+}
+
+const FIRST_ID: MessageId = MessageId { node: u128::MAX / 3, incarnation: 1 << 40, seq: 1 << 20 };
+
+fn publication(qos: Qos) -> Publication<'static> {
+    Publication {
+        topic: TopicRef::parse(TOPIC).expect("a topic"),
+        payload: &PAYLOAD,
+        qos,
+        retain: false,
+        properties: &[],
+        expires_at: None,
+        publisher: Some("publisher"),
+        tag: Tag::NONE,
+    }
+}
+
+/// Encodes a message for a peer, and decodes it.
+#[divan::bench]
+fn peer_frame(bencher: Bencher<'_, '_>) {
+    let (publication, mut out) = (publication(Qos::AtMostOnce), Vec::with_capacity(1 << 10));
+    bencher.bench_local(|| step_peer_frame(black_box(&publication), &mut out));
+}
+
+#[inline(never)]
+fn step_peer_frame(publication: &Publication<'_>, out: &mut Vec<u8>) {
+    out.clear();
+    let publish = frame::publish::Publish::new(1, publication, clock::now).expect("no expiry");
+    publish.encode(out).expect("a short message");
+    assert!(ForwardData::decode(out[frame::HEADER_LEN - 1], &out[frame::HEADER_LEN..]).is_ok());
+}
+
+/// Delivers a run of 50 messages from a peer.
+#[divan::bench]
+fn peer_run(bencher: Bencher<'_, '_>) {
+    let (hall, publication) = (Hall::new(1, Qos::AtMostOnce), publication(Qos::AtMostOnce));
+    let payloads = [publication.payload; BURST as usize];
+    let run = PublishRun { first: FIRST_ID, publication: &publication, payloads: &payloads };
+    bencher.bench_local(|| step_peer_run(&hall, &run));
+}
+
+#[inline(never)]
+fn step_peer_run(hall: &Hall, run: &PublishRun<'_>) {
+    hall.broker.burst().on_run(hall.now, NodeId::new(run.first.node), None, run);
+}
+
+/// Encodes the log of 50 deliveries and their ends, and applies it to a standby's replica.
+#[divan::bench]
+fn replicate(bencher: Bencher<'_, '_>) {
+    let (now, mut replica, qos) = (clock::now(), Replica::default(), Qos::AtLeastOnce);
+    replica.apply(now, &session_log::encode(&[Entry::Begun(1)], now)).expect("a batch of ours");
+    let kept = (1..=BURST).map(|number| {
+        let (place, message) = (u64::from(number), publication(qos).to_message());
+        let id = Some(MessageId { seq: FIRST_ID.seq + place, ..FIRST_ID });
+        let copy = session::Queued {
+            message,
+            qos,
+            retain: false,
+            subscription_ids: Box::default(),
+            share: None,
+            id,
+        };
+        session::Change::Kept { place, copy, id: PacketId::new(number) }
+    });
+    let gone = (1..=BURST).map(|number| session::Change::Gone { place: number.into(), message: None });
+    let entries = [Entry::Changes(1, kept.collect()), Entry::Changes(1, gone.collect())];
+    bencher.bench_local(|| step_replicate(now, &entries, &mut replica));
+}
+
+#[inline(never)]
+fn step_replicate(now: Instant, entries: &[Entry], replica: &mut Replica) {
+    assert!(replica.apply(now, &session_log::encode(entries, now)).is_ok());
 }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use flockmq_cluster::{
-    self as cluster, Inbound, InboundBurst, Members, NodeId, OutOfDate, RetainedStore, Sessions, SpoolStore,
-    Stamp,
+    self as cluster, Inbound, InboundBurst, Members, NodeId, OutOfDate, PublishRun, RetainedStore, Sessions,
+    SpoolStore, Stamp,
 };
 use flockmq_mqtt::codec::PublishProperties;
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::message::{MessageId, Publication, Receipt, Room, Step};
-use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
+use flockmq_mqtt::topic::{DELAY_PREFIX, SubscriptionFilter, TopicRef};
 use flockmq_runtime::metrics::DropReason;
 use flockmq_storage::{Ticket, Write};
 
@@ -111,8 +111,7 @@ impl PeerBurst<'_> {
     /// Validates relayed properties before they are copied into packets for clients. A peer is authenticated,
     /// but may be faulty.
     fn is_sound(&self, publication: &Publication<'_>) -> bool {
-        let properties = publication.properties;
-        let is_sound = properties.is_empty() || PublishProperties::from_forwarded(properties).is_ok();
+        let is_sound = has_sound_properties(publication);
         if !is_sound {
             self.broker.context.metrics.dropped(DropReason::PeerMalformed).inc();
         }
@@ -125,7 +124,11 @@ impl PeerBurst<'_> {
     }
 
     fn publish(&mut self, now: Instant, from: NodeId, id: MessageId, publication: &Publication<'_>) {
-        self.broker.late_messages.collect_for_moved(from, id, publication, &mut self.late_queues);
+        self.broker.late_messages.collect_for_moved(
+            from,
+            &PublishRun::single(id, publication),
+            &mut self.late_queues,
+        );
         if std::mem::take(&mut self.is_late) {
             self.broker.fan_out.publish_late(now, id, publication, &mut self.burst);
         } else {
@@ -150,6 +153,26 @@ impl InboundBurst for PeerBurst<'_> {
         }
         self.is_late = false;
         self.ticket = self.ticket.max(self.broker.context.ticket().number());
+    }
+
+    fn on_run(&mut self, now: Instant, from: NodeId, spooled_at: Option<LogPosition>, run: &PublishRun<'_>) {
+        let broker = self.broker;
+        // One transaction has all messages of the run, and the position of the last.
+        let _transaction = broker.context.transaction();
+        let followers = run.payloads.len().saturating_sub(1) as u64;
+        self.spooled = spooled_at.map(|first| (from, LogPosition { seq: first.seq + followers, ..first }));
+        self.is_late = false;
+        self.keep_progress();
+        if !has_sound_properties(run.publication) || run.publication.topic.as_str().starts_with(DELAY_PREFIX)
+        {
+            return run.messages().for_each(|(id, message)| self.on_publish(now, from, id, &message));
+        }
+        let payloads = run.payloads.iter().copied();
+        let tag = broker.context.record_run(now, Some(run.first), Step::Received, run.publication, payloads);
+        let run = PublishRun { publication: &Publication { tag, ..*run.publication }, ..*run };
+        broker.late_messages.collect_for_moved(from, &run, &mut self.late_queues);
+        broker.fan_out.publish_run_from_peer(now, &run, &mut self.burst);
+        self.ticket = self.ticket.max(broker.context.ticket().number());
     }
 
     fn on_spooled(&mut self, from: NodeId, position: LogPosition, is_late: bool) {
@@ -234,4 +257,8 @@ impl Drop for PeerBurst<'_> {
         self.broker.late_messages.send_on(std::mem::take(&mut self.late_queues));
         self.broker.flush(&mut self.burst);
     }
+}
+
+fn has_sound_properties(publication: &Publication<'_>) -> bool {
+    publication.properties.is_empty() || PublishProperties::from_forwarded(publication.properties).is_ok()
 }

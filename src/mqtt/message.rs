@@ -102,7 +102,9 @@ impl<'a> Publication<'a> {
 
     /// An owned copy that shares the texts of `sibling`, which has the same Topic Name and publisher.
     #[inline]
-    pub(crate) fn to_sibling_of(self, sibling: &Message) -> Arc<Message> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_sibling_of(self, sibling: &Message) -> Arc<Message> {
         debug_assert_eq!(
             (self.topic, self.publisher),
             (sibling.topic.as_ref(), sibling.publisher.as_deref())

@@ -201,7 +201,9 @@ impl Write {
     pub(super) fn to_entry(&self) -> Option<Entry> {
         Some(match self {
             Self::Head { session, head } => Entry::Head(*session, Box::new(head.clone())),
-            Self::Changes { session, changes } => Entry::Changes(*session, changes.clone()),
+            Self::Changes { session, changes } => {
+                Entry::Changes(*session, changes.iter().map(for_log).collect())
+            }
             Self::Ended { session } => Entry::Ended(*session),
             Self::Delayed { serial, due, later } => Entry::Delayed(*serial, *due, later.clone()),
             Self::Undelayed { serial } => Entry::Undelayed(*serial),
@@ -226,6 +228,14 @@ impl Write {
             Self::Changes { session, changes } => Some(Entry::Changes(session, changes)),
             write => write.to_entry(),
         }
+    }
+}
+
+/// Copies a change. Only the disk needs the message of a delivery that has ended.
+fn for_log(change: &Change) -> Change {
+    match *change {
+        Change::Gone { place, .. } => Change::Gone { place, message: None },
+        _ => change.clone(),
     }
 }
 

@@ -2,7 +2,7 @@
 //! deleted with its last copy. A small message for a single session is stored inline in its copy, so it costs
 //! one write and one deletion.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -340,6 +340,27 @@ impl Scribe {
                 _ => {}
             }
             batch.remove(key);
+        }
+    }
+}
+
+/// Removes the copies that reach their clients within these writes, before anything is encoded. The batch would leave
+/// them out anyway.
+pub(super) fn cancel_delivered(writes: &mut VecDeque<Write>) {
+    let mut delivered: HashMap<(u64, u64), &mut Option<Arc<Message>>> = HashMap::new();
+    for write in writes.iter_mut().rev() {
+        let Write::Changes { session, changes } = write else { continue };
+        for change in changes.iter_mut().rev() {
+            if let Change::Kept { place, .. } = *change {
+                if let Some(message) = delivered.remove(&(*session, place)) {
+                    // The end of a delivery that has not begun changes nothing.
+                    (*change, *message) = (Change::Gone { place, message: None }, None);
+                }
+            } else if let Change::Gone { place, message } = change
+                && message.as_ref().is_some_and(|message| message.stored_as().is_none())
+            {
+                delivered.insert((*session, *place), message);
+            }
         }
     }
 }

@@ -4,15 +4,19 @@ mod compacted;
 mod damaged;
 pub(crate) mod torn;
 
+use std::collections::VecDeque;
+use std::sync::Arc;
+
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::message::{Publication, Qos, Tag};
+use flockmq_mqtt::session::{Change, Snapshot};
 use flockmq_mqtt::topic::{SubscriptionFilter, TopicFilter, TopicName, TopicRef};
 use flockmq_runtime::net::clock;
 
 use super::batch::Batch;
 use super::disk::Disk;
 use super::engine::{Engine, Memory};
-use super::scribe::Scribe;
+use super::scribe::{Scribe, cancel_delivered, read_copy};
 use super::{Ban, Moment, Stamp, Write, recovery};
 
 fn batch(keys: &[(&str, Option<&str>)]) -> Batch {
@@ -46,6 +50,39 @@ fn key_created_and_removed_in_one_batch_is_not_written() {
     batch.on_doubt(); // It may have been written.
     batch.remove(b"new".to_vec());
     assert_eq!(batch.iter().collect::<Vec<_>>(), [(b"new".as_slice(), None)]);
+}
+
+/// Two sessions have one message at the same position, and only the first delivers it.
+#[test]
+fn copy_that_is_delivered_before_its_commit_leaves_nothing_and_takes_no_other_with_it() {
+    let moment = Moment { now: clock::now(), unix_ms: clock::unix_ms() };
+    for (len, keys) in [(10, 1), (10_000, 2)] {
+        let message = Publication {
+            topic: TopicRef::parse("t").unwrap(),
+            payload: &vec![7; len],
+            qos: Qos::AtLeastOnce,
+            retain: false,
+            properties: &[],
+            expires_at: None,
+            publisher: None,
+            tag: Tag::NONE,
+        }
+        .to_message();
+        let copy = Snapshot::of_messages([Arc::clone(&message)]).queue[0].clone();
+        let kept = Change::Kept { place: 1, copy, id: None };
+        let gone = Change::Gone { place: 1, message: Some(Arc::clone(&message)) };
+        let write = |session, change: &Change| Write::Changes { session, changes: vec![change.clone()] };
+        let mut writes = VecDeque::from([write(1, &kept), write(2, &kept), write(1, &gone)]);
+        let (mut disk, mut scribe, mut batch) = (Memory::default(), Scribe::default(), Batch::default());
+        cancel_delivered(&mut writes);
+        scribe.look_ahead(&writes);
+        writes.iter().for_each(|write| scribe.add(&mut disk, moment, write, &mut batch).unwrap());
+        assert_eq!(batch.len(), keys);
+        let left = read_copy(&mut scribe, &mut disk, &batch, moment, 2, 1).unwrap().unwrap();
+        assert!(left.message.has_contents_of(&message));
+        scribe.add(&mut disk, moment, &write(2, &gone), &mut batch).unwrap();
+        assert!(batch.is_empty());
+    }
 }
 
 #[test]

@@ -180,7 +180,8 @@ impl Writer {
 
     /// Adds newly queued writes to the next commit, and serves read requests.
     fn take_up(&mut self) -> Result<(), EngineError> {
-        let Cut { writes, load, ticket, readings, is_closed } = self.store.cut();
+        let Cut { mut writes, load, ticket, readings, is_closed } = self.store.cut();
+        scribe::cancel_delivered(&mut writes);
         self.scribe.look_ahead(&writes);
         self.writes.extend(writes);
         self.load += load;

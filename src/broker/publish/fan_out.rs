@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use flockmq_cluster::retained::RetainingClient;
-use flockmq_cluster::{RemoteGroup, Stamp};
+use flockmq_cluster::{PublishRun, RemoteGroup, Stamp};
 use flockmq_mqtt::codec::{Qos, ReasonCode, Sequel};
-use flockmq_mqtt::message::{DurabilityWait, MessageId, Publication, Step};
+use flockmq_mqtt::message::{MessageId, Publication, Step};
 use flockmq_mqtt::session::{Copies, Delivery};
 use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::workers::EventKind;
@@ -254,16 +254,19 @@ impl FanOut {
     /// Returns the number of copies for peers. Leaves their groups and the wait for all copies in the burst.
     fn forward(&self, run: &[Copies<'_>], stamp: Option<Stamp>, burst: &mut Burst) -> usize {
         let Some(cluster) = &self.context.cluster else { return 0 };
-        let (mut peers, mut wait) = (0, DurabilityWait::default());
-        for (id, publication) in run.iter().filter_map(|it| Some((it.id()?, it.publication()))) {
-            peers += match stamp {
-                Some(stamp) => cluster.forwarding().forward_retained(id, publication, stamp, burst.links()),
-                None => cluster.forwarding().forward(id, publication, burst.links()),
-            };
-            wait.extend(burst.links().durability_wait());
+        let Some((first, publication)) = run.first().and_then(|it| Some((it.id()?, it.publication()))) else {
+            return 0;
+        };
+        let (forwarding, links) = (cluster.forwarding(), burst.links());
+        match stamp {
+            Some(stamp) => forwarding.forward_retained(first, publication, stamp, links),
+            None if run.len() == 1 => forwarding.forward(first, publication, links),
+            None => {
+                let payloads: Vec<&[u8]> = run.iter().map(|it| it.publication().payload).collect();
+                run.len()
+                    * forwarding.forward_run(&PublishRun { first, publication, payloads: &payloads }, links)
+            }
         }
-        *burst.links().durability_wait() = wait;
-        peers
     }
 
     /// Gives each message to one member of each group. Returns the number of copies for groups that only this node has.
@@ -344,11 +347,26 @@ impl FanOut {
         targets: Targets,
         burst: &mut Burst,
     ) {
+        self.hold_for_adopted_copies(publication.qos, &targets);
+        self.copy_to(now, Some(id), publication, targets, burst);
+    }
+
+    fn hold_for_adopted_copies(&self, qos: Qos, targets: &Targets) {
         let holds = self.clients.holds();
-        if publication.qos != Qos::AtMostOnce && holds.expects_copies() {
+        if qos != Qos::AtMostOnce && holds.expects_copies() {
             targets.plain.iter().for_each(|target| holds.before_delivery(&target.client));
         }
-        self.copy_to(now, Some(id), publication, targets, burst);
+    }
+
+    /// Like [`FanOut::publish_from_peer`] for all messages of a run, with one lookup.
+    pub(crate) fn publish_run_from_peer(&self, now: Instant, run: &PublishRun<'_>, burst: &mut Burst) {
+        let targets = self.subscriptions.targets(run.publication, Sharing::Nobody);
+        self.hold_for_adopted_copies(run.publication.qos, &targets);
+        burst.spend(targets.looked_at * run.payloads.len());
+        let recipients = targets.len();
+        let copies =
+            run.messages().map(|(id, message)| Copies::new(message, now, recipients).named(Some(id)));
+        self.copy_run(now, &targets.plain, &mut copies.collect::<Vec<_>>(), burst);
     }
 
     fn copy_to(

@@ -15,8 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(crate) use dedup_window::DedupWindow;
-use flockmq_cluster::{MoveId, NodeId, Stamp};
-use flockmq_mqtt::message::{MessageId, Publication};
+use flockmq_cluster::{MoveId, NodeId, PublishRun, Stamp};
 use flockmq_mqtt::session::{ClientId, Snapshot, Subscription};
 use flockmq_runtime::metrics::DropReason;
 pub(crate) use moved_sessions::{LateQueues, MovedSessions};
@@ -139,15 +138,12 @@ impl LateMessages {
     }
 
     /// Copies a message of a peer into `queues`, for each moved session that subscribes to it.
-    pub(crate) fn collect_for_moved(
-        &self,
-        from: NodeId,
-        id: MessageId,
-        publication: &Publication<'_>,
-        queues: &mut LateQueues,
-    ) {
-        if !self.moved.is_empty() {
-            let left_out = self.moved.follow(from, id, publication, queues);
+    pub(crate) fn collect_for_moved(&self, from: NodeId, run: &PublishRun<'_>, queues: &mut LateQueues) {
+        if self.moved.is_empty() {
+            return;
+        }
+        for (id, publication) in run.messages() {
+            let left_out = self.moved.follow(from, id, &publication, queues);
             self.context.metrics.dropped(DropReason::QueueFull).inc_by(left_out as u64);
         }
     }

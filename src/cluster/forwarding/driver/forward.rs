@@ -83,17 +83,23 @@ impl Touched {
     /// recorded at any time.
     #[inline]
     pub(crate) fn note(&mut self, peer: NodeId, tag: Tag, step: Step) {
-        if tag.is_none() {
-            return;
-        }
-        match self.steps.iter_mut().find(|(known, ..)| *known == peer) {
-            Some((.., steps)) => steps.note(tag, step),
-            None => self.steps.push((peer, now(), Steps::from_iter([(tag, step)]))),
-        }
+        self.note_run(peer, tag, 1, step);
     }
 
     fn note_all(&mut self, peer: NodeId, run: &PublishRun<'_>, step: Step) {
-        run.messages().for_each(|(_, message)| self.note(peer, message.tag, step));
+        self.note_run(peer, run.publication.tag, run.payloads.len(), step);
+    }
+
+    #[inline]
+    fn note_run(&mut self, peer: NodeId, first: Tag, count: usize, step: Step) {
+        if first.is_none() {
+            return;
+        }
+        let at = self.steps.iter().position(|(known, ..)| *known == peer).unwrap_or_else(|| {
+            self.steps.push((peer, now(), Steps::default()));
+            self.steps.len() - 1
+        });
+        self.steps[at].2.note_run(first, count, step);
     }
 
     pub(crate) fn touch(&mut self, link: &Arc<Link>) {
@@ -265,7 +271,9 @@ impl ForwardingDriver {
                          touched: &mut Touched,
                          on_full: &mut dyn FnMut(usize, &mut Touched)| {
             if owned.is_empty() {
-                owned.extend(run.messages().map(|(_, message)| message.to_message()));
+                let first = run.publication.to_message();
+                owned.push(Arc::clone(&first));
+                owned.extend(run.messages().skip(1).map(|(_, message)| message.to_sibling_of(&first)));
             }
             touched.note_all(link.peer, run, Step::Spooled);
             let (mut next, mut spooled) = (0, owned.len());

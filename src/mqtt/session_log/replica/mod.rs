@@ -213,7 +213,7 @@ impl Replica {
                 long.insert(number);
             }
             if let Some(head) = session.head.as_ref().filter(|_| was_headless) {
-                self.numbers.insert((head.client.clone(), number));
+                self.numbers.0.insert((head.client.clone(), number));
             }
         }
         Ok(other)

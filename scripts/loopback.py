@@ -54,7 +54,11 @@ def text(value: str) -> bytes:
 
 
 def packet(first_byte: int, body: bytes) -> bytes:
-    return bytes([first_byte, len(body)]) + body
+    header, length = [first_byte], len(body)
+    while length >= 0x80:
+        header.append(length & 0x7F | 0x80)
+        length >>= 7
+    return bytes([*header, length]) + body
 
 
 def expect(stream: socket.socket, expected: bytes) -> None:

@@ -153,6 +153,8 @@ pub enum Question {
     Zone(Option<String>),
     /// Asks the receiver to keep a seal, and for the last batch that it has taken from the owner.
     Seal(Seal),
+    /// Asks whether the receiver has late messages for a session, or is fetching some.
+    Merging,
 }
 
 /// The tail of a session that was moving to an adopted node.

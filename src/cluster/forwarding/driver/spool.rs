@@ -103,6 +103,11 @@ impl ForwardingDriver {
         })
     }
 
+    /// Whether the peer has stored all messages that were spooled for it.
+    pub(crate) fn is_spool_empty(&self, peer: NodeId) -> bool {
+        self.context.queues.get(peer).is_none_or(|queue| queue.read(|it| it.spool.size().0 == 0))
+    }
+
     /// Persists a peer's spool in the current transaction.
     pub(crate) fn store_now(&self, queue: &Arc<PeerQueue>) {
         if let Some(spool_store) = self.context.spool_store() {

@@ -170,6 +170,7 @@ impl StandbyDriver {
                 membership: Arc::clone(membership),
                 sender: Arc::clone(&sender),
                 comeback: Arc::clone(&comeback),
+                questions: Arc::clone(&questions),
                 forwarding: Arc::clone(forwarding),
                 takeover: Arc::clone(takeover),
                 is_superseded: AtomicBool::new(false),
@@ -603,6 +604,9 @@ impl Respondent for StandbyDriver {
             Question::Redirected(owner) => reply(self.relay.end_redirect(owner)),
             Question::Zone(zone) => self.sender.on_zone(from, zone),
             Question::Seal(seal) => reply(self.sealer.on_seal(seal)),
+            Question::Merging => {
+                reply(if self.adopter.takeover.is_merging() { Answer::Wait } else { Answer::No })
+            }
             Question::Load => {
                 reply(Answer::Sessions(self.context.metrics.sessions.get().try_into().unwrap_or_default()));
             }

@@ -12,6 +12,7 @@ use flockmq_runtime::{debug, info, warn};
 use parking_lot::Mutex;
 
 use super::comeback::Comeback;
+use super::questions::Questions;
 use super::sender::LogSender;
 use super::settling::Settling;
 use crate::context::Context;
@@ -22,6 +23,7 @@ use crate::membership::driver::MembershipDriver;
 use crate::membership::peers::PeerState;
 use crate::membership::twins::Renewal;
 use crate::node_id::NodeId;
+use crate::standby::frame::{Answer, FEATURE_SEAL, Question};
 use crate::standby::seal::{Seal, SealStage, Settlement};
 use crate::standby::{LocalMessages, RestartReason};
 use crate::takeover::awaited::WAIT_MAX;
@@ -36,6 +38,7 @@ pub(super) struct Resumption {
     pub(super) membership: Arc<MembershipDriver>,
     pub(super) sender: Arc<LogSender>,
     pub(super) comeback: Arc<Comeback>,
+    pub(super) questions: Arc<Questions>,
     pub(super) forwarding: Arc<ForwardingDriver>,
     pub(super) takeover: Arc<TakeoverDriver>,
     /// This incarnation has given up everything, and must neither thaw nor release a batch.
@@ -49,6 +52,8 @@ pub(super) struct ResumptionState {
     frozen: Option<Frozen>,
     /// The broker expects adopted copies from a settlement until the thaw. By then [`Comeback`] expects them too.
     expects_copies: bool,
+    /// Whether [`Resumption::drain_spools`] runs.
+    is_draining: bool,
     /// The number of each adopter's last ended seal, and the answer that has ended it.
     ended: BTreeMap<NodeId, (u64, Settlement)>,
 }
@@ -70,13 +75,13 @@ impl Resumption {
     pub(super) fn on_tick(&self) {
         // Taken first, so that a pause within this call is noticed by the next.
         let (now, dead_after) = (now(), self.context.settings.dead_after);
-        let mut state = self.state.lock();
+        let state = &mut *self.state.lock();
         let was_paused = self.context.pauses.is_overdue();
         if was_paused {
             warn!("this node was paused: its clients wait until it knows whether its sessions were adopted");
             self.context.copies_counters.pauses.inc();
             state.frozen = None;
-            self.freeze(&mut state);
+            self.freeze(state);
             // Frames that have waited in the sockets may since have gone to an adopter.
             self.context.links.all().iter().for_each(|link| link.restart_connections());
         }
@@ -90,7 +95,7 @@ impl Resumption {
                     .iter()
                     .all(|(_, it)| it.state() == PeerState::Live || it.state().is_gone() || it.has_ended())
             });
-            if 0 < frozen.released_ticks && is_in_step
+            if 0 < frozen.released_ticks && is_in_step && !state.is_draining
                 || self.context.settings.ticks(dead_after) <= frozen.released_ticks
             {
                 info!("this node reads from its clients again");
@@ -131,7 +136,7 @@ impl Resumption {
         });
     }
 
-    async fn answer(&self, connection: Connection) -> Result<(), LinkError> {
+    async fn answer(self: &Arc<Self>, connection: Connection) -> Result<(), LinkError> {
         let caller = connection.opened.peer.node;
         let mut settling = Settling::new(connection);
         let seal: Seal = settling.receive().await?;
@@ -195,7 +200,7 @@ impl Resumption {
     }
 
     fn settle(
-        &self,
+        self: &Arc<Self>,
         seal: &Seal,
         moved: &BTreeSet<ClientId>,
         passed: &BTreeSet<(ClientId, MessageId)>,
@@ -217,7 +222,44 @@ impl Resumption {
         let (adopter, sessions) = (self.context.name_of(seal.adopter), moved.len());
         info!(adopter, sessions, "this node was adopted, and has given up the sessions that have moved");
         self.context.copies_counters.given_up.inc_by(sessions as u64);
+        if self.forwarding.has_unconfirmed_spooled() && !std::mem::replace(&mut state.is_draining, true) {
+            // A publisher cannot go on at another node while the adopter reserves its session.
+            self.takeover.pause_fetches();
+            let this = Arc::clone(self);
+            self.context.tasks.spawn("mesh-settlement", async move {
+                this.context.stop.run_until_cancelled(this.drain_spools()).await;
+                this.takeover.resume_fetches();
+                this.state.lock().is_draining = false;
+            });
+        }
         self.end(state, seal, Settlement::Settled)
+    }
+
+    /// Waits until the messages that were spooled before the pause have reached their sessions. They follow old routes, so
+    /// they become late messages for a session that has moved, and newer ones would overtake them.
+    async fn drain_spools(&self) {
+        let settings = &self.context.settings;
+        // The waits are counted, so that a further pause uses none of the time.
+        let (mut waited, mut was_quiet) = (Duration::ZERO, false);
+        while waited < settings.dead_after {
+            let began = now();
+            let mut peers = self.membership.running_peers();
+            peers.retain(|peer| self.context.links.get(*peer).is_some_and(|link| link.has(FEATURE_SEAL)));
+            let is_quiet = peers.iter().all(|peer| self.forwarding.is_spool_empty(*peer)) && {
+                let answers = self
+                    .questions
+                    .ask(&Vec::from_iter(peers), &Question::Merging, settings.forward_timeout)
+                    .await;
+                answers.iter().all(|(_, answer)| *answer == Some(Answer::No))
+            };
+            // Late messages can pass between two peers unseen by one round of answers.
+            if std::mem::replace(&mut was_quiet, is_quiet) && is_quiet {
+                return;
+            }
+            tokio::time::sleep(settings.tick()).await;
+            waited += now().saturating_duration_since(began).min(settings.forward_timeout);
+        }
+        debug!("messages from before the pause may follow newer ones");
     }
 
     /// Whether this node has worked on after a pause that its clock hid. Its spooled messages follow old routes and could

@@ -112,6 +112,12 @@ pub(super) struct Outbound {
     pub(super) steps: Steps,
 }
 
+impl super::Blank for Outbound {
+    fn blank() -> &'static Self {
+        &lazy::UNUSED
+    }
+}
+
 impl Outbound {
     /// Messages that wait or are unacknowledged.
     pub(super) fn pending(&self) -> usize {

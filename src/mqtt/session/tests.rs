@@ -11,6 +11,7 @@ use crate::codec::{
 use crate::message::{Publication, Tag};
 use crate::topic::TopicRef;
 
+mod idle;
 mod joined;
 mod resumed;
 mod shared;

@@ -3,17 +3,13 @@
 use std::sync::LazyLock;
 
 use super::Outbound;
-use crate::session::lazy::{Blank, Lazy};
+use crate::session::lazy::Lazy;
 
 /// An [`Outbound`] that is made when it is first changed. Most clients of a node only publish, or are idle.
 pub(in crate::session) type LazyOutbound = Lazy<Outbound>;
 
-impl Blank for Outbound {
-    fn blank() -> &'static Self {
-        static BLANK: LazyLock<Outbound> = LazyLock::new(Outbound::default);
-        &BLANK
-    }
-}
+/// State of a session to which nothing was ever sent.
+pub(super) static UNUSED: LazyLock<Outbound> = LazyLock::new(Outbound::default);
 
 /// Frees an empty window and queue, and the whole state if only QoS 0 messages have passed through it.
 pub(in crate::session) fn shrink(lazy: &mut LazyOutbound) {

@@ -88,9 +88,12 @@ class Devices:
                 self.dial(device, self.plan.numbers[device] // self.plan.group)
             for device in range(first, end):
                 self.send_connect(device)
-            if not self.run_until(lambda: 0 not in self.is_online[:first], 0.005):
+            if not self.await_online(first):
                 return
-        self.run_until(lambda: 0 not in self.is_online, 0.005)
+        self.await_online(self.count)
+
+    def await_online(self, count: int) -> bool:
+        return self.run_until(lambda: 0 not in self.is_online[:count], 0.005)
 
     def publish_all(self, traffic: Traffic) -> None:
         self.ports, due = traffic.ports, traffic.begin

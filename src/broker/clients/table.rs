@@ -65,6 +65,11 @@ impl ClientTable {
         }
     }
 
+    /// Frees the empty sections.
+    pub(super) fn shrink_to_fit(&self) {
+        self.sections.retain(|_, section| !section.is_empty());
+    }
+
     /// Copies the next few thousand clients out. The slice is empty only if the walk is over.
     pub(super) fn next_slice(&self, walk: &mut Walk) -> Vec<Arc<Client>> {
         let mut slice = Vec::new();

@@ -1,6 +1,7 @@
 //! Route views: this node's replica of each owner's routes, exposed for comparison with other nodes.
 
 use flockmq_mqtt::log_position::LogPosition;
+use flockmq_runtime::tasks::in_bulk;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -92,6 +93,11 @@ impl RouteInspector {
     /// whole table, so use it for diagnostics only.
     #[must_use]
     pub fn routes_of(&self, owner: NodeId, after: usize) -> Option<RoutePage> {
+        let routes = self.routing.table().len();
+        in_bulk(routes, || self.page_of(owner, after))
+    }
+
+    fn page_of(&self, owner: NodeId, after: usize) -> Option<RoutePage> {
         let mut scan = self.routing.table().start_scan(owner)?;
         loop {
             // A slice at a time, so that publishes are not held up.

@@ -264,10 +264,6 @@ impl Context {
         MessageId { node: id.as_u128(), incarnation: *incarnation, seq }
     }
 
-    pub(super) fn next_message_seq(&self) -> u64 {
-        self.message_seq.fetch_add(1, Ordering::Relaxed) + 1
-    }
-
     /// The number of message ids assigned in this incarnation.
     pub(super) fn messages_named(&self) -> u64 {
         self.message_seq.load(Ordering::Relaxed)

@@ -72,14 +72,14 @@ impl Gate {
             return too_large();
         }
         if OPEN_PATHS.contains(&request.uri().path()) {
-            return route(&self.reader, request.map(Body::new)).await;
+            return route(self.routers.get(false), request.map(Body::new)).await;
         }
         if sender.lacks_tls {
             let error = "this port speaks HTTPS: use https:// in the address, and --cafile for a private CA";
             return refuse(StatusCode::BAD_REQUEST, error);
         }
         if dashboard::is_public(request.uri().path()) {
-            return route(&self.reader, request.map(Body::new)).await;
+            return route(self.routers.get(false), request.map(Body::new)).await;
         }
         let renewal = self.logins.next_renewal();
         let caller = match self.logins.identify(sender.address.ip(), request.headers()).await {

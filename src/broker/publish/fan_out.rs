@@ -182,10 +182,11 @@ impl FanOut {
         let count = 1 + sequels.len();
         let payloads = (0..count).map(|at| if at == 0 { first.payload } else { sequels[at - 1].payload });
         let first_id = self.context.cluster.as_ref().map(|it| it.context().name_messages(count as u64));
+        let first_tag = self.context.record_run(now, first_id, Step::Accepted, first, payloads.clone());
         let accept = |(at, payload): (usize, &'a [u8])| {
             let id = first_id.map(|id| MessageId { seq: id.seq + at as u64, ..id });
-            let publication =
-                self.context.record(now, id, Step::Accepted, &Publication { payload, ..*first });
+            let tag = if first_tag.is_none() { first_tag } else { first_tag.plus(at as u64) };
+            let publication = Publication { payload, tag, ..*first };
             self.tap.on_published(now, &publication);
             Copies::new(publication, now, recipients).named(id)
         };

@@ -157,7 +157,8 @@ impl Steps {
         }
     }
 
-    #[inline]
+    /// Stays out of line, so that extending a run takes its caller only a few instructions.
+    #[inline(never)]
     fn push(&mut self, word: u64) {
         if self.0.len() == self.0.inline_size() {
             self.0.reserve(BURST_STEPS - self.0.len());

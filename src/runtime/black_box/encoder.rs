@@ -114,6 +114,32 @@ impl Encoder {
         self.finish_message(head, tag, size, kept);
     }
 
+    /// Appends messages like the chunk's last one, with the next tags, while their payloads have its size and fit.
+    /// Returns their number, and the payload that was taken and not appended. The tags must not wrap around.
+    #[inline]
+    pub(super) fn extend_run<'a>(
+        &mut self,
+        payloads: &mut impl Iterator<Item = &'a [u8]>,
+    ) -> (u64, Option<&'a [u8]>) {
+        let (chunk, last) = (&mut self.chunk, &mut self.message);
+        let (size, kept) = (last.sizes.0 as usize, last.sizes.1);
+        let count_max = CHUNK_MESSAGES_MAX - chunk.messages;
+        let (end, mut count) = (self.bytes_max.saturating_sub(kept), 0);
+        let left = loop {
+            match payloads.next() {
+                Some(payload) if payload.len() == size && count < count_max && chunk.bytes.len() < end => {
+                    chunk.bytes.push(0);
+                    chunk.bytes.extend_from_slice(&payload[..kept]);
+                    count += 1;
+                }
+                left => break left,
+            }
+        };
+        chunk.messages += count;
+        last.tag = last.tag.plus(count as u64);
+        (count as u64, left)
+    }
+
     #[inline(always)]
     fn finish_message(&mut self, head: usize, tag: Tag, size: u32, kept: &[u8]) {
         let (bytes, last) = (&mut self.chunk.bytes, &mut self.message);

@@ -153,14 +153,16 @@ impl BlackBox {
         first: Tag,
         step: Step,
         summary: &Summary<'_>,
-        payloads: impl ExactSizeIterator<Item = &'a [u8]>,
+        mut payloads: impl ExactSizeIterator<Item = &'a [u8]>,
     ) -> Tag {
         if !self.is_on() {
             return Tag::NONE;
         }
         let (mut shard, kept_max) = (self.0.ring.shard(), self.payload_bytes());
         let first = self.tag_or_new(&mut shard, first, payloads.len());
-        for (number, payload) in (0..).zip(payloads) {
+        let is_wrapping = first.plus(payloads.len() as u64) < first;
+        let (mut number, mut next) = (0, payloads.next());
+        while let Some(payload) = next {
             // No payload is longer than an MQTT packet.
             let (tag, size) = (first.plus(number), payload.len() as u32);
             let kept = &payload[..payload.len().min(kept_max)];
@@ -169,6 +171,9 @@ impl BlackBox {
             } else {
                 self.push_message(&mut shard, now, tag, step, &Summary { size, payload, ..*summary });
             }
+            let (count, left) =
+                if is_wrapping { (0, payloads.next()) } else { shard.open.extend_run(&mut payloads) };
+            (number, next) = (number + 1 + count, left);
         }
         first
     }

@@ -213,6 +213,7 @@ impl Broker {
                 Ok(())
             }
             Ok(Request::Subscribe { packet_id, mut filters }) => {
+                self.subscribe.make_room(filters.len(), burst);
                 self.subscribe.report_request(client, &filters);
                 self.topics.rewrite_filters(client, &mut filters, |subscription| &mut subscription.filter);
                 let mut terms = SubackTerms { asked, ..SubackTerms::default() };
@@ -327,6 +328,7 @@ impl Broker {
             is_more_due |= self.delayed.publish_due(now, &mut burst);
         }
         is_more_due |= self.wills.publish_last_wills(now, &mut burst);
+        is_more_due |= self.subscribe.remove_leftovers(subscribe::REMOVED_AT_ONCE);
         self.sys.on_tick(now, &mut burst);
         burst.flush(&self.context);
         self.look_at_ledger();

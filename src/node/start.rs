@@ -436,7 +436,7 @@ async fn tick(broker: Arc<Broker>, tasks: Tasks) {
             () = tokio::time::sleep(BROKER_TICK) => {
                 let (now, unix_ms) = clock::both();
                 broker.recovery().on_wall_clock(now, unix_ms);
-                while broker.on_tick(clock::now()) {
+                while broker.on_tick(clock::now()) && !tasks.stopping().is_cancelled() {
                     tokio::task::yield_now().await; // Let other tasks run.
                 }
             }

@@ -3,6 +3,7 @@
 
 mod admitted;
 mod auth_waits;
+mod bulk;
 mod last_packets;
 mod linger;
 mod parked;
@@ -28,6 +29,7 @@ use tracing::field::display;
 
 use self::admitted::Earlier;
 pub(super) use self::admitted::Entrance;
+use self::bulk::BulkTurn;
 use self::linger::{LINGER, linger};
 pub(super) use self::parked::Parked;
 use super::Shared;
@@ -113,6 +115,7 @@ pub(super) struct Conversation {
     has_backlog: bool,
     /// Handle all received packets, ignoring backpressure.
     takes_all: bool,
+    bulk_turn: BulkTurn,
     /// Whether more was read behind the packet that is being handled.
     has_more: bool,
     /// The client's rate limiter, once it has a session and if rates are limited.
@@ -140,6 +143,7 @@ impl Conversation {
             tail: Vec::new(),
             has_backlog: false,
             takes_all: false,
+            bulk_turn: BulkTurn::Unneeded,
             has_more: false,
             throttle: None,
         }
@@ -263,6 +267,9 @@ impl Conversation {
                     return Err(End::Network);
                 }
                 Input::Woken => {}
+                Input::Idle if is_working && self.bulk_turn == BulkTurn::Wanted => {
+                    Box::pin(self.take_bulk_turn()).await?;
+                }
                 Input::Idle => {
                     if is_working {
                         self.in_burst(Self::on_backlog)?;
@@ -538,7 +545,7 @@ impl Conversation {
     /// Handles complete packets until one has to wait or the burst is spent. Returns the number of bytes
     /// consumed.
     fn on_bytes(&mut self, mut now: Instant, bytes: &[u8], burst: &mut Burst) -> Result<usize, End> {
-        let mut used = 0;
+        let (mut used, mut filter_bytes) = (0, 0);
         self.has_backlog = false;
         // A PROXY header of version 1 begins like a PUBREC of 82 bytes, for whose rest the node would wait.
         if matches!(self.stage, Stage::New) && protocol_of(bytes) == Some("proxy") {
@@ -568,6 +575,9 @@ impl Conversation {
             };
             burst.on_taken(header.total_len);
             let frame = &bytes[used..used + header.total_len];
+            if self.needs_bulk_turn(frame, &mut filter_bytes) {
+                return Ok(used);
+            }
             match codec::decode(self.version, frame) {
                 Ok(Packet::Publish(publish)) if self.must_wait(now, &publish) => {
                     self.has_backlog = true;

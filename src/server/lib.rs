@@ -91,6 +91,8 @@ pub struct Shared {
     tasks: Tasks,
     password_checks: Arc<PasswordChecks>,
     grants: GrantKeepers,
+    /// The one permit to subscribe or unsubscribe in bulk.
+    bulk_turn: tokio::sync::Semaphore,
     /// Total bytes of incomplete or unhandled CONNECTs.
     unfinished: Arc<AtomicUsize>,
     connect_queue: Arc<ConnectQueue>,
@@ -195,6 +197,7 @@ impl Shared {
     pub fn start(broker: Arc<Broker>, metrics: Arc<Metrics>, tasks: &Tasks) -> Arc<Self> {
         let password_checks = PasswordChecks::new(tasks.clone());
         let shared = Arc::new(Self {
+            bulk_turn: tokio::sync::Semaphore::new(1),
             grants: GrantKeepers::new(&broker, tasks, &password_checks),
             broker,
             tracer: Tracer::new(metrics.black_box.clone()),

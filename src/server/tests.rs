@@ -1,5 +1,6 @@
 //! Single-threaded connection tests over in-memory streams: the effect of one client's input on the others.
 
+mod bulk;
 mod login_backoff;
 mod parking;
 mod takeover;

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::clients::{Burst, Client, ClientState, Clients, Due, Generation, client_events};
 use super::context::Context;
 use super::shared::Dispatcher;
-use super::subscribe::SubscribeHandler;
+use super::subscribe::{SUBSCRIPTION_WORK, SubscribeHandler};
 use super::wills::Wills;
 
 /// Retry interval for the timers of a session that is moving to another node.
@@ -30,10 +30,8 @@ const BRIEF: Duration = Duration::from_secs(10);
 /// hand theirs over.
 const ANNOUNCE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The cost of ending a session, and each of its subscriptions, in work units of a burst.
+/// The cost of ending a session, in work units of a burst.
 const SESSION_WORK: usize = 10;
-
-const SUBSCRIPTION_WORK: usize = 10;
 
 /// Ends connections and sessions.
 pub struct Lifecycle {
@@ -231,9 +229,7 @@ impl Lifecycle {
         if let Some((subscriptions, shared, pending, _)) = left {
             self.wills.publish_pending(now, client, generation, burst);
             burst.spend(SESSION_WORK + subscriptions.len() * SUBSCRIPTION_WORK + pending);
-            for subscription in &subscriptions {
-                self.subscribe.remove_subscription(client, &subscription.filter);
-            }
+            self.subscribe.on_session_ended(client, subscriptions);
             self.context.metrics.sessions.dec();
             self.dispatcher.redispatch(now, shared, burst);
             if client.with_state(|state| state.is_redispatching) {

@@ -16,7 +16,7 @@ use flockmq_cluster::{Reach, RouteKey, Spread};
 use flockmq_mqtt::codec::{PacketId, ProtocolVersion, Qos, ReasonCode, RetainHandling, SubscribeOptions};
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::session::Subscription;
-use flockmq_mqtt::topic::SubscriptionFilter;
+use flockmq_mqtt::topic::{SubscriptionFilter, SubscriptionKind, TopicFilter};
 use flockmq_runtime::incidents::Kind;
 use flockmq_runtime::metrics::ReasonLabel;
 use flockmq_runtime::workers::EventKind;
@@ -33,6 +33,12 @@ use super::subscriptions::{Held, Subscriptions};
 
 /// The user property on a SUBACK that came before every live peer knew the route.
 const REACH_PROPERTY: &str = "flockmq-reached";
+
+/// The cost of adding or removing a subscription, in work units of a burst.
+pub(super) const SUBSCRIPTION_WORK: usize = 10;
+
+/// The subscriptions of ended sessions that are removed in one go. Ticks remove those of a session that has more.
+pub(super) const REMOVED_AT_ONCE: usize = 256;
 
 /// The sending of a SUBACK.
 pub(super) type SendSuback = Box<dyn FnOnce() + Send>;
@@ -58,6 +64,8 @@ pub(super) struct SubscribeHandler {
     /// Held while a count of subscriptions is compared with the advertised route and the route is changed, so
     /// that the last change of the count decides.
     route_lock: Mutex<()>,
+    /// The plain subscriptions of ended sessions that are still in the index. They receive nothing.
+    leftovers: Mutex<Vec<(Arc<Client>, Vec<TopicFilter>)>>,
 }
 
 impl SubscribeHandler {
@@ -75,6 +83,7 @@ impl SubscribeHandler {
             dispatcher: Arc::clone(dispatcher),
             replayer: Arc::clone(replayer),
             route_lock: Mutex::default(),
+            leftovers: Mutex::default(),
         }
     }
 
@@ -273,6 +282,7 @@ impl SubscribeHandler {
         filters: Vec<Result<SubscriptionFilter, ReasonCode>>,
         burst: &mut Burst,
     ) {
+        burst.spend(filters.len() * SUBSCRIPTION_WORK);
         let mut codes = Vec::with_capacity(filters.len());
         for filter in filters {
             let removed = filter.map(|filter| {
@@ -309,6 +319,43 @@ impl SubscribeHandler {
             self.count_subscription(filter, -1);
             self.align_routes(filter);
         }
+    }
+
+    /// Removes the subscriptions of an ended session, or leaves that to the ticks if they are many.
+    pub(super) fn on_session_ended(&self, client: &Arc<Client>, subscriptions: Vec<Subscription>) {
+        let (are_many, mut later) = (REMOVED_AT_ONCE < subscriptions.len(), Vec::new());
+        for Subscription { filter, .. } in subscriptions {
+            // A shared or exclusive subscription would keep messages from other clients.
+            if are_many && filter.kind == SubscriptionKind::Plain {
+                later.push(filter.filter);
+            } else {
+                self.remove_subscription(client, &filter);
+            }
+        }
+        if !later.is_empty() {
+            self.leftovers.lock().push((Arc::clone(client), later));
+        }
+    }
+
+    /// Charges the work of new subscriptions, and removes as many leftovers, so that these cannot pile up.
+    pub(super) fn make_room(&self, subscriptions: usize, burst: &mut Burst) {
+        burst.spend(subscriptions * SUBSCRIPTION_WORK);
+        self.remove_leftovers(subscriptions);
+    }
+
+    /// Removes so many subscriptions of ended sessions. Returns true if there may be more.
+    pub(super) fn remove_leftovers(&self, mut count: usize) -> bool {
+        while 0 < count {
+            let Some((client, mut filters)) = self.leftovers.lock().pop() else { return false };
+            for filter in filters.split_off(filters.len().saturating_sub(count)) {
+                self.remove_subscription(&client, &filter.into());
+                count -= 1;
+            }
+            if !filters.is_empty() {
+                self.leftovers.lock().push((client, filters));
+            }
+        }
+        true
     }
 
     /// Adjusts the subscription gauges by `more`.

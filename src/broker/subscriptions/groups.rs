@@ -102,8 +102,9 @@ impl Groups {
         let Some(member) = group.places.get(&key(client)).map(|place| &mut group.members[*place]) else {
             return;
         };
-        group.durable -= usize::from(std::mem::take(&mut member.durable));
-        group.leaving += usize::from(!std::mem::replace(&mut member.is_leaving, true));
+        group.durable -= usize::from(member.is_durable());
+        group.leaving += usize::from(!member.is_leaving());
+        member.set_leaving();
     }
 
     /// Reports each group's members and the one that it would choose.
@@ -154,8 +155,8 @@ impl Group {
 
     fn add(&mut self, member: Subscriber) -> bool {
         let place = *self.places.entry(key(&member.client)).or_insert(self.members.len());
-        self.durable += usize::from(member.durable);
-        self.leaving += usize::from(member.is_leaving);
+        self.durable += usize::from(member.is_durable());
+        self.leaving += usize::from(member.is_leaving());
         if let Some(roster) = &self.roster {
             member.enter(roster);
         }
@@ -188,8 +189,8 @@ impl Group {
     }
 
     fn discount(&mut self, old: &Subscriber) {
-        self.durable -= usize::from(old.durable);
-        self.leaving -= usize::from(old.is_leaving);
+        self.durable -= usize::from(old.is_durable());
+        self.leaving -= usize::from(old.is_leaving());
     }
 
     fn choose(&self, chooser: Chooser, publication: &Publication<'_>) -> SharedTarget {

@@ -72,10 +72,14 @@ enum Subscribers {
 pub(super) struct Subscriber {
     pub(super) client: Arc<Client>,
     pub(super) options: SubscribeOptions,
-    pub(super) id: Option<u32>,
-    durable: bool,
-    is_leaving: bool,
+    /// The Subscription Identifier or 0, with [`DURABLE_BIT`] and [`LEAVING_BIT`].
+    id_and_class: u32,
 }
+
+/// A Subscription Identifier has 28 bits. The spare ones keep a subscriber at 16 bytes.
+const ID_BITS: u32 = (1 << 28) - 1;
+const DURABLE_BIT: u32 = 1 << 28;
+const LEAVING_BIT: u32 = 1 << 29;
 
 /// Another client has the exclusive subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,9 +130,7 @@ impl Subscriptions {
         let subscriber = Subscriber {
             client: Arc::clone(client),
             options: subscription.options,
-            id: subscription.id,
-            durable,
-            is_leaving: false,
+            id_and_class: (subscription.id.unwrap_or(0) & ID_BITS) | if durable { DURABLE_BIT } else { 0 },
         };
         match kind {
             SubscriptionKind::Plain => entry.change(|leaf| leaf.subscribe(subscriber)),
@@ -174,7 +176,7 @@ impl Subscriptions {
             SubscriptionKind::Plain => leaf.stop_counting(client),
             SubscriptionKind::Exclusive => {
                 let holder = leaf.exclusive.as_mut().filter(|holder| Arc::ptr_eq(&holder.client, client));
-                holder.into_iter().for_each(|holder| holder.is_leaving = true);
+                holder.into_iter().for_each(|holder| holder.set_leaving());
             }
             SubscriptionKind::Shared(name) => {
                 leaf.groups.iter_mut().for_each(|groups| groups.stop_counting(name, client));
@@ -277,7 +279,7 @@ impl Subscriptions {
         let state = |share: SubscriptionFilter| {
             let mut state = GroupState::default();
             self.with_members(&share, |members| {
-                for member in members.iter().filter(|member| !member.is_leaving) {
+                for member in members.iter().filter(|member| !member.is_leaving()) {
                     let member_load = member.client.member_load();
                     state.add(member_load.acknowledged, if counts_loads { member_load.load } else { 0 });
                 }
@@ -368,7 +370,7 @@ impl Overlap {
         if self.may_repeat {
             let known = self.targets.get_mut(self.next);
             if let Some(known) = known.filter(|known| Arc::ptr_eq(&known.client, &subscriber.client)) {
-                known.merge(subscriber.options, subscriber.id);
+                known.merge(subscriber.options, subscriber.id());
                 self.next += 1;
                 return;
             }
@@ -393,6 +395,23 @@ impl Overlap {
 }
 
 impl Subscriber {
+    fn id(&self) -> Option<u32> {
+        Some(self.id_and_class & ID_BITS).filter(|&id| id != 0)
+    }
+
+    fn is_durable(&self) -> bool {
+        self.id_and_class & DURABLE_BIT != 0
+    }
+
+    fn is_leaving(&self) -> bool {
+        self.id_and_class & LEAVING_BIT != 0
+    }
+
+    /// Marks the session as moved away. It counts as durable no longer.
+    fn set_leaving(&mut self) {
+        self.id_and_class = (self.id_and_class & ID_BITS) | LEAVING_BIT;
+    }
+
     /// Whether No Local keeps the message from this subscriber.
     fn is_excluded_from(&self, publication: &Publication<'_>) -> bool {
         self.options.no_local && publication.publisher == Some(self.client.id().as_str())
@@ -409,7 +428,7 @@ impl Targets {
 impl Target {
     pub(super) fn new(subscriber: &Subscriber) -> Self {
         let client = Arc::clone(&subscriber.client);
-        Self { client, options: subscriber.options, ids: subscriber.id.into_iter().collect() }
+        Self { client, options: subscriber.options, ids: subscriber.id().into_iter().collect() }
     }
 
     /// Another matching subscription of the same client: the highest QoS and all identifiers.
@@ -425,8 +444,8 @@ impl Leaf {
     fn counts(&self) -> [usize; 2] {
         let durable = self.durable as usize;
         let mut counts = [self.subscribers.len() - durable - self.leaving as usize, durable];
-        if let Some(holder) = self.exclusive.as_ref().filter(|holder| !holder.is_leaving) {
-            counts[usize::from(holder.durable)] += 1;
+        if let Some(holder) = self.exclusive.as_ref().filter(|holder| !holder.is_leaving()) {
+            counts[usize::from(holder.is_durable())] += 1;
         }
         counts
     }
@@ -452,22 +471,23 @@ impl Leaf {
     }
 
     fn subscribe(&mut self, subscriber: Subscriber) {
-        self.durable += u32::from(subscriber.durable);
-        self.leaving += u32::from(subscriber.is_leaving);
+        self.durable += u32::from(subscriber.is_durable());
+        self.leaving += u32::from(subscriber.is_leaving());
         if let Some(old) = self.subscribers.insert(subscriber) {
             self.discount(&old);
         }
     }
 
     fn discount(&mut self, old: &Subscriber) {
-        self.durable -= u32::from(old.durable);
-        self.leaving -= u32::from(old.is_leaving);
+        self.durable -= u32::from(old.is_durable());
+        self.leaving -= u32::from(old.is_leaving());
     }
 
     fn stop_counting(&mut self, client: &Arc<Client>) {
-        if let Some(old) = self.subscribers.remove(client) {
+        if let Some(mut old) = self.subscribers.remove(client) {
             self.discount(&old);
-            self.subscribe(Subscriber { durable: false, is_leaving: true, ..old });
+            old.set_leaving();
+            self.subscribe(old);
         }
     }
 

@@ -42,3 +42,19 @@ fn session_expiry_is_processed_in_batches() {
     assert!((3..100).contains(&parts), "{parts}");
     assert_eq!(node.gauges(), [0, 0, 0]);
 }
+
+#[test]
+fn the_subscriptions_of_a_large_session_are_removed_in_batches() {
+    let node = Node::new();
+    let gateway = node.client("gateway");
+    for filter in 0..1_000 {
+        gateway.subscribe(&format!("t/{filter}"), Qos::AtLeastOnce);
+    }
+    gateway.lose_connection();
+    assert_eq!(node.gauges(), [0, 0, 1_000]);
+    let successor = node.client("gateway");
+    successor.subscribe("t/0", Qos::AtLeastOnce);
+    assert_eq!(node.gauges(), [1, 1, 1_000], "a new subscription replaces a leftover");
+    assert_eq!(ticks(&node, secs(1)), 4);
+    assert_eq!(node.gauges(), [1, 1, 1]);
+}

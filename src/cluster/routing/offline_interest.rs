@@ -23,6 +23,10 @@ pub(crate) struct PeerInterest {
 }
 
 impl PeerInterest {
+    fn is_empty(&self) -> bool {
+        self.plain.is_empty() && self.groups.is_empty()
+    }
+
     pub(crate) fn add(&mut self, filter: FilterRef<'_>, share: Option<&ShareName>) {
         match share {
             Some(share) => self.groups.get_or_insert_with(&filter.to_filter(), Vec::new).push(share.clone()),
@@ -40,9 +44,21 @@ impl OfflineInterest {
     }
 
     /// Records a peer's interest, unless that is empty.
-    pub(crate) fn set(&mut self, peer: NodeId, wants: Arc<PeerInterest>) {
-        if !wants.plain.is_empty() || !wants.groups.is_empty() {
+    fn set(&mut self, peer: NodeId, wants: Arc<PeerInterest>) {
+        if !wants.is_empty() {
             self.0.insert(peer, wants);
+        }
+    }
+
+    /// Counts a peer as offline while its interest is still being collected.
+    pub(crate) fn reserve(&mut self, peer: NodeId) {
+        self.0.entry(peer).or_default();
+    }
+
+    /// Ends a reservation. A peer that was removed meanwhile, as after its adoption, stays removed.
+    pub(crate) fn fill(&mut self, peer: NodeId, wants: Arc<PeerInterest>) {
+        if let Some(earlier) = self.0.remove(&peer) {
+            self.set(peer, if wants.is_empty() { earlier } else { wants });
         }
     }
 

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::topic::TopicRef;
 use flockmq_runtime::metrics::DropReason;
 use tokio::time::timeout;
 
 use super::node::{Node, Setup, id, publish, route, until};
 use super::proxy::Proxy;
 use super::registry::Registry;
-use crate::{Claimed, Demand, PeerState};
+use crate::{Claimed, Demand, PeerState, RouteKey};
 
 /// Two nodes in step, each of which reaches the other through a proxy.
 struct Pair {
@@ -270,6 +271,26 @@ async fn a_node_that_lacks_the_routes_of_an_unlinked_peer_is_not_ready_and_says_
     assert_eq!(joiner.publish("t/99", b"first"), 1);
     until("the first message arrives", || owner.inbound.count() == 1).await;
     Node::kill_all(vec![owner, joiner]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_table_of_a_peer_that_leaves_becomes_its_offline_interest() {
+    const ROUTES: usize = 20_000;
+    let setup = Setup { keeps_sessions: true, dead_after: Duration::from_secs(60), ..Setup::default() };
+    let mut nodes = Node::flock(2, &setup).await;
+    let leaver = nodes.remove(1);
+    for n in 0..ROUTES {
+        leaver.cluster.routing().advertise(&RouteKey { durable: n % 2 == 0, ..route(&format!("t/{n}/#")) });
+    }
+    let routing = nodes[0].cluster.routing();
+    until("the routes are there", || routing.table().len() == ROUTES).await;
+    leaver.leave().await;
+    until("the routes are gone", || routing.table().is_empty()).await;
+    for n in 0..ROUTES {
+        let peers = routing.offline_interest().peers(TopicRef::parse(&format!("t/{n}")).unwrap());
+        assert_eq!(peers.contains(&id(2)), n % 2 == 0, "route {n}");
+    }
+    Node::kill_all(nodes);
 }
 
 /// A table would never arrive over a link that breaks again and again, if each connection began it anew.

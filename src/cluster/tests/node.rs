@@ -42,6 +42,7 @@ pub(super) struct Setup {
     pub(super) link_buffer_bytes: usize,
     pub(super) route_log_max: usize,
     pub(super) join_grace: Duration,
+    pub(super) keeps_sessions: bool,
     /// Maximum number of retained messages.
     pub(super) retained_max: usize,
     /// Whether the node keeps only the retained messages that are published there.
@@ -68,6 +69,7 @@ impl Default for Setup {
             link_buffer_bytes: 16 * 1_024 * 1_024,
             route_log_max: 65_536,
             join_grace: Duration::from_secs(60),
+            keeps_sessions: Settings::default().keeps_sessions,
             retained_max: usize::MAX,
             retained_fetch: false,
             registry: None,
@@ -105,6 +107,7 @@ impl Node {
             autoclean: setup.autoclean,
             retained_fetch: setup.retained_fetch,
             join_grace: setup.join_grace,
+            keeps_sessions: setup.keeps_sessions,
             ..Settings::default()
         };
         let id = id(number);

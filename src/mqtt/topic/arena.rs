@@ -4,7 +4,7 @@ use std::ops::{Index, IndexMut};
 
 use slab::Slab;
 
-const PAGE_LEN: usize = 1_024;
+const PAGE_LEN: usize = 2_048;
 /// Keeps keys below 2^31 - 1, so that users have a bit and a value to spare.
 const PAGES_MAX: usize = (1 << 31) / PAGE_LEN - 1;
 
@@ -71,7 +71,7 @@ impl<T> Arena<T> {
 
     /// An upper bound of the keys in use.
     pub(super) fn places(&self) -> usize {
-        self.pages.len() * PAGE_LEN
+        self.pages.split_last().map_or(0, |(last, before)| before.len() * PAGE_LEN + last.capacity())
     }
 
     pub(super) fn get(&self, key: u32) -> Option<&T> {

@@ -75,13 +75,18 @@ impl<V> PackedIndex<V> {
         is_wanted: impl Fn(&V) -> bool,
         mut found: impl FnMut(FilterRef<'s>, &'s V),
     ) -> bool {
-        // The texts are scattered. A loop that only finds them lets the processor overlap the cache misses.
         let mut wanted = Vec::new();
         let has_more = walk.visit(&self.exact, &self.wildcards, |id, value| {
             if is_wanted(value) {
-                wanted.push((self.texts.get(*id), value));
+                wanted.push((*id, value));
             }
         });
+        // The texts are scattered. Short loops that find and touch them let the processor overlap the cache misses.
+        let wanted: Vec<_> = wanted.into_iter().map(|(id, value)| (self.texts.get(id), value)).collect();
+        let ends = |text: &[u8]| text[0] ^ text[text.len() - 1];
+        std::hint::black_box(
+            wanted.iter().fold(0, |all, (filter, _)| all ^ ends(filter.as_str().as_bytes())),
+        );
         wanted.into_iter().for_each(|(filter, value)| found(filter, value));
         has_more
     }

@@ -110,6 +110,7 @@ impl RoutingDriver {
             self.forget_wanted(peer, LogPosition::MAX);
             return self.drop_routes(peer);
         }
+        self.change_offline(|offline| offline.reserve(peer));
         let (mut walk, mut interest) = (Walk::default(), PeerInterest::default());
         let has_more = (0..PROMPT_SLICES).all(|_| self.collect_interest(peer, &mut walk, &mut interest));
         if !has_more {
@@ -150,23 +151,23 @@ impl RoutingDriver {
 
     fn replace_routes(&self, peer: NodeId, interest: PeerInterest) {
         let interest = Arc::new(interest);
-        self.offline.rcu(|offline| {
-            let mut offline = OfflineInterest::clone(offline);
-            offline.set(peer, Arc::clone(&interest));
-            offline
-        });
+        self.change_offline(|offline| offline.fill(peer, Arc::clone(&interest)));
         self.drop_routes(peer);
     }
 
     /// Removes a peer's offline interest, because its routes are back or it is no longer expected.
     pub(crate) fn drop_offline_interest(&self, peer: NodeId) {
         if self.offline.load().contains(peer) {
-            self.offline.rcu(|offline| {
-                let mut offline = OfflineInterest::clone(offline);
-                offline.remove(peer);
-                offline
-            });
+            self.change_offline(|offline| offline.remove(peer));
         }
+    }
+
+    fn change_offline(&self, change: impl Fn(&mut OfflineInterest)) {
+        self.offline.rcu(|offline| {
+            let mut offline = OfflineInterest::clone(offline);
+            change(&mut offline);
+            offline
+        });
     }
 
     /// Persists the subscriptions of a peer's persistent sessions, since this node may restart while the peer

@@ -28,6 +28,10 @@ impl RouteIndex {
         let owned = shares_text.then(|| route.filter.to_filter());
         let filter = owned.as_ref().map_or(route.filter.unshared(), FilterRef::from);
         let slot = self.filters.get_or_insert_with(filter, || Slot::EMPTY);
+        if *slot == Slot::EMPTY && route.share.is_none() {
+            *slot = Slot::of(Entry::new(node, route.durable));
+            return true;
+        }
         slot.change(&mut self.leaves, |leaf| leaf.insert(node, route.share, route.durable))
     }
 
@@ -98,6 +102,10 @@ impl Slot {
     /// A filter without witnesses, which does not stay in the index.
     const EMPTY: Self = Self(u32::MAX);
 
+    fn of(entry: Entry) -> Self {
+        Self(SOLE_BIT | u32::from(entry.0))
+    }
+
     fn sole(self) -> Option<Entry> {
         (self.0 & SOLE_BIT != 0).then_some(Entry(self.0 as u16))
     }
@@ -119,7 +127,7 @@ impl Slot {
         };
         let result = change(&mut leaf);
         *self = match leaf.sole() {
-            Some(entry) => Self(SOLE_BIT | u32::from(entry.0)),
+            Some(entry) => Self::of(entry),
             None if leaf.is_empty() => Self::EMPTY,
             None => Self(leaves.insert(leaf)),
         };

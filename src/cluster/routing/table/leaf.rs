@@ -13,7 +13,7 @@ const _: () = assert!(NODES_MAX <= DURABLE as usize);
 pub(super) struct Entry(pub(super) u16);
 
 impl Entry {
-    fn new(node: NodeIdx, durable: bool) -> Self {
+    pub(super) fn new(node: NodeIdx, durable: bool) -> Self {
         Self(node.0 | if durable { DURABLE } else { 0 })
     }
 

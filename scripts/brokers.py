@@ -2,6 +2,7 @@
 
 import json
 import re
+import secrets
 import shlex
 import shutil
 import socket
@@ -91,8 +92,10 @@ class Flock:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=disk)))
         first, nodes = free_ports(count), []
         seeds = [f"127.0.0.1:{first + number}" for number in range(count)]
+        # Without a secret, links on loopback would not be encrypted.
+        secret = secrets.token_hex()
         for number, seed in enumerate(seeds):
-            lines = f'{self.setting}\ncluster = {{ listen = "{seed}", node_address = {seeds} }}\n'
+            lines = f'{self.setting}\ncluster = {{ listen = "{seed}", node_address = {seeds}, secret = "{secret}" }}\n'
             if disk:
                 lines += f"node.data_dir = {json.dumps(str(directory / str(number)), ensure_ascii=False)}"
             nodes.append(spawn(stack, self.program, directory / f"node{number}.toml", lines))

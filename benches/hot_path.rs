@@ -222,7 +222,8 @@ fn send_bytes(hall: &Hall, from: &Attached, mut bytes: &[u8]) {
         let (frame, rest) = bytes.split_at(header.total_len);
         let packet = codec::decode(V5, frame).expect("a packet of ours");
         let mut run = Run::new(V5, u32::MAX, frame, rest);
-        let taken = hall.broker.on_run(hall.now, &from.client, from.generation, packet, &mut run, &mut burst);
+        let taken =
+            hall.broker.on_run(hall.now, &from.client, from.generation, &packet, &mut run, &mut burst);
         assert!(taken.is_ok(), "the connection was closed");
         bytes = &rest[run.taken().1..];
     }

@@ -158,7 +158,7 @@ impl Broker {
         packet: Packet<'_>,
         burst: &mut Burst,
     ) -> Result<(), Gone> {
-        self.on_run(now, client, generation, packet, &mut Run::single(), burst)
+        self.on_run(now, client, generation, &packet, &mut Run::single(), burst)
     }
 
     /// Processes a packet like [`Broker::on_packet`], together with as many of its run as can share its checks, locks
@@ -172,48 +172,55 @@ impl Broker {
         now: Instant,
         client: &Arc<Client>,
         generation: Generation,
-        packet: Packet<'_>,
+        packet: &Packet<'_>,
         run: &mut Run<'_>,
         burst: &mut Burst,
     ) -> Result<(), Gone> {
         let _transaction = self.context.transaction();
-        let published_bytes = if let Packet::Publish(it) = &packet { Some(it.payload.len()) } else { None };
-        let (asked, offset): (Vec<&str>, _) = match &packet {
-            Packet::Subscribe(subscribe) => {
-                (subscribe.filters.iter().map(|it| it.filter).collect(), streams::offset_of(subscribe))
-            }
-            _ => (Vec::new(), None),
-        };
-        // Take the rights under the same lock, so that a concurrent takeover cannot replace them.
-        let taken = client.with_connected(generation, |state| {
-            let (session, out) = state.session_and_outbox();
-            let request = session.on_packet(now, packet, out);
-            if let Some(payload_bytes) = published_bytes {
-                state.queue_metrics.on_received(1, payload_bytes);
-            } else if matches!(request, Ok(Request::None)) {
+        let is_publish = matches!(packet, Packet::Publish(_));
+        let mut state = client.lock_connected(generation).ok_or(Gone)?;
+        if !is_publish {
+            state.look_at_room();
+        }
+        let (session, out) = state.session_and_outbox();
+        let request = session.take_packet(now, packet, out);
+        if let Packet::Publish(publish) = packet {
+            state.queue_metrics.on_received(1, publish.payload.len());
+            client.keep_inbound(&mut state);
+        } else {
+            if matches!(request, Ok(Request::None)) {
                 session.take_acknowledgements(now, run, out);
                 burst.on_run(run.taken());
             }
-            let needs_rights = matches!(request, Ok(Request::Publish(_) | Request::Subscribe { .. }));
-            (request, if needs_rights { state.rights.clone() } else { None })
-        });
-        let (request, rights) = taken.ok_or(Gone)?;
+            client.keep(&mut state);
+            client.note(&state);
+        }
+        // Take the rights under the same lock, so that a concurrent takeover cannot replace them.
+        let needs_rights = matches!(request, Ok(Request::Publish(_) | Request::Subscribe { .. }));
+        let rights = if needs_rights { state.rights.clone() } else { None };
+        drop(state);
         match request {
             Ok(Request::None) => {
-                if published_bytes.is_some() {
+                if is_publish {
                     self.clients.hold_again(client, generation);
                 }
                 // The packet may have been an acknowledgement, which frees room.
                 self.on_room(now, client, generation, burst);
                 Ok(())
             }
-            Ok(Request::Publish(incoming)) => {
+            Ok(Request::Publish(ref incoming)) => {
                 let sender = Sender { client, generation, rights: rights.as_deref() };
-                self.publish.on_publish(now, sender, &incoming, run, burst);
+                self.publish.on_publish(now, sender, incoming, run, burst);
                 Ok(())
             }
             Ok(Request::Subscribe { packet_id, mut filters }) => {
                 self.subscribe.make_room(filters.len(), burst);
+                let (asked, offset): (Vec<&str>, _) = match packet {
+                    Packet::Subscribe(it) => {
+                        (it.filters.iter().map(|it| it.filter).collect(), streams::offset_of(it))
+                    }
+                    _ => (Vec::new(), None),
+                };
                 self.subscribe.report_request(client, &filters);
                 self.topics.rewrite_filters(client, &mut filters, |subscription| &mut subscription.filter);
                 let mut terms = SubackTerms { asked, ..SubackTerms::default() };
@@ -428,6 +435,14 @@ impl Broker {
     pub fn storage_obstacle(&self) -> Option<String> {
         let problem = self.context.store.as_ref()?.obstacle()?;
         Some(format!("the data directory cannot be written: {problem}"))
+    }
+
+    /// Whether [`Broker::on_turn`] may have anything to do, so that its caller has to read the clock.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn needs_turn(&self, client: &Client) -> bool {
+        client.is_reading.load(Ordering::Relaxed) || client.has_replays.load(Ordering::Relaxed)
     }
 
     /// Runs one turn of a connection; its task calls this after each input. Sends the messages read from disk

@@ -215,8 +215,9 @@ impl Conversation {
                 Box::pin(self.ask_about_packet()).await;
             }
             let broker = &self.shared.broker;
-            let turn =
-                self.attached().is_some_and(|it| broker.on_turn(clock::now(), &it.client, it.generation));
+            let turn = self.attached().is_some_and(|it| {
+                broker.needs_turn(&it.client) && broker.on_turn(clock::now(), &it.client, it.generation)
+            });
             self.attached().inspect(|it| it.client.settle(it.generation));
             let duty = self.attached().map_or(Duty::Wait, |it| it.client.duty(it.generation));
             if duty == Duty::TakeLastPackets {
@@ -578,12 +579,12 @@ impl Conversation {
             if self.needs_bulk_turn(frame, &mut filter_bytes) {
                 return Ok(used);
             }
-            match codec::decode(self.version, frame) {
-                Ok(Packet::Publish(publish)) if self.must_wait(now, &publish) => {
+            match &codec::decode_peeked(self.version, header, frame) {
+                Ok(Packet::Publish(publish)) if self.must_wait(now, publish) => {
                     self.has_backlog = true;
                     return Ok(used);
                 }
-                Ok(packet) if self.must_ask(now, &packet) => {
+                Ok(packet) if self.must_ask(now, packet) => {
                     self.has_backlog = true;
                     return Ok(used);
                 }
@@ -601,7 +602,7 @@ impl Conversation {
                         }
                     }
                     if self.shared.tracer.round().is_some() {
-                        self.trace(&packet);
+                        self.trace(packet);
                         // The steps of a message get this time, which must not precede that of its packet.
                         now = clock::now();
                     }
@@ -609,10 +610,12 @@ impl Conversation {
                     let mut run = Run::new(self.version, size_max, frame, rest);
                     self.on_packet(now, packet, &mut run, burst)?;
                     let (more, more_bytes) = run.taken();
-                    self.shared.metrics.packets_received.inc_by(more as u64);
+                    if 0 < more {
+                        self.shared.metrics.packets_received.inc_by(more as u64);
+                    }
                     (used, packets_left) = (used + more_bytes, packets_left.saturating_sub(1 + more));
                 }
-                Err(error) => return Err(self.on_malformed(frame, &error)),
+                Err(error) => return Err(self.on_malformed(frame, error)),
             }
             used += header.total_len;
         }
@@ -628,7 +631,7 @@ impl Conversation {
     fn on_packet(
         &mut self,
         now: Instant,
-        packet: Packet<'_>,
+        packet: &Packet<'_>,
         run: &mut Run<'_>,
         burst: &mut Burst,
     ) -> Result<(), End> {
@@ -641,14 +644,14 @@ impl Conversation {
                 .map_err(|_| end);
         }
         match (std::mem::replace(&mut self.stage, Stage::Refused), packet) {
-            (Stage::New, Packet::Connect(connect)) => self.on_connect(now, &connect, burst),
+            (Stage::New, Packet::Connect(connect)) => self.on_connect(now, connect, burst),
             // The first packet must be a CONNECT [MQTT5-3.1.0-1]; without one there is nobody to answer.
             (Stage::New, _) => {
                 self.refuse_silently("not_connect");
                 Err(End::Ours)
             }
             (Stage::Proving(candidate), Packet::Auth(auth)) => {
-                let admission = self.shared.broker.gatekeeper().on_auth(*candidate, &auth);
+                let admission = self.shared.broker.gatekeeper().on_auth(*candidate, auth);
                 self.on_admission(now, admission, true, burst)
             }
             (Stage::Proving(_), Packet::Disconnect(_)) => {

@@ -78,7 +78,7 @@ impl WorkerQueues {
         let forward = |burst: &mut Burst| {
             cluster.zip(id).map_or(0, |(cluster, id)| cluster.forwarding().forward(id, &copy, burst.links()))
         };
-        // The local copy comes first, as in `FanOut::send`, so that a moving session is not missed.
+        // The local copy comes first, as in `FanOut::send_run`, so that a moving session is not missed.
         let (mut here, peers) = (self.deliver(now, id, &copy, burst), forward(burst));
         if here + peers == 0 {
             self.begin(worker);

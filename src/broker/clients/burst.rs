@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use flockmq_cluster as cluster;
+use smallvec::SmallVec;
 
 use super::client::Client;
 use crate::context::Context;
@@ -21,7 +22,7 @@ const CLIENTS_AT_ONCE: usize = 16;
 /// when its work budget is spent.
 #[derive(Default)]
 pub struct Burst {
-    clients: Vec<Arc<Client>>,
+    clients: SmallVec<[Arc<Client>; 2]>,
     links: cluster::Touched,
     /// Work done, in units of about 0.1 microseconds.
     work: usize,
@@ -36,6 +37,7 @@ impl Burst {
     }
 
     /// Charges the work of processing a packet of this size.
+    #[inline]
     pub fn on_taken(&mut self, bytes: usize) {
         self.spend(1 + bytes / BYTES_PER_WORK);
     }
@@ -51,6 +53,7 @@ impl Burst {
     }
 
     /// Whether it is time to flush, and to let others work.
+    #[inline]
     #[must_use]
     pub fn is_spent(&self) -> bool {
         self.work >= WORK_MAX

@@ -260,15 +260,29 @@ impl Client {
         generation: Generation,
         act: impl FnOnce(&mut ClientState) -> T,
     ) -> Option<T> {
-        let mut state = self.state.lock();
-        if state.generation != generation || state.wire.is_none() || state.closing {
-            return None;
-        }
+        let mut state = self.lock_connected(generation)?;
         state.look_at_room();
         let result = act(&mut state);
         self.keep(&mut state);
         self.note(&state);
         Some(result)
+    }
+
+    /// Locks the state if `generation` is still its connection. The caller does the bookkeeping for its changes.
+    #[inline]
+    pub(crate) fn lock_connected(&self, generation: Generation) -> Option<MutexGuard<'_, ClientState>> {
+        let state = self.state.lock();
+        (state.generation == generation && state.wire.is_some() && !state.closing).then_some(state)
+    }
+
+    /// Does the bookkeeping after the client's publishes were taken or answered, which moves none of its own copies.
+    pub(crate) fn keep_inbound(&self, state: &mut ClientState) {
+        if state.is_kept() {
+            self.keep(state);
+        } else if state.output == Output::Blocked || WRITE_BYTES <= state.outbox.len() {
+            state.count_outbox();
+        }
+        self.note(state);
     }
 
     /// Returns the generation of the current or last connection.
@@ -292,6 +306,7 @@ impl Client {
     }
 
     /// Updates the client's member load, if a shared subscription watches it.
+    #[inline]
     pub(crate) fn note(&self, state: &ClientState) {
         if self.load_cell.is_watched() {
             self.load_cell.set(state.member_load());
@@ -358,7 +373,8 @@ impl Client {
             record(state, Step::SessionEnded);
             return None;
         }
-        if state.replays.is_some() && readers::intercepts(state, now, copies, delivery) {
+        let has_readers = state.replays.as_ref().is_some_and(|replays| !replays.readers.is_empty());
+        if has_readers && readers::intercepts(state, now, copies, delivery) {
             return None;
         }
         let ClientState { session, outbox, .. } = &mut *state;

@@ -232,6 +232,7 @@ impl ClientState {
     }
 
     /// The session's part for code that appends packets under the lock.
+    #[inline]
     pub(crate) fn session_and_outbox(&mut self) -> (&mut Session, &mut Outbox) {
         (&mut self.session, &mut self.outbox)
     }
@@ -321,7 +322,7 @@ impl ClientState {
     /// Applies the node-wide memory limits to the session. A blocked client gets no more output while the
     /// limit for all outboxes is exceeded.
     #[inline]
-    pub(super) fn look_at_room(&mut self) {
+    pub(crate) fn look_at_room(&mut self) {
         let is_closed = self.output == Output::Blocked && self.queue_metrics.are_outboxes_full();
         let room = self.queue_metrics.queue_room();
         if let Some(outbox) = self.outbox.if_needed(is_closed || room != QueueRoom::Plenty) {

@@ -1,5 +1,6 @@
 //! One message in, copies out: to this node's clients, and to the peers that have a route.
 
+use std::collections::BTreeSet;
 use std::slice;
 use std::sync::Arc;
 use std::time::Instant;
@@ -92,8 +93,14 @@ impl FanOut {
         publication.retain || (self.capture.is_on() && is_captured())
     }
 
-    /// Publishes a client's message and its sequels like [`FanOut::publish_now`]. `targets` has the groups by name.
-    pub(super) fn publish_run(
+    /// Finds the subscribers and groups that a message has at this node.
+    #[inline]
+    pub(crate) fn look_up(&self, publication: &Publication<'_>) -> Targets {
+        self.subscriptions.targets(publication, Sharing::Named)
+    }
+
+    /// Publishes a client's message and its sequels like [`FanOut::publish_now`].
+    pub(crate) fn publish_run(
         &self,
         now: Instant,
         first: &Publication<'_>,
@@ -201,7 +208,7 @@ impl FanOut {
         stamp: Option<Stamp>,
         burst: &mut Burst,
     ) -> Reached {
-        let targets = self.subscriptions.targets(publication, Sharing::Named);
+        let targets = self.look_up(publication);
         let mut copies = Copies::new(*publication, now, targets.len()).named(id);
         self.send_run(now, slice::from_mut(&mut copies), &targets, stamp, burst)
     }
@@ -223,11 +230,36 @@ impl FanOut {
         let groups = burst.links().take_groups();
         let mut reached =
             Reached { here: targets.plain.len() * run.len(), peers: forwarded + groups.len() * run.len() };
-        if !targets.named.is_empty() || !groups.is_empty() {
-            reached.here += self.dispatch(now, run, &targets.named, &groups, burst);
+        let arrived;
+        let mut named = &targets.named;
+        if self.subscriptions.has_grown_since(targets) {
+            arrived = self.copy_to_arrived(now, targets, run, burst);
+            reached.here += arrived.plain.len() * run.len();
+            named = &arrived.named;
+        }
+        if !named.is_empty() || !groups.is_empty() {
+            reached.here += self.dispatch(now, run, named, &groups, burst);
         }
         burst.spend(reached.peers);
         reached
+    }
+
+    /// Serves the clients that have subscribed since `served` was looked up, and returns them with all groups. A session
+    /// may have moved here meanwhile, so that its old node had no route any more when the run was forwarded.
+    #[cold]
+    fn copy_to_arrived(
+        &self,
+        now: Instant,
+        served: &Targets,
+        run: &mut [Copies<'_>],
+        burst: &mut Burst,
+    ) -> Targets {
+        let mut targets = run.first().map(|first| self.look_up(first.publication())).unwrap_or_default();
+        let served: BTreeSet<&str> = served.plain.iter().map(|it| it.client.id().as_str()).collect();
+        targets.plain.retain(|it| !served.contains(it.client.id().as_str()));
+        burst.spend(targets.looked_at);
+        self.copy_run(now, &targets.plain, run, burst);
+        targets
     }
 
     /// Gives each target a copy of each message. The messages have the same topic, flags and publisher.

@@ -136,7 +136,7 @@ impl PublishHandler {
                 let reason = if is_delayed || self.fan_out.goes_alone(&publication) {
                     self.publish(now, &destination, &publication, Publisher::Connected(client), burst)
                 } else {
-                    let targets = self.subscriptions.targets(&publication, Sharing::Named);
+                    let targets = self.fan_out.look_up(&publication);
                     if run.has_sequel() {
                         sequels = self.take_sequels(sender, incoming, &targets, run, burst);
                     }
@@ -178,7 +178,7 @@ impl PublishHandler {
         if let Some(id) = incoming.packet_id {
             let (ticket, durability_wait) = (self.context.ticket(), burst.links().take_durability_wait());
             // Append and hold under one lock, so that no thread sends the acknowledgement in between.
-            client.with_connected(generation, |state| {
+            if let Some(mut state) = client.lock_connected(generation) {
                 let (session, out) = state.session_and_outbox();
                 session.on_published(id, incoming.qos, reason, out);
                 for id in sequels.iter().filter_map(|sequel| sequel.packet_id) {
@@ -186,9 +186,10 @@ impl PublishHandler {
                 }
                 if !reason.is_error() {
                     state.note_input(ticket);
-                    client.hold(state, ticket, durability_wait);
+                    client.hold(&mut state, ticket, durability_wait);
                 }
-            });
+                client.keep_inbound(&mut state);
+            }
         }
     }
 
@@ -206,15 +207,14 @@ impl PublishHandler {
             return Vec::new();
         }
         let max = burst.messages_left(targets.looked_at + targets.named.len());
-        let sequels = sender.client.with_connected(sender.generation, |state| {
-            let sequels = state.session.take_sequels(first, run, max);
-            let payload_bytes = sequels.iter().map(|sequel| sequel.payload.len()).sum();
-            state.queue_metrics.on_received(sequels.len(), payload_bytes);
-            burst.on_received(sequels.len(), payload_bytes);
-            sequels
-        });
+        let Some(mut state) = sender.client.lock_connected(sender.generation) else { return Vec::new() };
+        let sequels = state.session.take_sequels(first, run, max);
+        let payload_bytes = sequels.iter().map(|sequel| sequel.payload.len()).sum();
+        state.queue_metrics.on_received(sequels.len(), payload_bytes);
+        burst.on_received(sequels.len(), payload_bytes);
+        sender.client.keep_inbound(&mut state);
         burst.on_run(run.taken());
-        sequels.unwrap_or_default()
+        sequels
     }
 
     /// Drops a message whose payload exceeds `mqtt.max_payload_size`. The client stays connected.

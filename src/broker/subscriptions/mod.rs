@@ -7,6 +7,7 @@ mod groups;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 pub(super) use delivery::{Placed, Sink};
 use entry::Entry;
@@ -33,6 +34,8 @@ const FEW_MAX: usize = 16;
 /// All subscriptions of the node's clients.
 pub(super) struct Subscriptions {
     index: RwLock<FilterIndex<Entry>>,
+    /// The number of subscriptions of persistent sessions that were ever added.
+    durable_added: AtomicU64,
     chooser: Chooser,
     overlapping: Overlapping,
     /// Every shared subscription that has members. Locked with the index held for writing, or alone.
@@ -90,13 +93,15 @@ pub(super) struct Held;
 pub(super) struct Targets {
     /// Every client with a matching subscription that is not shared, once [MQTT5-3.3.4-2] unless the settings say
     /// otherwise.
-    pub(super) plain: SmallVec<[Target; 4]>,
+    pub(super) plain: SmallVec<[Target; 2]>,
     /// One member of every matching shared subscription. Each is a copy of its own [MQTT5-4.8.2].
     pub(super) shared: SmallVec<[SharedTarget; 1]>,
     /// The matching shared subscriptions for which no member was chosen.
     pub(super) named: Vec<Arc<SubscriptionFilter>>,
     /// Number of matching subscriptions examined.
     pub(super) looked_at: usize,
+    /// The value of `Subscriptions::durable_added` before the lookup.
+    durable_added: u64,
 }
 
 /// A recipient, with the merged options of all its matching subscriptions.
@@ -109,7 +114,13 @@ pub(super) struct Target {
 
 impl Subscriptions {
     pub(super) fn new(chooser: Chooser, overlapping: Overlapping) -> Self {
-        Self { index: RwLock::new(FilterIndex::new()), chooser, overlapping, shares: Mutex::default() }
+        Self {
+            index: RwLock::new(FilterIndex::new()),
+            durable_added: AtomicU64::new(0),
+            chooser,
+            overlapping,
+            shares: Mutex::default(),
+        }
     }
 
     /// Adds or replaces the client's subscription for a filter, unless another client holds it exclusively.
@@ -125,6 +136,7 @@ impl Subscriptions {
             client.be_watched();
         }
         let mut index = self.index.write();
+        self.durable_added.fetch_add(u64::from(durable), Ordering::SeqCst);
         let (filter, entry) = index.intern(filter, Entry::default);
         let filter = SubscriptionFilter { kind: kind.clone(), filter: filter.clone() };
         let subscriber = Subscriber {
@@ -201,6 +213,7 @@ impl Subscriptions {
         let mut shared = SmallVec::new();
         let mut named = Vec::new();
         let mut looked_at = 0;
+        let durable_added = self.durable_added.load(Ordering::SeqCst);
         self.index.read().for_each_match(publication.topic, |leaf| {
             plain.begin(leaf);
             leaf.for_each(|subscriber| {
@@ -217,7 +230,13 @@ impl Subscriptions {
                 }
             }
         });
-        Targets { plain: plain.finish(), looked_at: looked_at + shared.len(), shared, named }
+        Targets { plain: plain.finish(), looked_at: looked_at + shared.len(), shared, named, durable_added }
+    }
+
+    /// Whether a persistent session may have arrived since these targets were looked up.
+    #[inline]
+    pub(super) fn has_grown_since(&self, targets: &Targets) -> bool {
+        self.durable_added.load(Ordering::SeqCst) != targets.durable_added
     }
 
     /// The member of one shared subscription that gets the message; `None` when there are no members.
@@ -345,7 +364,7 @@ impl Subscriptions {
 /// first compared with the target after the last duplicate; only if that fails are all targets sorted and
 /// deduplicated at the end.
 struct Overlap {
-    targets: SmallVec<[Target; 4]>,
+    targets: SmallVec<[Target; 2]>,
     overlapping: Overlapping,
     /// Whether the present filter may have a client that is among the targets already.
     may_repeat: bool,
@@ -379,7 +398,7 @@ impl Overlap {
         self.targets.push(Target::new(subscriber));
     }
 
-    fn finish(mut self) -> SmallVec<[Target; 4]> {
+    fn finish(mut self) -> SmallVec<[Target; 2]> {
         if self.is_mixed {
             self.targets.sort_by_key(|target| key(&target.client));
             self.targets.dedup_by(|later, kept| {
@@ -428,7 +447,11 @@ impl Targets {
 impl Target {
     pub(super) fn new(subscriber: &Subscriber) -> Self {
         let client = Arc::clone(&subscriber.client);
-        Self { client, options: subscriber.options, ids: subscriber.id().into_iter().collect() }
+        Self {
+            client,
+            options: subscriber.options,
+            ids: subscriber.id().map_or_else(SmallVec::new, |id| SmallVec::from_buf([id])),
+        }
     }
 
     /// Another matching subscription of the same client: the highest QoS and all identifiers.

@@ -112,7 +112,7 @@ impl Peer {
             let packet = decode(self.version, frame).expect("the test's packet decodes");
             let (mut run, mut burst) = (Run::new(self.version, u32::MAX, frame, rest), Burst::default());
             let result =
-                self.broker.on_run(self.clock.now(), client, *generation, packet, &mut run, &mut burst);
+                self.broker.on_run(self.clock.now(), client, *generation, &packet, &mut run, &mut burst);
             self.broker.flush(&mut burst);
             client.flush();
             (unread, runs) = (&rest[run.taken().1..], runs + 1);

@@ -1,6 +1,8 @@
 //! Packets that arrive together have the effect that they have one by one.
 
 use flockmq_mqtt::codec::{Packet, PacketId, PayloadFormat, PubAck, PubComp, PubRec, PubRel, Publish, Qos};
+use flockmq_mqtt::message::{Publication, Tag};
+use flockmq_mqtt::topic::TopicRef;
 
 use super::*;
 
@@ -36,7 +38,8 @@ fn check(new_node: impl Fn() -> Node, packets: &[Packet<'_>], runs: usize) {
         } else {
             packets.iter().for_each(|packet| publisher.send(packet));
         }
-        let received: Vec<Vec<String>> = subscribers.iter().map(Peer::consume).collect();
+        let mut received: Vec<Vec<String>> = subscribers.iter().map(Peer::consume).collect();
+        received[6..].sort(); // Each node begins the group's rotation at a random member.
         let Metrics { messages_received, payload_bytes_received, ledger, .. } = &*node.metrics;
         (
             publisher.received(),
@@ -121,4 +124,28 @@ fn acknowledgements_of_all_kinds_are_one_run() {
     let received = peer.received();
     assert_eq!(received.len(), expected.len(), "{received:?}");
     assert!(received.iter().zip(expected).all(|(line, start)| line.starts_with(start)), "{received:?}");
+}
+
+/// A session that moves here between the two lookups of a publish has no route at its old node any more.
+#[test]
+fn persistent_session_that_arrives_during_a_publish_gets_the_message() {
+    let node = Node::new();
+    let [early, late, member] = ["early", "late", "member"].map(|client_id| node.durable(client_id));
+    early.subscribe("t", Qos::AtLeastOnce);
+    let message = Publication {
+        topic: TopicRef::parse("t").unwrap(),
+        payload: b"1",
+        qos: Qos::AtLeastOnce,
+        retain: false,
+        properties: &[],
+        expires_at: None,
+        publisher: None,
+        tag: Tag::NONE,
+    };
+    let (targets, mut burst) = (node.broker.fan_out.look_up(&message), Burst::default());
+    late.subscribe("t", Qos::AtLeastOnce);
+    member.subscribe("$share/g/t", Qos::AtLeastOnce);
+    node.broker.fan_out.publish_run(node.clock.now(), &message, &[], &targets, &mut burst);
+    node.broker.flush(&mut burst);
+    assert_eq!([early.consume(), late.consume(), member.consume()], [["t:1"]; 3]);
 }

@@ -44,6 +44,7 @@ pub enum PacketType {
 
 impl PacketType {
     /// From the upper half of the first byte; none for 0 and above 15.
+    #[inline]
     #[must_use]
     pub const fn from_u8(number: u8) -> Option<Self> {
         Some(match number {
@@ -67,6 +68,7 @@ impl PacketType {
     }
 
     /// The first byte of a packet of this type with the flags that the standard fixes [MQTT5-2.1.3-1].
+    #[inline]
     pub(super) const fn first_byte(self) -> u8 {
         let flags = match self {
             Self::PubRel | Self::Subscribe | Self::Unsubscribe => 0b0010,
@@ -158,6 +160,15 @@ fn check_first_byte(first_byte: u8) -> Result<PacketType, DecodeError> {
 /// A variable byte integer and its length in bytes, minimal or not; `Ok(None)` when `bytes` ends inside it.
 #[inline]
 pub(super) fn read_varint(bytes: &[u8]) -> Result<Option<(u32, usize)>, DecodeError> {
+    match *bytes {
+        [low @ ..0x80, ..] => Ok(Some((u32::from(low), 1))),
+        [low, high @ ..0x80, ..] => Ok(Some((u32::from(low & 0x7F) | u32::from(high) << 7, 2))),
+        _ => read_long_varint(bytes),
+    }
+}
+
+#[cold]
+fn read_long_varint(bytes: &[u8]) -> Result<Option<(u32, usize)>, DecodeError> {
     let mut value = 0;
     for (index, &byte) in bytes.iter().take(4).enumerate() {
         value |= u32::from(byte & 0x7F) << (7 * index);

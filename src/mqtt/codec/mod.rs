@@ -105,6 +105,19 @@ pub enum Packet<'a> {
 #[inline]
 pub fn decode(version: ProtocolVersion, frame: &[u8]) -> Result<Packet<'_>, DecodeError> {
     let header = peek_in(version, frame, u32::MAX)?.ok_or(DecodeError::Truncated)?;
+    decode_peeked(version, header, frame)
+}
+
+/// Like [`decode`], with the header that [`peek_in`] has returned for this frame.
+///
+/// # Errors
+/// As for [`decode`].
+#[inline]
+pub fn decode_peeked(
+    version: ProtocolVersion,
+    header: FrameHeader,
+    frame: &[u8],
+) -> Result<Packet<'_>, DecodeError> {
     if frame.len() > header.total_len {
         return Err(DecodeError::TrailingBytes);
     }

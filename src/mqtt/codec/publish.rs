@@ -145,7 +145,8 @@ impl<'a> Publish<'a> {
         let qos = Qos::from_u8((flags >> 1) & 0b11).ok_or(DecodeError::PublishQos3)?;
         let topic = reader.string()?;
         let packet_id = if qos == Qos::AtMostOnce { None } else { Some(reader.packet_id()?) };
-        let properties = if version.has_properties() {
+        // Most packets have an empty section of properties.
+        let properties = if version.has_properties() && !reader.skip_zero() {
             PublishProperties::decode(PropertyReader::open(&mut reader, PacketType::Publish)?)?
         } else {
             PublishProperties { as_received: AsReceived::NOTHING, ..PublishProperties::default() }

@@ -27,6 +27,14 @@ impl<'a> Reader<'a> {
         self.0
     }
 
+    /// Skips the next byte if it is 0, and returns whether it was.
+    #[inline]
+    pub(super) fn skip_zero(&mut self) -> bool {
+        let [0, rest @ ..] = self.0 else { return false };
+        self.0 = rest;
+        true
+    }
+
     /// The packet must end here.
     #[inline]
     pub(super) fn end(self) -> Result<(), DecodeError> {

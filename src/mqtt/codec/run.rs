@@ -64,7 +64,8 @@ impl<'a> Run<'a> {
     #[inline]
     #[must_use]
     pub fn has_sequel(&self) -> bool {
-        !self.rest.is_empty() && self.pattern().is_some_and(|pattern| self.sequel(&pattern).is_some())
+        self.rest.first() == self.first.first()
+            && self.pattern().is_some_and(|pattern| self.sequel(&pattern).is_some())
     }
 
     /// Takes up to `max` sequels, until `accept` declines one.

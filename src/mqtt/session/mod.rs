@@ -8,6 +8,7 @@ mod aliases;
 mod authentication;
 mod changes;
 mod client_id;
+mod closing;
 mod connect;
 mod copies;
 mod history;
@@ -37,6 +38,7 @@ use std::time::{Duration, Instant};
 use authentication::Authentication;
 pub use changes::Change;
 pub use client_id::{ClientId, ClientIdError};
+pub use closing::{Closing, Farewell};
 pub use connect::{Expiry, Negotiated};
 pub use copies::Copies;
 pub use history::History;
@@ -77,27 +79,6 @@ pub struct Subscription {
     pub options: SubscribeOptions,
     /// The Subscription Identifier.
     pub id: Option<u32>,
-}
-
-/// The remaining work for a session whose connection has ended.
-#[derive(Debug)]
-pub struct Farewell {
-    /// The Will to publish, if any, and its due time.
-    pub will: Option<(Box<Will>, Instant)>,
-    /// When the session ends; `None` when it is kept for ever.
-    pub ends_at: Option<Instant>,
-}
-
-/// Why a connection ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Closing {
-    /// By the client's DISCONNECT, by the network, by time, or by this node.
-    Ended,
-    /// Another connection with the same Client Identifier took its place; it continues the session or not.
-    TakenOver {
-        /// Whether the new connection continues this session.
-        continues: bool,
-    },
 }
 
 /// The state that belongs to the present connection only.
@@ -231,12 +212,14 @@ impl Session {
     }
 
     /// Messages that wait for the client or for its acknowledgement.
+    #[inline]
     #[must_use]
     pub fn pending(&self) -> usize {
         self.outbound.pending()
     }
 
     /// Messages that wait and were not sent yet, and their bytes.
+    #[inline]
     #[must_use]
     pub fn queued(&self) -> (usize, usize) {
         self.outbound.queued()
@@ -263,13 +246,24 @@ impl Session {
         packet: Packet<'a>,
         out: &mut Outbox,
     ) -> Result<Request<'a>, ReasonCode> {
+        self.take_packet(now, &packet, out)
+    }
+
+    /// Like [`Session::on_packet`], without moving the packet, which is several hundred bytes.
+    #[doc(hidden)]
+    pub fn take_packet<'a>(
+        &mut self,
+        now: Instant,
+        packet: &Packet<'a>,
+        out: &mut Outbox,
+    ) -> Result<Request<'a>, ReasonCode> {
         let Some(connected) = &mut self.connected else { return Ok(Request::None) };
         if connected.said_goodbye {
             return Ok(Request::None);
         }
         match packet {
             Packet::Publish(publish) => {
-                match self.inbound.on_publish(now, connected.version, &publish, &self.settings)? {
+                match self.inbound.on_publish(now, connected.version, publish, &self.settings)? {
                     Arrival::New(incoming) => {
                         if let Some(id) = incoming.packet_id.filter(|_| incoming.qos == Qos::ExactlyOnce) {
                             self.note(|| Change::Taken(id));
@@ -296,12 +290,12 @@ impl Session {
                 self.outbound.on_pubcomp(ack.packet_id);
                 self.pump(now, out);
             }
-            Packet::Subscribe(subscribe) => return self.on_subscribe(&subscribe),
-            Packet::Unsubscribe(unsubscribe) => return Ok(on_unsubscribe(&unsubscribe, &self.settings)),
+            Packet::Subscribe(subscribe) => return self.on_subscribe(subscribe),
+            Packet::Unsubscribe(unsubscribe) => return Ok(on_unsubscribe(unsubscribe, &self.settings)),
             Packet::PingReq => self.push(out, &Packet::PingResp),
-            Packet::Disconnect(disconnect) => return self.on_disconnect(&disconnect),
+            Packet::Disconnect(disconnect) => return self.on_disconnect(disconnect),
             Packet::Auth(auth) => match &mut connected.authentication {
-                Some(authentication) => return authentication.on_auth(&auth),
+                Some(authentication) => return authentication.on_auth(auth),
                 None => return Err(ReasonCode::ProtocolError), // [MQTT5-4.12.0-7]
             },
             // A second CONNECT [MQTT5-3.1.0-2], or a packet that only a server may send.

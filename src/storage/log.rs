@@ -223,6 +223,7 @@ impl Write {
     }
 
     /// Like [`Write::to_entry`], without a copy of the most frequent write.
+    #[inline]
     pub(super) fn into_entry(self) -> Option<Entry> {
         match self {
             Self::Changes { session, changes } => Some(Entry::Changes(session, changes)),

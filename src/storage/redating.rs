@@ -40,7 +40,7 @@ impl Redating {
         if self.looks.is_none() {
             return;
         }
-        for (key, value) in batch.iter() {
+        for (key, value) in batch.dated() {
             let mut dated = value.and_then(|value| Dated::read(key, value).ok().flatten());
             match dated.as_mut().is_some_and(|dated| !dated.times().is_empty()) {
                 true => _ = self.keys.insert(key.to_vec()),

@@ -213,7 +213,7 @@ impl Scribe {
                         record::encode(&CopyRecord::of(body, id, copy))
                     }
                 };
-                batch.put_new(at(COPY, *place), record);
+                batch.put_new_as(at(COPY, *place), record, message.expires_at().is_none());
             }
             Change::Moved { from, to } => {
                 if let Some(copy) = take_copy((session, *from), batch) {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::message::Message;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::ReadCopy;
+use flockmq_mqtt::session_log::Entry;
 use flockmq_mqtt::topic::TopicName;
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::{info, warn};
@@ -241,19 +242,16 @@ impl Store {
 
     /// Queues a write. Returns the ticket to wait for.
     pub fn push(&self, write: Write) -> Ticket {
-        let (ticket, is_first, is_logged) = {
+        let (ticket, is_first, is_logged) = if self.has_disk {
+            // Copy before the lock, which all threads need. Logging may begin in between.
+            let early = self.is_logging.load(Ordering::Relaxed).then(|| write.to_entry()).flatten();
             let mut open = self.open.lock();
-            let is_logging = self.is_logging.load(Ordering::Relaxed);
-            let entry = match self.has_disk {
-                true => {
-                    let entry = is_logging.then(|| write.to_entry()).flatten();
-                    self.queue(&mut open, write);
-                    entry
-                }
-                false => is_logging.then(|| write.into_entry()).flatten(),
-            };
-            let (ticket, is_logged) = (open.ticket, entry.is_some());
-            (Ticket(ticket), entry.is_some_and(|entry| open.uncopied.add(ticket, entry)), is_logged)
+            let logged = self.log(&mut open, || early.or_else(|| write.to_entry()));
+            self.queue(&mut open, write);
+            logged
+        } else {
+            let entry = write.into_entry();
+            self.log(&mut self.open.lock(), || entry)
         };
         if is_first {
             self.tell_entries();
@@ -264,6 +262,16 @@ impl Store {
         let (depth, latest) = TURN.get();
         TURN.set((depth, latest.max(ticket)));
         ticket
+    }
+
+    /// Adds an entry for the standbys, if there are any. Returns the open batch's ticket, whether the entry is its first,
+    /// and whether it was added.
+    #[inline]
+    fn log(&self, open: &mut Open, entry: impl FnOnce() -> Option<Entry>) -> (Ticket, bool, bool) {
+        match self.is_logging.load(Ordering::Relaxed).then(entry).flatten() {
+            Some(entry) => (Ticket(open.ticket), open.uncopied.add(open.ticket, entry), true),
+            None => (Ticket(open.ticket), false, false),
+        }
     }
 
     /// Queues a write for the disk.

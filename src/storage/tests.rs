@@ -86,6 +86,20 @@ fn copy_that_is_delivered_before_its_commit_leaves_nothing_and_takes_no_other_wi
 }
 
 #[test]
+fn batch_sorts_keys_of_any_length_by_their_bytes() {
+    let key = |len: usize, fill: u8, last: u8| [vec![fill; len], vec![last]].concat();
+    let ends = [(0, 0), (0, 1), (7, 0), (7, 255), (255, 7)];
+    let mut keys: Vec<Vec<u8>> =
+        (1..30).flat_map(|len| ends.map(|(fill, last)| key(len, fill, last))).collect();
+    let mut batch = Batch::default();
+    keys.iter().for_each(|key| batch.put(key.clone(), key.clone()));
+    keys.sort();
+    assert!(batch.iter().map(|(key, _)| key.to_vec()).eq(keys.clone()));
+    assert!(keys.iter().all(|key| batch.get(key) == Some(Some(key.as_slice()))));
+    assert_eq!(batch.set_below(&[7; 25]).len(), 10);
+}
+
+#[test]
 fn commits_survive_reopening_the_store() {
     let directory = tempfile::tempdir().unwrap();
     for life in 0..3 {

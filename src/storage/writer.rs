@@ -183,12 +183,11 @@ impl Writer {
         let Cut { mut writes, load, ticket, readings, is_closed } = self.store.cut();
         scribe::cancel_delivered(&mut writes);
         self.scribe.look_ahead(&writes);
-        self.writes.extend(writes);
         self.load += load;
         self.ticket = ticket;
         let moment = (self.clock)();
         let mut added = self.redating.look(&mut *self.engine, moment, &mut self.batch);
-        for write in std::mem::take(&mut self.writes) {
+        for write in std::mem::take(&mut self.writes).into_iter().chain(writes) {
             // After a read error, defer only the writes that depend on reading the store, which are few.
             if added.is_ok() || write.is_independent() {
                 match self.scribe.add(&mut *self.engine, moment, &write, &mut self.batch) {

@@ -138,6 +138,10 @@ impl Sealer {
         self.direction = None;
     }
 
+    pub(super) fn is_plain(&self) -> bool {
+        self.direction.is_none()
+    }
+
     /// Appends `plain` to `out` as records; an empty `plain` makes one empty record.
     pub(super) fn seal(&mut self, plain: &[u8], out: &mut Vec<u8>) {
         let Some(direction) = &mut self.direction else {

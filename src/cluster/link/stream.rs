@@ -105,6 +105,10 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     pub(crate) async fn send(&mut self, plain: &[u8]) -> Result<(), StreamError> {
         // Encrypt one record at a time to keep the buffer small.
         for piece in plain.chunks(super::channel::PLAIN_BYTES_MAX) {
+            if self.sealer.is_plain() {
+                self.io.write_all(piece).await?;
+                continue;
+            }
             self.sealed.clear();
             self.sealer.seal(piece, &mut self.sealed);
             self.io.write_all(&self.sealed).await?;

@@ -4,6 +4,7 @@
 //! reaches a *standby* whole or not at all. The standby applies each batch to its [`Replica`]. A standby that lacks
 //! the start of the log is *filled*: the owner restates what it has, between its other entries.
 
+mod decoder;
 mod entry;
 mod record;
 mod replica;

@@ -2,23 +2,29 @@
 //!
 //! Times are remaining milliseconds, because the clocks of nodes differ. A message is written once for each batch,
 //! however many sessions get it.
+//!
+//! [`Record`] defines the format. The records that every delivery has are written and read by hand, which is faster,
+//! and a test compares them with postcard.
 
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::entry::{Entry, Head, Later, Restated, Spooled, Stamp};
 use crate::hashing::{HashMap, HashMapExt as _};
 use crate::log_position::LogPosition;
-use crate::message::{Message, Publication};
+use crate::message::{Message, MessageId, Publication};
 use crate::session::{Change, Queued, Snapshot};
 
-/// The first byte of [`Record::Kept`].
-const KEPT: u8 = 6;
+/// The first bytes of the records that are written and read by hand.
+pub(super) const MESSAGE: u8 = 0;
+pub(super) const SESSION: u8 = 1;
+pub(super) const KEPT: u8 = 6;
+pub(super) const SENT: u8 = 10;
+pub(super) const GONE: u8 = 12;
 /// The usual size of a message's records without its payload, and of any other change.
 const MESSAGE_BYTES: usize = 128;
 const CHANGE_BYTES: usize = 8;
@@ -126,16 +132,13 @@ impl Record<'_> {
 /// A message. Its texts are unchecked bytes here, and have the encoding of strings.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct MessageRecord<'a> {
-    #[serde(serialize_with = "as_bytes")]
     pub(super) topic: &'a [u8],
-    #[serde(borrow, serialize_with = "as_optional_bytes")]
+    #[serde(borrow)]
     pub(super) publisher: Option<&'a [u8]>,
     pub(super) qos: u8,
     pub(super) retain: bool,
     pub(super) left_ms: Option<u64>,
-    #[serde(serialize_with = "as_bytes")]
     pub(super) properties: &'a [u8],
-    #[serde(serialize_with = "as_bytes")]
     pub(super) payload: &'a [u8],
 }
 
@@ -158,77 +161,8 @@ fn as_bytes<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Err
     serializer.serialize_bytes(bytes)
 }
 
-fn as_optional_bytes<S: Serializer>(bytes: &Option<&[u8]>, serializer: S) -> Result<S::Ok, S::Error> {
-    #[derive(Serialize)]
-    struct Bulk<'a>(#[serde(serialize_with = "as_bytes")] &'a [u8]);
-    bytes.map(Bulk).serialize(serializer)
-}
-
 /// The node and the incarnation of a message id. Their 26 bytes are the longest numbers in a batch, and mostly repeat.
-type Origin = (u128, u64);
-
-/// Reads the records of one batch.
-pub(super) struct Decoder<'a> {
-    rest: &'a [u8],
-    /// The batch from the last record on.
-    last: &'a [u8],
-    /// The last origin, and its bytes.
-    origin: Option<(Origin, &'a [u8])>,
-}
-
-impl<'a> Decoder<'a> {
-    pub(super) fn new(batch: &'a [u8]) -> Self {
-        Self { rest: batch, last: batch, origin: None }
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.rest.is_empty()
-    }
-
-    /// The bytes of the record that was taken last.
-    pub(super) fn last(&self) -> &'a [u8] {
-        &self.last[..self.last.len() - self.rest.len()]
-    }
-
-    /// Takes the next record; `None` if it is malformed.
-    #[inline]
-    pub(super) fn take(&mut self) -> Option<Record<'a>> {
-        self.last = self.rest;
-        if self.rest.first() != Some(&KEPT) {
-            return self.value();
-        }
-        let (_, place, message, has_id): (u8, u64, usize, bool) = self.value()?;
-        let id = if has_id { Some(self.id()?) } else { None };
-        let (qos, retain, ids, share, packet): (_, _, Vec<u32>, Option<&str>, _) = self.value()?;
-        let copy = CopyRecord {
-            message,
-            id,
-            qos,
-            retain,
-            subscription_ids: ids.into(),
-            share: share.map(Cow::from),
-        };
-        Some(Record::Kept { place, copy, packet })
-    }
-
-    #[inline]
-    fn id(&mut self) -> Option<(u128, u64, u64)> {
-        let start = self.rest;
-        match self.origin.and_then(|(_, bytes)| start.strip_prefix(bytes)) {
-            Some(rest) => self.rest = rest,
-            None => self.origin = Some((self.value()?, &start[..start.len() - self.rest.len()])),
-        }
-        let ((node, incarnation), _) = self.origin?;
-        Some((node, incarnation, self.value()?))
-    }
-
-    #[inline]
-    fn value<T: Deserialize<'a>>(&mut self) -> Option<T> {
-        let (value, rest) = postcard::take_from_bytes(self.rest).ok()?;
-        self.rest = rest;
-        Some(value)
-    }
-}
+pub(super) type Origin = (u128, u64);
 
 /// Encodes the entries of one batch.
 #[must_use]
@@ -259,69 +193,77 @@ struct Encoder {
     origin: Option<(Origin, Range<usize>)>,
 }
 
-/// Appends postcard's output to a vector.
-struct Appender<'a>(&'a mut Vec<u8>);
-
-impl Flavor for Appender<'_> {
-    type Output = ();
-
-    #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        // Most numbers are too short to be worth a call of `memcpy`.
-        match *bytes {
-            [] => {}
-            [byte] => self.0.push(byte),
-            _ => self.0.extend_from_slice(bytes),
-        }
-        Ok(())
-    }
-
-    #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.0.push(byte);
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
-    }
-}
-
 impl Encoder {
     fn put(&mut self, value: &impl Serialize) {
-        let written = postcard::serialize_with_flavor(value, Appender(&mut self.out));
+        let written = postcard::to_io(value, &mut self.out);
         debug_assert!(written.is_ok(), "a record is written to memory");
     }
 
-    /// Writes the bytes of [`Record::Kept`], and copies those of a repeated origin.
-    fn kept(&mut self, place: u64, copy: &Queued, packet: Option<u16>) {
-        let CopyRecord { message, id, qos, retain, subscription_ids, share } = self.copy(copy);
-        self.put(&(KEPT, place, message, id.is_some()));
-        if let Some((node, incarnation, seq)) = id {
-            match &self.origin {
-                Some((origin, bytes)) if *origin == (node, incarnation) => {
-                    self.out.extend_from_within(bytes.clone())
-                }
-                _ => {
-                    let start = self.out.len();
-                    self.put(&(node, incarnation));
-                    self.origin = Some(((node, incarnation), start..self.out.len()));
-                }
-            }
-            self.put(&seq);
+    #[inline]
+    fn number(&mut self, mut number: u64) {
+        while 0x80 <= number {
+            self.out.push(number as u8 | 0x80);
+            number >>= 7;
         }
-        self.put(&(qos, retain, subscription_ids, share, packet));
+        self.out.push(number as u8);
+    }
+
+    /// Begins a record with its kind and its first number.
+    #[inline]
+    fn begin(&mut self, kind: u8, number: u64) {
+        self.out.push(kind);
+        self.number(number);
+    }
+
+    #[inline]
+    fn bytes(&mut self, bytes: &[u8]) {
+        self.number(bytes.len() as u64);
+        self.out.extend_from_slice(bytes);
+    }
+
+    #[inline]
+    fn option<T>(&mut self, value: Option<T>, write: impl FnOnce(&mut Self, T)) {
+        self.out.push(value.is_some().into());
+        if let Some(value) = value {
+            write(self, value);
+        }
+    }
+
+    /// Writes a [`Record::Kept`].
+    fn kept(&mut self, place: u64, copy: &Queued, packet: Option<u16>) {
+        let message = self.message(&copy.message);
+        self.begin(KEPT, place);
+        self.number(message as u64);
+        self.option(copy.id.as_ref(), Self::id);
+        self.out.extend_from_slice(&[copy.qos.into(), copy.retain.into()]);
+        self.number(copy.subscription_ids.len() as u64);
+        copy.subscription_ids.iter().for_each(|id| self.number(u64::from(*id)));
+        self.option(copy.share.as_ref(), |this, share| this.bytes(share.to_string().as_bytes()));
+        self.option(packet.map(u64::from), Self::number);
+    }
+
+    #[inline]
+    fn id(&mut self, id: &MessageId) {
+        let (origin, start) = ((id.node, id.incarnation), self.out.len());
+        match &self.origin {
+            Some((last, bytes)) if *last == origin => self.out.extend_from_within(bytes.clone()),
+            _ => {
+                self.put(&origin);
+                self.origin = Some((origin, start..self.out.len()));
+            }
+        }
+        self.number(id.seq);
     }
 
     fn entry(&mut self, entry: &Entry) {
         match entry {
             Entry::Begun(session) => self.put(&Record::Begun(*session)),
             Entry::Head(session, head) => {
-                self.put(&Record::Session(*session));
+                self.begin(SESSION, *session);
                 self.head(head);
             }
             Entry::Changes(session, changes) => {
-                self.put(&Record::Session(*session));
+                self.begin(SESSION, *session);
                 changes.iter().for_each(|change| self.change(change));
             }
             Entry::Ended(session) => self.put(&Record::Ended(*session)),
@@ -342,7 +284,7 @@ impl Encoder {
                 places.iter().for_each(|place| self.put(&Record::Awaited(*place)));
             }
             Entry::Supplied(session, copies) => {
-                self.put(&Record::Session(*session));
+                self.begin(SESSION, *session);
                 for (place, copy) in copies {
                     let copy = self.copy(copy);
                     self.put(&Record::Supplied { place: *place, copy });
@@ -350,7 +292,7 @@ impl Encoder {
             }
             Entry::FillEnded => self.put(&Record::FillEnded),
             Entry::Awaited(session, places) => {
-                self.put(&Record::Session(*session));
+                self.begin(SESSION, *session);
                 places.iter().for_each(|place| self.put(&Record::Awaited(*place)));
             }
         }
@@ -371,9 +313,12 @@ impl Encoder {
             Change::Kept { place, copy, id } => return self.kept(*place, copy, id.map(|id| id.get())),
             Change::Moved { from, to } => Record::Moved { from: *from, to: *to },
             Change::Transferred { to, .. } => Record::Awaited(*to),
-            Change::Sent { place, id, .. } => Record::Sent { place: *place, packet: id.get() },
+            Change::Sent { place, id, .. } => {
+                self.begin(SENT, *place);
+                return self.number(id.get().into());
+            }
             Change::Released { place, id, .. } => Record::Released { place: *place, packet: id.get() },
-            Change::Gone { place, .. } | Change::Forgotten { place } => Record::Gone(*place),
+            Change::Gone { place, .. } | Change::Forgotten { place } => return self.begin(GONE, *place),
             Change::Subscribed(it) => {
                 return self.filter(&it.filter, false, &Snapshot::encode_subscription(it));
             }
@@ -423,17 +368,13 @@ impl Encoder {
         if index == next {
             let Publication { topic, payload, qos, retain, properties, expires_at, publisher, tag: _ } =
                 message.publication();
-            let (topic, publisher) = (topic.as_str().as_bytes(), publisher.map(str::as_bytes));
-            let (qos, left_ms) = (qos.into(), expires_at.map(|at| self.left_ms(at)));
-            self.put(&Record::Message(MessageRecord {
-                topic,
-                publisher,
-                qos,
-                retain,
-                left_ms,
-                properties,
-                payload,
-            }));
+            self.out.push(MESSAGE);
+            self.bytes(topic.as_str().as_bytes());
+            self.option(publisher.map(str::as_bytes), Self::bytes);
+            self.out.extend_from_slice(&[qos.into(), retain.into()]);
+            self.option(expires_at.map(|at| self.left_ms(at)), Self::number);
+            self.bytes(properties);
+            self.bytes(payload);
         }
         index
     }

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::record::{Decoder, Record};
+use super::decoder::Decoder;
+use super::record::Record;
 use super::*;
 use crate::codec::{PacketId, Qos};
 use crate::log_position::LogPosition;
@@ -134,15 +135,39 @@ fn keep_all(copies: &[Queued]) -> [Entry; 1] {
     [Entry::Changes(1, kept.collect())]
 }
 
-#[test]
-fn decoder_reads_the_records_as_postcard_does() {
-    let bytes = encode(&keep_all(&varied_copies(now())), now());
-    let (mut decoder, mut rest) = (Decoder::new(&bytes), bytes.as_slice());
-    while !rest.is_empty() {
-        let (expected, behind) = postcard::take_from_bytes::<Record<'_>>(rest).unwrap();
+/// Returns whether the batch is well-formed.
+fn check_against_postcard(bytes: &[u8]) -> bool {
+    let (mut decoder, mut rest) = (Decoder::new(bytes), bytes);
+    while let Ok((expected, behind)) = postcard::take_from_bytes::<Record<'_>>(rest) {
         assert_eq!(format!("{:?}", decoder.take().unwrap()), format!("{expected:?}"));
         assert_eq!(decoder.last(), &rest[..rest.len() - behind.len()]);
         rest = behind;
+    }
+    assert!(decoder.take().is_none());
+    rest.is_empty()
+}
+
+#[test]
+fn decoder_reads_and_refuses_the_same_records_as_postcard() {
+    let delivery = |place: u64| {
+        let id = packet(place);
+        let kept = Change::Kept { place, copy: copy(place), id: Some(id) };
+        Entry::Changes(
+            place,
+            vec![kept, Change::Sent { place, id, is_urgent: false }, Change::Forgotten { place }],
+        )
+    };
+    let mut entries = Vec::from([127, 128, 16_383, 16_384, u64::MAX].map(delivery));
+    entries.extend(keep_all(&varied_copies(now())[..8]));
+    let bytes = encode(&entries, now());
+    assert!(check_against_postcard(&bytes));
+    for at in 0..bytes.len() {
+        check_against_postcard(&bytes[..at]);
+        for bit in [0x01, 0x02, 0x80] {
+            let mut damaged = bytes.clone();
+            damaged[at] ^= bit;
+            check_against_postcard(&damaged);
+        }
     }
 }
 

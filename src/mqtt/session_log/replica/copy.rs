@@ -11,6 +11,7 @@ use super::{MalformedBatch, qos_of, share_of};
 use crate::codec::{PublishProperties, Qos};
 use crate::message::{Message, MessageId, Publication, Tag};
 use crate::session::Queued;
+use crate::session_log::decoder::Decoder;
 use crate::session_log::record::{CopyRecord, MessageRecord, Record};
 use crate::topic::TopicRef;
 
@@ -214,7 +215,7 @@ impl<'a> CheckedTexts<'a> {
 }
 
 fn decode(record: &[u8]) -> Arc<Message> {
-    if let Ok(Record::Message(message)) = postcard::from_bytes(record)
+    if let Some(Record::Message(message)) = Decoder::new(record).take()
         && let Ok(publication) = CheckedTexts::default().check(&message)
     {
         return publication.to_message();

@@ -47,7 +47,7 @@ pub(crate) fn destroy(flock: &mut Flock, node: usize) {
     }
 }
 
-fn json(node: &Node, path: &str) -> Value {
+pub(crate) fn json(node: &Node, path: &str) -> Value {
     serde_json::from_str(&http::get(node.http(), path).expect("an answer").body).expect("JSON")
 }
 
@@ -56,7 +56,7 @@ fn total(flock: &Flock, nodes: &[usize], metric: &str) -> f64 {
 }
 
 #[track_caller]
-fn wait_total(flock: &Flock, nodes: &[usize], metric: &str, expected: f64) {
+pub(crate) fn wait_total(flock: &Flock, nodes: &[usize], metric: &str, expected: f64) {
     wait_until(metric, PATIENCE, || total(flock, nodes, metric), |now| *now == expected);
 }
 

@@ -2,12 +2,15 @@
 
 use std::io::Write as _;
 use std::net::TcpStream;
+use std::time::Duration;
 
 use crate::network::{Network, Traffic};
-use crate::standbys::{collect, publish, sleeper, start, wait_copies};
+use crate::standbys::{collect, json, publish, sleeper, start, wait_copies, wait_total};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::Node;
+use crate::support::ports::free_port;
+use crate::support::relay::Relay;
 use crate::support::{PATIENCE, wait_for, wire};
 
 const SERVER_UNAVAILABLE: u8 = 0x88;
@@ -108,4 +111,38 @@ fn resuming_client_that_loses_its_claim_is_refused() {
     };
     let [kind, _, _, code] = wait_for("the loser's CONNACK", PATIENCE, || rivals.iter().find_map(answer));
     assert_eq!((kind, code), (wire::CONNACK, SERVER_UNAVAILABLE));
+}
+
+/// The slow links let the new node die after it has stored the session and before it has said so. The first message is
+/// then only in the old node's copy, which the adopter has not fetched when the client comes.
+#[test]
+fn client_waits_at_the_adopter_for_the_copy_at_its_old_node() {
+    const ROUND_TRIP: Duration = Duration::from_millis(200);
+    let mut relays = Vec::new();
+    let mut flock = Flock::start_with(3, |_, spec| {
+        let relay = Relay::start_distant(free_port(), spec.mesh_address().parse().unwrap(), ROUND_TRIP);
+        spec.advertise = Some(relay.address.to_string());
+        spec.cluster_lines.push_str("forward_timeout = \"2s\"\n");
+        relays.push(relay);
+    });
+    wait_copies(&flock, 0..3, 2);
+    let status = json(&flock.nodes[0], "/api/v1/cluster");
+    let second = flock.nodes[0].status().node("node2").expect("a peer").id.clone();
+    let (adopter, old) = if status["copies"]["standbys"][0]["id"] == second { (1, 2) } else { (2, 1) };
+    let options = Options::new(Version::V5, "traveller").persistent();
+    let mut traveller = admitted(&flock.nodes[old], &options);
+    traveller.subscribe("post/#", 2);
+    let mut publisher = admitted(&flock.nodes[old], &Options::new(Version::V5, "publisher"));
+
+    let mut moving = TcpStream::connect(flock.nodes[0].mqtt()).expect("a connection");
+    moving.write_all(&options.connect_packet()).expect("room for a CONNECT");
+    assert!(traveller.wait_closed(PATIENCE));
+    publisher.publish("post/valve", b"0", 1);
+    flock.nodes[0].kill();
+    publisher.publish("post/valve", b"1", 1);
+    wait_total(&flock, &[1, 2], "flockmq_adoptions_total", 1.0);
+
+    let mut traveller = admitted(&flock.nodes[adopter], &options);
+    assert_eq!(traveller.expect_message().payload, b"0");
+    assert_eq!(traveller.expect_message().payload, b"1");
 }

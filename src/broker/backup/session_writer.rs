@@ -80,7 +80,7 @@ impl SessionWriter {
             receipt: None,
         };
         let appended = client.with_state(|state| {
-            if state.moving.is_some() {
+            if state.rare.moving.is_some() {
                 return Err("has moved to another node");
             }
             if state.ended {

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
+use flockmq_cluster::Stamp;
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::message::{DurabilityWait, Message};
 use flockmq_mqtt::session::{
@@ -40,8 +41,6 @@ pub(crate) struct Kept {
     is_pinned: bool,
     /// Whether the session's head (everything but subscriptions and messages) has changed.
     has_other_head: bool,
-    /// The ticket of the latest change.
-    latest: Ticket,
     /// The ticket of the latest [`ClientState::note_input`].
     input: Ticket,
     /// Memory for the queues of all sessions, in bytes.
@@ -56,6 +55,8 @@ pub(super) struct Holdings {
     session: Option<u64>,
     /// The number of the Will's own record, used when the session is not stored.
     last_will: Option<u64>,
+    /// The ticket of the latest change.
+    latest: Ticket,
     /// The ticket that all further output waits for. See [`Client::hold_until_confirmed`].
     barrier: Ticket,
     /// The latest ticket whose commit wakes the connection.
@@ -95,7 +96,6 @@ impl Kept {
             is_listed: session.is_some(),
             is_pinned: false,
             has_other_head: false,
-            latest: Ticket::default(),
             input: Ticket::default(),
             queue_memory_max,
             holdings: session
@@ -108,6 +108,7 @@ impl Kept {
     pub(super) fn shrink(&mut self) {
         self.holdings.free_if(|it| {
             it.session.is_none()
+                && it.latest == Ticket::default()
                 && it.last_will.is_none()
                 && it.reading.is_none()
                 && it.withheld_through == 0
@@ -208,7 +209,7 @@ impl ClientState {
 
     /// Whether the session has changed after this batch of the log.
     pub(crate) fn has_changed_after(&self, batch: u64) -> bool {
-        self.kept.as_ref().is_some_and(|kept| batch < kept.latest.number())
+        self.kept.as_ref().is_some_and(|kept| batch < kept.holdings.latest.number())
     }
 
     /// Returns the store and the session's number in it.
@@ -270,7 +271,7 @@ impl ClientState {
         Head {
             client: self.session.client_id().clone(),
             epoch: stored_stamp(self.epoch),
-            clean_since: self.clean_since.as_deref().copied().map(stored_stamp),
+            clean_since: self.clean_since.map(|time| stored_stamp(Stamp { time: time.get(), ..self.epoch })),
             away: is_away.then_some(Away { ends_at: self.rare.ends_at, will_at: self.will_at() }),
             snapshot: Box::new(snapshot),
         }
@@ -382,7 +383,7 @@ impl Client {
         state.session.stop_changes();
         if let Some(kept) = &mut state.kept {
             kept.holdings.session = None;
-            kept.latest = kept.store.push(Write::Ended { session });
+            kept.holdings.latest = kept.store.push(Write::Ended { session });
         }
     }
 
@@ -395,18 +396,18 @@ impl Client {
         let head = has_other_head.then(|| state.head());
         let Some(kept) = &mut state.kept else { return };
         if let Some(head) = head {
-            kept.latest = kept.store.push(Write::Head { session, head });
+            kept.holdings.latest = kept.store.push(Write::Head { session, head });
         }
         if !changes.is_empty() {
             // A QoS 2 message counts even if its connection ends before the answer is held.
             let is_input = changes.iter().any(|change| matches!(change, Change::Taken(_)));
-            kept.latest = kept.store.push(Write::Changes { session, changes });
+            kept.holdings.latest = kept.store.push(Write::Changes { session, changes });
             if is_input {
-                kept.input = kept.latest;
+                kept.input = kept.holdings.latest;
             }
         }
         if is_binding {
-            let latest = kept.latest;
+            let latest = kept.holdings.latest;
             self.hold(state, latest, DurabilityWait::default());
         } else if !kept.store.has_written(kept.holdings.barrier) && !kept.store.is_failing() {
             // A full disk does not stop a worker, whose deliveries make room on it.
@@ -422,7 +423,7 @@ impl Client {
         let earlier = state.kept.as_mut().map(|kept| std::mem::take(&mut kept.holdings.barrier));
         self.keep(state);
         if let Some(kept) = &mut state.kept {
-            kept.holdings.barrier = kept.latest.max(earlier.unwrap_or_default());
+            kept.holdings.barrier = kept.holdings.latest.max(earlier.unwrap_or_default());
         }
         self.keep(state);
     }
@@ -510,7 +511,7 @@ impl Client {
 impl Clients {
     /// Runs `then` once all of the client's changes are on disk.
     pub(crate) fn call_when_kept(&self, client: &Client, then: Box<dyn FnOnce() + Send>) {
-        let latest = client.with_state(|state| state.kept.as_ref().map(|kept| kept.latest));
+        let latest = client.with_state(|state| state.kept.as_ref().map(|kept| kept.holdings.latest));
         match (&self.context.store, latest) {
             (Some(store), Some(latest)) => store.on_written(latest, then),
             _ => then(),
@@ -548,7 +549,7 @@ impl Clients {
     pub(crate) fn hold_again(&self, client: &Client, generation: Generation) {
         client.with_connected(generation, |state| {
             if let Some(kept) = &state.kept {
-                let (latest, durability_wait) = (kept.latest, kept.holdings.durability_wait.clone());
+                let (latest, durability_wait) = (kept.holdings.latest, kept.holdings.durability_wait.clone());
                 client.hold(state, latest, durability_wait);
             }
         });

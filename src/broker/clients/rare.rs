@@ -1,12 +1,13 @@
-//! The state that a client needs only while it is away, or while a connection or a move ends.
+//! The state that a client needs only while it is away, moves, authenticates again or ends a connection.
 
-use std::sync::LazyLock;
 use std::time::Instant;
 
+use flockmq_auth::Exchange;
 use flockmq_mqtt::session::Blank;
+use parking_lot::Mutex;
 
 use super::closing::Ending;
-use super::moving::Expected;
+use super::moving::{Expected, Moving};
 use super::state::{Absence, PendingWill};
 
 /// The fields of a client's state that few connected clients have.
@@ -18,6 +19,10 @@ pub(crate) struct Rare {
     pub(crate) ends_at: Option<Instant>,
     /// The disconnect time and session expiry time of an offline client.
     pub(super) away: Option<Absence>,
+    /// A re-authentication in progress. The mutex is never locked: it lets threads share the blank value.
+    pub(crate) exchange: Option<Box<Mutex<Box<dyn Exchange>>>>,
+    /// The session is on its way from or to another node.
+    pub(crate) moving: Option<Box<Moving>>,
     /// Ids of messages whose duplicates are still expected after a move.
     pub(super) expected: Option<Box<Expected>>,
     /// Work left over from the end of a connection.
@@ -26,13 +31,45 @@ pub(crate) struct Rare {
 
 impl Rare {
     pub(super) fn is_blank(&self) -> bool {
-        matches!(self, Self { pending_will: None, ends_at: None, away: None, expected: None, ending: None })
+        matches!(
+            self,
+            Self {
+                pending_will: None,
+                ends_at: None,
+                away: None,
+                exchange: None,
+                moving: None,
+                expected: None,
+                ending: None
+            }
+        )
     }
 }
 
 impl Blank for Rare {
+    #[inline]
     fn blank() -> &'static Self {
-        static BLANK: LazyLock<Rare> = LazyLock::new(Rare::default);
+        static BLANK: Rare = Rare {
+            pending_will: None,
+            ends_at: None,
+            away: None,
+            exchange: None,
+            moving: None,
+            expected: None,
+            ending: None,
+        };
         &BLANK
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::clients::Client;
+
+    /// The next size class of jemalloc has 64 bytes more.
+    #[test]
+    fn a_client_fits_its_size_class() {
+        let with_counts = size_of::<Client>() + 2 * size_of::<usize>();
+        assert!(with_counts <= 384, "{with_counts} bytes: move a field to `Rare`");
     }
 }

@@ -1,10 +1,11 @@
 //! The state of one client that its lock protects.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Instant;
 
-use flockmq_auth::{Exchange, Rights, Subject};
+use flockmq_auth::{Rights, Subject};
 use flockmq_cluster::{MoveId, NodeId, Stamp, WillReplica};
 use flockmq_mqtt::codec::{Qos, ReasonCode};
 use flockmq_mqtt::message::MessageId;
@@ -29,15 +30,12 @@ use crate::events::is_of_worker;
 pub(crate) struct ClientState {
     pub(crate) session: Session,
     /// The session's persistence state; `None` on a node without a data directory.
-    pub(super) kept: Option<Box<Kept>>,
+    pub(super) kept: Option<Kept>,
     pub(crate) generation: Generation,
     /// The session's contribution to the node's gauges.
     pub(crate) queue_metrics: QueueMetrics,
     /// The rights of the current or last connection; `None` means unrestricted.
     pub(crate) rights: Option<Arc<Rights>>,
-    /// A re-authentication in progress on the current connection. Boxed twice, since a thin pointer takes
-    /// half the space.
-    pub(crate) exchange: Option<Box<Box<dyn Exchange>>>,
     pub(crate) wire: Option<Arc<dyn Wire>>,
     pub(crate) outbox: Lazy<Outbox>,
     pub(super) output: Output,
@@ -55,16 +53,14 @@ pub(crate) struct ClientState {
     pub(crate) is_waiting: bool,
     /// Time and node of the client's latest CONNECT; decides which node owns the session.
     pub(crate) epoch: Stamp,
-    /// The epoch with which a Clean Start began the session.
-    pub(crate) clean_since: Option<Box<Stamp>>,
+    /// The time of the epoch with which a Clean Start began the session.
+    pub(super) clean_since: Option<NonZeroU64>,
     /// The session began while a node was unreachable, and no older session has been merged into it since.
     pub(crate) may_lack_history: bool,
     /// The session was adopted, and its owner takes it back. No client may use it meanwhile.
     pub(crate) is_reserved: bool,
     /// Whether other members have got QoS 2 messages of this session, which an older copy of it must not deliver.
     pub(crate) has_given_away: bool,
-    /// The session is on its way from or to another node.
-    pub(crate) moving: Option<Box<Moving>>,
     /// Retained messages not yet sent to new subscriptions. `None` is equivalent to the default value.
     pub(crate) replays: Option<Box<Replays>>,
     /// The session has ended: its subscriptions are being removed and nothing may be added.
@@ -117,10 +113,9 @@ impl ClientState {
     pub(super) fn new(session: Session, kept: Option<Kept>, metrics: &Arc<Metrics>) -> Self {
         Self {
             queue_metrics: QueueMetrics::new(metrics, is_of_worker(session.client_id().as_str())),
-            kept: kept.map(Box::new),
+            kept,
             generation: Generation::FIRST,
             rights: None,
-            exchange: None,
             wire: None,
             outbox: Lazy::default(),
             rare: Lazy::default(),
@@ -136,7 +131,6 @@ impl ClientState {
             may_lack_history: false,
             is_reserved: false,
             has_given_away: false,
-            moving: None,
             replays: None,
             ended: false,
             is_redispatching: false,
@@ -149,13 +143,11 @@ impl ClientState {
     pub(crate) fn attach(&mut self, wire: Arc<dyn Wire>, epoch: Option<Stamp>) -> Generation {
         self.on_other_head();
         self.epoch = epoch.unwrap_or(self.epoch);
-        self.moving = None;
         self.generation = self.generation.next();
-        self.exchange = None;
         self.wire = Some(wire);
         self.on_other_wire();
         if let Some(rare) = self.rare.if_used() {
-            (rare.ends_at, rare.away) = (None, None);
+            (rare.ends_at, rare.away, rare.moving, rare.exchange) = (None, None, None, None);
         }
         self.outbox.clear();
         self.output = Output::Idle;
@@ -217,7 +209,7 @@ impl ClientState {
         if is_lost {
             self.on_loss();
         }
-        self.exchange = None;
+        self.rare.exchange = None;
         self.generation = self.generation.next();
         self.shrink();
         if !is_kept {
@@ -452,7 +444,7 @@ impl ClientState {
 
     /// Whether the session is to be treated as one of this node's.
     pub(crate) fn is_at_rest(&self) -> bool {
-        match self.moving.as_deref() {
+        match self.rare.moving.as_deref() {
             None | Some(Moving::Leaving { is_off: true, .. }) => true,
             Some(
                 Moving::Leaving { is_off: false, .. }
@@ -465,13 +457,17 @@ impl ClientState {
 
     /// Whether this is the client's current session on this node, even if it is arriving or leaving.
     pub(crate) fn is_here(&self) -> bool {
-        !self.ended && !matches!(self.moving.as_deref(), Some(Moving::Withdrawn { .. }))
+        !self.ended && !matches!(self.rare.moving.as_deref(), Some(Moving::Withdrawn { .. }))
+    }
+
+    pub(crate) fn set_clean_since(&mut self, epoch: Option<Stamp>) {
+        self.clean_since = epoch.and_then(|epoch| NonZeroU64::new(epoch.time));
     }
 
     /// Whether a Clean Start has ended the session of this epoch. Only the times are compared, because an adopted
     /// copy of this very session is a little below its epoch.
     pub(crate) fn has_ended_before(&self, epoch: Stamp) -> bool {
-        self.clean_since.as_ref().is_some_and(|since| epoch.time < since.time)
+        self.clean_since.is_some_and(|since| epoch.time < since.get())
     }
 
     /// Whether this message is in the session already, because it came with the tail.
@@ -489,17 +485,17 @@ impl ClientState {
 
     /// Whether no part of the session is in transit: there is no move, or the move was aborted.
     pub(crate) fn is_whole(&self) -> bool {
-        matches!(self.moving.as_deref(), None | Some(Moving::Leaving { is_off: true, .. }))
+        matches!(self.rare.moving.as_deref(), None | Some(Moving::Leaving { is_off: true, .. }))
     }
 
     pub(crate) fn is_leaving(&self) -> bool {
-        matches!(self.moving.as_deref(), Some(Moving::Leaving { is_off: false, .. }))
+        matches!(self.rare.moving.as_deref(), Some(Moving::Leaving { is_off: false, .. }))
     }
 
     /// Whether the move is complete, so that messages arriving here have also reached the new node.
     #[inline]
     pub(super) fn has_gone(&self) -> bool {
-        matches!(self.moving.as_deref(), Some(Moving::Gone))
+        matches!(self.rare.moving.as_deref(), Some(Moving::Gone))
     }
 
     /// Returns the due time of the pending Will, if any.
@@ -509,7 +505,7 @@ impl ClientState {
 
     /// A message was put into the session's queue.
     pub(super) fn note_queued(&mut self) {
-        match self.moving.as_deref_mut() {
+        match self.rare.if_used().and_then(|rare| rare.moving.as_deref_mut()) {
             None | Some(Moving::Gone) => {}
             // The count exceeds the queue length if messages were dropped to make room; then all queued
             // messages are new.
@@ -531,7 +527,7 @@ impl ClientState {
         may_be_merged: bool,
         elsewhere_since: Option<Instant>,
     ) -> Snapshot {
-        let (since, is_outdated) = match self.moving.as_deref() {
+        let (since, is_outdated) = match self.rare.moving.as_deref() {
             Some(Moving::Leaving { id: known, since, is_outdated, .. }) if *known == id => {
                 (*since, *is_outdated)
             }
@@ -548,7 +544,7 @@ impl ClientState {
         snapshot.ends_in = self.rare.ends_at.map(left);
         snapshot.leave_out_newest(since);
         snapshot.set_stored_as(self.stored().map_or(0, |(_, number)| number));
-        self.moving = Some(Box::new(Moving::Leaving { id, since, is_off: false, is_outdated }));
+        self.rare.moving = Some(Box::new(Moving::Leaving { id, since, is_off: false, is_outdated }));
         snapshot
     }
 
@@ -560,24 +556,24 @@ impl ClientState {
 
     /// Marks the snapshot of a leaving session as outdated.
     pub(crate) fn outdate_departure(&mut self) {
-        if let Some(Moving::Leaving { is_outdated, .. }) = self.moving.as_deref_mut() {
+        if let Some(Moving::Leaving { is_outdated, .. }) = self.rare.moving.as_deref_mut() {
             *is_outdated = true;
         }
     }
 
     pub(crate) fn is_outdated(&self) -> bool {
-        matches!(self.moving.as_deref(), Some(Moving::Leaving { is_outdated: true, .. }))
+        matches!(self.rare.moving.as_deref(), Some(Moving::Leaving { is_outdated: true, .. }))
     }
 
     /// Keeps a leaving session here. The other node's copy merges with it later.
     pub(crate) fn abort_departure(&mut self) {
-        if self.moving.take_if(|moving| matches!(**moving, Moving::Leaving { .. })).is_some() {
+        if self.rare.moving.take_if(|moving| matches!(**moving, Moving::Leaving { .. })).is_some() {
             self.session.stay();
         }
     }
 
     pub(crate) fn is_leaving_by(&self, id: MoveId) -> bool {
-        matches!(self.moving.as_deref(), Some(Moving::Leaving { id: known, .. }) if *known == id)
+        matches!(self.rare.moving.as_deref(), Some(Moving::Leaving { id: known, .. }) if *known == id)
     }
 
     /// Records message ids whose duplicates may still arrive and must be dropped.

@@ -245,7 +245,7 @@ impl Gatekeeper {
                 .mechanism(method)
                 .map(|mechanism| mechanism.start(rand::random()))
         } else {
-            client.with_state(|state| state.exchange.take().map(|exchange| *exchange))
+            client.with_state(|state| state.rare.exchange.take().map(|exchange| (*exchange).into_inner()))
         };
         // A missing exchange means that the connection was taken over concurrently.
         let mut exchange = exchange.ok_or(Gone)?;
@@ -266,7 +266,7 @@ impl Gatekeeper {
         if matches!(step, Step::Continue(_)) {
             client.with_state(|state| {
                 if state.generation == generation {
-                    state.exchange = Some(Box::new(exchange));
+                    state.rare.exchange = Some(Box::new(exchange.into()));
                 }
             });
         }

@@ -268,7 +268,7 @@ impl Connector {
         // Attached before it can be found, so nobody sees a session without its connection.
         let generation = client.with_state(|state| {
             let generation = state.attach(Arc::clone(wire), epoch);
-            state.clean_since = epoch.filter(|_| negotiated.clean_start).map(Box::new);
+            state.set_clean_since(epoch.filter(|_| negotiated.clean_start));
             state.may_lack_history = may_be_elsewhere;
             state.rights = rights;
             let (session, out) = state.session_and_outbox();

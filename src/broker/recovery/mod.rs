@@ -156,7 +156,7 @@ impl Recovery {
         }
         let generation = client.with_state(|state| {
             state.epoch = epoch;
-            state.clean_since = clean_since.map(cluster_stamp).map(recover).map(Box::new);
+            state.set_clean_since(clean_since.map(cluster_stamp).map(recover));
             state.rare.ends_at = ends_at;
             state.queue_metrics.account().add(Arrival::Recovered, state.session.pending());
             if let Some((will, left)) = will {

@@ -230,7 +230,7 @@ impl Dispatcher {
         let max = if burst.is_spent() { 0 } else { RETURNED_AT_ONCE };
         // Leave a moving session's queue intact: the move relies on its message counts.
         let take = |state: &mut ClientState| {
-            if state.moving.is_some() || state.is_reserved {
+            if state.rare.moving.is_some() || state.is_reserved {
                 return (Vec::new(), 0, false);
             }
             let has_spilled = !state.session.spilled_of(Some(share), 1).is_empty();

@@ -85,7 +85,7 @@ impl Dispatcher {
             // A member that has reconnected or is moving keeps its messages.
             let is_given = state.is_redispatching
                 || is_wanted
-                    && state.moving.is_none()
+                    && state.rare.moving.is_none()
                     && !state.is_reserved
                     && !state.has_joined(share.as_ref());
             if !is_given {
@@ -168,7 +168,7 @@ impl Dispatcher {
     fn fail_over(&self, now: Instant, client: &Client, burst: &mut Burst) {
         for share in shares(client).iter().filter(|share| self.has_connected(share)) {
             let messages = client.with_state(|state| {
-                if state.moving.is_some() || state.is_reserved || state.is_connected() {
+                if state.rare.moving.is_some() || state.is_reserved || state.is_connected() {
                     return Vec::new();
                 }
                 let taken = state.session.take_unacknowledged(share);

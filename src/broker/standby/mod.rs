@@ -321,7 +321,10 @@ impl StandbyHost for Standby {
         {
             return Err(RestartReason::MessageLeftBehind);
         }
-        if kept.iter().any(|it| matches!(it.state.lock().moving.as_deref(), Some(Moving::Arriving { .. }))) {
+        if kept
+            .iter()
+            .any(|it| matches!(it.state.lock().rare.moving.as_deref(), Some(Moving::Arriving { .. })))
+        {
             return Err(RestartReason::ArrivingSession);
         }
         moved.iter().filter_map(|id| self.clients.find(id)).for_each(|it| self.takeover.give_up(now, &it));

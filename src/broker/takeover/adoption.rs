@@ -33,7 +33,7 @@ impl Takeover {
         client.with_state(|state| {
             // The owner may have used Packet Identifiers that its log does not have.
             state.session.stay();
-            state.clean_since = clean_since.map(Box::new);
+            state.set_clean_since(clean_since);
             // A staged queue stays on the disk, and so does everything behind it.
             state.pin(true);
             state.on_listed();
@@ -166,7 +166,7 @@ impl Takeover {
                 let mut state = client.state.lock();
                 state.is_reserved = state.epoch == epoch
                     && state.is_here()
-                    && state.moving.is_none()
+                    && state.rare.moving.is_none()
                     && !state.has_given_away
                     && !state.has_been_connected();
                 state.is_reserved

@@ -153,7 +153,7 @@ impl Sessions for Takeover {
     fn keep_session(&self, now: Instant, client: &ClientId, id: MoveId) {
         let Some(client) = self.clients.get(client.as_str()) else { return };
         let (ends_at, generation) = client.with_state(|state| {
-            if let Some(Moving::Leaving { id: known, is_off, .. }) = state.moving.as_deref_mut()
+            if let Some(Moving::Leaving { id: known, is_off, .. }) = state.rare.moving.as_deref_mut()
                 && *known == id
             {
                 *is_off = true;
@@ -188,11 +188,11 @@ impl Sessions for Takeover {
             if state.ended || state.is_connected() || !is_known {
                 return None;
             }
-            let Some(Moving::Leaving { since, .. }) = state.moving.take().map(|moving| *moving) else {
+            let Some(Moving::Leaving { since, .. }) = state.rare.moving.take().map(|moving| *moving) else {
                 return None;
             };
             let anchor = Some(state.session.anchor(since));
-            state.moving = Some(Box::new(Moving::Withdrawn { since, anchor, remains: None }));
+            state.rare.moving = Some(Box::new(Moving::Withdrawn { since, anchor, remains: None }));
             state.hand_over(since);
             self.wills.take_pending(state); // The Will has moved with the session.
             Some(state.session.subscriptions().map(|it| it.filter).collect::<Vec<_>>())
@@ -338,8 +338,8 @@ impl Sessions for Takeover {
         }
         if let Some(client) = self.clients.get(client.as_str()) {
             client.with_state(|state| {
-                if matches!(state.moving.as_deref(), Some(Moving::Arriving { .. })) {
-                    state.moving = None;
+                if matches!(state.rare.moving.as_deref(), Some(Moving::Arriving { .. })) {
+                    state.rare.moving = None;
                     if !state.has_been_connected() {
                         state.session.set_limits(&self.clients.limits_of(client.id()));
                     }
@@ -470,7 +470,7 @@ impl Takeover {
             }
             state.epoch = epoch;
             state.on_other_head();
-            if let Some(Moving::Leaving { is_off, .. }) = state.moving.as_deref_mut() {
+            if let Some(Moving::Leaving { is_off, .. }) = state.rare.moving.as_deref_mut() {
                 *is_off = true;
                 state.session.stay();
             }
@@ -533,7 +533,7 @@ impl Takeover {
             state.epoch = epoch;
             state.rare.ends_at = ends_at;
             state.queue_metrics.account().add(Arrival::Moved, state.session.pending());
-            state.moving = Some(Box::new(Moving::Arriving { direct: 0 }));
+            state.rare.moving = Some(Box::new(Moving::Arriving { direct: 0 }));
             state.expect(now, names);
             if let Some((will, left)) = will {
                 self.wills.keep_pending(state, will, now.checked_add(left));
@@ -562,7 +562,7 @@ impl Takeover {
             if awaits_tail && sent.is_none() {
                 state.outdate_departure();
             }
-            let (arriving, place) = match state.moving.as_deref() {
+            let (arriving, place) = match state.rare.moving.as_deref() {
                 Some(Moving::Arriving { direct }) => (Some(*direct), place),
                 Some(Moving::Leaving { is_outdated, .. }) if *is_outdated || sent.is_some() => (None, place),
                 // The snapshot has already been sent, so these messages go with the tail.
@@ -574,7 +574,7 @@ impl Takeover {
                     None => (None, place),
                 },
             };
-            let is_arriving = matches!(state.moving.as_deref(), Some(Moving::Arriving { .. }));
+            let is_arriving = matches!(state.rare.moving.as_deref(), Some(Moving::Arriving { .. }));
             let ends_move = is_arriving || awaits_tail || is_adopted && other.is_session();
             let counted = arriving.unwrap_or_default();
             let found = (ends_move && settled_at.is_none() && place != Place::Last)
@@ -596,7 +596,7 @@ impl Takeover {
                 let queue = state.session.newest(usize::MAX);
                 queue.len() - queue.iter().zip(sent).take_while(|(queued, id)| queued.id == Some(*id)).count()
             });
-            match state.moving.as_deref_mut() {
+            match state.rare.moving.as_deref_mut() {
                 Some(Moving::Arriving { direct }) if counted < found => *direct = counted.min(still_direct),
                 Some(Moving::Arriving { direct }) => *direct = still_direct,
                 Some(Moving::Leaving { since, .. } | Moving::Withdrawn { since, .. }) => {
@@ -628,7 +628,7 @@ impl Takeover {
 /// The queued messages that a leaving session has sent in its snapshot. `None` if it is not leaving, or if its tail could
 /// not repeat them: some are on the disk, or have no id.
 fn ids_in_snapshot(state: &ClientState) -> Option<Vec<MessageId>> {
-    let Some(Moving::Leaving { since, .. }) = state.moving.as_deref() else { return None };
+    let Some(Moving::Leaving { since, .. }) = state.rare.moving.as_deref() else { return None };
     let queue = (!state.session.has_spilled()).then(|| state.session.newest(usize::MAX))?;
     queue[..queue.len().saturating_sub(*since)].iter().map(|queued| queued.id).collect()
 }

@@ -56,7 +56,9 @@ impl LateMessages {
     pub(super) fn copy_collected(&self, id: MoveId) -> Option<Snapshot> {
         let client = self.withdrawn.lock().get(&id).map(Arc::clone)?;
         client.with_state(|state| {
-            let Some(Moving::Withdrawn { since, anchor, .. }) = state.moving.as_deref() else { return None };
+            let Some(Moving::Withdrawn { since, anchor, .. }) = state.rare.moving.as_deref() else {
+                return None;
+            };
             Some(
                 Snapshot::of_queue(state.session.newest(*since))
                     .anchored(*anchor)
@@ -74,7 +76,7 @@ impl LateMessages {
         let Some(client) = client else { return Snapshot::of_queue([]) };
         let (tail, subscriptions): (_, Vec<Subscription>) = client.with_state(|state| {
             let stored = state.stored().map(|(store, session)| (Arc::clone(store), session));
-            let Some(Moving::Withdrawn { since, anchor, remains }) = state.moving.as_deref_mut() else {
+            let Some(Moving::Withdrawn { since, anchor, remains }) = state.rare.moving.as_deref_mut() else {
                 return (Snapshot::of_queue([]), Vec::new());
             };
             let tail =
@@ -92,7 +94,7 @@ impl LateMessages {
             if is_held {
                 state.leave_on_disk();
             }
-            (state.moving, state.ended) = (Some(Box::new(Moving::Gone)), true);
+            (state.rare.moving, state.ended) = (Some(Box::new(Moving::Gone)), true);
             (tail, state.session.subscriptions().collect())
         });
         for subscription in &subscriptions {

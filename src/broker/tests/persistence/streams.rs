@@ -210,7 +210,7 @@ async fn stored_messages_fill_the_gaps_between_the_first_live_ones() {
         for n in 0..6 {
             // Every second message does not reach the client, as if its node lacked the route.
             let gone = (n % 2 == 0).then(|| Box::new(crate::clients::Moving::Gone));
-            reader.client().state.lock().moving = gone;
+            reader.client().state.lock().rare.moving = gone;
             site.write(n..n + 1, Qos::ExactlyOnce);
         }
         assert_eq!(site.read(&reader).await, numbered(0..6), "{qos:?}");

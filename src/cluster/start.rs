@@ -187,6 +187,7 @@ impl Cluster {
         self.listen();
         self.spawn("mesh-barriers", |this| async move { this.membership.run_barrier_timer().await });
         self.spawn("mesh-sync", |this| async move { this.routing.run_sync().await });
+        self.spawn("mesh-pushes", |this| async move { this.routing.run_pushes().await });
         self.spawn("mesh-sweeps", |this| async move { this.routing.run_sweeps().await });
         self.spawn("mesh-sessions", |this| async move { this.run_session_timer().await });
         self.spawn("mesh-groups", |this| async move { this.shared.run_groups().await });

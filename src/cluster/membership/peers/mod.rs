@@ -7,6 +7,7 @@ mod disagreement;
 mod peer;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
@@ -231,7 +232,7 @@ impl Peers {
             peer.claim = Some(digest);
         }
         for (owner, position) in &advertised.have {
-            let known = peer.have.entry(*owner).or_insert(*position);
+            let known = Arc::make_mut(&mut peer.have).entry(*owner).or_insert(*position);
             *known = (*position).max(*known);
         }
         peer.summary = advertised.summary;

@@ -1,6 +1,7 @@
 //! The observations about one peer, and the state derived from them. Sans-io.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
@@ -70,8 +71,8 @@ pub(crate) struct Peer {
     pub(super) sign_before_refusal: Instant,
     /// The peer's digest of its own routes.
     pub(crate) claim: Option<Digest>,
-    /// The peer's reported positions in other nodes' route logs.
-    pub(crate) have: BTreeMap<NodeId, LogPosition>,
+    /// The peer's reported positions in other nodes' route logs. Copies of the peer share them.
+    pub(crate) have: Arc<BTreeMap<NodeId, LogPosition>>,
     /// The peer's hash of its own route log position and those of its present peers.
     pub(crate) summary: Option<u64>,
     /// The position in this node's route log that the peer has acknowledged.
@@ -120,7 +121,7 @@ impl Peer {
             is_nobody_there: false,
             sign_before_refusal: now,
             claim: None,
-            have: BTreeMap::new(),
+            have: Arc::default(),
             summary: None,
             acked: LogPosition::NONE,
             heartbeat: 0,
@@ -253,7 +254,7 @@ impl Peer {
         self.link_error = None;
         self.is_nobody_there = false;
         self.claim = None;
-        self.have.clear();
+        self.have = Arc::default();
         self.summary = None;
         self.acked = LogPosition::NONE;
         (self.has_ours, self.have_theirs, self.was_live) = (false, false, false);

@@ -31,6 +31,13 @@ use crate::settings::SubackMode;
 
 /// Number of routes loaded per slice, which takes less than a millisecond.
 const LOAD_SLICE: usize = 1_024;
+/// The size of a flock from which pushes are paced, and the frames that they may then take on all links together.
+const PACED_NODES_MIN: usize = 16;
+const PUSHED_FRAMES_PER_TICK: u32 = 80;
+/// Keeps the pause between two pushes well below `cluster.suback_timeout`.
+const PUSHES_PER_TIMEOUT_MIN: u32 = 10;
+/// Ticks for which a lag is left to pushes, before routes are pulled.
+const LAG_GRACE_TICKS: u32 = 10;
 
 /// Owns the route table, and keeps it equal on all nodes.
 pub struct RoutingDriver {
@@ -47,6 +54,7 @@ pub struct RoutingDriver {
     has_known_peers: AtomicBool,
     sync_changed: Notify,
     sweep_wanted: Notify,
+    push_wanted: Notify,
     /// The peers that the lag metric has a series for.
     shown_lags: Mutex<BTreeSet<String>>,
 }
@@ -54,6 +62,7 @@ pub struct RoutingDriver {
 impl RoutingDriver {
     pub(crate) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Arc<Self> {
         let me = context.me();
+        let lag_grace = LAG_GRACE_TICKS * context.settings.tick();
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             context: Arc::clone(context),
@@ -63,11 +72,12 @@ impl RoutingDriver {
                 context.identity.incarnation,
                 context.settings.route_log_max,
             )),
-            sync: Mutex::new(AntiEntropy::new(me, sync::Settings::default())),
+            sync: Mutex::new(AntiEntropy::new(me, sync::Settings { lag_grace, ..sync::Settings::default() })),
             offline: ArcSwap::default(),
             has_known_peers: AtomicBool::new(false),
             sync_changed: Notify::default(),
             sweep_wanted: Notify::default(),
+            push_wanted: Notify::default(),
             shown_lags: Mutex::default(),
         })
     }
@@ -87,14 +97,34 @@ impl RoutingDriver {
     /// Idempotent.
     pub fn advertise(&self, key: &RouteKey) -> LogPosition {
         let position = self.routes.write().advertise(key);
-        self.context.links.wake_control();
+        self.push();
         position
     }
 
     /// Takes an advertised route back.
     pub fn withdraw(&self, key: &RouteKey) {
         self.routes.write().withdraw(key);
-        self.context.links.wake_control();
+        self.push();
+    }
+
+    /// Has the links send this node's latest changes.
+    fn push(&self) {
+        if self.context.links.by_index().len() < PACED_NODES_MIN {
+            self.context.links.wake_control();
+        } else {
+            self.push_wanted.notify_one();
+        }
+    }
+
+    /// Paces the pushes of a large flock, until the cluster stops. A push costs a frame and an acknowledgement for each
+    /// peer, so the changes that closely follow one share the next. A link that writes another frame sends them first.
+    pub(crate) async fn run_pushes(&self) {
+        let Context { settings, links, stop, .. } = &*self.context;
+        while stop.run_until_cancelled(self.push_wanted.notified()).await.is_some() {
+            links.wake_control();
+            let pause = settings.tick() * links.by_index().len() as u32 / PUSHED_FRAMES_PER_TICK;
+            tokio::time::sleep(pause.min(settings.suback_timeout / PUSHES_PER_TIMEOUT_MIN)).await;
+        }
     }
 
     /// The current position of this node's route log.

@@ -1,4 +1,7 @@
 //! The repeated questions of a client that waits for an adopted session.
+//!
+//! All clients of a dead node wait together. In a large flock, most rounds therefore go only to the nodes that have told
+//! the client to wait. That a session is nowhere is concluded only from a round to all nodes.
 
 use std::time::{Duration, Instant};
 
@@ -7,12 +10,16 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
 use super::questions::Questions;
+use crate::node_id::NodeId;
 use crate::standby::frame::{Answer, Question};
 
 /// The first pause between two questions. Each further one is twice as long.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 /// The longest pause between two questions.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// The size of a flock from which rounds go to few nodes, and the number of such rounds in a row.
+const NARROW_NODES_MIN: usize = 8;
+const NARROW_ROUNDS_MAX: u32 = 20;
 
 /// One client's rounds of questions to all nodes.
 pub(super) struct Inquiry<'a> {
@@ -23,23 +30,51 @@ pub(super) struct Inquiry<'a> {
     pause: Duration,
     round_began_at: Instant,
     waited: Duration,
+    /// The nodes that have told the client to wait, and the rounds left for them alone.
+    holders: Vec<NodeId>,
+    narrow_rounds: u32,
 }
 
 impl<'a> Inquiry<'a> {
     pub(super) fn new(questions: &'a Questions, adopted: &'a Notify, patience: Duration) -> Self {
-        Self { questions, adopted, patience, pause: PAUSE_MIN, round_began_at: now(), waited: Duration::ZERO }
+        Self {
+            questions,
+            adopted,
+            patience,
+            pause: PAUSE_MIN,
+            round_began_at: now(),
+            waited: Duration::ZERO,
+            holders: Vec::new(),
+            narrow_rounds: 0,
+        }
     }
 
-    /// Asks all nodes. Returns their answers, and a future for [`Self::pause`] that is ready once an adoption has
+    /// Asks the nodes. Returns their answers, and a future for [`Self::pause`] that is ready once an adoption has
     /// been completed since the question was sent.
-    pub(super) async fn ask(&self, question: &Question) -> (Vec<Option<Answer>>, Notified<'a>) {
+    pub(super) async fn ask(&mut self, question: &Question) -> (Vec<Option<Answer>>, Notified<'a>) {
         let adopted = self.adopted.notified();
-        let answers = self.questions.ask(&self.questions.audience(), question, self.patience).await;
+        let mut answers = Vec::new();
+        if 0 < self.narrow_rounds {
+            self.narrow_rounds -= 1;
+            answers = self.questions.ask(&self.holders, question, self.patience).await;
+        }
+        let is_found = |answer| answer == Some(Answer::Done) && matches!(question, Question::Session { .. });
+        if !answers.iter().any(|(_, answer)| means_wait(*answer) || is_found(*answer)) {
+            answers = self.questions.ask(&self.questions.audience(), question, self.patience).await;
+            self.holders =
+                answers.iter().filter(|(_, answer)| means_wait(*answer)).map(|(node, _)| *node).collect();
+            let may_narrow = NARROW_NODES_MIN <= answers.len() && !self.holders.is_empty();
+            self.narrow_rounds = if may_narrow { NARROW_ROUNDS_MAX } else { 0 };
+        }
         (answers.into_iter().map(|(_, answer)| answer).collect(), adopted)
     }
 
     /// Waits until the next round is due.
     pub(super) async fn pause(&mut self, adopted: Notified<'_>) {
+        if 0 < self.narrow_rounds {
+            // The holder is asked by every waiting client while it adopts.
+            self.pause = self.pause.max(self.patience);
+        }
         _ = tokio::time::timeout(self.pause, adopted).await; // Either is a reason to ask again.
         let round = now().saturating_duration_since(std::mem::replace(&mut self.round_began_at, now()));
         self.waited += round.min(self.patience + self.pause);
@@ -50,4 +85,8 @@ impl<'a> Inquiry<'a> {
     pub(super) fn waited(&self) -> Duration {
         self.waited
     }
+}
+
+fn means_wait(answer: Option<Answer>) -> bool {
+    matches!(answer, Some(Answer::Wait | Answer::Adopting(_)))
 }

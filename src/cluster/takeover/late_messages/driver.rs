@@ -70,7 +70,11 @@ impl LateMessageDriver {
             // The awaited peers are read under this lock, so that the marker misses no release.
             let mut flush_markers = self.flush_markers.lock();
             let required = if awaits_absent { self.context.awaited.lock().all() } else { BTreeSet::new() };
+            let is_crowded = flush_markers.is_crowded(peers.len());
             flush_markers.raise_requiring(peers, required, terms, done);
+            if is_crowded {
+                return;
+            }
         }
         self.on_tick(false);
     }

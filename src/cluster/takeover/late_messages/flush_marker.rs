@@ -6,7 +6,7 @@
 //! the marker completes once that many have arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
 
@@ -17,6 +17,10 @@ pub(crate) type Done = Box<dyn FnOnce(bool) + Send>;
 
 /// Maximum number of pending patient markers, which also wait for unreachable peers.
 const PATIENT_MAX: usize = 1 << 14;
+/// The questions of all waiting markers from which further markers are gathered, to share their questions.
+const CROWD_MIN: usize = 512;
+/// The most by which sharing may bring a marker's deadline forward.
+const DEADLINE_SLACK: Duration = Duration::from_millis(100);
 
 /// The receive position on a peer's data stream: the numbering, and the number of the last publish.
 pub(crate) type Taken = (u64, u64);
@@ -43,7 +47,7 @@ struct FlushMarker {
     /// Peers that are waited for even when they are gone, since their adopters or disks may have their spools.
     required: BTreeSet<NodeId>,
     terms: Terms,
-    done: Done,
+    done: Vec<Done>,
 }
 
 /// The completion conditions of a flush marker.
@@ -56,6 +60,15 @@ pub(crate) struct Terms {
     pub(crate) is_patient: bool,
     /// The time at which the marker times out.
     pub(crate) deadline: Instant,
+}
+
+impl Terms {
+    /// Whether a marker with these terms can also stand for a later one.
+    fn can_cover(self, later: Self) -> bool {
+        self.is_patient == later.is_patient
+            && (self.position == LogPosition::NONE) == (later.position == LogPosition::NONE)
+            && (self.deadline..=self.deadline + DEADLINE_SLACK).contains(&later.deadline)
+    }
 }
 
 impl FlushMarkers {
@@ -83,13 +96,35 @@ impl FlushMarkers {
         terms: Terms,
         done: Done,
     ) {
+        peers.extend(&required);
+        if self.is_crowded(peers.len()) {
+            // A question that is asked later, and about a later position, covers an earlier one.
+            let mut gathered = self.waiting.values_mut().rev().take_while(|it| !it.was_asked);
+            if let Some(shared) = gathered
+                .find(|it| it.terms.can_cover(terms) && it.unasked == peers && it.required == required)
+            {
+                shared.terms.position = shared.terms.position.max(terms.position);
+                return shared.done.push(done);
+            }
+        }
         let flush_markers = if terms.is_patient { &mut self.patient } else { &mut self.waiting };
         self.serial += 1;
-        peers.extend(&required);
         let (asked, awaited) = (BTreeSet::new(), BTreeMap::new());
-        let flush_marker =
-            FlushMarker { was_asked: false, unasked: peers, asked, awaited, required, terms, done };
+        let flush_marker = FlushMarker {
+            was_asked: false,
+            unasked: peers,
+            asked,
+            awaited,
+            required,
+            terms,
+            done: vec![done],
+        };
         flush_markers.insert(self.serial, flush_marker);
+    }
+
+    /// Whether so many markers wait for this number of peers that new ones should be asked only with the next tick.
+    pub(crate) fn is_crowded(&self, peers: usize) -> bool {
+        CROWD_MIN <= self.waiting.len() * peers
     }
 
     /// Requires a peer no longer. With `is_over`, the markers are complete without it.
@@ -210,9 +245,9 @@ impl FlushMarkers {
             let is_complete = flush_marker.unasked.is_empty()
                 && flush_marker.asked.is_empty()
                 && flush_marker.awaited.is_empty();
-            (flush_marker.done, is_complete)
+            flush_marker.done.into_iter().map(move |done| (done, is_complete))
         };
-        over.into_iter().map(end).collect()
+        over.into_iter().flat_map(end).collect()
     }
 }
 
@@ -265,6 +300,27 @@ mod tests {
         let up = flush_markers.take_up(now, true, of, |_| false);
         up.into_iter().for_each(|(done, is_complete)| done(is_complete));
         assert_eq!(*end.lock(), expected, "{taken:?}");
+    }
+
+    #[test]
+    fn a_crowd_of_markers_shares_questions_that_are_not_asked_yet() {
+        let (now, peer, mut markers) =
+            (flockmq_runtime::net::clock::now(), NodeId::new(1), FlushMarkers::new(1));
+        let at = |seq| LogPosition { incarnation: 1, seq };
+        let raise = |markers: &mut FlushMarkers, seq| {
+            let terms = Terms { position: at(seq), is_patient: false, deadline: now + DEADLINE_SLACK };
+            markers.raise_requiring([peer].into(), BTreeSet::new(), terms, Box::new(drop));
+        };
+        (0..CROWD_MIN).for_each(|_| raise(&mut markers, 1));
+        assert_eq!(markers.ask(false, &[(peer, at(1))].into()).len(), CROWD_MIN);
+        (1..=100).for_each(|seq| raise(&mut markers, seq));
+        assert_eq!(markers.ask(false, &[(peer, at(99))].into()), []);
+        let asked = markers.ask(false, &[(peer, at(100))].into());
+        assert_eq!(asked.len(), 1);
+        raise(&mut markers, 1);
+        markers.on_answer(peer, asked[0].1, (7, 0));
+        let ended = markers.take_up(now, false, |_| None, |_| true);
+        assert_eq!(ended.iter().map(|(_, is_complete)| *is_complete).collect::<Vec<_>>(), [true; 100]);
     }
 
     #[test]

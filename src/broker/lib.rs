@@ -391,6 +391,7 @@ impl Broker {
         self.retained.free();
         self.context.cluster.iter().for_each(|cluster| cluster.free_superseded());
         self.clients.free();
+        self.context.metrics.incidents.journal.clear();
         self.context.store.iter().for_each(|store| store.free());
         self.context
             .metrics

@@ -119,8 +119,9 @@ fn seal_outlasts_all_processes_that_have_made_it() {
     let mut flock = start_patient(&network, false);
     wait_copies(&flock, 0..3, 2);
     network.cut(Traffic::All, &[0], &[1, 2]);
-    wait_adopted(&flock);
-    for (node, other) in [(1, 2), (2, 1)] {
+    let adopter = if wait_adopted(&flock).spec.name == "node2" { 1 } else { 2 };
+    // The adopter goes last, since it may not have told the end of the adoption yet.
+    for (node, other) in [(3 - adopter, adopter), (adopter, 3 - adopter)] {
         flock.nodes[node].kill();
         flock.nodes[node].restart();
         flock.nodes[node].wait_ready();

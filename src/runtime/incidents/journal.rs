@@ -107,6 +107,11 @@ impl Journal {
         }
     }
 
+    /// Drops all records and frees their memory.
+    pub fn clear(&self) {
+        *self.0.lock() = Ring::default();
+    }
+
     /// Records the end of a connection.
     pub fn on_disconnected(&self, now: Instant, client: &str, reason: &'static str) {
         let entry = JournalEntry { at: now, change: Change::Disconnected, reason, address: None };

@@ -194,8 +194,9 @@ impl RoutingDriver {
 
     /// Removes the routes of all peers, after the task that sweeps them has ended.
     pub(crate) fn free(&self) {
-        self.context.links.all().iter().for_each(|link| self.drop_routes(link.peer));
-        while self.sweep() {}
+        let (life, log_max) = (self.context.identity.incarnation, self.context.settings.route_log_max);
+        *self.routes.write() = Routes::new(self.context.me(), life, log_max);
+        self.offline.store(Arc::default());
     }
 
     /// The peer asked for this node's routes and gets them.

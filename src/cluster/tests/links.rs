@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::node::{Node, Setup, id, publish, route, until};
 use super::proxy::Proxy;
 use super::registry::Registry;
-use crate::{Claimed, Demand, PeerState, RouteKey};
+use crate::{Claimed, Demand, PeerState, PublishRun, RouteKey, Touched};
 
 /// Two nodes in step, each of which reaches the other through a proxy.
 struct Pair {
@@ -77,6 +77,32 @@ async fn cut_links_lose_nothing_double_nothing_and_keep_the_order() {
     until("all are acknowledged", || pair.sender.unacked(pair.receiver.id) == 0).await;
     pair.check_received(0..sent);
     assert_eq!((pair.sender.dropped(), pair.receiver.dropped()), (0, 0));
+    pair.end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn run_that_overflows_the_spool_arrives_whole_and_in_order_with_its_ids() {
+    let setup = Setup { spool_bytes_max: 20_000, dead_after: Duration::from_secs(60), ..Setup::default() };
+    let pair = Pair::start(&setup).await;
+    pair.receiver.cluster.routing().advertise(&RouteKey { durable: true, ..route("kept") });
+    pair.receiver.reachable("later").await;
+    pair.sender.publish("kept", &[0; 4]);
+    until("the data stream is open", || pair.receiver.inbound.count() == 1).await;
+
+    let numbers: Vec<[u8; 4]> = (1..=1_000_u32).map(u32::to_be_bytes).collect();
+    let payloads: Vec<&[u8]> = numbers.iter().map(|number| &number[..]).collect();
+    let (first, publication) =
+        (pair.sender.cluster.context().name_messages(1_000), publish("kept", payloads[0]));
+    let run = PublishRun { first, publication: &publication, payloads: &payloads };
+    let mut touched = Touched::new();
+    assert_eq!(pair.sender.cluster.forwarding().forward_run(&run, &mut touched), 1);
+    pair.sender.cluster.forwarding().flush(&mut touched);
+    assert_eq!((pair.sender.dropped(), pair.sender.metrics.messages_forwarded.get()), (0, 1_001));
+
+    until("all have arrived", || 1_001 <= pair.receiver.inbound.count()).await;
+    until("all are stored", || pair.sender.cluster.forwarding().unacknowledged() == 0).await;
+    pair.check_received(0..1_001);
+    assert!(pair.receiver.inbound.taken()[1..].iter().map(|it| it.id.seq).eq(first.seq..first.seq + 1_000));
     pair.end();
 }
 

@@ -40,6 +40,7 @@ pub(super) struct Setup {
     pub(super) dead_after: Duration,
     pub(super) session_timeout: Duration,
     pub(super) link_buffer_bytes: usize,
+    pub(super) spool_bytes_max: usize,
     pub(super) route_log_max: usize,
     pub(super) join_grace: Duration,
     pub(super) keeps_sessions: bool,
@@ -67,6 +68,7 @@ impl Default for Setup {
             dead_after: Duration::from_millis(1_000),
             session_timeout: Duration::from_secs(2),
             link_buffer_bytes: 16 * 1_024 * 1_024,
+            spool_bytes_max: Settings::default().spool_bytes_max,
             route_log_max: 65_536,
             join_grace: Duration::from_secs(60),
             keeps_sessions: Settings::default().keeps_sessions,
@@ -103,6 +105,7 @@ impl Node {
             // Long enough that no test meets it on a busy machine by accident.
             suback_timeout: Duration::from_secs(20),
             link_buffer_bytes: setup.link_buffer_bytes,
+            spool_bytes_max: setup.spool_bytes_max,
             route_log_max: setup.route_log_max,
             autoclean: setup.autoclean,
             retained_fetch: setup.retained_fetch,

@@ -117,6 +117,29 @@ impl Takeover {
         epoch
     }
 
+    /// Ends an unused copy that was adopted while a claim fetched the `newer` session, and returns its contents. The
+    /// newer one must survive their merge, since only it knows the client's exchanges at QoS 2.
+    pub(super) fn take_older_adopted(
+        &self,
+        now: Instant,
+        id: &ClientId,
+        epoch: Stamp,
+        newer: &Snapshot,
+    ) -> Option<Snapshot> {
+        let known = self.clients.find(id).filter(|_| newer.is_session())?;
+        let is_older = |state: &ClientState| {
+            state.epoch < epoch
+                && state.is_here()
+                && state.is_at_rest()
+                && !state.is_reserved
+                && self.inheritance.has(id, state.epoch)
+                && self.access.may_merge(&state.session, newer)
+        };
+        let (adopted, mut snapshot) = self.dissolve(now, &known, is_older)?;
+        self.inheritance.trim(id, adopted, &mut snapshot);
+        Some(snapshot)
+    }
+
     /// Whether the session continues an older one, which had this epoch.
     fn continues(&self, state: &ClientState, epoch: Stamp, older: &Snapshot) -> bool {
         !state.has_ended_before(epoch) && self.access.may_merge(&state.session, older)

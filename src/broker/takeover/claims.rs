@@ -58,6 +58,7 @@ impl Wanted {
         let mut repetition = standby.is_used().then(|| Repetition {
             wanted: self.clone(),
             left: REPETITIONS_MAX,
+            is_missing: false,
             inquiry: None,
         });
         if let Some(mut repetition) = repetition.take_if(|_| standby.may_have_two_copies(&self.client)) {
@@ -90,22 +91,25 @@ fn may_be_elsewhere(cluster: &Cluster, clients: &Clients, client: &ClientId) -> 
 struct Repetition {
     wanted: Wanted,
     left: u8,
+    /// Whether the last inquiry was for a session that no claim had found.
+    is_missing: bool,
     /// The wait for the standbys' word on whether another claim would find the session.
     inquiry: Option<Pin<Box<dyn Future<Output = bool> + Send + Sync>>>,
 }
 
 impl Repetition {
-    /// Starts to wait for adoptions. `is_missing` if a claim has found nothing.
+    /// Starts to wait for an adoption if the session `is_missing`, and otherwise for the merge of its copies.
     fn inquire(&mut self, is_missing: bool) {
         let (cluster, client) = (Arc::clone(&self.wanted.cluster), self.wanted.client.clone());
         let patience = self.wanted.demand.clean.then(|| cluster.standby().clean_start_patience());
         let inquiry = async move {
-            let is_found = !is_missing || cluster.standby().await_session(&client).await;
-            if is_found && cluster.standby().may_have_two_copies(&client) {
-                cluster.standby().await_copies(&client).await;
+            if is_missing {
+                return cluster.standby().await_session(&client).await;
             }
-            is_found
+            cluster.standby().await_copies(&client).await;
+            true
         };
+        self.is_missing = is_missing;
         self.inquiry = Some(Box::pin(async move {
             match patience {
                 Some(patience) => tokio::time::timeout(patience, inquiry).await.unwrap_or(!is_missing),
@@ -165,10 +169,18 @@ impl Search {
             if let Some(it) = &mut self.repetition
                 && let Some(inquiry) = &mut it.inquiry
             {
+                if !it.is_missing {
+                    // An open claim defers the merge that the client waits for.
+                    self.asking = None;
+                }
                 let is_found = inquiry.await;
                 it.inquiry = None;
                 if !is_found {
                     return Claimed::Settled;
+                }
+                if it.is_missing && it.wanted.cluster.standby().may_have_two_copies(&it.wanted.client) {
+                    it.inquire(false);
+                    continue;
                 }
                 self.asking = None;
                 if !it.wanted.clients.has_session(&it.wanted.client) {

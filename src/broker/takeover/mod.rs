@@ -258,7 +258,9 @@ impl Sessions for Takeover {
     ) -> Result<Option<LogPosition>, NotInstalled> {
         let _transaction = self.context.transaction();
         let _merging = self.awaits_tail(client).then(|| self.merging.lock());
-        let arrived: Vec<Snapshot> = arrived.into_iter().map(|(_, snapshot)| snapshot).collect();
+        let older =
+            arrived.first().and_then(|(was, newer)| self.take_older_adopted(now, client, *was, newer));
+        let arrived: Vec<Snapshot> = arrived.into_iter().map(|(_, snapshot)| snapshot).chain(older).collect();
         let is_staged = arrived.iter().any(|snapshot| snapshot.staged().is_some());
         let mut snapshots = arrived.into_iter();
         let stays = |state: &mut ClientState| {

@@ -121,3 +121,23 @@ fn adopted_copy_that_comes_during_a_further_move_keeps_its_place() {
         third
     });
 }
+
+/// The client has used its session at the new node, and claims it at the old node's adopter.
+#[test]
+fn claimed_session_replaces_an_older_copy_that_was_adopted_meanwhile() {
+    let (old, new, adopter) = (node_with(&[1]), Node::new(), Node::new());
+    old.durable("c").lose_connection();
+    install(&new, yield_session(&old, 1));
+    new.broker.takeover().end_arrival(new.clock.now(), &client(), true);
+    arrive(&old, &[2]);
+    let peer = new.durable("c");
+    assert_eq!(peer.consume(), ["t:1"]);
+    peer.lose_connection();
+
+    let (now, takeover) = (adopter.clock.now(), adopter.broker.takeover());
+    let (replica, epoch) = yield_session(&old, 2);
+    takeover.inheritance().note(THERE, &client(), epoch, replica.message_ids().collect());
+    takeover.admit(now, &takeover.adopt(now, &client(), epoch, None, replica));
+    install(&adopter, yield_session(&new, 1));
+    assert_eq!(numbers(&adopter), [2]);
+}

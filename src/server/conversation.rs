@@ -269,7 +269,7 @@ impl Conversation {
                 }
                 Input::Woken => {}
                 Input::Idle if is_working && self.bulk_turn == BulkTurn::Wanted => {
-                    Box::pin(self.take_bulk_turn()).await?;
+                    Box::pin(bulk::take_turn(self)).await?;
                 }
                 Input::Idle => {
                     if is_working {
@@ -576,7 +576,7 @@ impl Conversation {
             };
             burst.on_taken(header.total_len);
             let frame = &bytes[used..used + header.total_len];
-            if self.needs_bulk_turn(frame, &mut filter_bytes) {
+            if bulk::needs_turn(self, frame, &mut filter_bytes) {
                 return Ok(used);
             }
             match &codec::decode_peeked(self.version, header, frame) {

@@ -24,64 +24,64 @@ pub(super) enum BulkTurn {
     Held,
 }
 
-impl Conversation {
-    /// Whether this packet has to wait for the turn. `filter_bytes` adds up the packets of one read.
-    #[inline]
-    pub(super) fn needs_bulk_turn(&mut self, frame: &[u8], filter_bytes: &mut usize) -> bool {
-        let packet_type = frame.first().and_then(|first| PacketType::from_u8(first >> 4));
-        if !matches!(packet_type, Some(PacketType::Subscribe | PacketType::Unsubscribe)) {
-            return false;
-        }
-        *filter_bytes += frame.len();
-        let is_exempt = self.bulk_turn == BulkTurn::Held || self.takes_all || self.attached().is_none();
-        if is_exempt || *filter_bytes <= PROMPT_BYTES_MAX {
-            return false;
-        }
-        (self.bulk_turn, self.has_backlog) = (BulkTurn::Wanted, true);
-        true
+/// Whether this packet has to wait for the turn. `filter_bytes` adds up the packets of one read.
+#[inline]
+pub(super) fn needs_turn(conversation: &mut Conversation, frame: &[u8], filter_bytes: &mut usize) -> bool {
+    let packet_type = frame.first().and_then(|first| PacketType::from_u8(first >> 4));
+    if !matches!(packet_type, Some(PacketType::Subscribe | PacketType::Unsubscribe)) {
+        return false;
     }
+    *filter_bytes += frame.len();
+    let is_exempt = conversation.bulk_turn == BulkTurn::Held
+        || conversation.takes_all
+        || conversation.attached().is_none();
+    if is_exempt || *filter_bytes <= PROMPT_BYTES_MAX {
+        return false;
+    }
+    (conversation.bulk_turn, conversation.has_backlog) = (BulkTurn::Wanted, true);
+    true
+}
 
-    /// Handles one burst of the backlog when it is this connection's turn, unless the connection is to end first.
-    pub(super) async fn take_bulk_turn(&mut self) -> Result<(), End> {
-        self.bulk_turn = BulkTurn::Unneeded;
-        let shared = Arc::clone(&self.shared);
-        let Some(_turn) = self.await_bulk_turn(&shared).await else { return Ok(()) };
+/// Handles one burst of the backlog when it is this connection's turn, unless the connection is to end first.
+pub(super) async fn take_turn(conversation: &mut Conversation) -> Result<(), End> {
+    conversation.bulk_turn = BulkTurn::Unneeded;
+    let shared = Arc::clone(&conversation.shared);
+    let Some(_turn) = await_turn(conversation, &shared).await else { return Ok(()) };
+    shared.broker.thawed().await;
+    conversation.bulk_turn = BulkTurn::Held;
+    let handled = conversation.in_burst(Conversation::on_backlog);
+    conversation.bulk_turn = BulkTurn::Unneeded;
+    // The runtime looks at its sockets and timers before the next connection gets the turn.
+    tokio::task::yield_now().await;
+    handled
+}
+
+/// Waits for the turn. Messages to the client flow meanwhile.
+async fn await_turn<'a>(conversation: &mut Conversation, shared: &'a Shared) -> Option<SemaphorePermit<'a>> {
+    let (attached, connection) = (conversation.attached()?, &conversation.connection);
+    let (client, generation) = (&attached.client, attached.generation);
+    let mut acquiring = pin!(shared.bulk_turn.acquire());
+    // The client is not read, so its silence says nothing.
+    connection.set_unread(true);
+    loop {
+        let turn = shared.broker.on_turn(clock::now(), client, generation);
+        client.settle(generation);
+        let duty = client.duty(generation);
+        let wants = Wants::of(duty, turn).filter(|_| duty != Duty::TakeLastPackets)?;
+        let input = tokio::select! {
+            biased;
+            permit = &mut acquiring => return permit.ok(),
+            input = connection.next(Wants { bytes: false, ..wants }) => input,
+        };
         shared.broker.thawed().await;
-        self.bulk_turn = BulkTurn::Held;
-        let handled = self.in_burst(Self::on_backlog);
-        self.bulk_turn = BulkTurn::Unneeded;
-        // The runtime looks at its sockets and timers before the next connection gets the turn.
-        tokio::task::yield_now().await;
-        handled
-    }
-
-    /// Waits for the turn. Messages to the client flow meanwhile.
-    async fn await_bulk_turn<'a>(&mut self, shared: &'a Shared) -> Option<SemaphorePermit<'a>> {
-        let (attached, connection) = (self.attached()?, &self.connection);
-        let (client, generation) = (&attached.client, attached.generation);
-        let mut acquiring = pin!(shared.bulk_turn.acquire());
-        // The client is not read, so its silence says nothing.
-        connection.set_unread(true);
-        loop {
-            let turn = shared.broker.on_turn(clock::now(), client, generation);
-            client.settle(generation);
-            let duty = client.duty(generation);
-            let wants = Wants::of(duty, turn).filter(|_| duty != Duty::TakeLastPackets)?;
-            let input = tokio::select! {
-                biased;
-                permit = &mut acquiring => return permit.ok(),
-                input = connection.next(Wants { bytes: false, ..wants }) => input,
-            };
-            shared.broker.thawed().await;
-            match input {
-                Input::Writable => shared.broker.on_writable(clock::now(), client, generation),
-                Input::Idle => tokio::task::yield_now().await,
-                Input::Woken if connection.is_overdue() => {
-                    connection.wake(); // The caller's loop handles the timeout.
-                    return None;
-                }
-                Input::Woken | Input::Readable => {}
+        match input {
+            Input::Writable => shared.broker.on_writable(clock::now(), client, generation),
+            Input::Idle => tokio::task::yield_now().await,
+            Input::Woken if connection.is_overdue() => {
+                connection.wake(); // The caller's loop handles the timeout.
+                return None;
             }
+            Input::Woken | Input::Readable => {}
         }
     }
 }

@@ -44,6 +44,7 @@ fn every_bench_of_messages_accounts_for_each_of_them() {
     run(&["p2p", "--pairs", "3", "--nodes", &here, "--subscribers-at", &there], 1);
     run(&["p2p", "--pairs", "3", "--persistent", "--nodes", &here, "--subscribers-at", &there], 1);
     run(&["p2p", "--pairs", "2", "--rate", "100", "--nodes", &here], 1);
+    run(&["p2p", "--pairs", "2", "--topics", "3", "--nodes", &here], 1);
     run(&["fanout", "--subscribers", "7", "--nodes", &both], 7);
     run(&["fanin", "--publishers", "5", "--nodes", &both], 1);
     run(&["share", "--publishers", "3", "--members", "4", "--nodes", &both], 1);

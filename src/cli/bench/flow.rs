@@ -50,6 +50,9 @@ pub(super) struct Traffic {
     /// Set by `p2p --persistent`.
     #[arg(skip)]
     is_persistent: bool,
+    /// Set by `p2p --topics`.
+    #[arg(skip)]
+    subtopics: Option<u64>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -76,6 +79,9 @@ pub(super) struct PairArguments {
     /// Pairs of a publisher and a subscriber, each with a topic of its own
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=CLIENTS_MAX as i64))]
     pairs: u32,
+    /// Let each publisher use so many topics in turn, for which its subscriber has one filter with `+`
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    topics: Option<u64>,
     /// Give all clients persistent sessions, which are ended after the run
     #[arg(long)]
     persistent: bool,
@@ -124,8 +130,13 @@ pub(super) fn run_pub(arguments: &PubArguments) -> Result<(), Failure> {
 }
 
 pub(super) fn run_pairs(arguments: &PairArguments) -> Result<(), Failure> {
-    let traffic = &Traffic { is_persistent: arguments.persistent, ..arguments.traffic.clone() };
-    let filters = (0..arguments.pairs).map(|pair| traffic.topic(pair)).collect();
+    let traffic = &Traffic {
+        is_persistent: arguments.persistent,
+        subtopics: arguments.topics,
+        ..arguments.traffic.clone()
+    };
+    let wildcard = if arguments.topics.is_some() { "/+" } else { "" };
+    let filters = (0..arguments.pairs).map(|pair| format!("{}{wildcard}", traffic.topic(pair))).collect();
     run(traffic, &Flow { publishers: arguments.pairs, filters, is_shared: false })
 }
 
@@ -282,7 +293,10 @@ impl Traffic {
         let interval = self.rate.map(|rate| Duration::from_secs(flow.publishers.into()).div_f64(rate as f64));
         Plan {
             number,
-            topics: Topics::One(self.topic(number)),
+            topics: match self.subtopics {
+                Some(count) => Topics::Below(self.topic(number), count),
+                None => Topics::One(self.topic(number)),
+            },
             qos: self.qos,
             retain: false,
             size: self.size as usize,

@@ -192,7 +192,7 @@ impl RoutingDriver {
         });
     }
 
-    /// Removes the routes of all peers, after the task that sweeps them has ended.
+    /// Drops all routes of a stopped node.
     pub(crate) fn free(&self) {
         let (life, log_max) = (self.context.identity.incarnation, self.context.settings.route_log_max);
         *self.routes.write() = Routes::new(self.context.me(), life, log_max);

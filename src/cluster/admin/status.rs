@@ -183,10 +183,11 @@ impl Admin {
             let is_refusing = node.state != PeerState::Live.as_str()
                 && self.context.settings.consistency == Consistency::Gossip
                 && self.context.links.get(node.id).is_some_and(|link| link.has(FEATURE_RAFT));
-            let raft_advice = if is_refusing { RAFT_PEER_ADVICE } else { "" };
-            for advice in
-                [raft_advice, self.context.clock_advice(node.id), self.retained.retained_mode_advice(node.id)]
-            {
+            // The refusal explains the missing link, so it replaces the general advice for one.
+            if is_refusing && is_there {
+                node.alarm = RAFT_PEER_ADVICE.into();
+            }
+            for advice in [self.context.clock_advice(node.id), self.retained.retained_mode_advice(node.id)] {
                 if node.alarm.is_empty() && is_there {
                     node.alarm = advice.into();
                 }

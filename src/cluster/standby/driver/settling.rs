@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use flockmq_mqtt::session::{ClientId, Queued, Snapshot};
+use flockmq_mqtt::session::{ClientId, Snapshot};
 use flockmq_runtime::net::clock::now;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -88,7 +88,7 @@ impl Settling {
     ) -> Result<bool, LinkError> {
         let bytes = |it: &LocalMessages| {
             let names = it.client.as_str().len() + it.messages.user.as_deref().map_or(0, str::len);
-            names + it.messages.queue.iter().map(Queued::bytes).sum::<usize>()
+            names + it.messages.queue.iter().map(|queued| queued.bytes()).sum::<usize>()
         };
         if MESSAGES_BYTES_MAX < sessions.iter().map(bytes).sum::<usize>() {
             sessions.clear();

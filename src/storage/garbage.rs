@@ -60,7 +60,6 @@ impl Disk {
         let is_busy = self.give_back(room).unwrap_or_else(|error| {
             debug!(%error, "the disk space of removed messages cannot be reclaimed yet");
             self.close();
-            self.garbage.bytes = Some(0);
             self.reserve.as_mut().is_some_and(Reserve::give_up)
         });
         Some(Condition { shortage: is_short.then_some(room), is_busy })
@@ -94,21 +93,27 @@ impl Disk {
         }
         // Each piece is written before the old one is deleted, in a journal and in a table.
         let piece_bytes = PIECE_BYTES_MAX.min((room.free - room.file) / 4);
-        let moved = keys.compact(database, piece_bytes as usize)?;
+        let moved = keys.compact(database, piece_bytes as usize);
+        if matches!(moved, Ok(None)) && *workers == 0 {
+            // Jobs that wait for fjall's threads refer to the old keyspace, and keep its files until the store closes.
+            self.close();
+        }
         // A compaction misses what is deleted behind it, so the count begins anew at its start and not at its end.
         if !is_compacting {
             self.garbage.bytes = Some(0);
         }
-        Ok(moved != Some(0))
+        Ok(moved? != Some(0))
     }
 
     /// Flushes and truncates the journals. Their data also goes into tables, and fjall deletes a journal only
     /// once it is large, so until then the data occupies space twice.
     fn empty_journals(&mut self) -> Result<(), EngineError> {
         let Opened { database, keys, .. } = self.opened()?;
-        keys.flush(database)?;
+        keys.flush_memtables(database)?;
+        // A merge without room must not keep the journals, or the compaction that makes room could never go on.
+        let leveled = keys.level_tables(database);
         if !keys.are_all_in_tables() {
-            return Ok(());
+            return leveled;
         }
         self.close();
         for journal in journals(&self.data_dir.join(STORE_DIRECTORY))? {
@@ -116,6 +121,6 @@ impl Disk {
             file.set_len(0)?;
             file.sync_all()?;
         }
-        Ok(())
+        leveled
     }
 }

@@ -147,6 +147,12 @@ impl Keys {
 
     /// Flushes the memtables to tables, making the journals redundant. Works without fjall's worker threads.
     pub(super) fn flush(&self, database: &Database) -> Result<(), EngineError> {
+        self.flush_memtables(database)?;
+        self.level_tables(database)
+    }
+
+    /// The first step of [`Keys::flush`], after which the journals are redundant.
+    pub(super) fn flush_memtables(&self, database: &Database) -> Result<(), EngineError> {
         // No reader needs an older version, since the writer thread does all reads.
         let oldest_read = database.visible_seqno();
         for keyspace in self.keyspaces() {
@@ -155,10 +161,15 @@ impl Keys {
             let flushed = tree.flush(&tree.get_flush_lock(), oldest_read);
             flushed.map_err(fjall::Error::from)?;
         }
-        // A compaction writes in key order, so its tables only move between levels and need no merging.
+        Ok(())
+    }
+
+    /// The second step of [`Keys::flush`]. A compaction writes in key order, so its tables mostly move between levels.
+    /// Deletions behind the frontier call for a merge, which may find no room.
+    pub(super) fn level_tables(&self, database: &Database) -> Result<(), EngineError> {
         if let Some(Next { keyspace, .. }) = &self.next {
             let strategy = Arc::clone(&keyspace.config.compaction_strategy);
-            keyspace.tree.compact(strategy, oldest_read).map_err(fjall::Error::from)?;
+            keyspace.tree.compact(strategy, database.visible_seqno()).map_err(fjall::Error::from)?;
         }
         self.delete_old_tables(database)
     }

@@ -8,6 +8,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::super::batch::Batch;
 use super::super::disk::{Disk, SEALED_MAX};
 use super::super::engine::Engine;
+use super::super::reserve::Reserve;
 use super::torn;
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -95,4 +96,21 @@ fn commit_waits_until_the_workers_have_few_memtables_to_flush() {
     for (key, value) in model {
         assert_eq!(disk.get(&key).unwrap(), Some(value));
     }
+}
+
+/// No disk has room for this reserve, so the store runs without worker threads and compacts itself once.
+#[test]
+fn compaction_on_a_full_disk_deletes_the_files_of_the_old_keyspace() {
+    let directory = torn::directory();
+    let reserve = Reserve::open(directory.path(), Some(1 << 60)).unwrap();
+    let (mut disk, mut batch) = (Disk::open_with(directory.path(), reserve).unwrap(), Batch::default());
+    batch.put(key(1), vec![7]);
+    disk.commit(&batch, false).unwrap();
+    let opened = disk.opened().unwrap();
+    opened.write_table();
+    let old = opened.keys.sole_keyspace().unwrap().path().to_owned();
+    assert!(old.exists());
+    assert!((0..10).any(|_| !disk.tend().is_busy));
+    assert!(!old.exists());
+    assert_eq!(disk.get(&key(1)).unwrap(), Some(vec![7]));
 }

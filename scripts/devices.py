@@ -20,7 +20,6 @@ from typing import NamedTuple
 
 from loopback import PATIENCE_S, packet, text
 
-PERIOD_S = 60
 # A process sends the messages that are due, and reads its sockets, at this interval.
 TURN_S = 0.2
 RETRY_S = 1
@@ -45,6 +44,7 @@ class Traffic(NamedTuple):
 
     begin: float
     end: float
+    period: float
     ports: list[int]
 
 
@@ -101,7 +101,7 @@ class Devices:
             self.turn(TURN_S)
             while due < min(time.monotonic(), traffic.end):
                 self.publish(due)
-                due += PERIOD_S / self.count
+                due += traffic.period / self.count
         self.run_until(lambda: not (self.undelivered or self.unacknowledged or 0 in self.is_online), TURN_S)
         self.tally.lost = len(self.undelivered.keys() - self.unacknowledged.values())
 

@@ -44,6 +44,11 @@ class Flock:
         os.kill(self.nodes.pop(index).pid, signal.SIGKILL)
         self.killed.append(f"node{index:04}")
 
+    def kill_all(self) -> None:
+        """Kills the nodes together, so that none has time to adopt another."""
+        for node in self.nodes:
+            os.kill(node.pid, signal.SIGKILL)
+
     def settle(self, patience_s: float) -> None:
         """Waits until every node is ready, has all others as live peers, and has a full standby."""
         left = list(self.nodes)

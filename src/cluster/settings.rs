@@ -68,7 +68,7 @@ pub struct Settings {
     pub spool_bytes_max: usize,
     /// Maximum time that a message stays in a spool.
     pub spool_age_max: Duration,
-    /// Route changes kept per owner, so that a peer that lags gets a range and not a snapshot.
+    /// Most route changes kept per owner, so that a peer that lags gets a range and not a snapshot.
     pub route_log_max: usize,
     /// Time after which a peer that is down or has left is removed automatically. `None` means never.
     pub autoclean: Option<Duration>,

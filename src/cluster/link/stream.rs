@@ -8,6 +8,8 @@ use super::channel::{Opener, RECORD_BYTES_MAX, RecordError, Sealer};
 
 /// The most that one read takes from the socket: two of the longest records.
 const READ_BYTES_MAX: usize = 2 * RECORD_BYTES_MAX;
+/// The first size of the read buffer. It doubles whenever a read fills it, so a quiet link stays small.
+const READ_BYTES_MIN: usize = 4 << 10;
 /// A buffer that grew beyond this size for a large frame is freed once it is empty.
 const KEPT_BYTES_MAX: usize = 4 * RECORD_BYTES_MAX;
 
@@ -45,7 +47,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         Self {
             io,
             opener,
-            sealed: vec![0; READ_BYTES_MAX],
+            sealed: vec![0; READ_BYTES_MIN],
             sealed_len: 0,
             plain: Vec::new(),
             consumed: 0,
@@ -71,6 +73,9 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             return Err(StreamError::Closed);
         }
         self.sealed_len += read;
+        if self.sealed_len == self.sealed.len() {
+            self.sealed.resize(READ_BYTES_MAX.min(2 * self.sealed_len), 0);
+        }
         let taken = self.opener.open(&self.sealed[..self.sealed_len], &mut self.plain)?;
         self.sealed.copy_within(taken..self.sealed_len, 0);
         self.sealed_len -= taken;

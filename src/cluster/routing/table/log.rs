@@ -11,6 +11,10 @@ pub const LOG_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 /// The factor by which a [`LogHold`] raises the limits of a log.
 const HELD_FACTOR: usize = 16;
 
+/// The logs of all peers together are as long as this many own logs, unless that leaves each less than the minimum.
+const PEER_LOGS: usize = 2;
+const PEER_LEN_MIN: usize = 1_024;
+
 /// Lets a log grow beyond its usual limits, so that it still has the changes after a snapshot when a peer has
 /// loaded that. Otherwise a large table that changes quickly would be sent again and again.
 #[derive(Debug)]
@@ -37,6 +41,12 @@ impl Log {
 
     pub(super) fn hold(&self) -> LogHold {
         LogHold { _count: Arc::downgrade(&self.holds) }
+    }
+
+    /// Limits a peer's log to its share, from the next change on. It serves only nodes without a link to the owner.
+    pub(super) fn share_among(&mut self, peers: usize, own_len_max: usize) {
+        self.len_max =
+            (own_len_max.saturating_mul(PEER_LOGS) / peers.max(1)).max(PEER_LEN_MIN).min(own_len_max);
     }
 
     /// Appends the change numbered one higher than the last.

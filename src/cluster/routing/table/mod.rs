@@ -553,6 +553,8 @@ impl Routes {
             Change::Advertise(key) => self.insert(node, key),
             Change::Withdraw(key) => self.remove(node, key),
         };
+        let (peers, own_len_max) = (self.by_id.len() - 1, self.log_len_max);
+        self.owner_mut(node).share_log(peers, own_len_max);
         self.owner_mut(node).record(change.clone());
     }
 

@@ -63,6 +63,10 @@ impl Owner {
         self.log.hold()
     }
 
+    pub(super) fn share_log(&mut self, peers: usize, own_len_max: usize) {
+        self.log.share_among(peers, own_len_max);
+    }
+
     /// The set gained a route.
     pub(super) fn count_in(&mut self, key: RouteRef<'_>) {
         self.count += 1;

@@ -57,7 +57,14 @@ pub const LEVELS_MAX: usize = 128;
 /// First level of `text` and what follows its separator; `None` when it was the last level.
 #[inline]
 fn split_level(text: &str) -> (&str, Option<&str>) {
-    match memchr::memchr(b'/', text.as_bytes()) {
+    // Most levels are so short that a call of `memchr` costs more than the search.
+    let end = match text.as_bytes().first_chunk::<8>() {
+        Some(start) => {
+            start.iter().position(|&byte| byte == b'/').or_else(|| memchr::memchr(b'/', text.as_bytes()))
+        }
+        None => text.bytes().position(|byte| byte == b'/'),
+    };
+    match end {
         Some(end) => (&text[..end], Some(&text[end + 1..])),
         None => (text, None),
     }

@@ -104,7 +104,7 @@ impl Key for TextId {
 }
 
 impl Texts {
-    #[inline]
+    #[inline(always)]
     pub(super) fn get(&self, id: TextId) -> FilterRef<'_> {
         match id.location() {
             Location::Packed { page, slot } => {

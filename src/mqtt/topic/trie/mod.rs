@@ -401,7 +401,7 @@ impl<V, K: Key> Trie<V, K> {
 }
 
 /// Whether `edge` leaves `node` with `level`.
-#[inline]
+#[inline(always)]
 fn is_edge<V, K: Key>(
     texts: &K::Store,
     nodes: &Arena<Node>,

@@ -274,6 +274,10 @@ impl FanOut {
         if qos != Qos::AtMostOnce && targets.iter().any(|target| target.options.qos != Qos::AtMostOnce) {
             Copies::own_all(run);
         }
+        // A client with a copy for each of its subscriptions must get all copies of one message before the next message.
+        if 1 < run.len() && 1 < targets.len() && self.subscriptions.copies_for_each() {
+            return run.chunks_mut(1).for_each(|one| self.copy_run(now, targets, one, burst));
+        }
         for Target { client, options, ids } in targets {
             let retain = retain && options.retain_as_published;
             let delivery =

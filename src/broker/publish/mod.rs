@@ -202,10 +202,6 @@ impl PublishHandler {
         run: &mut Run<'a>,
         burst: &mut Burst,
     ) -> Vec<Sequel<'a>> {
-        // A client with a copy for each of its subscriptions must get all copies of one message before the next message.
-        if 1 < targets.plain.len() && self.subscriptions.copies_for_each() {
-            return Vec::new();
-        }
         let max = burst.messages_left(targets.looked_at + targets.named.len());
         let Some(mut state) = sender.client.lock_connected(sender.generation) else { return Vec::new() };
         let sequels = state.session.take_sequels(first, run, max);

@@ -89,7 +89,7 @@ fn run_ends_at_the_receive_maximum() {
 #[test]
 fn copies_for_each_subscription_keep_the_order_of_their_messages() {
     let settings = || Settings { overlapping: Overlapping::Each, ..Settings::default() };
-    check(|| Node::with(settings(), session::Settings::default()), &digits("t", Qos::AtMostOnce), 6);
+    check(|| Node::with(settings(), session::Settings::default()), &digits("t", Qos::AtMostOnce), 1);
 }
 
 #[test]

@@ -316,9 +316,12 @@ impl Broker {
         self.backups.on_tick(now);
         self.dedup_window.narrow_when_settled(now);
         let standby = self.context.cluster.as_ref().map(|cluster| cluster.standby());
-        self.clients.holds().release_due(now, |since| standby.is_some_and(|it| it.may_get_tail(now, since)));
+        let has_holds = self
+            .clients
+            .holds()
+            .release_due(now, |since| standby.is_some_and(|it| it.may_get_tail(now, since)));
         let mut burst = Burst::default();
-        let mut is_more_due = expired == EXPIRED_MAX;
+        let mut is_more_due = has_holds || expired == EXPIRED_MAX;
         loop {
             if burst.is_spent() {
                 is_more_due = true;

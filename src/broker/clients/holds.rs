@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use flockmq_mqtt::session::ClientId;
+use flockmq_runtime::tasks::drop_in_bulk;
 use parking_lot::Mutex;
 
 use super::Client;
@@ -30,6 +31,9 @@ struct State {
 }
 
 impl Holds {
+    /// Most sessions that are held or released under one lock, and in one transaction.
+    pub(crate) const SLICE_MAX: usize = 4_096;
+
     /// Whether messages from peers must pass [`Holds::before_delivery`].
     pub(crate) fn expects_copies(&self) -> bool {
         self.expectations.load(Ordering::Acquire) != 0
@@ -41,13 +45,13 @@ impl Holds {
         self.expectations.fetch_add(1, Ordering::Release);
     }
 
-    /// Ends one [`Holds::expect_copies`].
+    /// Ends one [`Holds::expect_copies`]. [`Holds::release_due`] releases the sessions beyond the first slice.
     pub(crate) fn stop_expecting(&self, now: Instant) {
         let mut state = self.state.lock();
         if self.expectations.fetch_sub(1, Ordering::Release) == 1 {
-            state.merged.clear();
-            state.settled_at.clear();
+            let notes = (std::mem::take(&mut state.merged), std::mem::take(&mut state.settled_at));
             drop(state);
+            drop_in_bulk(notes.0.len() + notes.1.len(), notes);
             self.release_due(now, |_| true);
         }
     }
@@ -104,17 +108,18 @@ impl Holds {
     }
 
     /// Releases the sessions that have nothing left to wait for. `may_get_tail` judges a wait for a tail by its start.
-    /// Call periodically.
-    pub(crate) fn release_due(&self, now: Instant, may_get_tail: impl Fn(Instant) -> bool) {
+    /// Call periodically. Returns true if more may be due.
+    pub(crate) fn release_due(&self, now: Instant, may_get_tail: impl Fn(Instant) -> bool) -> bool {
         let mut state = self.state.lock();
         if self.expects_copies() {
-            return;
+            return false;
         }
         let due = state.held.extract_if(.., |_, (_, since)| !since.is_some_and(&may_get_tail));
-        let clients: Vec<Arc<Client>> = due.map(|(_, (client, _))| client).collect();
+        let clients: Vec<Arc<Client>> = due.take(Self::SLICE_MAX).map(|(_, (client, _))| client).collect();
         clients.iter().for_each(|client| release(now, client));
         drop(state);
         clients.iter().for_each(|client| client.flush());
+        clients.len() == Self::SLICE_MAX
     }
 }
 

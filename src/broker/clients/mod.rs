@@ -32,7 +32,7 @@ pub use closing::{LastPackets, Newcomers};
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::session::{self, ClientId};
 use flockmq_runtime::tasks::in_bulk;
-use holds::Holds;
+pub(super) use holds::Holds;
 use last_publishes::LastPublishes;
 pub(super) use moving::{Moving, end_of};
 use parking_lot::Mutex;

@@ -19,7 +19,7 @@ use flockmq_storage::Write;
 use parking_lot::Mutex;
 
 use self::fill::{Fill, Unvisited};
-use super::clients::{Client, Clients, Moving};
+use super::clients::{Client, Clients, Holds, Moving};
 use super::context::{Context, cluster_stamp};
 use super::publish::{DelayedMessages, DueKey};
 use super::shared::Dispatcher;
@@ -279,7 +279,7 @@ impl StandbyHost for Standby {
     }
 
     fn local_messages(&self, through: u64, moved: &BTreeSet<ClientId>) -> Vec<LocalMessages> {
-        self.left_behind(through, moved).unwrap_or_default()
+        self.clients.in_bulk(|| self.left_behind(through, moved)).unwrap_or_default()
     }
 
     fn add_local_messages(&self, now: Instant, owner: NodeId, sessions: Vec<LocalMessages>) -> Option<u64> {
@@ -311,27 +311,35 @@ impl StandbyHost for Standby {
         moved: &BTreeSet<ClientId>,
         passed: &BTreeSet<(ClientId, MessageId)>,
     ) -> Result<(), RestartReason> {
-        let kept = self.clients.select(|_, client| !moved.contains(client.id()));
-        let moved = if seeded_bugs::has(Bug::MovedSessionKept) { &BTreeSet::new() } else { moved };
-        if !self
-            .left_behind(through, moved)?
-            .iter()
-            .flat_map(LocalMessages::ids)
-            .all(|it| passed.contains(&it))
-        {
-            return Err(RestartReason::MessageLeftBehind);
-        }
-        if kept
-            .iter()
-            .any(|it| matches!(it.state.lock().rare.moving.as_deref(), Some(Moving::Arriving { .. })))
-        {
-            return Err(RestartReason::ArrivingSession);
-        }
-        moved.iter().filter_map(|id| self.clients.find(id)).for_each(|it| self.takeover.give_up(now, &it));
-        let _transaction = self.context.transaction();
-        self.delayed.give_up();
-        self.clients.in_bulk(|| self.clients.holds().await_hand_back(&kept));
-        Ok(())
+        self.clients.in_bulk(|| {
+            let kept = self.clients.select(|_, client| !moved.contains(client.id()));
+            let moved = if seeded_bugs::has(Bug::MovedSessionKept) { &BTreeSet::new() } else { moved };
+            if !self
+                .left_behind(through, moved)?
+                .iter()
+                .flat_map(LocalMessages::ids)
+                .all(|it| passed.contains(&it))
+            {
+                return Err(RestartReason::MessageLeftBehind);
+            }
+            if kept
+                .iter()
+                .any(|it| matches!(it.state.lock().rare.moving.as_deref(), Some(Moving::Arriving { .. })))
+            {
+                return Err(RestartReason::ArrivingSession);
+            }
+            moved
+                .iter()
+                .filter_map(|id| self.clients.find(id))
+                .for_each(|it| self.takeover.give_up(now, &it));
+            for clients in kept.chunks(Holds::SLICE_MAX) {
+                let _transaction = self.context.transaction();
+                self.clients.holds().await_hand_back(clients);
+            }
+            let _transaction = self.context.transaction();
+            self.delayed.give_up();
+            Ok(())
+        })
     }
 
     fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {
@@ -367,7 +375,7 @@ impl StandbyHost for Standby {
 
     fn stop_expecting_copies(&self, now: Instant) {
         let _transaction = self.context.transaction();
-        self.clients.in_bulk(|| self.clients.holds().stop_expecting(now));
+        self.clients.holds().stop_expecting(now);
     }
 
     fn keep_adoptions(&self, bytes: Vec<u8>) {

@@ -2,11 +2,15 @@
 //! go back with a session: the owner's client may have acknowledged them too long ago for its dedup window.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use flockmq_cluster::{NodeId, Stamp};
 use flockmq_mqtt::message::MessageId;
 use flockmq_mqtt::session::{ClientId, Snapshot};
 use parking_lot::Mutex;
+
+/// Most sessions that are visited under one lock.
+const SLICE_MAX: usize = 4_096;
 
 /// The knowledge about each adopted owner.
 #[derive(Default)]
@@ -37,18 +41,29 @@ impl Inheritance {
 
     /// The owner's sessions, with their epochs at the adoption.
     pub(crate) fn sessions(&self, owner: NodeId) -> Vec<(ClientId, Stamp)> {
-        let all = self.0.lock();
-        let sessions = all.get(&owner).into_iter().flat_map(|it| &it.sessions);
-        sessions.map(|(client, (epoch, _))| (client.clone(), *epoch)).collect()
+        let mut sessions: Vec<(ClientId, Stamp)> = Vec::new();
+        loop {
+            let after =
+                sessions.last().map_or(Bound::Unbounded, |(client, _)| Bound::Excluded(client.clone()));
+            let before = sessions.len();
+            if let Some(it) = self.0.lock().get(&owner) {
+                let slice = it.sessions.range::<ClientId, _>((after, Bound::Unbounded)).take(SLICE_MAX);
+                sessions.extend(slice.map(|(client, (epoch, _))| (client.clone(), *epoch)));
+            }
+            if sessions.len() < before + SLICE_MAX {
+                return sessions;
+            }
+        }
     }
 
     /// Notes that the owner gives these sessions up, so that none of them counts as unused again.
     pub(super) fn note_moved(&self, owner: NodeId, clients: &[ClientId]) {
-        let mut all = self.0.lock();
-        let Some(inherited) = all.get_mut(&owner) else { return };
         let no_epoch = Stamp { time: 0, node: owner };
         for client in clients {
-            inherited.sessions.entry(client.clone()).and_modify(|(epoch, _)| *epoch = no_epoch);
+            if let Some((epoch, _)) = self.0.lock().get_mut(&owner).and_then(|it| it.sessions.get_mut(client))
+            {
+                *epoch = no_epoch;
+            }
         }
     }
 
@@ -98,5 +113,21 @@ impl Inheritance {
                 });
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sessions_of_several_slices_are_listed_once_each() {
+        let (inheritance, owner) = (Inheritance::default(), NodeId::new(1));
+        let session = |number: usize| {
+            (ClientId::parse(&format!("{number:05}"), 5).unwrap(), Stamp { time: 1, node: owner })
+        };
+        let sessions: Vec<(ClientId, Stamp)> = (0..2 * SLICE_MAX).map(session).collect();
+        sessions.iter().for_each(|(client, epoch)| inheritance.note(owner, client, *epoch, Vec::new()));
+        assert_eq!(inheritance.sessions(owner), sessions);
     }
 }

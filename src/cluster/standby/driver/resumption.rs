@@ -138,7 +138,7 @@ impl Resumption {
 
     async fn answer(self: &Arc<Self>, connection: Connection) -> Result<(), LinkError> {
         let caller = connection.opened.peer.node;
-        let mut settling = Settling::new(connection);
+        let mut settling = Settling::new(connection, &self.context);
         let seal: Seal = settling.receive().await?;
         let has_names = caller == seal.adopter && seal.stage == SealStage::Adopted;
         let settlement = self.on_seal(&mut self.state.lock(), &seal, has_names);

@@ -45,7 +45,7 @@ pub(super) struct SealerState {
     seals: Seals,
     /// The result of [`Seals::lives`].
     lives: BTreeMap<NodeId, u64>,
-    /// The owners that a task is calling.
+    /// The owners that a task is calling, or whose reservation it is ending.
     calling: BTreeSet<NodeId>,
     /// The owners that take their sessions back, each with the time of its last answer.
     returning: BTreeMap<NodeId, Instant>,
@@ -188,13 +188,18 @@ impl Sealer {
             |owner| self.membership.with_peers(|it| it.get(owner).is_none_or(|it| it.state().is_gone()));
         let SealerState { returning, calling, .. } = &mut *state;
         returning.retain(|owner, at| {
+            let patience = if is_gone(*owner) { self.context.settings.dead_after } else { WAIT_MAX };
             // A sealed owner counts as gone, even while it settles.
-            let is_lost = is_gone(*owner) && !calling.contains(owner);
-            let stays = now < *at + if is_lost { self.context.settings.dead_after } else { WAIT_MAX };
-            if let Some(host) = self.context.standby_host().filter(|_| !stays) {
-                host.end_reservation(*owner);
+            if now < *at + patience || !calling.insert(*owner) {
+                return true;
             }
-            stays
+            // Batches need this lock meanwhile. No call can reserve the sessions anew until the task has ended.
+            let (this, owner) = (Arc::clone(self), *owner);
+            self.context.tasks.spawn("mesh-settlement", async move {
+                this.context.standby_host().inspect(|host| host.end_reservation(owner));
+                this.state.lock().calling.remove(&owner);
+            });
+            false
         });
         if state.lives.is_empty() {
             return;
@@ -257,7 +262,7 @@ impl Sealer {
         let dialed =
             self.context.endpoint.dial(&address, ConnectionKind::Settlement, Some(seal.owner), Vec::new);
         let connection = timeout(HANDSHAKE_MAX, dialed).await.ok().and_then(Result::ok);
-        let mut settling = Settling::new(connection.ok_or(LinkError::Silent)?);
+        let mut settling = Settling::new(connection.ok_or(LinkError::Silent)?, &self.context);
         settling.send(&seal).await?;
         let settlement: Settlement = settling.receive().await?;
         if settlement != Settlement::Frozen || seal.stage != SealStage::Adopted {

@@ -1,6 +1,7 @@
 //! The connection on which a sealed node settles. It belongs to no link, so nothing else can pass on it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use flockmq_mqtt::session::{ClientId, Snapshot};
 use flockmq_runtime::net::clock::now;
@@ -9,6 +10,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::time::timeout;
 
+use crate::context::Context;
 use crate::frame::{CONTROL_FRAME_LEN_MAX, FrameError, PIECE_BYTES_MAX, client_id, get, open, peek, put};
 use crate::link::endpoint::Connection;
 use crate::link::socket::Socket;
@@ -23,17 +25,27 @@ const KIND: u8 = 0;
 const NAMES_BYTES: usize = 256 << 10;
 /// Most bytes of messages that an owner offers. An adopter takes twice as many, which covers their encoding.
 const MESSAGES_BYTES_MAX: usize = 32 << 20;
+/// Fewest sessions that either end is expected to visit in a millisecond.
+const SESSIONS_PER_MS: u64 = 100;
 
 /// Either end of the connection.
 pub(super) struct Settling {
     reader: Reader<ReadHalf<Socket>>,
     writer: Writer<WriteHalf<Socket>>,
+    /// Longest wait for a frame. The other end may have to visit all sessions first.
+    patience: Duration,
 }
 
 impl Settling {
-    pub(super) fn new(Connection { opened, socket, .. }: Connection) -> Self {
+    pub(super) fn new(Connection { opened, socket, .. }: Connection, context: &Context) -> Self {
+        let patience = HANDSHAKE_MAX
+            + Duration::from_millis(context.metrics.sessions.get().unsigned_abs() / SESSIONS_PER_MS);
         let (read_half, write_half) = tokio::io::split(socket);
-        Self { reader: Reader::new(read_half, opened.opener), writer: Writer::new(write_half, opened.sealer) }
+        Self {
+            reader: Reader::new(read_half, opened.opener),
+            writer: Writer::new(write_half, opened.sealer),
+            patience,
+        }
     }
 
     pub(super) async fn send(&mut self, body: &impl Serialize) -> Result<(), LinkError> {
@@ -53,7 +65,7 @@ impl Settling {
                 self.reader.consume(len);
                 return Ok(value);
             }
-            timeout(HANDSHAKE_MAX, self.reader.fill()).await.map_err(|_| LinkError::Silent)??;
+            timeout(self.patience, self.reader.fill()).await.map_err(|_| LinkError::Silent)??;
         }
     }
 

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::debug;
 use flockmq_runtime::net::clock::now;
+use flockmq_runtime::tasks::in_bulk;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -162,7 +163,7 @@ impl TakeoverDriver {
     /// Like [`Self::announce_session`], for many sessions with their epochs.
     pub(crate) fn announce_sessions(&self, sessions: &[(ClientId, Stamp)]) {
         for link in self.context.links.all() {
-            link.session_sender.send_list(SessionFrame::held(sessions.to_vec()));
+            in_bulk(sessions.len(), || link.session_sender.send_list(SessionFrame::held(sessions.to_vec())));
             link.wake_control();
         }
     }

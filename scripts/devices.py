@@ -8,6 +8,7 @@ one process, which counts them.
 import multiprocessing
 import os
 import select
+import signal
 import socket
 import struct
 import time
@@ -22,6 +23,7 @@ from loopback import PATIENCE_S, packet, text
 
 # A process sends the messages that are due, and reads its sockets, at this interval.
 TURN_S = 0.2
+BATCH_MAX_S = 2
 RETRY_S = 1
 KEEP_ALIVE_S = 65_535
 # The number of a message, padded to 64 bytes.
@@ -99,7 +101,9 @@ class Devices:
         self.ports, due = traffic.ports, traffic.begin
         while due < traffic.end:
             self.turn(TURN_S)
-            while due < min(time.monotonic(), traffic.end):
+            # A process that is behind still reads between its batches.
+            until = min(time.monotonic(), traffic.end, due + BATCH_MAX_S)
+            while due < until:
                 self.publish(due)
                 due += traffic.period / self.count
         self.run_until(lambda: not (self.undelivered or self.unacknowledged or 0 in self.is_online), TURN_S)
@@ -216,6 +220,7 @@ class Devices:
 
 def play(plan: Plan, orders: Connection) -> None:
     """Connects the devices, and then follows orders. Reports a tally after each."""
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
     devices, cpu_before = Devices(plan), 0.0
     devices.connect_all()
     with suppress(EOFError):

@@ -322,6 +322,7 @@ impl Broker {
             .release_due(now, |since| standby.is_some_and(|it| it.may_get_tail(now, since)));
         let mut burst = Burst::default();
         let mut is_more_due = has_holds || expired == EXPIRED_MAX;
+        is_more_due |= self.retained.delete_outdated();
         loop {
             if burst.is_spent() {
                 is_more_due = true;
@@ -364,6 +365,7 @@ impl Broker {
     pub fn shutdown(&self, now: Instant) -> Vec<ClientId> {
         let _transaction = self.context.transaction();
         self.clients.start_stopping();
+        while self.retained.delete_outdated() {}
         if self.context.cluster.as_ref().is_some_and(|cluster| cluster.standby().is_superseded()) {
             for client in self.clients.all() {
                 self.lifecycle.close_superseded(now, &client, ReasonCode::ServerShuttingDown);

@@ -4,6 +4,7 @@
 mod catch_up;
 mod copies;
 mod late_will;
+mod outdated;
 mod readings;
 
 use std::collections::BTreeSet;
@@ -25,6 +26,7 @@ use flockmq_runtime::metrics::DropReason;
 use flockmq_runtime::warn;
 use flockmq_storage as storage;
 pub(super) use late_will::LateWill;
+use outdated::Outdated;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use readings::Readings;
 
@@ -111,6 +113,8 @@ pub(super) struct RetainedTable {
     buried_max: usize,
     /// The topic with which a running purge goes on.
     purge_from: Option<TopicName>,
+    /// Discarded entries that are still on the disk.
+    outdated: Vec<Outdated>,
 }
 
 /// One retained message.
@@ -158,6 +162,7 @@ impl Retained {
             buried: BTreeSet::new(),
             buried_max: BURIED_KEPT,
             purge_from: None,
+            outdated: Vec::new(),
         };
         let settings = ArcSwap::from_pointee(settings);
         Self { context: context.clone(), settings, store: RwLock::new(store), told_at: Mutex::default() }
@@ -439,15 +444,6 @@ impl Retained {
             expired += 1;
         }
         expired
-    }
-
-    /// Drops all messages and tombstones older than `unix_ms`, leaving no tombstones, so that the peers'
-    /// state replaces them. Returns their number.
-    pub(super) fn let_go_before(&self, unix_ms: u64) -> usize {
-        let mut store = self.store.write();
-        let old = store.replica.as_ref().map_or_else(Vec::new, |replica| replica.topics_before(unix_ms));
-        old.iter().for_each(|topic| store.drop_message(topic.as_ref()));
-        old.len()
     }
 
     /// Reschedules the expiry of recovered messages after a wall clock jump.

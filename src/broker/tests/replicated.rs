@@ -140,6 +140,19 @@ fn stale_retained_messages_are_dropped_without_tombstones() {
 }
 
 #[test]
+fn many_stale_retained_messages_vanish_at_once_and_are_deleted_in_slices() {
+    let mut bench = Bench::new(RetainedSettings::default());
+    bench.retained.retain(bench.now, &bench.publication("$SYS/own", "stays", None));
+    let topics: Vec<String> = (0..3_000).map(|n| format!("$things/{n}")).collect();
+    topics.iter().for_each(|topic| _ = bench.set(topic, "old"));
+    assert_eq!(bench.retained.let_go_before(2_000), 3_000);
+    assert_eq!((bench.retained.read().messages.len(), bench.retained.bytes()), (1, 0));
+    topics.iter().for_each(|topic| _ = bench.set(topic, "new"));
+    assert_eq!([bench.retained.delete_outdated(), bench.retained.delete_outdated()], [true, false]);
+    assert_eq!(bench.retained.read().messages.len(), 3_001);
+}
+
+#[test]
 fn retained_expiry_leaves_a_tombstone_that_replicas_do_not_undo() {
     let mut bench = Bench::new(RetainedSettings::default());
     let stamp = Stamp { time: 5, node: THERE };

@@ -174,6 +174,24 @@ impl Replica {
         entries.filter(|(_, mark)| mark.stamp.unix_ms() < unix_ms).map(|(topic, _)| topic.clone()).collect()
     }
 
+    /// Takes out the entries of [`Replica::topics_before`], and frees them only as they are consumed. Returns the topics
+    /// that stay, and those of the others.
+    pub fn split_off_before(
+        &mut self,
+        unix_ms: u64,
+    ) -> (Vec<TopicName>, impl Iterator<Item = TopicName> + use<>) {
+        let is_old = move |mark: &Mark| mark.stamp.unix_ms() < unix_ms;
+        let all: Vec<_> = self.buckets.iter_mut().map(|bucket| std::mem::take(&mut bucket.entries)).collect();
+        self.buckets.iter_mut().for_each(|bucket| bucket.hash = 0);
+        (self.live, self.dead) = (0, 0);
+        let mut staying = Vec::new();
+        for (topic, mark) in all.iter().flatten().filter(|(_, mark)| !is_old(mark)) {
+            self.set(topic, *mark);
+            staying.push(topic.clone());
+        }
+        (staying, all.into_iter().flatten().filter(move |(_, mark)| is_old(mark)).map(|(topic, _)| topic))
+    }
+
     /// Records a message for the topic. The message must be local or have been judged newer.
     pub fn put(&mut self, topic: &TopicName, stamp: Stamp) {
         self.set(topic, Mark { stamp, dead_since: None });

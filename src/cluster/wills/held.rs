@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::session::{ClientId, Mountpoint, Snapshot};
 
 use super::frame::PublishVote;
-use super::{ANSWER_MAX, Action, RETRY_PAUSE, SPENT_MAX, Spent, TURN_MAX, WillOutcome, Wills};
+use super::{ANSWER_MAX, Action, RETRY_PAUSE, SLICE, SPENT_MAX, Spent, TURN_MAX, WillOutcome, Wills};
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
 
@@ -213,13 +213,16 @@ impl Wills {
     /// given node.
     pub fn on_timeout(&mut self, now: Instant, is_live: impl Fn(NodeId) -> bool, out: &mut Vec<Action>) {
         self.place(now, out);
-        if !self.has_due {
-            return;
-        }
-        let waiting = self.held.iter().filter_map(|(key, held)| Some((key, held.due?)));
+        let mut rest = match self.due_from.take() {
+            Some(from) => self.held.range(from..),
+            None if std::mem::take(&mut self.has_due) => self.held.range(..),
+            None => return,
+        };
+        let waiting = rest.by_ref().take(SLICE).filter_map(|(key, held)| Some((key, held.due?)));
         let waiting: Vec<((ClientId, NodeId), Instant)> =
             waiting.map(|(key, due)| (key.clone(), due)).collect();
-        self.has_due = !waiting.is_empty();
+        self.due_from = rest.next().map(|(key, _)| key.clone());
+        self.has_due |= !waiting.is_empty();
         for (key, _) in waiting.into_iter().filter(|(_, due)| *due <= now) {
             self.look_at(now, &key, &is_live, out);
         }

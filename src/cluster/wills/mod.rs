@@ -25,12 +25,14 @@ use flockmq_mqtt::session::ClientId;
 pub use self::frame::WILL_BYTES_MAX;
 use self::frame::{PublishVote, WillFrame};
 use self::held::Held;
-use self::owned::Owned;
+use self::owned::{Owned, Placement};
 use super::node_id::NodeId;
 use super::stamp::Stamp;
 
 /// Holders of each Will.
 const HOLDERS: usize = 2;
+/// Wills that one tick looks at, as their owner and as their holder.
+const SLICE: usize = 4_096;
 /// Time for which the links must be stable before holders are reassigned. Links tend to change in bursts.
 const SETTLE_PAUSE: Duration = Duration::from_millis(250);
 /// Timeout for the other holder's vote before it is asked again, and for the first holder's turn.
@@ -148,6 +150,7 @@ pub struct Wills {
     /// Peers whose link has opened since they were last sent their replicas.
     renewed: BTreeSet<NodeId>,
     place_at: Option<Instant>,
+    placement: Option<Placement>,
     number: u64,
     owned: BTreeMap<ClientId, Owned>,
     /// Clients whose Wills from before this incarnation are void. Any node may hold such a Will, so each is
@@ -160,6 +163,8 @@ pub struct Wills {
     held_bytes: usize,
     /// Whether any replica may have a publication time, because its owner is gone.
     has_due: bool,
+    /// The replica with which the search for due ones goes on.
+    due_from: Option<(ClientId, NodeId)>,
     /// Spent Wills: replicas that were published, voided or left to another holder.
     spent: BTreeMap<(NodeId, ClientId), Spent>,
     /// The oldest first.
@@ -191,6 +196,7 @@ impl Wills {
             linked: BTreeSet::new(),
             renewed: BTreeSet::new(),
             place_at: None,
+            placement: None,
             number: first_number,
             owned: BTreeMap::new(),
             old_over: BTreeSet::new(),
@@ -198,6 +204,7 @@ impl Wills {
             held: BTreeMap::new(),
             held_bytes: 0,
             has_due: false,
+            due_from: None,
             spent: BTreeMap::new(),
             spent_order: VecDeque::new(),
         }
@@ -229,7 +236,7 @@ impl Wills {
     /// Whether no timer is pending.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        !self.has_due && self.place_at.is_none()
+        !self.has_due && self.place_at.is_none() && self.due_from.is_none() && self.placement.is_none()
     }
 
     /// The number of held replicas and their size in bytes.

@@ -6,7 +6,9 @@ use std::time::Instant;
 use flockmq_mqtt::session::ClientId;
 
 use super::frame::WillFrame;
-use super::{Action, HOLDERS, SETTLE_PAUSE, SPENT_MAX, WILL_BYTES_MAX, WillOutcome, WillReplica, Wills};
+use super::{
+    Action, HOLDERS, SETTLE_PAUSE, SLICE, SPENT_MAX, WILL_BYTES_MAX, WillOutcome, WillReplica, Wills,
+};
 use crate::node_id::NodeId;
 use crate::rendezvous::first_nodes;
 use crate::stamp::Stamp;
@@ -18,6 +20,17 @@ pub(super) struct Owned {
     holders: Vec<NodeId>,
     /// The Will dates from an earlier incarnation or another node, so any node may hold an old replica.
     is_old: bool,
+}
+
+/// A reassignment of holders in progress.
+#[derive(Debug)]
+pub(super) struct Placement {
+    /// The client with which it goes on; `None` for the first.
+    from: Option<ClientId>,
+    /// The peers that get all their replicas, and then a sweep.
+    renewed: BTreeSet<NodeId>,
+    /// The Wills for each peer. They are sent as one list, so that the sweep cannot overtake any.
+    places: BTreeMap<NodeId, Vec<ClientId>>,
 }
 
 impl Wills {
@@ -99,20 +112,28 @@ impl Wills {
         })
     }
 
-    /// Once the links have settled: finds holders in place of those that are gone.
-    pub(super) fn place(&mut self, now: Instant, out: &mut Vec<Action>) {
-        if self.place_at.take_if(|at| *at <= now).is_none() {
-            return;
-        }
+    /// Begins a reassignment once the links have settled.
+    fn begin_placement(&mut self, now: Instant, out: &mut Vec<Action>) -> Option<Placement> {
+        self.place_at.take_if(|at| *at <= now)?;
         self.number += 1;
         let renewed = std::mem::take(&mut self.renewed);
         for to in renewed.iter().filter(|to| self.met.insert(**to)) {
             let over = self.old_over.iter().map(|client| WillFrame::Revoke { client: client.clone() });
             out.extend(over.map(|frame| Action::Send { to: *to, frame }));
         }
-        let mut places: BTreeMap<NodeId, Vec<ClientId>> = BTreeMap::new();
+        Some(Placement { from: None, renewed, places: BTreeMap::new() })
+    }
+
+    /// Finds holders in place of those that are gone, for the next slice of the Wills.
+    pub(super) fn place(&mut self, now: Instant, out: &mut Vec<Action>) {
+        let placement = self.placement.take().or_else(|| self.begin_placement(now, out));
+        let Some(Placement { from, renewed, mut places }) = placement else { return };
+        let mut rest = match from {
+            Some(from) => self.owned.range(from..),
+            None => self.owned.range::<ClientId, _>(..),
+        };
         let mut changed = Vec::new();
-        for (client, Owned { holders, .. }) in &self.owned {
+        for (client, Owned { holders, .. }) in rest.by_ref().take(SLICE) {
             let now_holders = self.holders(client);
             let is_same = *holders == now_holders;
             for to in now_holders.iter().filter(|to| !is_same || renewed.contains(to)) {
@@ -127,10 +148,15 @@ impl Wills {
                 changed.push((client.clone(), now_holders));
             }
         }
+        let from = rest.next().map(|(client, _)| client.clone());
         for (client, holders) in changed {
             if let Some(owned) = self.owned.get_mut(&client) {
                 owned.holders = holders;
             }
+        }
+        if from.is_some() {
+            self.placement = Some(Placement { from, renewed, places });
+            return;
         }
         let targets: BTreeSet<NodeId> = places.keys().copied().chain(renewed.iter().copied()).collect();
         for to in targets {

@@ -703,3 +703,39 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn many_wills_are_placed_and_published_in_slices() {
+    let (mut out, now) = (Vec::new(), clock::now());
+    let [mut owner, mut holder] = [1, 2].map(|id| Wills::new(node(id), 1 << 30, 0));
+    let replica = WillReplica {
+        epoch: Stamp { time: 1, node: node(1) },
+        wait: NO_DELAY,
+        is_away: false,
+        bytes: Vec::new(),
+    };
+    for n in 0..=SLICE {
+        owner.replicate(&ClientId::parse(&format!("c{n}"), 64).unwrap(), Some(replica.clone()), &mut out);
+    }
+    owner.on_open(now, node(2), &mut out);
+    owner.on_timeout(now + SETTLE_PAUSE, |_| true, &mut out);
+    assert!(out.is_empty() && !owner.is_idle());
+    owner.on_timeout(now + SETTLE_PAUSE, |_| true, &mut out);
+    let Some(Action::Place { clients, sweep: Some(_), .. }) = out.pop() else {
+        panic!("no list with a sweep")
+    };
+    for client in clients {
+        holder.on_frame(
+            now,
+            node(1),
+            owner.replica_frame(node(2), &client, replica.clone()).unwrap(),
+            &mut out,
+        );
+    }
+    holder.on_down(now, node(1), now);
+    for expected in [SLICE, 1, 0] {
+        holder.on_timeout(now, |_| false, &mut out);
+        assert_eq!(out.drain(..).filter(|it| matches!(it, Action::Publish { .. })).count(), expected);
+    }
+    assert!(owner.is_idle() && holder.is_idle());
+}

@@ -50,6 +50,14 @@ impl<V> TopicIndex<V> {
         self.names.len()
     }
 
+    /// The names that are reserved for the broker. All of them begin with `$`.
+    pub fn reserved_names(&self) -> impl Iterator<Item = &TopicName> {
+        self.names
+            .range::<str, _>((Bound::Included("$"), Bound::Excluded("%")))
+            .map(|(name, _)| name)
+            .filter(|name| TopicName::as_ref(name).is_reserved())
+    }
+
     /// Whether there is no name.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -4,6 +4,7 @@
 //! Such a session remembers more message ids, so that no message is delivered twice when the two are merged.
 //! The windows are narrowed again once all nodes have been reachable for a while.
 
+use std::mem::discriminant;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -102,7 +103,11 @@ impl DedupWindow {
             DedupPhase::OverSince(_) => self.narrow_slice(Walk::default()),
             DedupPhase::Narrowing(walk) => self.narrow_slice(walk),
         };
-        *self.phase.lock() = next;
+        let mut current = self.phase.lock();
+        // A session may have widened its window during the slice.
+        if discriminant(&*current) == discriminant(&phase) {
+            *current = next;
+        }
     }
 
     fn narrow_slice(&self, mut walk: Walk) -> DedupPhase {

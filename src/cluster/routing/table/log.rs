@@ -13,7 +13,8 @@ const HELD_FACTOR: usize = 16;
 
 /// The logs of all peers together are as long as this many own logs, unless that leaves each less than the minimum.
 const PEER_LOGS: usize = 2;
-const PEER_LEN_MIN: usize = 1_024;
+/// The longest delta, so that one delta cannot overtake a scan.
+const PEER_LEN_MIN: usize = 4_096;
 
 /// Lets a log grow beyond its usual limits, so that it still has the changes after a snapshot when a peer has
 /// loaded that. Otherwise a large table that changes quickly would be sent again and again.

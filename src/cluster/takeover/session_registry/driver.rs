@@ -66,6 +66,7 @@ impl RegistryDriver {
 
     /// Drops the entries of a stopped node.
     pub(crate) fn free(&self) {
+        *self.round.lock() = None;
         *self.registry.lock() = Self::empty(&self.context);
     }
 

@@ -125,15 +125,15 @@ fn owners_that_come_and_go_leave_no_more_than_their_floors() {
 
 #[test]
 fn the_logs_of_many_peers_share_one_limit() {
-    let mut routes = Routes::new(A, 1, 8_000);
-    let changes: Vec<Change> = (0..3_000).map(|n| Change::Advertise(numbered(n))).collect();
+    let mut routes = Routes::new(A, 1, 20_000);
+    let changes: Vec<Change> = (0..6_000).map(|n| Change::Advertise(numbered(n))).collect();
     let owners = || (100..108).map(NodeId::new);
     owners().for_each(|owner| {
         routes.set_live(owner, true);
     });
     for owner in owners() {
-        assert_eq!(routes.on_delta(&delta(owner, at(1, 0), &changes)), Applied::Advanced(at(1, 3_000)));
+        assert_eq!(routes.on_delta(&delta(owner, at(1, 0), &changes)), Applied::Advanced(at(1, 6_000)));
         assert_eq!(routes.tail(owner, at(1, 999), 1), Tail::SnapshotNeeded);
     }
-    assert_eq!(routes.held().log_len, 16_000);
+    assert_eq!(routes.held().log_len, 40_000);
 }

@@ -117,15 +117,15 @@ impl Takeover {
         epoch
     }
 
-    /// Ends an unused copy that was adopted while a claim fetched the `newer` session, and returns its contents. The
-    /// newer one must survive their merge, since only it knows the client's exchanges at QoS 2.
+    /// Ends an unused copy that was adopted while a claim fetched the `newer` session, and returns it with its epoch.
+    /// The newer one must survive their merge, since only it knows the client's exchanges at QoS 2.
     pub(super) fn take_older_adopted(
         &self,
         now: Instant,
         id: &ClientId,
         epoch: Stamp,
         newer: &Snapshot,
-    ) -> Option<Snapshot> {
+    ) -> Option<(Stamp, Snapshot)> {
         let known = self.clients.find(id).filter(|_| newer.is_session())?;
         let is_older = |state: &ClientState| {
             state.epoch < epoch
@@ -137,7 +137,7 @@ impl Takeover {
         };
         let (adopted, mut snapshot) = self.dissolve(now, &known, is_older)?;
         self.inheritance.trim(id, adopted, &mut snapshot);
-        Some(snapshot)
+        Some((adopted, snapshot))
     }
 
     /// Whether the session continues an older one, which had this epoch.
@@ -145,7 +145,7 @@ impl Takeover {
         !state.has_ended_before(epoch) && self.access.may_merge(&state.session, older)
     }
 
-    fn merge_into_known(&self, now: Instant, id: &ClientId, epoch: Stamp, mut snapshot: Snapshot) {
+    pub(super) fn merge_into_known(&self, now: Instant, id: &ClientId, epoch: Stamp, mut snapshot: Snapshot) {
         self.inheritance.trim(id, epoch, &mut snapshot);
         let is_merged = !self.has_ended_before(id, epoch)
             && self.install_session(now, id, epoch, vec![(epoch, snapshot.clone())]).is_ok();

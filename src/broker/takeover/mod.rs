@@ -260,6 +260,7 @@ impl Sessions for Takeover {
         let _merging = self.awaits_tail(client).then(|| self.merging.lock());
         let older =
             arrived.first().and_then(|(was, newer)| self.take_older_adopted(now, client, *was, newer));
+        let (adopted, older) = older.unzip();
         let arrived: Vec<Snapshot> = arrived.into_iter().map(|(_, snapshot)| snapshot).chain(older).collect();
         let is_staged = arrived.iter().any(|snapshot| snapshot.staged().is_some());
         let mut snapshots = arrived.into_iter();
@@ -291,7 +292,12 @@ impl Sessions for Takeover {
             None => {
                 // Late messages alone do not make a session; they wait until their session is found.
                 let base = snapshots.next().filter(Snapshot::is_session).ok_or(NotInstalled)?;
-                self.install(now, client, epoch, base)?
+                self.install(now, client, epoch, base).inspect_err(|_| {
+                    // The senders keep their copies, but nobody else has the adopted one.
+                    if let Some((adopted, older)) = adopted.zip(snapshots.next_back()) {
+                        self.merge_into_known(now, client, adopted, older);
+                    }
+                })?
             }
         };
         for mut snapshot in snapshots {

@@ -36,9 +36,9 @@ impl StandbyDriver {
             let count = |wanted| answers.iter().filter(|answer| **answer == wanted).count();
             let unused = count(Some(Answer::Unused));
             let lacks_spools = 0 < unused && !self.context.awaited.lock().absent().is_empty();
-            // A hand-back may have begun during the wait.
+            // A repeated round may have gone only to the nodes that said to wait, and then shows no second copy.
             let is_adopting = (lacks_spools || 0 < count(Some(Answer::Wait)))
-                && (awaits_adoptions || self.expects_two_copies());
+                && (awaits_adoptions || !inquiry.waited().is_zero());
             let is_doubled = 1 < unused + count(Some(Answer::Done));
             if is_adopting || 0 < count(None) || is_doubled && self.adopter.takeover.is_fetching_sessions() {
                 merging_since = now();

@@ -177,6 +177,7 @@ impl StandbyDriver {
                 state: parking_lot::Mutex::default(),
             });
             let tails = Tails {
+                transfers: Arc::default(),
                 context: Arc::clone(context),
                 forwarding: Arc::clone(forwarding),
                 takeover: Arc::clone(takeover),

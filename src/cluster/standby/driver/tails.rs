@@ -1,10 +1,12 @@
 //! Gives an adopter the tails of the sessions that were moving to its owner, so that they precede newer messages. The
 //! old node keeps each tail too, and later offers it as late messages, which the session then knows as duplicates.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use flockmq_mqtt::session::{ClientId, Snapshot};
 use flockmq_runtime::net::clock::now;
+use parking_lot::Mutex;
 
 use super::questions::{Questions, Reply};
 use crate::context::Context;
@@ -18,40 +20,69 @@ use crate::takeover::driver::TakeoverDriver;
 const PART_BYTES: usize = 1 << 20;
 
 /// Both ends of the way from an old node to an adopter.
+#[derive(Clone)]
 pub(super) struct Tails {
     pub(super) context: Arc<Context>,
     pub(super) forwarding: Arc<ForwardingDriver>,
     pub(super) takeover: Arc<TakeoverDriver>,
     pub(super) questions: Arc<Questions>,
+    pub(super) transfers: Arc<Mutex<BTreeMap<(NodeId, NodeId), Transfer>>>,
+}
+
+/// The running transfer of an owner's tails to an adopter.
+pub(super) struct Transfer {
+    /// The reply to the adopter's latest question. A long transfer outlasts the earlier ones.
+    reply: Reply,
+    is_asked_again: bool,
 }
 
 impl Tails {
     /// Sends the tails that the owner may lack, and then tells the adopter that this node is done.
     pub(super) fn send(&self, owner: NodeId, adopter: NodeId, reply: Reply) {
-        let tails = self.takeover.unconfirmed_tails(owner);
+        let (key, tails) = ((owner, adopter), self.takeover.unconfirmed_tails(owner));
         if tails.is_empty() {
             return reply(Answer::Done);
         }
-        let bytes = |tail: &Snapshot| tail.queue.iter().map(|queued| queued.bytes()).sum::<usize>();
-        let patience = self.forwarding.patience(tails.iter().map(|(_, _, tail)| bytes(tail)).sum());
-        let (questions, takeover) = (Arc::clone(&self.questions), Arc::clone(&self.takeover));
+        let earlier = {
+            let mut transfers = self.transfers.lock();
+            let is_asked_again = transfers.contains_key(&key);
+            transfers.insert(key, Transfer { reply, is_asked_again })
+        };
+        if let Some(earlier) = earlier {
+            return (earlier.reply)(Answer::Wait);
+        }
+        let this = self.clone();
         self.context.tasks.spawn("mesh-tails", async move {
-            let parts = |(client, epoch, tail): (ClientId, Stamp, Snapshot)| {
-                let (client, user) = (client.as_str().to_owned(), tail.user.as_deref().map(str::to_owned));
-                encode(takeover.readable_by(adopter, tail)).map(move |messages| {
-                    Question::Tail(Tail {
-                        owner,
-                        client: client.clone(),
-                        epoch,
-                        user: user.clone(),
-                        messages,
-                    })
-                })
-            };
-            let parts: Vec<Question> = tails.into_iter().flat_map(parts).collect();
-            let is_taken = questions.ask_all(adopter, parts, patience).await.is_some();
-            reply(if is_taken { Answer::Done } else { Answer::Wait });
+            let mut is_taken = this.transfer(owner, adopter, tails).await;
+            // The owner's spools may have added to the tails before the later question.
+            let is_asked_again = this.transfers.lock().get(&key).is_some_and(|it| it.is_asked_again);
+            if is_taken && is_asked_again {
+                is_taken = this.transfer(owner, adopter, this.takeover.unconfirmed_tails(owner)).await;
+            }
+            let transfer = this.transfers.lock().remove(&key);
+            if let Some(Transfer { reply, .. }) = transfer {
+                reply(if is_taken { Answer::Done } else { Answer::Wait });
+            }
         });
+    }
+
+    /// Returns true once the adopter has all these tails.
+    async fn transfer(
+        &self,
+        owner: NodeId,
+        adopter: NodeId,
+        tails: Vec<(ClientId, Stamp, Snapshot)>,
+    ) -> bool {
+        let (mut parts, mut bytes) = (Vec::new(), 0);
+        for (client, epoch, tail) in tails {
+            let user = tail.user.as_deref().map(str::to_owned);
+            for messages in encode(self.takeover.readable_by(adopter, tail)) {
+                bytes += messages.len();
+                let (client, user) = (client.as_str().to_owned(), user.clone());
+                parts.push(Question::Tail(Tail { owner, client, epoch, user, messages }));
+            }
+        }
+        self.questions.ask_all(adopter, parts, self.forwarding.patience(bytes)).await.is_some()
     }
 
     /// Takes a tail. The answer lets the adoption end, so it waits for the direct copies of the tail's newest messages,

@@ -446,6 +446,20 @@ impl Retained {
         expired
     }
 
+    /// Drops all messages and tombstones older than `unix_ms`, leaving no tombstones, so that the peers'
+    /// state replaces them. Returns their number.
+    pub(super) fn let_go_before(&self, unix_ms: u64) -> usize {
+        let count = outdated::set_aside(&mut self.store.write(), unix_ms);
+        self.delete_outdated();
+        count
+    }
+
+    /// Deletes a slice of those from the disk. Returns true if there are more.
+    pub(super) fn delete_outdated(&self) -> bool {
+        let has_any = !self.store.read().outdated.is_empty();
+        has_any && outdated::delete_slice(&mut self.store.write())
+    }
+
     /// Reschedules the expiry of recovered messages after a wall clock jump.
     pub(super) fn on_jump(&self, jump: Jump) {
         if self.store.read().dated.is_empty() {

@@ -6,7 +6,7 @@ use std::mem;
 use flockmq_mqtt::topic::{TopicIndex, TopicName};
 use flockmq_runtime::tasks::drop_in_bulk;
 
-use super::{Retained, RetainedEntry, RetainedTable};
+use super::{RetainedEntry, RetainedTable};
 
 /// Topics that one slice deletes.
 const SLICE: usize = 1_024;
@@ -17,35 +17,21 @@ pub(super) struct Outdated {
     messages: TopicIndex<RetainedEntry>,
 }
 
-impl Retained {
-    /// Drops all messages and tombstones older than `unix_ms`, leaving no tombstones, so that the peers'
-    /// state replaces them. Returns their number.
-    pub(crate) fn let_go_before(&self, unix_ms: u64) -> usize {
-        let count = set_aside(&mut self.store.write(), unix_ms);
-        self.delete_outdated();
-        count
+/// Frees and deletes a slice of the entries. Returns true if there are more.
+pub(super) fn delete_slice(store: &mut RetainedTable) -> bool {
+    let Some(mut outdated) = store.outdated.pop() else { return false };
+    let topics: Vec<TopicName> = outdated.topics.by_ref().take(SLICE).collect();
+    for topic in &topics {
+        outdated.messages.remove(topic.as_str());
+        // This spares a topic that has got a new message meanwhile.
+        store.keep_removal(topic);
     }
-
-    /// Deletes a slice of those from the disk. Returns true if there are more.
-    pub(crate) fn delete_outdated(&self) -> bool {
-        if self.store.read().outdated.is_empty() {
-            return false;
-        }
-        let mut store = self.store.write();
-        let Some(mut outdated) = store.outdated.pop() else { return false };
-        let topics: Vec<TopicName> = outdated.topics.by_ref().take(SLICE).collect();
-        for topic in &topics {
-            outdated.messages.remove(topic.as_str());
-            // This spares a topic that has got a new message meanwhile.
-            store.keep_removal(topic);
-        }
-        store.outdated.extend((topics.len() == SLICE).then_some(outdated));
-        !store.outdated.is_empty()
-    }
+    store.outdated.extend((topics.len() == SLICE).then_some(outdated));
+    !store.outdated.is_empty()
 }
 
 /// Empties the table, and puts the newer messages and the node's own back.
-fn set_aside(store: &mut RetainedTable, unix_ms: u64) -> usize {
+pub(super) fn set_aside(store: &mut RetainedTable, unix_ms: u64) -> usize {
     let Some(replica) = &mut store.replica else { return 0 };
     let before = replica.len() + replica.tombstones();
     let (mut staying, topics) = replica.split_off_before(unix_ms);

@@ -97,7 +97,7 @@ class Flock:
         for number, seed in enumerate(seeds):
             lines = f'{self.setting}\ncluster = {{ listen = "{seed}", node_address = {seeds}, secret = "{secret}" }}\n'
             if disk:
-                lines += f"node.data_dir = {json.dumps(str(directory / str(number)), ensure_ascii=False)}"
+                lines += f"data_dir = {json.dumps(str(directory / str(number)), ensure_ascii=False)}"
             nodes.append(spawn(stack, self.program, directory / f"node{number}.toml", lines))
         wait(lambda: all(node.get("/health/ready") for node in nodes))
         if count > 1:

@@ -1,4 +1,4 @@
-//! Reads the records of a chunk from its [`format`](super::format).
+//! Reads the records of a chunk from their [binary format](super::format).
 
 use std::ops::RangeInclusive;
 

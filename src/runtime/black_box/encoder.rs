@@ -1,4 +1,4 @@
-//! Appends records to an open chunk, in the [`format`](super::format).
+//! Appends records to an open chunk, in the [binary format](super::format).
 
 use std::hash::{BuildHasher as _, Hasher as _};
 use std::ops::Range;

@@ -5,6 +5,7 @@ the next node. A device publishes to its partner in the next group, so that mess
 one process, which counts them.
 """
 
+import math
 import multiprocessing
 import os
 import select
@@ -25,6 +26,11 @@ from loopback import PATIENCE_S, packet, text
 TURN_S = 0.2
 BATCH_MAX_S = 2
 RETRY_S = 1
+# A process sends nothing new while so many messages are under way, and nothing later than this after a phase's end.
+UNDER_WAY_MAX = 3_000
+LATE_S = 5
+# A wait ends after PATIENCE_S without a packet, or after this time.
+WAIT_MAX_S = 180
 KEEP_ALIVE_S = 65_535
 # The number of a message, padded to 64 bytes.
 PAYLOAD = struct.Struct("!I60x")
@@ -55,8 +61,10 @@ class Tally:
     """The outcome of one order."""
 
     sent: int = 0
+    unsent: int = 0
     acknowledged: int = 0
     lost: int = 0
+    overdue: int = 0
     repeated: int = 0
     disconnected: int = 0
     offline: int = 0
@@ -78,6 +86,7 @@ class Devices:
         self.unread: dict[int, bytes] = {}
         self.retries: deque[tuple[float, int]] = deque()
         self.next_message = 0
+        self.heard_at = 0.0
         # The message of each device and Packet Identifier, and the time at which each message was due.
         self.unacknowledged: dict[tuple[int, bytes], int] = {}
         self.undelivered: dict[int, float] = {}
@@ -99,19 +108,28 @@ class Devices:
 
     def publish_all(self, traffic: Traffic) -> None:
         self.ports, due = traffic.ports, traffic.begin
-        while due < traffic.end:
+        while due < traffic.end and time.monotonic() < traffic.end + LATE_S:
             self.turn(TURN_S)
             # A process that is behind still reads between its batches.
             until = min(time.monotonic(), traffic.end, due + BATCH_MAX_S)
-            while due < until:
+            while due < until and max(len(self.undelivered), len(self.unacknowledged)) < UNDER_WAY_MAX:
                 self.publish(due)
                 due += traffic.period / self.count
+        self.tally.unsent = max(0, math.ceil((traffic.end - due) * self.count / traffic.period))
         self.run_until(lambda: not (self.undelivered or self.unacknowledged or 0 in self.is_online), TURN_S)
-        self.tally.lost = len(self.undelivered.keys() - self.unacknowledged.values())
+        missing = len(self.undelivered.keys() - self.unacknowledged.values())
+        if self.is_silent():
+            self.tally.lost = missing
+        else:
+            self.tally.overdue = missing
+
+    def is_silent(self) -> bool:
+        return time.monotonic() > self.heard_at + PATIENCE_S
 
     def run_until(self, is_done: Callable[[], bool], pause_s: float) -> bool:
-        deadline = time.monotonic() + PATIENCE_S
-        while not is_done() and time.monotonic() < deadline:
+        self.heard_at = time.monotonic()
+        deadline = self.heard_at + WAIT_MAX_S
+        while not is_done() and not self.is_silent() and time.monotonic() < deadline:
             self.turn(pause_s)
         return is_done()
 
@@ -166,7 +184,7 @@ class Devices:
         self.send(message % self.count, packet(0x32, topic + self.packet_id(message) + PAYLOAD.pack(message)))
 
     def send(self, device: int, data: bytes) -> None:
-        with suppress(ConnectionError):
+        with suppress(ConnectionError, TimeoutError):
             os.write(self.descriptors[device], data)
 
     def read(self, device: int) -> None:
@@ -177,6 +195,7 @@ class Devices:
         data = self.unread.pop(device, b"") + more
         if not more:
             return self.on_closed(device)
+        self.heard_at = time.monotonic()
         # Every packet is short enough for a Remaining Length of one byte.
         while len(data) >= 2 and len(data) >= (end := 2 + data[1]):
             self.on_packet(device, data[0] >> 4, data[2:end])

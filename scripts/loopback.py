@@ -7,12 +7,14 @@ import struct
 import subprocess
 import time
 import urllib.request
+from collections import deque
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
 PATIENCE_S = 60
+CONNECTING_MAX = 400
 
 
 class Node(NamedTuple):
@@ -40,7 +42,9 @@ class Node(NamedTuple):
 
     def client(self, name: str, topic: str) -> socket.socket:
         """Connects with a persistent session, and subscribes to the topic at QoS 1."""
-        stream = socket.create_connection(("127.0.0.1", self.mqtt), timeout=PATIENCE_S)
+        stream = socket.socket()
+        stream.connect(("127.0.0.1", self.mqtt))
+        stream.settimeout(PATIENCE_S)
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         # Closed with a reset, so that no port is left waiting.
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -101,7 +105,9 @@ def wait(is_done: Callable[[], bool], patience_s: float = PATIENCE_S, pause_s: f
 
 def spawn(stack: ExitStack, program: str, config: Path, lines: str, listener_lines: str = "") -> Node:
     """Starts a node with these top-level lines. It is killed when the stack closes."""
-    mqtt, http = free_port(), free_port()
+    mqtt = http = free_port()
+    while http == mqtt:
+        http = free_port()
     config.write_text(
         f'node.name = "{config.stem}"\nhttp.bind = "127.0.0.1:{http}"\n{lines}\n'
         f'[[listener]]\nbind = "127.0.0.1:{mqtt}"\n{listener_lines}\n'
@@ -114,8 +120,9 @@ def spawn(stack: ExitStack, program: str, config: Path, lines: str, listener_lin
 
 def add_sessions(node: Node, sessions: int) -> None:
     """Creates offline sessions, each with one subscription."""
-    for first in range(0, sessions, 100):
-        numbers = range(first, min(first + 100, sessions))
-        for stream in [node.client(f"device-{number}", f"devices/{number}/#") for number in numbers]:
-            with stream:
+    waiting: deque[socket.socket] = deque()
+    for number in range(sessions):
+        waiting.append(node.client(f"device-{number}", f"devices/{number}/#"))
+        while len(waiting) > (CONNECTING_MAX if number + 1 < sessions else 0):
+            with waiting.popleft() as stream:
                 expect_subscribed(stream)

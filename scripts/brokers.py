@@ -1,16 +1,18 @@
 """Starts FlockMQ and other brokers on loopback, for scripts/compare."""
 
 import json
+import os
 import re
 import secrets
 import shlex
 import shutil
+import signal
 import socket
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -127,14 +129,34 @@ class Other:
             config.write_text(self.configure(port))
         command = [word.replace("{port}", str(port)).replace("{config}", str(config)) for word in self.command]
         with log.open("w") as output:
-            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, process_group=0)
         stack.enter_context(process)
-        stack.callback(process.kill)
+        stack.callback(kill_group, process.pid)
         wait(lambda: process.poll() is not None or listens(port), START_S)
         if process.poll() is not None:
             raise OSError(f"it does not start: {log.read_text(errors='replace')[-2000:]}")
         time.sleep(START_SETTLE_S)
-        return [Node(process.pid, port, 0)]
+        return [Node(process.pid if self.configure else listener(process.pid, port), port, 0)]
+
+
+def kill_group(group: int) -> None:
+    with suppress(ProcessLookupError):
+        os.killpg(group, signal.SIGKILL)
+
+
+def listener(group: int, port: int) -> int:
+    """Returns the process of this group that has the port. A command may be a script that starts the broker."""
+    rows = (line.split() for table in Path("/proc/net").glob("tcp*") for line in table.read_text().splitlines())
+    sockets = {f"socket:[{row[9]}]" for row in rows if row[1].endswith(f":{port:04X}")}
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # The process may have ended.
+            if os.getpgid(int(process.name)) != group:
+                continue
+            for descriptor in (process / "fd").iterdir():
+                with suppress(FileNotFoundError):
+                    if os.readlink(descriptor) in sockets:
+                        return int(process.name)
+    raise OSError(f"port {port} belongs to no process of this command, so the broker cannot be measured")
 
 
 def listens(port: int) -> bool:

@@ -1,9 +1,10 @@
 //! Gives an adopter the tails of the sessions that were moving to its owner, so that they precede newer messages. The
 //! old node keeps each tail too, and later offers it as late messages, which the session then knows as duplicates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use flockmq_mqtt::message::MessageId;
 use flockmq_mqtt::session::{ClientId, Snapshot};
 use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
@@ -36,6 +37,23 @@ pub(super) struct Transfer {
     is_asked_again: bool,
 }
 
+/// The messages that a transfer has sent, so that each further pass is shorter.
+#[derive(Default)]
+struct Sent(BTreeMap<ClientId, BTreeSet<MessageId>>);
+
+impl Sent {
+    /// Removes the messages of earlier passes from the tails, and notes the others.
+    fn additions(&mut self, mut tails: Vec<(ClientId, Stamp, Snapshot)>) -> Vec<(ClientId, Stamp, Snapshot)> {
+        for (client, _, tail) in &mut tails {
+            let sent = self.0.entry(client.clone()).or_default();
+            // Overlapping subscriptions give several copies one id.
+            tail.queue.retain(|queued| queued.id.is_some_and(|id| !sent.contains(&id)));
+            sent.extend(tail.queue.iter().filter_map(|queued| queued.id));
+        }
+        tails
+    }
+}
+
 impl Tails {
     /// Sends the tails that the owner may lack, and then tells the adopter that this node is done.
     pub(super) fn send(&self, owner: NodeId, adopter: NodeId, reply: Reply) {
@@ -53,17 +71,30 @@ impl Tails {
         }
         let this = self.clone();
         self.context.tasks.spawn("mesh-tails", async move {
-            let mut is_taken = this.transfer(owner, adopter, tails).await;
-            // The owner's spools may have added to the tails before the later question.
-            let is_asked_again = this.transfers.lock().get(&key).is_some_and(|it| it.is_asked_again);
-            if is_taken && is_asked_again {
-                is_taken = this.transfer(owner, adopter, this.takeover.unconfirmed_tails(owner)).await;
-            }
-            let transfer = this.transfers.lock().remove(&key);
-            if let Some(Transfer { reply, .. }) = transfer {
-                reply(if is_taken { Answer::Done } else { Answer::Wait });
+            let (mut tails, mut sent) = (tails, Sent::default());
+            loop {
+                let is_taken = this.transfer(owner, adopter, sent.additions(tails)).await;
+                if this.finish(key, is_taken) {
+                    return;
+                }
+                // The owner's spools may have added to the tails before the later question.
+                tails = this.takeover.unconfirmed_tails(owner);
             }
         });
+    }
+
+    /// Answers the adopter and returns true, unless it has asked again during a successful transfer.
+    fn finish(&self, key: (NodeId, NodeId), is_taken: bool) -> bool {
+        let mut transfers = self.transfers.lock();
+        if is_taken && transfers.get_mut(&key).is_some_and(|it| std::mem::take(&mut it.is_asked_again)) {
+            return false;
+        }
+        let transfer = transfers.remove(&key);
+        drop(transfers);
+        if let Some(Transfer { reply, .. }) = transfer {
+            reply(if is_taken { Answer::Done } else { Answer::Wait });
+        }
+        true
     }
 
     /// Returns true once the adopter has all these tails.
@@ -132,13 +163,12 @@ fn encode(tail: Snapshot) -> impl Iterator<Item = Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use flockmq_mqtt::message::{MessageId, Publication, Qos, Tag};
+    use flockmq_mqtt::message::{Publication, Qos, Tag};
     use flockmq_mqtt::topic::TopicRef;
 
     use super::*;
 
-    #[test]
-    fn long_tail_reaches_the_adopter_whole() {
+    fn tail(length: usize) -> Snapshot {
         let payload = vec![0; PART_BYTES / 2];
         let publication = Publication {
             topic: TopicRef::parse("t").unwrap(),
@@ -150,12 +180,31 @@ mod tests {
             publisher: None,
             tag: Tag::NONE,
         };
-        let mut tail = Snapshot::of_messages(std::iter::repeat_n(publication.to_message(), 20));
+        let mut tail = Snapshot::of_messages(std::iter::repeat_n(publication.to_message(), length));
         for (queued, seq) in tail.queue.iter_mut().zip(0..) {
             queued.id = Some(MessageId { node: 1, incarnation: 1, seq });
         }
+        tail
+    }
+
+    #[test]
+    fn each_pass_has_only_the_new_messages_of_its_client() {
+        let mut sent = Sent::default();
+        let mut pass = |client, length| -> Vec<u64> {
+            let client = ClientId::parse(client, usize::MAX).unwrap();
+            let tails = sent.additions(vec![(client, Stamp { time: 1, node: NodeId::new(1) }, tail(length))]);
+            tails[0].2.queue.iter().map(|queued| queued.id.unwrap().seq).collect()
+        };
+        assert_eq!(pass("a", 2), [0, 1]);
+        assert_eq!(pass("a", 4), [2, 3]);
+        assert!(pass("a", 4).is_empty());
+        assert_eq!(pass("b", 1), [0]);
+    }
+
+    #[test]
+    fn long_tail_reaches_the_adopter_whole() {
         let mut taken = Snapshot::default();
-        for part in encode(tail) {
+        for part in encode(tail(20)) {
             taken.take_piece(now(), &part).unwrap();
             assert!(taken.is_whole() && part.len() < 2 * PART_BYTES);
         }

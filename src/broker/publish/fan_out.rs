@@ -19,7 +19,7 @@ use crate::clients::{Burst, Client, Clients};
 use crate::context::Context;
 use crate::retained::Retained;
 use crate::shared::{DispatchState, Dispatcher};
-use crate::subscriptions::{Sharing, Subscriptions, Target, Targets};
+use crate::subscriptions::{SharedTarget, Sharing, Subscriptions, Target, Targets};
 
 /// Copies an accepted message to local subscribers and to peers.
 pub(crate) struct FanOut {
@@ -225,6 +225,7 @@ impl FanOut {
         // Deliver locally before looking up routes. A moving session collects here until every peer has its
         // new route; in the opposite order a message could miss the session on both nodes.
         burst.spend(targets.looked_at * run.len());
+        let chosen = self.choose_for_first(run, &targets.named);
         self.copy_run(now, &targets.plain, run, burst);
         let forwarded = self.forward(run, stamp, burst);
         let groups = burst.links().take_groups();
@@ -238,10 +239,23 @@ impl FanOut {
             named = &arrived.named;
         }
         if !named.is_empty() || !groups.is_empty() {
-            reached.here += self.dispatch(now, run, named, &groups, burst);
+            reached.here += self.dispatch(now, run, named, chosen, &groups, burst);
         }
         burst.spend(reached.peers);
         reached
+    }
+
+    /// Chooses the members for a run's first message before its other copies take their room, as `explain` predicts.
+    /// In a cluster the choice must wait for the routes, which may give the message to another node.
+    #[inline]
+    fn choose_for_first(&self, run: &[Copies<'_>], groups: &[Arc<SubscriptionFilter>]) -> Vec<SharedTarget> {
+        match run.first() {
+            Some(first) if !groups.is_empty() && self.context.cluster.is_none() => groups
+                .iter()
+                .filter_map(|share| self.subscriptions.choose(share, first.publication()))
+                .collect(),
+            _ => Vec::new(),
+        }
     }
 
     /// Serves the clients that have subscribed since `served` was looked up, and returns them with all groups. A session
@@ -312,13 +326,17 @@ impl FanOut {
         now: Instant,
         run: &mut [Copies<'_>],
         local: &[Arc<SubscriptionFilter>],
+        for_first: Vec<SharedTarget>,
         remote: &[RemoteGroup],
         burst: &mut Burst,
     ) -> usize {
-        let mut reached = 0;
+        let (mut for_first, mut reached) = (for_first.into_iter().peekable(), 0);
         for copies in run {
             for share in local.iter().filter(|share| remote.iter().all(|group| group.share != **share)) {
-                if let Some(chosen) = self.subscriptions.choose(share, copies.publication()) {
+                let chosen = for_first.next_if(|chosen| chosen.share == *share);
+                if let Some(chosen) =
+                    chosen.or_else(|| self.subscriptions.choose(share, copies.publication()))
+                {
                     chosen.deliver(&self.subscriptions, &mut self.dispatcher.sink(now, copies, burst));
                     reached += 1;
                 }

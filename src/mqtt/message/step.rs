@@ -124,7 +124,7 @@ const BURST_STEPS: usize = 64;
 const THROUGH: u64 = 1 << 63;
 
 /// The steps of one session or link that are not recorded yet. Its owner's driver empties it after every change.
-/// The same step of any number of consecutive messages takes two words, and so needs no allocation.
+/// One step that any number of consecutive messages share takes two words, and so needs no allocation.
 #[derive(Debug, Default)]
 pub struct Steps(SmallVec<[u64; 2]>);
 

@@ -106,7 +106,9 @@ impl LateMessageDriver {
     /// A peer answers a flush marker with the last frame that it had for this node.
     pub(crate) fn on_answer(&self, from: NodeId, number: u64, through: Taken) {
         self.flush_markers.lock().on_answer(from, number, through);
-        self.look_at_flush_markers();
+        if !self.flush_markers.lock().lacks_answers(number) {
+            self.look_at_flush_markers();
+        }
     }
 
     /// Asks a peer again, since a flush marker or its answer may have been lost with a connection.

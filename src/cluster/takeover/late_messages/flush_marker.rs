@@ -170,6 +170,11 @@ impl FlushMarkers {
         }
     }
 
+    /// Whether this ordinary marker still waits for an answer, and so cannot be complete.
+    pub(crate) fn lacks_answers(&self, number: u64) -> bool {
+        self.waiting.get(&number).is_some_and(|it| !it.asked.is_empty())
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.patient.is_empty()
     }

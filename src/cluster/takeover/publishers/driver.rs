@@ -96,7 +96,8 @@ impl PublishOrder {
 
     /// Calls `done` when all live peers have received what the client has published here; at once if they have.
     pub(crate) fn await_publishes(&self, client: ClientId, deadline: Instant, done: Done) {
-        if seeded_bugs::has(Bug::EarlyWelcome) {
+        // Every peer may be asked for every client of a dead node, so a stranger must not cost a look at each link.
+        if self.publishers.lock().has_received(&client) || seeded_bugs::has(Bug::EarlyWelcome) {
             return done();
         }
         self.change(|publishers| publishers.wait(client, deadline, done));

@@ -185,6 +185,7 @@ impl Publishers {
         number <= self.reached
     }
 
+    /// Whether all peers are known to have what the client has published here.
     fn has_received(&self, client: &ClientId) -> bool {
         match self.parted.get(client) {
             Some(known) => known.publishing == 0 && known.covered_by <= self.reached,

@@ -3,6 +3,7 @@
 import json
 import os
 import resource
+import shutil
 import signal
 import sys
 import tempfile
@@ -72,6 +73,13 @@ class Flock:
         """Counts the log lines with these words, except those about a killed node."""
         lines = (line for log in self.directory.glob("*.log*") for line in log.read_text().splitlines())
         return sum(words in line and not any(name in line for name in self.killed) for line in lines)
+
+    def keep_logs(self) -> str:
+        """Copies the logs to a directory that outlasts the run, and returns its path."""
+        kept = tempfile.mkdtemp(prefix="flockmq-logs-")
+        for log in self.directory.glob("*.log*"):
+            shutil.copy(log, kept)
+        return kept
 
     def cpu_seconds(self) -> float:
         return sum(node.cpu_seconds() for node in self.nodes)

@@ -89,6 +89,34 @@ fn client_is_refused_at_a_node_that_has_no_link_to_its_session() {
     assert_eq!(collect(&flock, 1, &sleeper), Vec::from_iter(0..20));
 }
 
+/// The standby of the first of three nodes, and the remaining node.
+fn standby_and_other(flock: &Flock) -> (usize, usize) {
+    let status = json(&flock.nodes[0], "/api/v1/cluster");
+    let second = flock.nodes[0].status().node("node2").expect("a peer").id.clone();
+    if status["copies"]["standbys"][0]["id"] == second { (1, 2) } else { (2, 1) }
+}
+
+/// The cut link stands for an adopter that is too busy to be heard.
+#[test]
+fn client_of_a_dead_node_is_refused_while_the_adopter_is_silent() {
+    let Some(network) = Network::new(3) else { return };
+    let mut flock = Flock::start_with(3, |node, spec| {
+        network.place(node, spec);
+        spec.listener_lines.push_str("connect_timeout = \"4s\"\n");
+    });
+    wait_copies(&flock, 0..3, 2);
+    let (adopter, other) = standby_and_other(&flock);
+    let sleeper = sleeper(&flock, 0);
+    publish(&flock, 0, 0..10);
+    network.cut(Traffic::Tcp, &[adopter], &[other]);
+    flock.nodes[0].kill();
+    flock.wait_state(other, "node1", &["down"]);
+    assert_eq!(Client::refusal(flock.nodes[other].mqtt(), &sleeper), Some(SERVER_UNAVAILABLE));
+    network.heal();
+    admitted(&flock.nodes[other], &sleeper).die();
+    assert_eq!(collect(&flock, other, &sleeper), Vec::from_iter(0..10));
+}
+
 /// The paused owner keeps both claims open, and the later one wins before any node has noticed the pause.
 #[test]
 fn resuming_client_that_loses_its_claim_is_refused() {
@@ -126,9 +154,7 @@ fn client_waits_at_the_adopter_for_the_copy_at_its_old_node() {
         relays.push(relay);
     });
     wait_copies(&flock, 0..3, 2);
-    let status = json(&flock.nodes[0], "/api/v1/cluster");
-    let second = flock.nodes[0].status().node("node2").expect("a peer").id.clone();
-    let (adopter, old) = if status["copies"]["standbys"][0]["id"] == second { (1, 2) } else { (2, 1) };
+    let (adopter, old) = standby_and_other(&flock);
     let options = Options::new(Version::V5, "traveller").persistent();
     let mut traveller = admitted(&flock.nodes[old], &options);
     traveller.subscribe("post/#", 2);

@@ -17,6 +17,8 @@ const TICK_MAX: Duration = Duration::from_millis(200);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AwaitedPeers {
     peers: BTreeMap<NodeId, Awaited>,
+    /// The peers whose copies the flock may still be replacing, each with the time since its release or restart.
+    lost: BTreeMap<NodeId, Duration>,
     ticked_at: Option<Instant>,
     /// The last tick at which a peer was absent.
     absence_at: Option<Instant>,
@@ -37,16 +39,39 @@ impl AwaitedPeers {
         for awaited in self.peers.values_mut() {
             *awaited.absent_for.get_or_insert_default() += step;
         }
-        self.peers.extend(heard.iter().map(|&(peer, life)| (peer, Awaited { life, absent_for: None })));
+        self.lost.retain(|_, since| {
+            *since += step;
+            *since < WAIT_MAX
+        });
+        for &(peer, life) in heard {
+            if self.peers.insert(peer, Awaited { life, absent_for: None }).is_some_and(|it| it.life < life) {
+                self.lost.insert(peer, Duration::ZERO);
+            }
+        }
         if heard.len() < self.peers.len() {
             self.absence_at = Some(now);
         }
-        self.peers.extract_if(.., |_, it| Some(WAIT_MAX) <= it.absent_for).map(|(peer, _)| peer).collect()
+        let overdue = self.peers.extract_if(.., |_, it| Some(WAIT_MAX) <= it.absent_for);
+        let overdue: Vec<NodeId> = overdue.map(|(peer, _)| peer).collect();
+        self.lost.extend(overdue.iter().map(|peer| (*peer, Duration::ZERO)));
+        overdue
     }
 
     /// Stops waiting for an incarnation, unless a later one has been heard. Returns true if it was awaited.
     pub(crate) fn release(&mut self, (peer, life): (NodeId, u64)) -> bool {
-        self.peers.get(&peer).is_some_and(|it| it.life <= life) && self.peers.remove(&peer).is_some()
+        let was_awaited = self.peers.get(&peer).is_some_and(|it| it.life <= life);
+        if was_awaited {
+            self.peers.remove(&peer);
+            self.lost.insert(peer, Duration::ZERO);
+        }
+        was_awaited
+    }
+
+    /// The most copies of one session that a question to these nodes can miss: one for each awaited peer that is not
+    /// among them, and one for each peer that was lost within [`WAIT_MAX`].
+    pub(crate) fn copies_beyond(&self, asked: &[NodeId]) -> usize {
+        let unasked = self.peers.keys().filter(|peer| !asked.contains(peer) && !self.lost.contains_key(peer));
+        unasked.count() + self.lost.len()
     }
 
     pub(crate) fn contains(&self, peer: NodeId) -> bool {
@@ -98,6 +123,22 @@ mod tests {
         }
         assert_eq!(peers.on_tick(now, &[]), [PEER]);
         assert!(!peers.contains(PEER) && peers.had_absence(now, TICK_MAX));
+    }
+
+    #[test]
+    fn copy_of_a_lost_peer_counts_as_missing_for_a_while() {
+        let [released, restarted] = [2, 3].map(NodeId::new);
+        let (mut peers, mut now) = (AwaitedPeers::default(), clock::now());
+        peers.on_tick(now, &[(PEER, 5), (released, 5), (restarted, 5)]);
+        assert_eq!(peers.copies_beyond(&[PEER, restarted]), 1);
+        assert!(peers.release((released, 5)));
+        for _ in 0..WAIT_MAX.as_millis() / TICK_MAX.as_millis() {
+            peers.on_tick(now, &[(PEER, 5), (restarted, 6)]);
+            assert_eq!([peers.copies_beyond(&[PEER, restarted]), peers.copies_beyond(&[])], [2, 3]);
+            now += TICK_MAX;
+        }
+        peers.on_tick(now, &[(PEER, 5), (restarted, 6)]);
+        assert_eq!(peers.copies_beyond(&[PEER, restarted]), 0);
     }
 
     #[test]

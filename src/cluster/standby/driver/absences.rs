@@ -84,9 +84,12 @@ impl Absences {
         fetched_at.is_none_or(|at| at + time <= now) && !self.context.awaited.lock().had_absence(now, time)
     }
 
-    /// Whether so many running peers are silent that an owner and all its standbys may be among them.
+    /// Whether the silent running peers may have all remaining copies of a session. One is enough after a node's death,
+    /// and that node's standby may be too busy with the adoption to be heard.
     pub(super) fn may_hide_a_session(&self) -> bool {
-        self.context.settings.copies.max(2) <= self.count_silent(&self.questions.audience())
+        let heard = self.questions.audience();
+        0 < self.count_silent(&heard)
+            && self.context.settings.copies.max(2) <= self.context.awaited.lock().copies_beyond(&heard)
     }
 
     /// The number of awaited peers that are neither gone nor among these nodes.

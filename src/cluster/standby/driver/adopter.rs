@@ -13,7 +13,7 @@ use flockmq_runtime::net::clock::{now, unix_ms};
 use flockmq_runtime::{error, info, warn};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::long_queues;
 use super::questions::{Questions, Reply};
@@ -44,6 +44,8 @@ const SESSIONS_PER_TURN: usize = 256;
 const VOTE_PAUSE: Duration = Duration::from_millis(100);
 const COLLECT_PAUSE: Duration = Duration::from_millis(10);
 const REMINDER_PAUSE: Duration = Duration::from_secs(1);
+/// Pause between two notices of a long adoption. Well below the time for which an absence leaves a claim in doubt.
+const NOTICE_PAUSE: Duration = Duration::from_secs(3);
 /// Time without moves and without its reminders after which a returned owner is asked about the sessions that are left.
 /// Only an owner of a release without seals, which is not asked, is judged by this time alone.
 const TAKEN_BACK_AFTER: Duration = Duration::from_secs(5);
@@ -180,19 +182,24 @@ impl Adopter {
                 missing, "adopted queues lack messages, which are lost unless their node returns with them"
             );
         }
-        long_queues::prepare(&self.context, host, &mut replica).await;
-        let ticket = ticket.max(self.install(host, owner.0, replica, heard_at, has_left).await);
-        self.change(owner.0, |it| (it.taken, it.ticket, it.progressed_at) = (Some(taken), ticket, now()));
-        self.relay.inherit(owner.0, spooled);
-
-        let routes = self.routing.position();
-        let redirect = |is_done| {
+        let redirect = |routes, is_done| {
             let age_ms =
                 u64::try_from(now().saturating_duration_since(began).as_millis()).unwrap_or(u64::MAX);
             Question::Redirect(Redirect { owner: owner.0, position, routes, age_ms, is_done })
         };
-        self.await_spools(owner.0, || redirect(false)).await;
-        self.admit(host, owner).await;
+        // No node has these routes, so this redirects nothing.
+        let notice = || redirect(LogPosition::MAX, false);
+        let installation = async {
+            long_queues::prepare(&self.context, host, &mut replica).await;
+            self.install(host, owner.0, replica, heard_at, has_left).await
+        };
+        let ticket = ticket.max(self.with_notices(installation, notice).await);
+        self.change(owner.0, |it| (it.taken, it.ticket, it.progressed_at) = (Some(taken), ticket, now()));
+        self.relay.inherit(owner.0, spooled);
+
+        let routes = self.routing.position();
+        self.await_spools(owner.0, || redirect(routes, false)).await;
+        self.with_notices(self.admit(host, owner), notice).await;
         if has_disk {
             let unix_seconds = unix_ms() / 1_000;
             self.records.add(match missing {
@@ -207,11 +214,23 @@ impl Adopter {
         self.context.copies_counters.adoptions.inc();
         self.context.copies_counters.adopted_sessions.inc_by(sessions as u64);
         info!(owner = self.context.name_of(owner.0), sessions, took = ?now().saturating_duration_since(began), "sessions adopted");
-        let sessions = self.stand_in(host, owner, position, began, || redirect(true)).await;
+        let sessions = self.stand_in(host, owner, position, began, || redirect(routes, true)).await;
         advance_seal(SealStage::Orphaned);
         if !sessions.is_empty() {
             let Self { context, membership, takeover, questions, .. } = self;
             Spreader { context, membership, takeover, questions }.spread(sessions).await;
+        }
+    }
+
+    /// Runs a step whose time grows with the replica, and keeps telling all nodes that the adoption goes on. Once the
+    /// owner has restarted, nothing else makes them wait for a session that they cannot find.
+    async fn with_notices<T>(&self, step: impl Future<Output = T>, notice: impl Fn() -> Question) -> T {
+        let mut step = std::pin::pin!(step);
+        loop {
+            match timeout(NOTICE_PAUSE, &mut step).await {
+                Ok(outcome) => return outcome,
+                Err(_) => self.questions.tell(&self.questions.audience(), &notice()),
+            }
         }
     }
 

@@ -117,6 +117,32 @@ fn client_of_a_dead_node_is_refused_while_the_adopter_is_silent() {
     assert_eq!(collect(&flock, other, &sleeper), Vec::from_iter(0..10));
 }
 
+/// The adopter publishes some of the Wills, and registers each client only for that time.
+#[test]
+fn registry_finds_adopted_sessions_after_their_wills() {
+    let mut flock = Flock::start_with(3, |_, spec| spec.cluster_lines.push_str("directory_min_nodes = 2\n"));
+    wait_copies(&flock, 0..3, 2);
+    let (_, other) = standby_and_other(&flock);
+    let mut watcher = admitted(&flock.nodes[other], &Options::new(Version::V5, "watcher"));
+    watcher.subscribe("will", 1);
+    let devices =
+        Vec::from_iter((0..20).map(|it| Options::new(Version::V5, &format!("device{it}")).persistent()));
+    let connect = |device: &Options| {
+        let mut client = admitted(&flock.nodes[0], &device.clone().will("will", b"gone", 1).will_delay(6));
+        client.subscribe("commands", 1);
+        client
+    };
+    let _clients: Vec<Client> = devices.iter().map(connect).collect();
+    wait_total(&flock, &[1, 2], "flockmq_held_wills", 40.0);
+    flock.nodes[0].kill();
+    devices.iter().for_each(|_| assert_eq!(watcher.expect_message().payload, b"gone"));
+    // The adopter unregisters a client some time after its Will.
+    assert!(watcher.message(Duration::from_secs(1)).is_none());
+    for device in &devices {
+        assert!(admitted(&flock.nodes[other], device).session_present, "{}", device.client_id);
+    }
+}
+
 /// The paused owner keeps both claims open, and the later one wins before any node has noticed the pause.
 #[test]
 fn resuming_client_that_loses_its_claim_is_refused() {

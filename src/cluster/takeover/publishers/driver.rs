@@ -85,7 +85,7 @@ impl PublishOrder {
     /// The session that was here under this epoch has ended or gone elsewhere.
     pub fn forget_session(&self, client: &ClientId, epoch: Stamp) {
         if !self.ends_later(client, epoch) {
-            self.session_registry.forget_session_now(client, epoch);
+            self.session_registry.forget_session(client, epoch);
         }
     }
 
@@ -158,7 +158,7 @@ impl PublishOrder {
 
     fn forget_ended(&self, ended: Vec<(ClientId, Stamp)>) {
         for (client, epoch) in ended {
-            self.session_registry.forget_session_now(&client, epoch);
+            self.session_registry.forget_session(&client, epoch);
         }
     }
 

@@ -51,6 +51,8 @@ pub struct RegistryDriver {
     registry: Mutex<SessionRegistry>,
     /// Never held together with another lock.
     round: Mutex<Option<Round>>,
+    /// The clients to unregister with the next tick, which holds no lock of the broker and so can look for a session.
+    ended: Mutex<Vec<(ClientId, Stamp)>>,
     listener: Weak<dyn RegistryListener>,
 }
 
@@ -59,6 +61,7 @@ impl RegistryDriver {
         Arc::new(Self {
             context: Arc::clone(context),
             round: Mutex::default(),
+            ended: Mutex::default(),
             registry: Mutex::new(Self::empty(context)),
             listener,
         })
@@ -67,6 +70,7 @@ impl RegistryDriver {
     /// Drops the entries of a stopped node.
     pub(crate) fn free(&self) {
         *self.round.lock() = None;
+        *self.ended.lock() = Vec::new();
         *self.registry.lock() = Self::empty(&self.context);
     }
 
@@ -86,9 +90,31 @@ impl RegistryDriver {
         self.tell_changed(client);
     }
 
-    pub(crate) fn forget_session_now(&self, client: &ClientId, epoch: Stamp) {
-        self.drive(|registry, out| registry.forget(client, epoch, out));
+    /// Unregisters a client, unless it has a session here after all. This node may have adopted one.
+    pub(crate) fn forget_session(&self, client: &ClientId, epoch: Stamp) {
+        if self.registry.lock().is_used() {
+            self.ended.lock().push((client.clone(), epoch));
+        }
         self.tell_changed(client);
+    }
+
+    fn forget_ended(&self) {
+        let ended = std::mem::take(&mut *self.ended.lock());
+        for (client, epoch) in ended.into_iter().filter(|(client, _)| !self.is_here(client)) {
+            self.drive(|registry, out| registry.forget(&client, epoch, out));
+            self.restore(&client);
+        }
+    }
+
+    /// Registers a session again that another thread has added while its client was being unregistered.
+    fn restore(&self, client: &ClientId) {
+        if let Some(epoch) = self.context.with_sessions(|sessions| sessions.epoch_of(client)).flatten() {
+            self.drive(|registry, out| registry.note(client, epoch, out));
+        }
+    }
+
+    fn is_here(&self, client: &ClientId) -> bool {
+        self.context.with_sessions(|sessions| sessions.has(client)).unwrap_or(false)
     }
 
     fn tell_changed(&self, client: &ClientId) {
@@ -117,12 +143,16 @@ impl RegistryDriver {
 
     /// A claim of this node is over.
     pub(crate) fn close_claim(&self, request: u64, client: &ClientId) {
-        let is_here = self.context.with_sessions(|sessions| sessions.has(client)).unwrap_or(false);
+        let is_here = self.is_here(client);
         self.drive(|registry, out| registry.close(request, client, is_here, out));
+        if !is_here {
+            self.restore(client);
+        }
     }
 
     /// Starts a due registration round, times out lookups and updates the metric.
     pub(crate) fn on_tick(&self) {
+        self.forget_ended();
         let begun = self.registry.lock().begin_telling(now());
         let begun = begun.map(|number| {
             let sessions = self.context.with_sessions(|sessions| sessions.walk_all());

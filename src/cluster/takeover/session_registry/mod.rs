@@ -153,6 +153,8 @@ pub struct SessionRegistry {
     queries: BTreeMap<u64, Question>,
     /// Clients with a claim in progress on this node.
     claimed: BTreeMap<ClientId, Claimed>,
+    /// The epochs that were unregistered during this round. Registry nodes ignore lower ones until it is complete.
+    tombstones: BTreeMap<ClientId, Stamp>,
 }
 
 #[derive(Debug)]
@@ -189,6 +191,7 @@ impl SessionRegistry {
             tell_at: None,
             queries: BTreeMap::new(),
             claimed: BTreeMap::new(),
+            tombstones: BTreeMap::new(),
         }
     }
 
@@ -219,6 +222,7 @@ impl SessionRegistry {
     fn on_links_changed(&mut self, now: Instant, out: &mut Vec<Action>) {
         if self.telling != Telling::No {
             self.telling = Telling::No;
+            self.tombstones.clear();
             self.number += 1;
             // Invalidate the previous round. A peer that receives this frame before a lookup no longer relies
             // on that round.
@@ -329,16 +333,23 @@ impl SessionRegistry {
         if self.telling == Telling::No || is_told {
             return;
         }
-        let sessions = vec![(client.clone(), epoch)];
+        // An adopted session has an older epoch than a claim or a Will that has just ended here.
+        let above = |ended: &Stamp| epoch.max(Stamp { time: ended.time + 1, ..*ended });
+        let sessions = vec![(client.clone(), self.tombstones.get(client).map_or(epoch, above))];
         self.tell_registry_nodes(client, &RegistryFrame::Records { number, sessions }, out);
     }
 
-    /// Unregisters the session or claim with this epoch.
+    /// Unregisters the session or claim with this epoch. The record stays while a claim needs it.
     pub fn forget(&mut self, client: &ClientId, epoch: Stamp, out: &mut Vec<Action>) {
-        if self.telling != Telling::No {
-            let frame = RegistryFrame::Gone { number: self.number, client: client.clone(), epoch };
-            self.tell_registry_nodes(client, &frame, out);
+        if self.telling == Telling::No || self.claimed.contains_key(client) {
+            return;
         }
+        if !self.is_round_seen() && self.tombstones.len() < RECORDS_MAX {
+            let ended = self.tombstones.entry(client.clone()).or_insert(epoch);
+            *ended = epoch.max(*ended);
+        }
+        let frame = RegistryFrame::Gone { number: self.number, client: client.clone(), epoch };
+        self.tell_registry_nodes(client, &frame, out);
     }
 
     fn tell_registry_nodes(&mut self, client: &ClientId, frame: &RegistryFrame, out: &mut Vec<Action>) {
@@ -357,6 +368,9 @@ impl SessionRegistry {
             RegistryFrame::Seen { number } => {
                 if let Some(peer) = self.linked.get_mut(&from) {
                     peer.seen = peer.seen.max(number);
+                }
+                if self.is_round_seen() {
+                    self.tombstones.clear();
                 }
             }
             RegistryFrame::Where { number, request, client, epoch } => {
@@ -399,10 +413,13 @@ impl SessionRegistry {
     /// Whether the registry is reliable: every peer shares the view and knows that this node does.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        let has_seen = |peer: &Linked| peer.seen == self.number;
-        self.telling == Telling::Done
+        self.is_round_seen()
             && self.members.iter().all(|node| self.heard.get(node).is_some_and(|it| it.is_told(self.view)))
-            && self.linked.values().all(has_seen)
+    }
+
+    /// Whether every peer has confirmed the end of this node's round.
+    fn is_round_seen(&self) -> bool {
+        self.telling == Telling::Done && self.linked.values().all(|peer| peer.seen == self.number)
     }
 
     /// Number of session records that this node keeps as a registry node.

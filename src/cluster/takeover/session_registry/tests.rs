@@ -219,3 +219,17 @@ fn a_round_in_parts_is_complete_only_after_its_last_part() {
     owner.tell(number, [last], &mut out);
     assert_eq!(deliver(&mut out), (2, Some(number)));
 }
+
+#[test]
+fn adopted_session_is_registered_after_a_later_epoch_has_ended_in_the_same_round() {
+    let (now, mut out) = (flockmq_runtime::net::clock::now(), Vec::new());
+    let mut adopter = SessionRegistry::new(node(1), 2, SETTLE_PAUSE, 1);
+    adopter.on_open(now, node(2), true, &mut out);
+    let number = adopter.begin_telling(now + SETTLE_PAUSE).unwrap();
+    adopter.forget(&client(), Stamp { time: 9, node: node(1) }, &mut out);
+    adopter.note(&client(), Stamp { time: 1, node: node(3) }, &mut out);
+    adopter.tell(number, [], &mut out);
+    assert_eq!(adopter.owners(&client(), node(2)), [node(1)]);
+    adopter.on_frame(node(2), RegistryFrame::Seen { number }, &mut out);
+    assert!(adopter.tombstones.is_empty());
+}

@@ -10,6 +10,7 @@ pub mod one_fault;
 pub mod raft;
 mod raft_disk;
 mod reader;
+mod residents;
 mod retained;
 mod streams;
 mod visitor;
@@ -54,6 +55,8 @@ const AIMED_DEATHS: f64 = 0.7;
 const AIM_MAX: Duration = Duration::from_millis(300);
 /// The longest time for which such a node goes on serving the readers of a stream.
 const CUT_BEFORE_DEATH_MS_MAX: u64 = 150;
+/// The sizes that `--nodes` can give a run. No seed draws one of them.
+pub const LARGE_NODES: RangeInclusive<usize> = 6..=32;
 pub const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// The kinds of run with standbys.
@@ -142,14 +145,14 @@ struct World {
 /// # Errors
 ///
 /// An invariant was violated.
-pub fn run(seed: u64, mode: Mode) -> Result<Outcome, String> {
+pub fn run(seed: u64, mode: Mode, nodes: Option<usize>) -> Result<Outcome, String> {
     entropy::seed(seed);
-    let mut world = World::new(seed, mode);
+    let mut world = World::new(seed, mode, nodes);
     world.run().map_err(|problem| world.explain(seed, &problem))
 }
 
 impl World {
-    fn new(seed: u64, mode: Mode) -> Self {
+    fn new(seed: u64, mode: Mode, nodes: Option<usize>) -> Self {
         let is_raft = mode == Mode::Raft;
         let mut rng = SmallRng::seed_from_u64(seed ^ 0xC091E5);
         let (count, copies, has_disks) =
@@ -159,7 +162,8 @@ impl World {
             if is_raft { (count + usize::from(rng.random_bool(0.2)), true) } else { (count, has_disks) };
         let has_disks = has_disks || mode == Mode::LongQueues;
         let tick = Duration::from_millis(TICKS_MS[rng.random_range(0..TICKS_MS.len())]);
-        Self::with(seed, rng, Setup { mode, nodes: count, copies, has_disks, zones: Vec::new(), raft }, tick)
+        let nodes = nodes.unwrap_or(count);
+        Self::with(seed, rng, Setup { mode, nodes, copies, has_disks, zones: Vec::new(), raft }, tick)
     }
 
     fn with(seed: u64, mut rng: SmallRng, setup: Setup, tick: Duration) -> Self {
@@ -244,6 +248,10 @@ impl World {
         self.sim.elapsed() + self.gained
     }
 
+    fn is_large(&self) -> bool {
+        LARGE_NODES.contains(&self.setup.nodes)
+    }
+
     /// Describes a failed run.
     fn explain(&self, seed: u64, problem: &str) -> String {
         let Setup { nodes, copies, has_disks, raft, .. } = &*self.setup;
@@ -314,6 +322,9 @@ impl World {
         self.wait("the copies before a fault", Self::has_all_copies)?;
         let mut nodes: Vec<NodeAt> = (0..self.machines.len()).collect();
         nodes.shuffle(&mut self.rng);
+        if self.is_large() {
+            nodes.sort_by_key(|node| !self.messengers.iter().any(|it| it.was_last_served_by(*node)));
+        }
         nodes.sort_by_key(|node| Some(*node) != victim);
         if self.visits.is_on {
             self.receive_visitors(nodes[0])?;

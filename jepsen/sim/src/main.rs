@@ -26,8 +26,9 @@ use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use clap::{Parser, ValueEnum as _};
-use copies::{DAY_MS, Mode};
+use clap::error::ErrorKind;
+use clap::{CommandFactory as _, Parser, ValueEnum as _};
+use copies::{DAY_MS, LARGE_NODES, Mode};
 use flockmq_mqtt::seeded_bugs::{self, BUGS};
 use flockmq_runtime::net::clock;
 use parking_lot::Mutex;
@@ -55,10 +56,10 @@ struct Arguments {
     #[arg(long)]
     devices: bool,
     /// Runs nodes with stores and standbys, which die with or without their disks.
-    #[arg(long, conflicts_with_all = ["devices", "nodes"])]
+    #[arg(long, conflicts_with = "devices")]
     copies: bool,
     /// Runs such nodes in Raft mode, with clients that compete for their identifiers.
-    #[arg(long, conflicts_with_all = ["devices", "nodes", "copies"])]
+    #[arg(long, conflicts_with_all = ["devices", "copies"])]
     raft: bool,
     /// Runs such nodes with a stream, and with readers that come late and move.
     #[arg(long, conflicts_with_all = ["devices", "nodes", "copies", "raft"])]
@@ -67,7 +68,7 @@ struct Arguments {
     #[arg(long, conflicts_with_all = ["devices", "nodes", "copies", "raft", "streams"])]
     long_queues: bool,
     /// Runs two to four such nodes with one fault and no exemption; with --raft in Raft mode.
-    #[arg(long, conflicts_with_all = ["devices", "nodes", "copies", "streams", "long_queues"])]
+    #[arg(long, conflicts_with_all = ["devices", "copies", "streams", "long_queues"])]
     one_fault: bool,
     /// Gives every seed this fault.
     #[arg(long, requires = "one_fault")]
@@ -75,8 +76,9 @@ struct Arguments {
     /// Shows node logs with this filter, such as `flockmq=debug`.
     #[arg(long)]
     log: Option<String>,
-    /// Runs one flock of this size without random faults instead, and shows the traffic per node.
-    #[arg(long, value_parser = nodes, conflicts_with_all = ["bug", "twice"])]
+    /// Sets the number of nodes for --one-fault or --copies, from 6 to 32. Without those, runs one flock of this size
+    /// without random faults, and shows the traffic per node.
+    #[arg(long, value_parser = nodes)]
     nodes: Option<usize>,
     /// Runs one seed in this process.
     #[arg(long, hide = true)]
@@ -84,6 +86,22 @@ struct Arguments {
     /// Continues after a failed run.
     #[arg(long)]
     keep_going: bool,
+}
+
+impl Arguments {
+    /// The size of the flock whose traffic is to be shown. Exits if `--nodes` does not fit the other options.
+    fn measured_nodes(&self) -> Option<usize> {
+        let nodes = self.nodes?;
+        let has_faults = self.one_fault || self.copies;
+        let problem = if has_faults && !LARGE_NODES.contains(&nodes) {
+            format!("with faults, --nodes takes {} to {}", LARGE_NODES.start(), LARGE_NODES.end())
+        } else if !has_faults && (self.raft || self.twice || self.bug.is_some()) {
+            "--nodes with --raft, --twice or --bug needs a run with faults, such as --one-fault".to_owned()
+        } else {
+            return (!has_faults).then_some(nodes);
+        };
+        Self::command().error(ErrorKind::ArgumentConflict, problem).exit()
+    }
 }
 
 /// The clock of the run, for log lines.
@@ -125,6 +143,7 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
     command.args(arguments.streams.then_some("--streams"));
     command.args(arguments.long_queues.then_some("--long-queues"));
     command.args(arguments.one_fault.then_some("--one-fault"));
+    command.args(arguments.nodes.map(|nodes| format!("--nodes={nodes}")));
     if let Some(fault) = arguments.fault.and_then(|fault| fault.to_possible_value()) {
         command.args(["--fault", fault.get_name()]);
     }
@@ -143,7 +162,7 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
 
 /// Runs one seed in this process and prints the outcome.
 fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
-    let Arguments { copies, raft, streams, long_queues, one_fault, fault, .. } = *arguments;
+    let Arguments { copies, raft, streams, long_queues, one_fault, fault, nodes, .. } = *arguments;
     let bug = arguments.bug.as_deref();
     let has_incarnations = bug != Some("no_incarnation");
     if let Some(name) = bug.filter(|_| has_incarnations) {
@@ -154,10 +173,10 @@ fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
         seeded_bugs::put_in(*bug);
     }
     let outcome = run_fresh(seed, move || match () {
-        () if one_fault => copies::one_fault::run(seed, raft, fault),
-        () if copies => copies::run(seed, Mode::Copies),
-        () if streams => copies::run(seed, Mode::Streams),
-        () if long_queues => copies::run(seed, Mode::LongQueues),
+        () if one_fault => copies::one_fault::run(seed, raft, fault, nodes),
+        () if copies => copies::run(seed, Mode::Copies, nodes),
+        () if streams => copies::run(seed, Mode::Streams, None),
+        () if long_queues => copies::run(seed, Mode::LongQueues, None),
         () if raft => copies::raft::run(seed),
         () => world::run(seed, has_incarnations),
     });
@@ -215,7 +234,7 @@ fn main() -> ExitCode {
     if arguments.one {
         return run_here(arguments.seeds.start, &arguments);
     }
-    if let Some(nodes) = arguments.nodes {
+    if let Some(nodes) = arguments.measured_nodes() {
         let seed = arguments.seeds.start;
         return end(run_fresh(seed, move || large::run(seed, nodes)));
     }

@@ -90,6 +90,8 @@ pub struct Messenger {
     /// A retainer's messages, by number.
     writes: Vec<Write>,
     node: NodeAt,
+    /// The node that it does not leave for now.
+    home: Option<NodeAt>,
     stream: Option<Arc<Stream>>,
     /// The time of the next attempt to connect.
     away_until: Duration,
@@ -154,6 +156,7 @@ impl Messenger {
             journal: Journal::new(format!("messenger{number}")),
             writes: Vec::new(),
             node: 0,
+            home: None,
             stream: None,
             away_until: Duration::ZERO,
             is_accepted: false,
@@ -179,6 +182,16 @@ impl Messenger {
     /// Lets it also leave before its CONNACK, or without closing its connection.
     pub fn impatient(self) -> Self {
         Self { is_impatient: true, ..self }
+    }
+
+    /// Ties it to a node before its first connection, or lets it move again.
+    pub fn set_home(&mut self, home: Option<NodeAt>) {
+        self.home = home;
+    }
+
+    /// Whether this node has sent its latest successful CONNACK.
+    pub fn was_last_served_by(&self, node: NodeAt) -> bool {
+        self.served_by == Some(node)
     }
 
     pub fn role(&self) -> Role {
@@ -322,7 +335,7 @@ impl Messenger {
         let Some(stream) = self.stream.clone() else {
             if self.away_until <= now {
                 if manner != Manner::Staying {
-                    self.node = rng.random_range(0..machines.len());
+                    self.node = self.home.unwrap_or_else(|| rng.random_range(0..machines.len()));
                 }
                 self.connect(now, &machines[self.node]);
             }
@@ -336,7 +349,8 @@ impl Messenger {
         outcome.map_err(|problem| format!("messenger{} at node{} {problem}", self.number, self.node))?;
         let step_ms = length.as_millis() as f64;
         let haste = if self.is_impatient && is_busy { BUSY_ROAMS } else { 1.0 };
-        let is_roaming = (self.is_accepted || self.is_impatient) && roams(manner, step_ms * haste, rng);
+        let may_leave = self.home.is_none() && (self.is_accepted || self.is_impatient);
+        let is_roaming = may_leave && roams(manner, step_ms * haste, rng);
         let pace = if is_busy { 1.0 } else { IDLE_PUBLISHES };
         if is_roaming || stream.is_over() {
             let vanishes = is_roaming && self.is_impatient && self.is_accepted && rng.random_bool(VANISHES);

@@ -11,6 +11,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::journal::label;
 use super::machine::{LONG_STEP, Setup};
 use super::messenger::{Manner, Messenger, Role};
+use super::residents::Residents;
 use super::{Mode, World};
 use crate::entropy;
 use crate::history::NodeAt;
@@ -34,6 +35,11 @@ const STARVED_MS: RangeInclusive<u64> = 50..=1_500;
 /// The number of seeds of which one has a pause of minutes. Such a run costs as much as ten others.
 const LONG_PAUSE_EVERY: u64 = 100;
 const LONG_PAUSES_S: [u64; 4] = [70, 70, 130, 330];
+/// The zones of a large flock that loses one.
+const ZONES: [&str; 3] = ["a", "b", "c"];
+/// The longest pause before each start after a full stop, and the longest sum of these pauses.
+const START_PAUSE_MS_MAX: u64 = 3_000;
+const START_PAUSES_MS_MAX: u64 = 4 * START_PAUSE_MS_MAX;
 
 /// The single faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -88,7 +94,7 @@ const FAULTS: [Fault; 17] = [
 /// # Errors
 ///
 /// An invariant was violated.
-pub fn run(seed: u64, is_raft: bool, fault: Option<Fault>) -> Result<Outcome, String> {
+pub fn run(seed: u64, is_raft: bool, fault: Option<Fault>, nodes: Option<usize>) -> Result<Outcome, String> {
     entropy::seed(seed);
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x1FA017 ^ u64::from(is_raft) << 40);
     let fault = fault.unwrap_or(match FAULTS[seed as usize % FAULTS.len()] {
@@ -97,7 +103,14 @@ pub fn run(seed: u64, is_raft: bool, fault: Option<Fault>) -> Result<Outcome, St
         Fault::DestroyZone if is_raft => Fault::Destroy,
         fault => fault,
     });
-    let setup = draw_setup(fault, is_raft, &mut rng);
+    let mut setup = draw_setup(fault, is_raft, &mut rng);
+    if let Some(nodes) = nodes {
+        setup.nodes = nodes;
+        if fault == Fault::DestroyZone {
+            setup.zones = ZONES.into_iter().cycle().take(nodes).collect();
+            setup.zones.shuffle(&mut rng);
+        }
+    }
     let tick_ms =
         if fault == Fault::Freeze { FROZEN_TICK_MS } else { TICKS_MS[rng.random_range(0..TICKS_MS.len())] };
     let mut world = World::with(seed, rng, setup, Duration::from_millis(tick_ms));
@@ -130,16 +143,21 @@ fn draw_setup(fault: Fault, is_raft: bool, rng: &mut SmallRng) -> Setup {
 impl World {
     fn run_one_fault(&mut self, fault: Fault) -> Result<Outcome, String> {
         self.wait("the start", Self::is_whole)?;
-        self.add_messengers();
+        let residents = self.is_large().then(|| self.draw_residents());
+        self.add_messengers(residents.as_ref());
         self.wait("the subscriptions", Self::is_everybody_connected)?;
         self.manner = Manner::Roaming;
         self.rush()?;
         self.pass_up_to(300)?;
         self.wait("the copies before the fault", Self::is_whole)?;
+        if let Some(residents) = &residents {
+            self.release_residents(residents);
+        }
         if self.rng.random_bool(AIMED_AT_MOVES) {
             self.aim_at_move()?;
         }
-        self.inflict(fault)?;
+        let nodes = residents.map_or_else(|| self.shuffled_nodes(), |it| it.nodes);
+        self.inflict(fault, nodes)?;
         self.rush()?;
         let healed_in = RUSH + self.wait("the copies after the fault", Self::is_whole)?;
         self.rush()?;
@@ -158,9 +176,11 @@ impl World {
         if self.raft.is_some() { self.is_group_whole() } else { self.has_standbys() }
     }
 
-    fn add_messengers(&mut self) {
-        let hears_all = self.rng.random_bool(0.2);
-        let mut roles = vec![Role::Ring { count: RING, hears_all }; RING];
+    fn add_messengers(&mut self, residents: Option<&Residents>) {
+        let homes: &[NodeAt] = residents.map(|it| it.homes.as_slice()).unwrap_or_default();
+        let hears_all = self.rng.random_bool(0.2) && residents.is_none_or(|it| it.crowd == 0);
+        let count = homes.len() + RING;
+        let mut roles = vec![Role::Ring { count, hears_all }; count];
         let is_clean = self.rng.random_bool(0.3);
         for (role, count) in [(Role::Member, MEMBERS), (Role::Retainer { is_clean }, RETAINERS)] {
             if self.rng.random_bool(0.4) {
@@ -169,6 +189,7 @@ impl World {
         }
         let messenger = |(number, role)| Messenger::new(number, role).impatient();
         self.messengers = roles.into_iter().enumerate().map(messenger).collect();
+        self.messengers.iter_mut().zip(homes).for_each(|(it, home)| it.set_home(Some(*home)));
     }
 
     /// Lets [`RUSH`] pass with busy clients, which stay busy for as long again.
@@ -185,9 +206,14 @@ impl World {
         self.pass(time)
     }
 
-    fn inflict(&mut self, fault: Fault) -> Result<(), String> {
+    pub(super) fn shuffled_nodes(&mut self) -> Vec<NodeAt> {
         let mut nodes: Vec<NodeAt> = (0..self.machines.len()).collect();
         nodes.shuffle(&mut self.rng);
+        nodes
+    }
+
+    /// Runs the fault, which hits the first of the nodes.
+    fn inflict(&mut self, fault: Fault, mut nodes: Vec<NodeAt>) -> Result<(), String> {
         let node = nodes[0];
         self.count_fault(&fault, &nodes);
         self.busy_until = self.now() + RUSH;
@@ -341,8 +367,9 @@ impl World {
         if self.rng.random_bool(0.5) {
             nodes.shuffle(&mut self.rng);
         }
+        let pause_ms_max = START_PAUSE_MS_MAX.min(START_PAUSES_MS_MAX / nodes.len() as u64);
         for node in nodes {
-            self.pass_up_to(3_000)?;
+            self.pass_up_to(pause_ms_max)?;
             self.start(node);
         }
         Ok(())

@@ -125,7 +125,7 @@ pub fn settings(rng: &mut SmallRng) -> RaftSettings {
 /// An invariant was violated.
 pub fn run(seed: u64) -> Result<Outcome, String> {
     entropy::seed(seed);
-    let mut world = World::new(seed, Mode::Raft);
+    let mut world = World::new(seed, Mode::Raft, None);
     world.run_raft().map_err(|problem| world.explain(seed, &problem))
 }
 
@@ -299,7 +299,8 @@ impl World {
 
     /// An error unless all nodes have leases and copies, and the group has as many voters as it should.
     pub(super) fn is_group_whole(&self) -> Result<(), String> {
-        let voters = self.machines.len() - (1 - self.machines.len() % 2);
+        const VOTERS_MAX: usize = 5;
+        let voters = (self.machines.len() - (1 - self.machines.len() % 2)).min(VOTERS_MAX);
         for machine in &self.machines {
             let status = machine.raft_status()?;
             let is_whole = status.has_lease

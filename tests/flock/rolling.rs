@@ -1,6 +1,6 @@
 //! Every node is drained and started again, one after the other, while clients of all of them are at work.
 //!
-//! `ROLLING_CLIENTS=1000 cargo test --test flock rolling -- --nocapture` gives the figures of docs/benchmarks.md.
+//! `ROLLING_CLIENTS=1000 cargo test --test flock rolling -- --nocapture` prints the figures of a larger run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};

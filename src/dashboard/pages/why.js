@@ -122,10 +122,8 @@ function aboutClient({ journey: { topic }, about }) {
 
 /** @param {Recorded} message */
 function pastRow({ id, at_ms: atMs, subscribers, counts }) {
-  const marks = subscribers
-    .toSorted((a, b) => a.client.localeCompare(b.client))
-    .slice(0, 10)
-    .map(({ state }) => mark(state));
+  // The answer lists the subscribers that lack the message first.
+  const marks = subscribers.slice(0, 10).map(({ state }) => mark(state));
   const have = counts.delivered + counts.sent;
   return [
     h(

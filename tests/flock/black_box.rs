@@ -89,6 +89,24 @@ fn each_subscriber_at_each_node_has_its_state_through_a_move_and_a_death() {
 }
 
 #[test]
+fn offline_subscriber_at_another_node_is_listed_first_for_a_message_at_qos_0() {
+    for in_memory in [false, true] {
+        let flock = Flock::start_with(2, |_, spec| spec.in_memory = in_memory);
+        let [one, two] = &flock.nodes[..] else { unreachable!() };
+        subscribe(two, &options("sleeper").persistent(), "b/#", 1).disconnect();
+        wait_until("no connection", PATIENCE, || two.metric("flockmq_connections"), |count| *count == 0.0);
+        flock.wait_route("b/#", &["node2"]);
+        let mut reader = subscribe(one, &options("reader"), "b/+", 1);
+        let mut publisher = Client::connect(one.mqtt(), &options("publisher"));
+        publisher.publish("b/first", b"one", 0);
+        reader.expect_message();
+        for node in [one, two] {
+            expect(node, &["b/first"], &["sleeper node2 dropped offline", "reader node1 sent -"]);
+        }
+    }
+}
+
+#[test]
 fn a_lone_node_explains_refused_delayed_and_unwanted_messages_and_pages_through_them() {
     let mut flock = Flock::empty();
     let at = flock.spawn(Spec { in_cluster: false, ..Spec::new("lone") });

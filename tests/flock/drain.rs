@@ -121,6 +121,38 @@ fn delayed_messages_survive_the_loss_of_the_peer_that_a_drain_gives_them_to() {
     assert!(subscriber.messages_before("post/end").is_empty());
 }
 
+/// The offline sessions move first. The connected clients acknowledge nothing and are sent away one each second, so
+/// the node dies with a part of its sessions.
+#[test]
+fn sessions_survive_the_loss_of_their_node_in_the_middle_of_its_drain() {
+    const SESSIONS: usize = 60;
+    const OFFLINE: usize = 20;
+    const MESSAGES: u8 = 10;
+    let mut flock = flock_with(3, "drain_timeout = \"10m\"\ndrain_rate = 1\n");
+    wait_copies(&flock, 0..3, 2);
+    let options = |n: usize| Options::new(Version::V5, &format!("device {n}")).persistent();
+    let mut devices: Vec<Client> = (0..SESSIONS).map(|n| at(&flock.nodes[0], &options(n))).collect();
+    devices.iter_mut().for_each(|device| device.subscribe("post/#", 1));
+    devices.drain(..OFFLINE).for_each(Client::disconnect);
+    let mut publisher = at(&flock.nodes[0], &Options::new(Version::V5, "publisher"));
+    (0..MESSAGES).for_each(|n| publisher.publish("post/letter", &[n], 1));
+    publisher.disconnect();
+
+    flock.nodes[0].terminate();
+    let remaining = || flock.nodes[0].metric("flockmq_sessions");
+    wait_until("some sessions have moved", PATIENCE, remaining, |it| (1.0..SESSIONS as f64).contains(it));
+    destroy(&mut flock, 0);
+
+    let resumed: Vec<Client> =
+        (0..SESSIONS).map(|n| crate::waits::admitted(&flock.nodes[1 + n % 2], &options(n))).collect();
+    at(&flock.nodes[1], &Options::new(Version::V5, "end")).publish("post/end", b"", 1);
+    for (n, mut device) in resumed.into_iter().enumerate() {
+        assert!(device.session_present, "device {n}");
+        let payloads: Vec<u8> = device.messages_before("post/end").iter().map(|it| it.payload[0]).collect();
+        assert_eq!(payloads, Vec::from_iter(0..MESSAGES), "device {n}");
+    }
+}
+
 /// No peer can take the sessions, so the command fails and the node keeps running.
 #[test]
 fn the_last_node_is_not_drained() {

@@ -71,8 +71,10 @@ class Flock:
 
     def logged(self, words: str) -> int:
         """Counts the log lines with these words, except those about a killed node."""
-        lines = (line for log in self.directory.glob("*.log*") for line in log.read_text().splitlines())
-        return sum(words in line and not any(name in line for name in self.killed) for line in lines)
+        return sum(words in line and not any(name in line for name in self.killed) for line in self.log_lines())
+
+    def log_lines(self) -> list[str]:
+        return [line for log in self.directory.glob("*.log*") for line in log.read_text().splitlines()]
 
     def keep_logs(self) -> str:
         """Copies the logs to a directory that outlasts the run, and returns its path."""

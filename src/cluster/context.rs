@@ -131,6 +131,11 @@ impl Context {
         self.identity.id
     }
 
+    /// Longest time for which this node waits for a peer or its adopter.
+    pub(super) fn wait_max(&self) -> Duration {
+        self.awaited.lock().wait_max()
+    }
+
     /// The name of this node or of a peer, for a log line.
     pub(super) fn name_of(&self, node: NodeId) -> String {
         if node == self.me() { self.identity.name.clone() } else { self.names.get(node) }

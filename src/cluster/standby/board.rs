@@ -2,6 +2,7 @@
 //! the sessions on its disk are still its own.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::sorting::SortCold as _;
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::node_id::NodeId;
 
-/// The most that fits into one value of gossip, beside the settled incarnation.
+/// The most that fits into one value of gossip, beside the settled incarnation and the [`ReplicaSize`].
 const BYTES_MAX: usize = 750;
 /// Most owners that are named as pending.
 const PENDING_MAX: usize = 8;
@@ -56,6 +57,36 @@ impl Adopted {
     /// Whether the adopted replica had at least this position of the same incarnation.
     pub(super) fn covers(&self, from: LogPosition) -> bool {
         self.position.incarnation == from.incarnation && from <= self.position
+    }
+}
+
+/// The sessions that a node keeps as a standby, in steps of 100,000. One byte at the end of its board, omitted if 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ReplicaSize(u8);
+
+impl ReplicaSize {
+    const STEP_SESSIONS: i64 = 100_000;
+    /// About twice the time in which a slow core adopts one step.
+    const STEP_TIME: Duration = Duration::from_secs(5);
+
+    pub(super) fn of(sessions: i64) -> Self {
+        Self(u8::try_from(sessions / Self::STEP_SESSIONS).unwrap_or(u8::MAX))
+    }
+
+    /// Reads the size from a peer's board, with or without a settled incarnation.
+    pub(super) fn decode(bytes: &[u8]) -> Self {
+        let rest = postcard::take_from_bytes::<Board>(bytes).map(|(_, rest)| rest).unwrap_or_default();
+        Self(rest.get(size_of::<u64>()..).unwrap_or(rest).first().copied().unwrap_or_default())
+    }
+
+    pub(super) fn append_to(self, mut board: Vec<u8>) -> Vec<u8> {
+        board.extend((0 < self.0).then_some(self.0));
+        board
+    }
+
+    /// The time that other nodes allow for the adoption of these sessions.
+    pub(super) fn allowance(self) -> Duration {
+        u32::from(self.0) * Self::STEP_TIME
     }
 }
 
@@ -215,6 +246,18 @@ mod tests {
         for settled in [None, Some(0), Some(u64::MAX)] {
             let bytes = board.encode_settled(Vec::new(), settled);
             assert_eq!((Board::decode(&bytes), Board::decode_settled(&bytes)), (board.clone(), settled));
+        }
+    }
+
+    #[test]
+    fn replica_size_follows_the_board_and_hides_no_settled_incarnation() {
+        for settled in [None, Some(0), Some(u64::MAX)] {
+            for (sessions, seconds) in [(99_999, 0), (2_000_000, 100), (i64::MAX, 1_275)] {
+                let bytes =
+                    ReplicaSize::of(sessions).append_to(Board::default().encode_settled(Vec::new(), settled));
+                assert_eq!(Board::decode_settled(&bytes), settled);
+                assert_eq!(ReplicaSize::decode(&bytes).allowance().as_secs(), seconds);
+            }
         }
     }
 

@@ -1,14 +1,14 @@
 //! The peers for which moves of sessions and publishers wait in a flock with copies. Sans-io.
 //!
 //! A peer is awaited while it is heard. It is *absent* once it falls silent, and stays awaited until its sessions and
-//! spools are known to be at an adopter or nowhere, for [`WAIT_MAX`] at most.
+//! spools are known to be at an adopter or nowhere, for [`AwaitedPeers::wait_max`] at most.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use crate::node_id::NodeId;
 
-/// Longest time for which a node waits for a peer instead of going on without its state.
+/// Longest time for which a node waits for a peer instead of going on without its state. Large replicas add to it.
 pub const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Most time that one tick adds to an absence, so that a pause of this node uses up no wait.
 const TICK_MAX: Duration = Duration::from_millis(200);
@@ -19,6 +19,8 @@ pub(crate) struct AwaitedPeers {
     peers: BTreeMap<NodeId, Awaited>,
     /// The peers whose copies the flock may still be replacing, each with the time since its release or restart.
     lost: BTreeMap<NodeId, Duration>,
+    /// The further time that the adoption of the flock's largest replica may take.
+    allowance: Duration,
     ticked_at: Option<Instant>,
     /// The last tick at which a peer was absent.
     absence_at: Option<Instant>,
@@ -33,15 +35,25 @@ struct Awaited {
 }
 
 impl AwaitedPeers {
+    /// Longest time for which an absent peer is awaited.
+    pub(crate) fn wait_max(&self) -> Duration {
+        WAIT_MAX + self.allowance
+    }
+
+    pub(crate) fn set_allowance(&mut self, allowance: Duration) {
+        self.allowance = allowance;
+    }
+
     /// Takes the incarnations that are heard now. Returns the peers that have been absent for too long, and forgets them.
     pub(crate) fn on_tick(&mut self, now: Instant, heard: &[(NodeId, u64)]) -> Vec<NodeId> {
         let step = now.saturating_duration_since(self.ticked_at.replace(now).unwrap_or(now)).min(TICK_MAX);
         for awaited in self.peers.values_mut() {
             *awaited.absent_for.get_or_insert_default() += step;
         }
+        let wait_max = self.wait_max();
         self.lost.retain(|_, since| {
             *since += step;
-            *since < WAIT_MAX
+            *since < wait_max
         });
         for &(peer, life) in heard {
             if self.peers.insert(peer, Awaited { life, absent_for: None }).is_some_and(|it| it.life < life) {
@@ -51,7 +63,7 @@ impl AwaitedPeers {
         if heard.len() < self.peers.len() {
             self.absence_at = Some(now);
         }
-        let overdue = self.peers.extract_if(.., |_, it| Some(WAIT_MAX) <= it.absent_for);
+        let overdue = self.peers.extract_if(.., |_, it| Some(wait_max) <= it.absent_for);
         let overdue: Vec<NodeId> = overdue.map(|(peer, _)| peer).collect();
         self.lost.extend(overdue.iter().map(|peer| (*peer, Duration::ZERO)));
         overdue
@@ -68,7 +80,7 @@ impl AwaitedPeers {
     }
 
     /// The most copies of one session that a question to these nodes can miss: one for each awaited peer that is not
-    /// among them, and one for each peer that was lost within [`WAIT_MAX`].
+    /// among them, and one for each peer that was lost within [`Self::wait_max`].
     pub(crate) fn copies_beyond(&self, asked: &[NodeId]) -> usize {
         let unasked = self.peers.keys().filter(|peer| !asked.contains(peer) && !self.lost.contains_key(peer));
         unasked.count() + self.lost.len()
@@ -123,6 +135,15 @@ mod tests {
         }
         assert_eq!(peers.on_tick(now, &[]), [PEER]);
         assert!(!peers.contains(PEER) && peers.had_absence(now, TICK_MAX));
+    }
+
+    #[test]
+    fn allowance_for_a_large_replica_prolongs_the_wait() {
+        let (mut peers, began) = (AwaitedPeers::default(), clock::now());
+        peers.set_allowance(2 * WAIT_MAX);
+        peers.on_tick(began, &[(PEER, 5)]);
+        let mut absences = (1..1_000).map(|ticks| ticks * TICK_MAX);
+        assert_eq!(absences.find(|it| !peers.on_tick(began + *it, &[]).is_empty()), Some(3 * WAIT_MAX));
     }
 
     #[test]

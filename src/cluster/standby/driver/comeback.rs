@@ -18,7 +18,6 @@ use crate::link::Link;
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
 use crate::standby::frame::{Answer, FEATURE_STANDBY, Question};
-use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::driver::TakeoverDriver;
 
 /// Pause between two questions, and between two looks at the merges.
@@ -70,12 +69,14 @@ impl Comeback {
         }
     }
 
-    /// Whether this node has noticed its own pause or the peer's silence, within [`WAIT_MAX`].
+    /// Whether this node has noticed its own pause or the peer's silence, within [`Context::wait_max`].
     pub(super) fn has_missed(&self, now: Instant, peer: NodeId) -> bool {
         self.context.links.get(peer).is_some_and(|link| {
             let mut contact = link.state::<Mutex<Contact>>().lock();
             self.expire(now, &mut contact);
-            contact.missed_at.is_some_and(|at| contact.heard_at.is_none() || now < at + WAIT_MAX)
+            contact
+                .missed_at
+                .is_some_and(|at| contact.heard_at.is_none() || now < at + self.context.wait_max())
         })
     }
 
@@ -123,7 +124,7 @@ impl Comeback {
     }
 
     async fn run(&self, peer: NodeId) {
-        let until = (now() + WAIT_MAX).into();
+        let until = (now() + self.context.wait_max()).into();
         let adopter = timeout_at(until, self.find_adopter(peer)).await.unwrap_or(Some(peer));
         self.takeover.resume_fetches();
         let release = || self.context.standby_host().inspect(|host| host.stop_expecting_copies(now()));

@@ -20,7 +20,6 @@ use crate::link::Link;
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
 use crate::standby::frame::{Answer, FEATURE_STANDBY, Question};
-use crate::takeover::awaited::WAIT_MAX;
 
 /// The sender's driver for messages in doubt.
 pub(super) struct Doubts {
@@ -70,7 +69,7 @@ impl Doubts {
     }
 
     async fn run(&self, link: &Link) {
-        if timeout(WAIT_MAX, self.settle(link)).await.is_err() {
+        if timeout(self.context.wait_max(), self.settle(link)).await.is_err() {
             warn!(
                 peer = self.context.name_of(link.peer),
                 "the adopter of a node does not answer: messages of shared subscriptions may reach a second member"

@@ -5,7 +5,6 @@ use flockmq_runtime::net::clock::now;
 
 use super::StandbyDriver;
 use crate::standby::frame::{Answer, Question};
-use crate::takeover::awaited::WAIT_MAX;
 
 impl StandbyDriver {
     /// Whether the client must pass [`Self::await_copies`]. A session that has just been adopted here may have been
@@ -30,7 +29,7 @@ impl StandbyDriver {
             self.questions.tell(&self.questions.audience(), &Question::Connected(name, self.context.stamp()));
         }
         let (mut inquiry, mut merging_since) = (self.inquiry(), now());
-        let until = now() + WAIT_MAX;
+        let until = now() + self.context.wait_max();
         while now() < until {
             let (answers, adopted) = inquiry.ask(&question).await;
             let count = |wanted| answers.iter().filter(|answer| **answer == wanted).count();

@@ -60,7 +60,6 @@ use crate::node_id::NodeId;
 use crate::raft::driver::RaftDriver;
 use crate::routing::driver::RoutingDriver;
 use crate::stamp::Stamp;
-use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::driver::TakeoverDriver;
 use crate::wills::driver::WillDriver;
 
@@ -343,7 +342,7 @@ impl StandbyDriver {
     #[must_use]
     pub fn may_get_tail(&self, now: Instant, since: Instant) -> bool {
         let time = self.context.settings.session_timeout;
-        now < since + WAIT_MAX && (now < since + time || !self.absences.is_quiet(now, time))
+        now < since + self.context.wait_max() && (now < since + time || !self.absences.is_quiet(now, time))
     }
 
     /// Longest time for which a client with Clean Start waits for a session that it will only discard.
@@ -390,7 +389,7 @@ impl StandbyDriver {
     /// Longest time for which a move waits for the adoption of a silent node; `None` if no node has standbys.
     #[must_use]
     pub fn adoption_time(&self) -> Option<Duration> {
-        self.is_used().then_some(WAIT_MAX)
+        self.is_used().then(|| self.context.wait_max())
     }
 
     /// Waits, without a limit, while a standby has the client's session and its owner is silent. Returns true if the
@@ -408,7 +407,7 @@ impl StandbyDriver {
             if has(Answer::Done) || !is_reported && (!is_open || has(Answer::OwnerAlive)) {
                 return has(Answer::Done) || has(Answer::OwnerAlive);
             }
-            if !is_reported && WAIT_MAX <= inquiry.waited() {
+            if !is_reported && self.context.wait_max() <= inquiry.waited() {
                 warn!(%client, "a node has not said whether it has the session of a client, which gets a new one");
                 return false;
             }

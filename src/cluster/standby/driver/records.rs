@@ -16,7 +16,7 @@ use super::replicas::Life;
 use crate::context::Context;
 use crate::membership::gossip::{Advertised, Member, Membership};
 use crate::node_id::NodeId;
-use crate::standby::board::{Adopted, Board};
+use crate::standby::board::{Adopted, Board, ReplicaSize};
 use crate::takeover::awaited::WAIT_MAX;
 
 /// Fewest rounds of gossip after which a starting node assumes that it has heard of every running node.
@@ -88,6 +88,8 @@ pub(super) struct Records {
     settled: Mutex<Option<u64>>,
     /// The settled incarnation that each restarted peer advertises.
     settled_by: Mutex<BTreeMap<Life, u64>>,
+    /// The largest size that this node's replicas have had. The current one would shrink as an adoption begins.
+    replica_size: Mutex<ReplicaSize>,
 }
 
 impl Records {
@@ -97,6 +99,7 @@ impl Records {
             context: Arc::clone(context),
             gossip,
             board,
+            replica_size: Mutex::default(),
             peers: Mutex::default(),
             last_peers: Mutex::default(),
             missing: Mutex::default(),
@@ -224,6 +227,7 @@ impl Records {
     }
 
     pub(super) fn on_members(&self, members: &[Member]) {
+        self.allow_for_replicas(members);
         let mut settled_by = BTreeMap::new();
         for member in members {
             let Some(bytes) = &member.advertised.adoptions else { continue };
@@ -234,6 +238,15 @@ impl Records {
         let starting = members.iter().filter(|it| it.advertised.digest.is_none());
         *self.starting.lock() = starting.map(|it| it.id).collect();
         self.missing.lock().retain(|id| !self.context.links.get(*id).is_some_and(|link| link.is_greeted()));
+    }
+
+    /// Makes this node's waits long enough for the adoption of the largest replica.
+    fn allow_for_replicas(&self, members: &[Member]) {
+        let own = &mut *self.replica_size.lock();
+        *own = ReplicaSize::of(self.context.copies_counters.held_sessions.get()).max(*own);
+        let boards = members.iter().filter_map(|it| it.advertised.adoptions.as_deref());
+        let largest = boards.map(ReplicaSize::decode).fold(*own, Ord::max);
+        self.context.awaited.lock().set_allowance(largest.allowance());
     }
 
     /// Whether a later incarnation of the owner needs its replica to be adopted; `None` if none has said so.
@@ -262,8 +275,11 @@ impl Records {
     pub(super) fn advertised(&self, pending: Vec<Life>) -> Option<Vec<u8>> {
         let (board, mut is_advertised) = (self.board.lock(), self.is_advertised.lock());
         let settled = *self.settled.lock();
-        *is_advertised |= !pending.is_empty() || !board.is_empty() || settled.is_some();
-        is_advertised.then(|| board.with_first(&self.starting.lock()).encode_settled(pending, settled))
+        let size = *self.replica_size.lock();
+        *is_advertised |=
+            !pending.is_empty() || !board.is_empty() || settled.is_some() || size != ReplicaSize::default();
+        is_advertised
+            .then(|| size.append_to(board.with_first(&self.starting.lock()).encode_settled(pending, settled)))
     }
 
     /// The serial number up to which the adopter of a partial replica has this incarnation's delayed messages.
@@ -300,7 +316,8 @@ impl Records {
                 let peers = members.iter().map(|member| member.id).filter(|id| *id != me).collect();
                 return Some(Verdict { spooled_through, peers });
             }
-            if is_pending && began + WAIT_MAX <= now {
+            self.allow_for_replicas(&members);
+            if is_pending && began + self.context.wait_max() <= now {
                 warn!(
                     "a standby has not finished adopting this node's sessions: both go on, and the sessions merge"
                 );

@@ -26,7 +26,6 @@ use crate::node_id::NodeId;
 use crate::standby::frame::{Answer, FEATURE_SEAL, Question};
 use crate::standby::seal::{Seal, SealStage, Settlement};
 use crate::standby::{LocalMessages, RestartReason};
-use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::driver::TakeoverDriver;
 
 /// Shortest gap between two ticks that counts as a pause, however short `cluster.dead_after` is.
@@ -183,7 +182,10 @@ impl Resumption {
             return Settlement::Restarting;
         }
         let is_ahead = self.sender.has_released(seal.position.seq.saturating_add(1))
-            || state.frozen.as_ref().is_some_and(|it| self.context.settings.ticks(WAIT_MAX) <= it.ticks);
+            || state
+                .frozen
+                .as_ref()
+                .is_some_and(|it| self.context.settings.ticks(self.context.wait_max()) <= it.ticks);
         match state.ended.get(&seal.adopter).copied().filter(|(number, _)| *number == seal.number) {
             // The adopter has missed the answer, and further sessions may have moved since.
             Some((_, Settlement::Settled)) if has_names && !is_ahead => {}

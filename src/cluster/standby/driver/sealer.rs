@@ -188,7 +188,8 @@ impl Sealer {
             |owner| self.membership.with_peers(|it| it.get(owner).is_none_or(|it| it.state().is_gone()));
         let SealerState { returning, calling, .. } = &mut *state;
         returning.retain(|owner, at| {
-            let patience = if is_gone(*owner) { self.context.settings.dead_after } else { WAIT_MAX };
+            let patience =
+                if is_gone(*owner) { self.context.settings.dead_after } else { self.context.wait_max() };
             // A sealed owner counts as gone, even while it settles.
             if now < *at + patience || !calling.insert(*owner) {
                 return true;

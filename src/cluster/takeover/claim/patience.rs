@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::{Claim, Phase, Stage};
 use crate::node_id::NodeId;
-use crate::takeover::awaited::{AwaitedPeers, WAIT_MAX};
+use crate::takeover::awaited::AwaitedPeers;
 
 /// Time after which a prolonged claim is judged again.
 const STEP: Duration = Duration::from_millis(100);
@@ -13,7 +13,7 @@ impl Claim {
     /// Postpones a timeout that would let the client in without its session or its tail. A silent peer's answer is
     /// not awaited, because its standby can say whether it has the session.
     pub(in crate::takeover) fn prolong(&mut self, now: Instant, awaited: &AwaitedPeers) {
-        if now < self.deadline || WAIT_MAX <= self.prolonged {
+        if now < self.deadline || awaited.wait_max() <= self.prolonged {
             return;
         }
         let is_waiting = match self.phase {
@@ -41,6 +41,7 @@ mod tests {
 
     use super::*;
     use crate::stamp::Stamp;
+    use crate::takeover::awaited::WAIT_MAX;
     use crate::takeover::claim::Arrival;
 
     const PEER: NodeId = NodeId::new(1);

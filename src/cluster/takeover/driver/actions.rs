@@ -15,7 +15,6 @@ use super::TakeoverDriver;
 use crate::node_id::NodeId;
 use crate::routing::suback_barrier::Reach;
 use crate::stamp::Stamp;
-use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::frame::SessionFrame;
 use crate::takeover::sessions::{LAST_PACKETS_WAIT_MAX, NotInstalled};
 use crate::takeover::{Action, Arrived, Claimed, Failure, Older, Takeover, TakeoverReply, TakeoverRequest};
@@ -102,7 +101,7 @@ impl TakeoverDriver {
     fn install_session(&self, request: u64, client: ClientId, epoch: Stamp, arrived: Arrived) {
         debug!(%client, "session arrived");
         let is_staged = arrived.iter().any(|(_, snapshot)| snapshot.staged().is_some());
-        let supplied_by = is_staged.then(|| now() + WAIT_MAX);
+        let supplied_by = is_staged.then(|| now() + self.context.wait_max());
         supplied_by.inspect(|until| self.takeover.lock().prolong_installation(request, *until));
         let installed = self
             .context
@@ -115,7 +114,7 @@ impl TakeoverDriver {
         };
         match installed {
             Ok(Some(position)) => {
-                self.await_routes_everywhere(position, now() + WAIT_MAX, Box::new(kept));
+                self.await_routes_everywhere(position, now() + self.context.wait_max(), Box::new(kept));
             }
             Ok(None) => kept(self),
             Err(NotInstalled) => self.drive(|takeover, out| {
@@ -216,7 +215,7 @@ impl TakeoverDriver {
             self.context.with_sessions(|sessions| sessions.last_packets(&takeover_request.client)).flatten();
         let timeout = self.context.settings.session_timeout;
         let (wait_max, received_by) = match self.is_patient_with(takeover_request.id.to) {
-            true => (LAST_PACKETS_WAIT_MAX, now() + WAIT_MAX),
+            true => (LAST_PACKETS_WAIT_MAX, now() + self.context.wait_max()),
             false => (LAST_PACKETS_WAIT_MAX.min(timeout / 2), now() + timeout * 3 / 4),
         };
         let Some((last_packets, this)) = last_packets.zip(self.this.upgrade()) else {

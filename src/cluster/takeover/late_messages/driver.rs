@@ -18,7 +18,6 @@ use crate::node_id::NodeId;
 use crate::routing::driver::RoutingDriver;
 use crate::stamp::Stamp;
 use crate::takeover::MoveId;
-use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::frame::SessionFrame;
 
 /// Maximum time to collect late messages for a moved session from peers without a link.
@@ -63,7 +62,8 @@ impl LateMessageDriver {
     /// Raises the flush marker of a move. With `awaits_absent` it also waits for silent peers, or
     /// their adopters. Otherwise it ends before the new node lets the client in without the tail.
     pub(crate) fn flush_for_move(&self, position: LogPosition, awaits_absent: bool, done: Done) {
-        let time = if awaits_absent { WAIT_MAX } else { self.context.settings.session_timeout / 2 };
+        let time =
+            if awaits_absent { self.context.wait_max() } else { self.context.settings.session_timeout / 2 };
         let terms = Terms { position, is_patient: false, deadline: now() + time };
         let peers = self.answering_peers();
         {

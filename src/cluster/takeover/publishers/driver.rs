@@ -16,7 +16,6 @@ use crate::feature::Feature;
 use crate::link::Link;
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
-use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::session_registry::driver::RegistryDriver;
 
 /// Keeps a client's publishes in order when it reconnects at another node.
@@ -190,7 +189,10 @@ fn progress(context: &Context, link: &Link) -> Option<LinkProgress> {
     let (last, received, oldest) =
         link.queue.read(|queue| (queue.last(), queue.received(), queue.spool.oldest()));
     let stored = oldest
-        .filter(|(_, since)| now() < *since + WAIT_MAX && context.awaited.lock().contains(link.peer))
+        .filter(|(_, since)| {
+            let awaited = context.awaited.lock();
+            now() < *since + awaited.wait_max() && awaited.contains(link.peer)
+        })
         .map(|(number, _)| number - 1);
     let received = link.session_sender.is_open().then_some(received).into_iter().chain(stored).min()?;
     Some(LinkProgress { numbering: link.numbering(), last, received })

@@ -58,6 +58,7 @@ impl Wanted {
         let mut repetition = standby.is_used().then(|| Repetition {
             wanted: self.clone(),
             left: REPETITIONS_MAX,
+            began_in_doubt: standby.is_in_doubt(),
             is_missing: false,
             inquiry: None,
         });
@@ -91,6 +92,8 @@ fn may_be_elsewhere(cluster: &Cluster, clients: &Clients, client: &ClientId) -> 
 struct Repetition {
     wanted: Wanted,
     left: u8,
+    /// A slow claim can outlast the doubt, and then ends with answers from before an adoption.
+    began_in_doubt: bool,
     /// Whether the last inquiry was for a session that no claim had found.
     is_missing: bool,
     /// The wait for the standbys' word on whether another claim would find the session.
@@ -203,7 +206,8 @@ impl Search {
                 Claimed::Lost | Claimed::NotTheirs | Claimed::Unavailable(_) => return claimed,
             }
             let standby = it.wanted.cluster.standby();
-            let is_missing = standby.is_in_doubt() && it.wanted.clients.find(&it.wanted.client).is_none();
+            let is_missing = (it.began_in_doubt || standby.is_in_doubt())
+                && it.wanted.clients.find(&it.wanted.client).is_none();
             // This node may have adopted the session while the claim waited for a second dead node.
             let is_early = self.asking.is_some()
                 && standby.has_unused(&it.wanted.client)

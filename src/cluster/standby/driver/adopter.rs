@@ -222,8 +222,8 @@ impl Adopter {
         }
     }
 
-    /// Runs a step whose time grows with the replica, and keeps telling all nodes that the adoption goes on. Once the
-    /// owner has restarted, nothing else makes them wait for a session that they cannot find.
+    /// Runs a step whose time grows with the replica, and keeps telling all nodes that the adoption goes on. Otherwise
+    /// their doubt would end too early, and they would believe a claim that has found no session.
     async fn with_notices<T>(&self, step: impl Future<Output = T>, notice: impl Fn() -> Question) -> T {
         let mut step = std::pin::pin!(step);
         loop {

@@ -1,11 +1,12 @@
 //! The repeated questions of a client that waits for an adopted session.
 //!
 //! All clients of a dead node wait together. In a large flock, most rounds therefore go only to the nodes that have told
-//! the client to wait. That a session is nowhere is concluded only from a round to all nodes.
+//! the client, or an earlier one, to wait. That a session is nowhere is concluded only from a round to all nodes.
 
 use std::time::{Duration, Instant};
 
 use flockmq_runtime::net::clock::now;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
@@ -21,10 +22,19 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 const NARROW_NODES_MIN: usize = 8;
 const NARROW_ROUNDS_MAX: u32 = 20;
 
+/// The state that the inquiries of one node share.
+#[derive(Default)]
+pub(super) struct Inquiries {
+    /// Wakes the waiting clients when an adoption is complete.
+    pub(super) adopted: Notify,
+    /// The nodes that have last told a client of a large flock to wait.
+    last_holders: Mutex<Vec<NodeId>>,
+}
+
 /// One client's rounds of questions to all nodes.
 pub(super) struct Inquiry<'a> {
     questions: &'a Questions,
-    adopted: &'a Notify,
+    shared: &'a Inquiries,
     /// The time for which a round waits for its answers.
     patience: Duration,
     pause: Duration,
@@ -33,38 +43,60 @@ pub(super) struct Inquiry<'a> {
     /// The nodes that have told the client to wait, and the rounds left for them alone.
     holders: Vec<NodeId>,
     narrow_rounds: u32,
+    has_asked_all: bool,
 }
 
 impl<'a> Inquiry<'a> {
-    pub(super) fn new(questions: &'a Questions, adopted: &'a Notify, patience: Duration) -> Self {
+    pub(super) fn new(questions: &'a Questions, shared: &'a Inquiries, patience: Duration) -> Self {
         Self {
             questions,
-            adopted,
+            shared,
             patience,
             pause: PAUSE_MIN,
             round_began_at: now(),
             waited: Duration::ZERO,
             holders: Vec::new(),
             narrow_rounds: 0,
+            has_asked_all: false,
         }
+    }
+
+    /// Begins with the nodes for which other clients wait. Only for a missing session, since it shows no second copy.
+    pub(super) fn with_last_holders(mut self) -> Self {
+        self.holders = self.shared.last_holders.lock().clone();
+        if !self.holders.is_empty() {
+            let heard = self.questions.audience();
+            self.holders.retain(|node| heard.contains(node));
+            self.narrow_rounds = NARROW_ROUNDS_MAX;
+        }
+        self
     }
 
     /// Asks the nodes. Returns their answers, and a future for [`Self::pause`] that is ready once an adoption has
     /// been completed since the question was sent.
     pub(super) async fn ask(&mut self, question: &Question) -> (Vec<Option<Answer>>, Notified<'a>) {
-        let adopted = self.adopted.notified();
+        let adopted = self.shared.adopted.notified();
         let mut answers = Vec::new();
         if 0 < self.narrow_rounds {
             self.narrow_rounds -= 1;
             answers = self.questions.ask(&self.holders, question, self.patience).await;
         }
         let is_found = |answer| answer == Some(Answer::Done) && matches!(question, Question::Session { .. });
-        if !answers.iter().any(|(_, answer)| means_wait(*answer) || is_found(*answer)) {
+        // Asking all nodes while a holder is too busy to answer would add to the load.
+        let is_busy = |node: NodeId, answer: Option<Answer>| {
+            answer.is_none() && self.questions.audience().contains(&node)
+        };
+        self.has_asked_all =
+            !answers.iter().any(|&(node, it)| means_wait(it) || is_found(it) || is_busy(node, it));
+        if self.has_asked_all {
             answers = self.questions.ask(&self.questions.audience(), question, self.patience).await;
             self.holders =
                 answers.iter().filter(|(_, answer)| means_wait(*answer)).map(|(node, _)| *node).collect();
             let may_narrow = NARROW_NODES_MIN <= answers.len() && !self.holders.is_empty();
             self.narrow_rounds = if may_narrow { NARROW_ROUNDS_MAX } else { 0 };
+            if may_narrow {
+                self.shared.last_holders.lock().clone_from(&self.holders);
+            }
         }
         (answers.into_iter().map(|(_, answer)| answer).collect(), adopted)
     }
@@ -79,6 +111,11 @@ impl<'a> Inquiry<'a> {
         let round = now().saturating_duration_since(std::mem::replace(&mut self.round_began_at, now()));
         self.waited += round.min(self.patience + self.pause);
         self.pause = (2 * self.pause).min(PAUSE_MAX);
+    }
+
+    /// Whether the last round has gone to all nodes.
+    pub(super) fn has_asked_all(&self) -> bool {
+        self.has_asked_all
     }
 
     /// The time of the rounds so far, without pauses of this process.

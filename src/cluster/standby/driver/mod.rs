@@ -27,13 +27,12 @@ use flockmq_mqtt::session::ClientId;
 use flockmq_mqtt::session_log::{Entry, Replica};
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::warn;
-use tokio::sync::Notify;
 
 use self::absences::Absences;
 use self::adopter::Adopter;
 use self::comeback::Comeback;
 use self::doubts::Doubts;
-use self::inquiry::Inquiry;
+use self::inquiry::{Inquiries, Inquiry};
 use self::questions::{Questions, Reply, Respondent};
 use self::records::Records;
 pub use self::records::Verdict;
@@ -94,8 +93,7 @@ pub struct StandbyDriver {
     comeback: Arc<Comeback>,
     tails: Tails,
     absences: Absences,
-    /// Wakes the clients that wait for their sessions when an adoption is complete.
-    adopted: Notify,
+    inquiries: Inquiries,
     /// Woken after each frame about standbys, such as a confirmation of the log or the end of an adoption.
     heard: Wakeup,
     /// Whether any peer has ever wanted standbys. Until then claims and ticks cost nothing.
@@ -199,7 +197,7 @@ impl StandbyDriver {
                 comeback,
                 tails,
                 absences,
-                adopted: Notify::new(),
+                inquiries: Inquiries::default(),
                 heard: Wakeup::default(),
                 is_used: AtomicBool::new(false),
                 is_retiring: AtomicBool::new(false),
@@ -395,7 +393,8 @@ impl StandbyDriver {
     /// Waits, without a limit, while a standby has the client's session and its owner is silent. Returns true if the
     /// session is on a running node.
     pub async fn await_session(&self, client: &ClientId) -> bool {
-        let (mut inquiry, began, mut waited_ms) = (self.inquiry(), now(), 0);
+        let (mut inquiry, began, mut waited_ms) = (self.inquiry().with_last_holders(), now(), 0);
+        let mut reported_after = Duration::ZERO;
         loop {
             let question = Question::Session { client: client.as_str().to_owned(), waited_ms };
             let may_be_hidden = self.absences.may_hide_a_session();
@@ -407,7 +406,10 @@ impl StandbyDriver {
             if has(Answer::Done) || !is_reported && (!is_open || has(Answer::OwnerAlive)) {
                 return has(Answer::Done) || has(Answer::OwnerAlive);
             }
-            if !is_reported && self.context.wait_max() <= inquiry.waited() {
+            if is_reported {
+                reported_after = inquiry.waited();
+            } else if reported_after + self.context.wait_max() <= inquiry.waited() && inquiry.has_asked_all()
+            {
                 warn!(%client, "a node has not said whether it has the session of a client, which gets a new one");
                 return false;
             }
@@ -417,7 +419,7 @@ impl StandbyDriver {
     }
 
     fn inquiry(&self) -> Inquiry<'_> {
-        Inquiry::new(&self.questions, &self.adopted, self.context.settings.forward_timeout)
+        Inquiry::new(&self.questions, &self.inquiries, self.context.settings.forward_timeout)
     }
 
     /// Waits until the nodes that have just fallen silent are adopted. Call before a node is forgotten, which drops the
@@ -575,7 +577,7 @@ impl Respondent for StandbyDriver {
             Question::Redirect(redirect) => {
                 self.adopter.on_rival(from, &redirect);
                 if redirect.is_done {
-                    self.adopted.notify_waiters();
+                    self.inquiries.adopted.notify_waiters();
                 }
                 match self.relay.on_redirect(from, redirect) {
                     Answer::Done if !redirect.is_done => self.tails.send(redirect.owner, from, reply),

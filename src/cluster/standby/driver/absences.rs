@@ -86,10 +86,9 @@ impl Absences {
 
     /// Whether the silent running peers may have all remaining copies of a session. One is enough after a node's death,
     /// and that node's standby may be too busy with the adoption to be heard.
-    pub(super) fn may_hide_a_session(&self) -> bool {
-        let heard = self.questions.audience();
-        0 < self.count_silent(&heard)
-            && self.context.settings.copies.max(2) <= self.context.awaited.lock().copies_beyond(&heard)
+    pub(super) fn may_hide_a_session(&self, heard: &[NodeId]) -> bool {
+        0 < self.count_silent(heard)
+            && self.context.settings.copies.max(2) <= self.context.awaited.lock().copies_beyond(heard)
     }
 
     /// The number of awaited peers that are neither gone nor among these nodes.

@@ -43,7 +43,7 @@ pub(super) struct Inquiry<'a> {
     /// The nodes that have told the client to wait, and the rounds left for them alone.
     holders: Vec<NodeId>,
     narrow_rounds: u32,
-    has_asked_all: bool,
+    audience: Option<Vec<NodeId>>,
 }
 
 impl<'a> Inquiry<'a> {
@@ -57,7 +57,7 @@ impl<'a> Inquiry<'a> {
             waited: Duration::ZERO,
             holders: Vec::new(),
             narrow_rounds: 0,
-            has_asked_all: false,
+            audience: None,
         }
     }
 
@@ -86,10 +86,10 @@ impl<'a> Inquiry<'a> {
         let is_busy = |node: NodeId, answer: Option<Answer>| {
             answer.is_none() && self.questions.audience().contains(&node)
         };
-        self.has_asked_all =
-            !answers.iter().any(|&(node, it)| means_wait(it) || is_found(it) || is_busy(node, it));
-        if self.has_asked_all {
-            answers = self.questions.ask(&self.questions.audience(), question, self.patience).await;
+        self.audience = None;
+        if !answers.iter().any(|&(node, it)| means_wait(it) || is_found(it) || is_busy(node, it)) {
+            let audience = self.audience.insert(self.questions.audience());
+            answers = self.questions.ask(audience, question, self.patience).await;
             self.holders =
                 answers.iter().filter(|(_, answer)| means_wait(*answer)).map(|(node, _)| *node).collect();
             let may_narrow = NARROW_NODES_MIN <= answers.len() && !self.holders.is_empty();
@@ -113,9 +113,9 @@ impl<'a> Inquiry<'a> {
         self.pause = (2 * self.pause).min(PAUSE_MAX);
     }
 
-    /// Whether the last round has gone to all nodes.
-    pub(super) fn has_asked_all(&self) -> bool {
-        self.has_asked_all
+    /// The nodes of the last round, if it has gone to all that were heard.
+    pub(super) fn audience(&self) -> Option<&[NodeId]> {
+        self.audience.as_deref()
     }
 
     /// The time of the rounds so far, without pauses of this process.

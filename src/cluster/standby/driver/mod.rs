@@ -397,8 +397,11 @@ impl StandbyDriver {
         let mut reported_after = Duration::ZERO;
         loop {
             let question = Question::Session { client: client.as_str().to_owned(), waited_ms };
-            let may_be_hidden = self.absences.may_hide_a_session();
+            let was_hidden = self.absences.may_hide_a_session(&self.questions.audience());
             let (answers, adopted) = inquiry.ask(&question).await;
+            // A holder may have fallen silent between its own question and that to all nodes.
+            let may_be_hidden =
+                was_hidden || inquiry.audience().is_none_or(|it| self.absences.may_hide_a_session(it));
             let has = |wanted| answers.contains(&Some(wanted));
             let is_reported = answers.iter().any(|it| matches!(it, Some(Answer::Wait | Answer::Adopting(_))));
             // A node that is too busy to answer may be the standby.
@@ -408,7 +411,8 @@ impl StandbyDriver {
             }
             if is_reported {
                 reported_after = inquiry.waited();
-            } else if reported_after + self.context.wait_max() <= inquiry.waited() && inquiry.has_asked_all()
+            } else if reported_after + self.context.wait_max() <= inquiry.waited()
+                && inquiry.audience().is_some()
             {
                 warn!(%client, "a node has not said whether it has the session of a client, which gets a new one");
                 return false;

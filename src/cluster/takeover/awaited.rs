@@ -79,6 +79,11 @@ impl AwaitedPeers {
         was_awaited
     }
 
+    /// Keeps counting a peer as lost while its adoption goes on.
+    pub(crate) fn on_adopting(&mut self, peer: NodeId) {
+        self.lost.insert(peer, Duration::ZERO);
+    }
+
     /// The most copies of one session that a question to these nodes can miss: one for each awaited peer that is not
     /// among them, and one for each peer that was lost within [`Self::wait_max`].
     pub(crate) fn copies_beyond(&self, asked: &[NodeId]) -> usize {

@@ -13,6 +13,7 @@ use crate::context::Context;
 use crate::membership::driver::MembershipDriver;
 use crate::membership::peers::PeerState;
 use crate::node_id::NodeId;
+use crate::settings::Consistency;
 use crate::standby::frame::{Answer, Question};
 use crate::takeover::driver::TakeoverDriver;
 
@@ -84,10 +85,16 @@ impl Absences {
         fetched_at.is_none_or(|at| at + time <= now) && !self.context.awaited.lock().had_absence(now, time)
     }
 
-    /// Whether the silent running peers may have all remaining copies of a session. One is enough after a node's death,
+    /// Whether the silent peers may have all remaining copies of a session. One is enough after a node's death,
     /// and that node's standby may be too busy with the adoption to be heard.
     pub(super) fn may_hide_a_session(&self, heard: &[NodeId]) -> bool {
-        0 < self.count_silent(heard)
+        let is_any_silent = match self.context.settings.consistency {
+            // A peer that is down stays awaited while another node hears it.
+            Consistency::Gossip => self.context.awaited.lock().all().iter().any(|it| !heard.contains(it)),
+            // A minority adopts nobody, so it would await the peers that are down for the whole limit.
+            Consistency::Raft => 0 < self.count_silent(heard),
+        };
+        is_any_silent
             && self.context.settings.copies.max(2) <= self.context.awaited.lock().copies_beyond(heard)
     }
 

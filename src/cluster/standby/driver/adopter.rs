@@ -198,7 +198,7 @@ impl Adopter {
         self.relay.inherit(owner.0, spooled);
 
         let routes = self.routing.position();
-        self.await_spools(owner.0, || redirect(routes, false)).await;
+        self.with_notices(self.await_spools(owner.0, || redirect(routes, false)), notice).await;
         self.with_notices(self.admit(host, owner), notice).await;
         if has_disk {
             let unix_seconds = unix_ms() / 1_000;
@@ -222,15 +222,18 @@ impl Adopter {
         }
     }
 
-    /// Runs a step whose time grows with the replica, and keeps telling all nodes that the adoption goes on. Otherwise
+    /// Runs a step that may take long, and keeps telling all nodes that the adoption goes on. Otherwise
     /// their doubt would end too early, and they would believe a claim that has found no session.
     async fn with_notices<T>(&self, step: impl Future<Output = T>, notice: impl Fn() -> Question) -> T {
         let mut step = std::pin::pin!(step);
         loop {
-            match timeout(NOTICE_PAUSE, &mut step).await {
-                Ok(outcome) => return outcome,
-                Err(_) => self.questions.tell(&self.questions.audience(), &notice()),
+            if let Ok(outcome) = timeout(NOTICE_PAUSE, &mut step).await {
+                return outcome;
             }
+            // A busy adopter may not hear all peers that hear it.
+            let mut nodes = self.context.links.peers_with_sessions();
+            nodes.push(self.context.me());
+            self.questions.tell(&nodes, &notice());
         }
     }
 

@@ -582,6 +582,8 @@ impl Respondent for StandbyDriver {
                 self.adopter.on_rival(from, &redirect);
                 if redirect.is_done {
                     self.inquiries.adopted.notify_waiters();
+                } else {
+                    self.context.awaited.lock().on_adopting(redirect.owner);
                 }
                 match self.relay.on_redirect(from, redirect) {
                     Answer::Done if !redirect.is_done => self.tails.send(redirect.owner, from, reply),

@@ -149,8 +149,9 @@ fn devices_notice_nothing_but_a_reconnect() {
     let found =
         Command::new("sh").args(["-c", "PATH=$PATH:/usr/sbin; command -v mosquitto"]).output().unwrap();
     assert!(found.status.success(), "mosquitto is missing: run scripts/setup-tests first");
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/take-over-mosquitto");
-    let output = Command::new(script).args([PROGRAM, "--devices", "40", "--seconds", "0"]).output().unwrap();
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/run");
+    let arguments = ["take-over-mosquitto", PROGRAM, "--devices", "40", "--seconds", "0"];
+    let output = Command::new(script).args(arguments).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_has(&String::from_utf8_lossy(&output.stdout), "no difference; 40 devices");
 }
@@ -161,8 +162,9 @@ fn generated_configurations_behave_as_before() {
     if !rustix::process::geteuid().is_root() && !namespace.is_ok_and(|it| it.status.success()) {
         return crate::support::skip("a network namespace needs root");
     }
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/compare-mosquitto");
-    let output = Command::new(script).args([PROGRAM, "--seeds", "20"]).output().unwrap();
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/run");
+    let arguments = ["compare-mosquitto", PROGRAM, "--seeds", "20"];
+    let output = Command::new(script).args(arguments).output().unwrap();
     let report = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success(), "{report}");
     assert_has(&report, ", 0 different");

@@ -1,4 +1,4 @@
-//! The metrics, the alert rules and the Grafana dashboard, checked with `promtool`. `scripts/fire-alerts` makes each
+//! The metrics, the alert rules and the Grafana dashboard, checked with `promtool`. `tests/system/alerts.py` makes each
 //! alert's fault.
 
 use std::collections::BTreeSet;
@@ -117,7 +117,7 @@ fn the_metrics_are_valid_and_include_all_that_the_rules_and_the_dashboard_name()
 #[test]
 fn each_alert_is_valid_has_a_sentence_and_a_remedy_and_is_documented() {
     check_rules(&file(RULES));
-    let (rules, page, faults) = (read(RULES), read("docs/monitoring.md"), read("scripts/fire-alerts"));
+    let (rules, page, faults) = (read(RULES), read("docs/monitoring.md"), read("tests/system/alerts.py"));
     let alerts: Vec<&str> = rules.split("- alert: ").skip(1).collect();
     assert!(10 < alerts.len());
     for alert in alerts {
@@ -126,7 +126,7 @@ fn each_alert_is_valid_has_a_sentence_and_a_remedy_and_is_documented() {
             assert!(alert.contains(part), "{name} lacks {part}");
         }
         assert!(page.contains(&format!("`{name}`")), "docs/monitoring.md lacks {name}");
-        assert!(faults.contains(&format!("\"{name}\"")), "scripts/fire-alerts makes no fault for {name}");
+        assert!(faults.contains(&format!("\"{name}\"")), "tests/system/alerts.py makes no fault for {name}");
     }
 }
 

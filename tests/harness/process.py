@@ -35,7 +35,7 @@ class Process:
     def start(self) -> None:
         assert not self.is_running()
         with open(self.log or os.devnull, "ab") as log:
-            streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log if self.log else None}
+            streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log if self.log else None}
             self.child = subprocess.Popen([self.program, *self.arguments], **(streams | self.options))
         self.pid = self.child.pid
 

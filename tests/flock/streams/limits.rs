@@ -1,5 +1,5 @@
 //! `max_bytes`, `max_age` and a message's own expiry, and readers that are slower than the stream.
-//! `scripts/bench-streams --only disk` checks the size of the data directory.
+//! `scripts/benchmarks streams --only disk` checks the size of the data directory.
 
 use super::{
     CLIMATE, END, HALL, expect, numbers, publish, publish_padded, reader, start, start_on_disk, topics,

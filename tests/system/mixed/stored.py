@@ -1,0 +1,143 @@
+"""The checks of streams, bridge queues, Raft files and backups."""
+
+from contextlib import ExitStack, closing
+
+from tests.harness.checks import expect
+from tests.harness.client import connect
+from tests.harness.cluster import Cluster
+from tests.harness.mqtt import Message
+from tests.harness.node import Node
+from tests.released.servers import WebhookTarget
+from tests.system.mixed.steps import (
+    batch,
+    command,
+    eventually,
+    expect_only,
+    expect_session,
+    leave_session,
+    publish,
+    refuses,
+)
+
+
+class Stream:
+    """A stream on `owner`, written through `source`, with a persistent reader that has read half of it."""
+
+    def __init__(self, cluster: Cluster, source: Node, owner: Node, name: str) -> None:
+        self.name, self.settings = name, f'[[stream]]\nname = "{name}"\nsource = "{name}"\n'
+        # A stream begins on the first node that has it, and stays there.
+        add_settings([owner], self.settings)
+        eventually("the stream is placed", lambda: self.is_on(owner))
+        add_settings([node for node in cluster.nodes if node is not owner], self.settings)
+        self.read = publish(source, batch(name, 1))
+        with closing(connect(owner.mqtt, name, clean=False)) as reader:
+            reader.subscribe(f"$stream/{name}", 2)
+            expect("messages of the stream", reader.receive(len(self.read)), self.read)
+        self.unread = publish(source, batch(name, 2))
+        total = len(self.read + self.unread)
+        eventually("the owner has all messages", lambda: self.is_on(owner, total))
+
+    def is_on(self, node: Node, messages: int = 0) -> bool:
+        status = node.api(f"streams/{self.name}")["streams"][0]
+        return bool(status["ready"] and status["node"] == node.name and status["messages"] == messages)
+
+    def verify(self, node: Node) -> None:
+        """A new reader gets everything, and the persistent one resumes at its position."""
+        with closing(connect(node.mqtt, f"{self.name}-new")) as reader:
+            reader.subscribe(f"$stream/{self.name}", 2)
+            stored = self.read + self.unread
+            expect("messages of the stream", reader.receive(len(stored)), stored)
+            expect_session(node, self.name, self.unread, node)
+            expect_only(reader, [Message(self.name, b"end", 2)], node, self.name)
+
+
+class BridgeQueue:
+    """A webhook's queue on `owner`, filled through `source` while the target is unavailable."""
+
+    def __init__(self, stack: ExitStack, cluster: Cluster, source: Node, owner: Node, name: str) -> None:
+        self.name, self.target = name, WebhookTarget(stack)
+        self.settings = f'[[webhook]]\nname = "{name}"\nsource = "{name}"\nurl = "{self.target.url}"\n'
+        self.settings += 'max_retry_delay = "1s"\n'
+        add_settings([owner], self.settings)
+        eventually("the queue is placed", lambda: self.depths(owner) == [(owner.name, 0)])
+        add_settings([node for node in cluster.nodes if node is not owner], self.settings)
+        self.sent = publish(source, batch(name, 1))
+        self.wait_on(owner)
+
+    def depths(self, node: Node) -> list[tuple[str, int]]:
+        workers = node.api(f"bridges/{self.name}")["bridges"][0]["workers"]
+        return [(worker["node"], worker["queued"]) for worker in workers]
+
+    def wait_on(self, node: Node) -> None:
+        eventually(f"{node.name} has the queue", lambda: self.depths(node) == [(node.name, len(self.sent))])
+
+    def verify(self, node: Node) -> None:
+        """Leaves the target empty and unavailable again, ready for a restored backup of the queue."""
+        self.target.is_available = True
+        eventually("the queue is delivered", lambda: len(self.target.payloads) >= len(self.sent))
+        eventually("the queue is empty", lambda: [depth for _, depth in self.depths(node)] == [0])
+        expect("payloads at the target", self.target.payloads, [message.payload for message in self.sent])
+        self.target.is_available = False
+        self.target.payloads.clear()
+
+
+class Contents:
+    """A stream, a bridge queue, a session, a retained message and a ban, all stored on `owner`."""
+
+    def __init__(self, stack: ExitStack, cluster: Cluster, owner: Node, name: str) -> None:
+        self.name = name
+        self.stream = Stream(cluster, owner, owner, f"{name}-stream")
+        self.queue = BridgeQueue(stack, cluster, owner, owner, f"{name}-bridge")
+        self.settings = self.stream.settings + self.queue.settings
+        owner.api("bans", "POST", {"who": f"client:{name}-banned"})
+        self.retained = publish(owner, [Message(f"{name}/kept", b"kept", 1, retain=True)])
+        leave_session(owner, name)
+        self.queued = publish(owner, batch(name, 1) + batch(name, 2))
+
+    def verify(self, node: Node) -> None:
+        self.stream.verify(node)
+        self.queue.verify(node)
+        expect_session(node, self.name, self.queued, node)
+        with closing(connect(node.mqtt, f"{self.name}-subscriber")) as subscriber:
+            subscriber.subscribe(f"{self.name}/kept", 2)
+            expect("retained message", subscriber.receive(1), self.retained)
+        expect("the ban is kept", refuses(node, f"{self.name}-banned"), True)
+
+
+def check_stream(cluster: Cluster, source: Node, target: Node, name: str) -> None:
+    """`source` writes and reads a stream on `target`, and takes over its reader."""
+    Stream(cluster, source, target, name).verify(source)
+
+
+def check_bridge(cluster: Cluster, source: Node, target: Node, name: str) -> None:
+    """`source` fills a queue on `target`, takes it over and delivers it."""
+    with ExitStack() as stack:
+        queue = BridgeQueue(stack, cluster, source, target, name)
+        source.api(f"bridges/{name}/move", "POST", {"node": source.name})
+        queue.wait_on(source)
+        queue.verify(source)
+
+
+def raft_group(cluster: Cluster) -> tuple[str, list[str]]:
+    """Returns the group's ID and its voters, once all nodes vote and have applied the same log."""
+
+    def is_in_sync() -> bool:
+        statuses = [node.api("cluster/raft") for node in cluster.nodes]
+        tables = {(it["group"], it["applied"], it["digest"], it["claims"]) for it in statuses}
+        roles = [member["role"] for member in statuses[0]["nodes"]]
+        return len(tables) == 1 and statuses[0]["mode"] == "strict" and roles == ["voter"] * len(cluster.nodes)
+
+    eventually("the Raft logs are in sync", is_in_sync)
+    status = cluster.nodes[0].api("cluster/raft")
+    return status["group"], sorted(member["id"] for member in status["nodes"])
+
+
+def add_settings(nodes: list[Node], tables: str) -> None:
+    """Applies them by a reload, and keeps them for later starts."""
+    for node in nodes:
+        node.lines += tables
+        node.config.write_text(node.config.read_text() + tables)
+        command(node, "reload")
+
+
+CHECKS = [check_stream, check_bridge]

@@ -22,6 +22,7 @@ from tests.harness.node import Node
 
 FILTERS_PER_CLIENT = 5_000
 SITES = 100
+SITE_PREFIXES = [f"site/{site}/device/" for site in range(SITES)]
 LINK_EVENT = re.compile(r"^(\S+) .*: (peer known|no link|peer down) .*", re.MULTILINE)
 # A node that hears of a peer twice at once closes the first connection. A missed heartbeat takes longer to show.
 FIRST_CONTACT = timedelta(seconds=0.5)
@@ -53,7 +54,7 @@ def link_faults(log: Path) -> list[str]:
 
 
 def subscribe_packet(devices: range) -> bytes:
-    return mqtt.subscribe([f"site/{n // 2 % SITES}/device/{n}/{'#' if n % 2 else 'set'}" for n in devices], 0)
+    return mqtt.subscribe([f"{SITE_PREFIXES[n // 2 % SITES]}{n}{'/#' if n % 2 else '/set'}" for n in devices], 0)
 
 
 def make_routes(owner: Node, routes: int) -> list[Stream]:

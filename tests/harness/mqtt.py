@@ -1,11 +1,13 @@
 """The MQTT codec, without I/O. Version 3 is MQTT 3.1, and 4 is 3.1.1. Properties are encoded bytes, sent only in 5."""
 
+import struct
 from collections.abc import Iterable
 from typing import NamedTuple
 
 # The first byte of each packet. That of a PUBLISH also has flags in its low four bits.
 CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP = 0x10, 0x20, 0x30, 0x40, 0x50, 0x62, 0x70
 SUBSCRIBE, SUBACK, PINGREQ, PINGRESP, DISCONNECT = 0x82, 0x90, 0xC0, 0xD0, 0xE0
+U16 = struct.Struct("!H").pack
 
 # The first byte and the body.
 Packet = tuple[int, bytes]
@@ -21,7 +23,7 @@ class Message(NamedTuple):
 
 def field(value: str | bytes) -> bytes:
     data = value.encode() if isinstance(value, str) else value
-    return len(data).to_bytes(2, "big") + data
+    return U16(len(data)) + data
 
 
 def varint(number: int) -> bytes:
@@ -29,9 +31,10 @@ def varint(number: int) -> bytes:
 
 
 def packet(first: int, body: bytes = b"") -> bytes:
-    if len(body) < 0x80:
-        return b"%c%c%b" % (first, len(body), body)
-    return b"%c%b" % (first, varint(len(body))) + body
+    length = len(body)
+    if length < 0x80:
+        return b"%c%c" % (first, length) + body
+    return b"%c%c" % (first, length & 0x7F | 0x80) + varint(length >> 7) + body
 
 
 def property_block(version: int, properties: bytes) -> bytes:
@@ -75,10 +78,10 @@ def connect(
 
 
 def subscribe(filters: Iterable[str], qos: int, packet_id: int = 1, properties: bytes = b"", version: int = 4) -> bytes:
-    parts, options = [packet_id.to_bytes(2, "big"), property_block(version, properties)], b"%c" % qos
+    parts, options = [U16(packet_id), property_block(version, properties)], b"%c" % qos
     for topic_filter in filters:
         data = topic_filter.encode()
-        parts.append(len(data).to_bytes(2, "big") + data + options)
+        parts.append(U16(len(data)) + data + options)
     return packet(SUBSCRIBE, b"".join(parts))
 
 
@@ -92,9 +95,10 @@ def publish(
     version: int = 4,
 ) -> bytes:
     """The first parameters are the fields of a Message."""
-    head = field(topic) + packet_id.to_bytes(2, "big") if qos else field(topic)
+    name = topic.encode()  # `field` is inlined for the load generators.
+    head = U16(len(name)) + name + U16(packet_id) if qos else U16(len(name)) + name
     if version == 5:
-        head += varint(len(properties)) + properties
+        head += varint(len(properties)) + properties if properties else b"\0"
     return packet(PUBLISH | qos << 1 | retain, head + payload)
 
 
@@ -155,8 +159,7 @@ def message(first: int, body: bytes, version: int = 4) -> Message:
 
 def response(first: int, body: bytes) -> bytes:
     """Returns the next packet of the QoS 1 or 2 flow, or no bytes if none is due."""
-    if first & 0xF0 == PUBLISH:
-        kind = (0, PUBACK, PUBREC)[first >> 1 & 3]
-    else:
-        kind = PUBREL if first == PUBREC else PUBCOMP if first == PUBREL else 0
-    return ack(kind, packet_id(first, body)) if kind else b""
+    if first & 0xF0 == PUBLISH and first & 6:
+        at = 2 + (body[0] << 8 | body[1])
+        return b"%c\2" % (PUBACK if first & 2 else PUBREC) + body[at : at + 2]
+    return packet(PUBREL if first == PUBREC else PUBCOMP, body[:2]) if first in (PUBREC, PUBREL) else b""

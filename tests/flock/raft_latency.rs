@@ -1,6 +1,7 @@
-//! Raft mode with its default times, between nodes that are far apart or have slow disks.
+//! Raft mode between nodes that are far apart or have slow disks.
 
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::raft::{start, status, wait_group};
@@ -23,10 +24,7 @@ fn raft_group_serves_and_replaces_its_leader_over_slow_links() {
         spec.advertise = Some(relay.address.to_string());
         relays.push(relay);
     });
-    let leader = wait_for("a leader", PATIENCE, || {
-        let status = status(&flock.nodes[0]);
-        (0..3).find(|node: &usize| status["nodes"][*node]["id"] == status["leader"])
-    });
+    let leader = wait_leader(&flock);
     flock.nodes[leader].kill();
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     wait_group(&flock, others, 2);
@@ -37,6 +35,44 @@ fn raft_group_serves_and_replaces_its_leader_over_slow_links() {
 fn raft_group_serves_on_slow_disks() {
     Command::new("strace").arg("-V").output().expect("scripts/setup-tests installs strace");
     check_takeover(&start(3, |_, spec| spec.wrapper = SLOW_DISK), [0, 1]);
+}
+
+/// A successor that lacks the leader's last entry, or its vote, loses the election and needs another term.
+#[test]
+fn busy_raft_leader_that_stops_hands_over_in_one_election() {
+    Command::new("strace").arg("-V").output().expect("scripts/setup-tests installs strace");
+    let mut flock = start(3, |_, spec| {
+        spec.wrapper = SLOW_DISK;
+        spec.cluster_lines.push_str("dead_after = \"12s\"\nraft.election_tick = 40\n");
+    });
+    let (leader, term) = (wait_leader(&flock), status(&flock.nodes[0])["term"].as_u64().unwrap());
+    let others = [(leader + 1) % 3, (leader + 2) % 3];
+    let (connects, is_over) = (&AtomicUsize::new(0), &AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        for node in others {
+            let (mqtt, options) =
+                (flock.nodes[node].mqtt(), Options::new(Version::V5, &format!("busy{node}")));
+            scope.spawn(move || {
+                while !is_over.load(Ordering::Relaxed) && connects.fetch_add(1, Ordering::Relaxed) < 100 {
+                    _ = Client::try_connect(mqtt, &options);
+                }
+            });
+        }
+        // These take longer than an election timeout, during which a new leader votes for no other node.
+        wait_for("many writes", 2 * PATIENCE, || (16 < connects.load(Ordering::Relaxed)).then_some(()));
+        flock.nodes[leader].terminate();
+        assert!(flock.nodes[leader].wait_exit().success());
+        is_over.store(true, Ordering::Relaxed);
+    });
+    wait_group(&flock, others, 2);
+    assert_eq!(status(&flock.nodes[others[0]])["term"], term + 1);
+}
+
+fn wait_leader(flock: &Flock) -> usize {
+    wait_for("a leader", PATIENCE, || {
+        let status = status(&flock.nodes[0]);
+        (0..3).find(|node: &usize| status["nodes"][*node]["id"] == status["leader"])
+    })
 }
 
 fn check_takeover(flock: &Flock, [from, to]: [usize; 2]) {

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::sorting::SortCold as _;
@@ -41,6 +42,8 @@ pub(super) struct Leadership {
     /// Lock order: after the replica.
     tenure: Mutex<Option<Tenure>>,
     is_giving_way: AtomicBool,
+    /// Appends in flight. The engine's progress shows their entries only after a delay.
+    appends: AtomicUsize,
     /// The resigned nodes that have no vote, and get none from a change that is under way.
     released: Mutex<BTreeSet<NodeId>>,
 }
@@ -109,10 +112,19 @@ impl Leadership {
     }
 
     async fn write(&self, member: &Member, proposal: Proposal) {
-        if member.engine.backlog() < BACKLOG_MAX && !self.is_giving_way.load(Ordering::Relaxed) {
+        if member.engine.backlog() < BACKLOG_MAX {
             // The outcome shows in the table.
-            _ = timeout(member.parts.settings().request_timeout(), member.engine.write(proposal)).await;
+            self.append(member.parts.settings().request_timeout(), member.engine.write(proposal)).await;
         }
+    }
+
+    /// Extends the log, except during a leadership transfer: a successor that lacks an entry would lose its election.
+    async fn append(&self, limit: Duration, append: impl Future<Output = bool>) -> bool {
+        self.appends.fetch_add(1, Ordering::SeqCst);
+        let is_applied =
+            !self.is_giving_way.load(Ordering::SeqCst) && timeout(limit, append).await == Ok(true);
+        self.appends.fetch_sub(1, Ordering::SeqCst);
+        is_applied
     }
 
     /// Runs `act` on this term's leases. `None` until the table has all entries of earlier leaders.
@@ -203,7 +215,7 @@ impl Leadership {
             {
                 self.give_way(member, Some(successor)).await;
             } else if let Some(change) = due_change(member, &progress.roster, &candidates)
-                && timeout(settings.timeout, member.engine.change(change)).await == Ok(true)
+                && self.append(settings.timeout, member.engine.change(change)).await
             {
                 let roster = member.engine.progress().roster;
                 let names = |is_voter| {
@@ -230,10 +242,10 @@ impl Leadership {
         let Some((node, Standing { raft_id, .. })) = heir.filter(|_| as_leader(member).is_some()) else {
             return false;
         };
-        self.is_giving_way.store(true, Ordering::Relaxed);
+        self.is_giving_way.store(true, Ordering::SeqCst);
         let hand_over = async {
             let has_all = |it: Progress| it.matched.get(&raft_id).copied() == it.last;
-            while !has_all(member.engine.progress()) {
+            while 0 < self.appends.load(Ordering::SeqCst) || !has_all(member.engine.progress()) {
                 sleep(TICK / 10).await;
             }
             member.parts.peers.ask(node, member.identity.group, Question::Elect).await;
@@ -242,7 +254,7 @@ impl Leadership {
             }
         };
         let has_given_way = timeout(member.parts.settings().election_max, hand_over).await.is_ok();
-        self.is_giving_way.store(false, Ordering::Relaxed);
+        self.is_giving_way.store(false, Ordering::SeqCst);
         has_given_way
     }
 }

@@ -265,7 +265,13 @@ impl RaftDriver {
         let has_left = member.replicated.until(|replica| replica.since().is_none().then_some(()));
         // Without a quorum the lease runs out by itself.
         _ = timeout(self.parts.settings().election_max, has_left).await;
-        member.leadership.give_way(&member, None).await;
+        if member.leadership.give_way(&member, None).await {
+            // The successor needs this node's vote, and the goodbye would cut that off.
+            let deadline = now() + self.parts.settings().election_max;
+            while member.engine.leader().is_none() && now() < deadline {
+                tokio::time::sleep(TICK / 10).await;
+            }
+        }
     }
 
     fn on_frame(&self, link: &Link, from: &Hello, frame: RaftFrame) -> Result<(), FrameError> {

@@ -36,9 +36,12 @@ const CACHE_BYTES: u64 = 8 << 20;
 /// Number of flush and compaction threads. A single one can deadlock, waiting for room in the queue that only
 /// it drains.
 const WORKERS: usize = 4;
-/// Most sealed memtables and unmerged runs of tables before a commit waits for the workers. Beyond these
-/// fjall stalls the commit itself, indefinitely if its threads have exited.
-pub(super) const SEALED_MAX: usize = 2;
+/// Most sealed memtables before a commit waits for the workers. One is flushed while the next fills, and more would
+/// only turn a slow disk into memory use.
+pub(super) const SEALED_MAX: usize = 1;
+const SEALED_MAX_ALONE: usize = 2;
+/// Most unmerged runs of tables before a commit waits. Beyond the limits for a store without workers, fjall stalls the
+/// commit itself, indefinitely if its threads have exited.
 const RUNS_MAX: usize = 16;
 const RUNS_MAX_ALONE: usize = 25;
 const WORKERS_PAUSE: Duration = Duration::from_millis(1);
@@ -70,6 +73,8 @@ pub(super) struct Opened {
     pub(super) database: Database,
     pub(super) keys: Keys,
     pub(super) workers: usize,
+    /// Recovery has put more than one memtable's worth of the journal into memory, so the first commit awaits its flush.
+    has_large_replay: bool,
 }
 
 impl Disk {
@@ -287,17 +292,24 @@ impl Opened {
         Ok(found)
     }
 
-    /// Waits until pending flushes and compactions are few enough not to stall a commit.
+    /// Waits until pending flushes and compactions are few enough not to stall a commit, and frees flushed memtables.
     ///
     /// # Errors
     /// The worker threads have exited, usually because the disk is full, or there are none.
-    fn await_workers(&self) -> Result<(), EngineError> {
+    fn await_workers(&mut self) -> Result<(), EngineError> {
+        let mut sealed_max = SEALED_MAX;
+        if std::mem::take(&mut self.has_large_replay) {
+            self.keys.begin_flush()?;
+            sealed_max = 0;
+        }
         loop {
             let (memtables, runs) = self.keys.pending();
             match self.workers {
-                0 if memtables <= SEALED_MAX && runs <= RUNS_MAX_ALONE => return Ok(()),
+                0 if memtables <= SEALED_MAX_ALONE && runs <= RUNS_MAX_ALONE => return Ok(()),
                 0 => return Err(EngineError("there is no room to merge tables".to_owned())),
-                _ if memtables <= SEALED_MAX && runs <= RUNS_MAX => return Ok(()),
+                _ if memtables <= sealed_max && runs <= RUNS_MAX => {
+                    return self.keys.drop_old_versions(&self.database);
+                }
                 _ => {}
             }
             self.database.persist(PersistMode::Buffer)?;
@@ -320,10 +332,11 @@ impl Opened {
             .worker_threads_unchecked(workers)
             .open()?;
         let keys = Keys::open(&database, table_bytes)?;
-        if workers == 0 && SEALED_MAX < keys.pending().0 {
+        if workers == 0 && SEALED_MAX_ALONE < keys.pending().0 {
             keys.flush(&database)?;
         }
-        Ok(Self { sweeper: Sweeper::default(), database, keys, workers })
+        let has_large_replay = 0 < workers && keys.has_large_memtable(true);
+        Ok(Self { sweeper: Sweeper::default(), database, keys, workers, has_large_replay })
     }
 
     /// Flushes the memtable to a table.

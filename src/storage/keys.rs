@@ -171,7 +171,7 @@ impl Keys {
             let strategy = Arc::clone(&keyspace.config.compaction_strategy);
             keyspace.tree.compact(strategy, database.visible_seqno()).map_err(fjall::Error::from)?;
         }
-        self.delete_old_tables(database)
+        self.drop_old_versions(database)
     }
 
     /// Whether no journal is needed, because everything is in tables.
@@ -197,9 +197,9 @@ impl Keys {
         Ok(home.size_of(key)?.map_or(0, |value| key.len() as u64 + u64::from(value)))
     }
 
-    /// Deletes tables that were merged into others. fjall does that only when there is a new memtable.
-    pub(super) fn delete_old_tables(&self, database: &Database) -> Result<(), EngineError> {
-        for keyspace in self.keyspaces() {
+    /// Frees flushed memtables and deletes merged tables. fjall does that only when there is a new memtable.
+    pub(super) fn drop_old_versions(&self, database: &Database) -> Result<(), EngineError> {
+        for keyspace in self.keyspaces().filter(|keyspace| 0 < keyspace.tree.version_free_list_len()) {
             let mut versions = keyspace.tree.get_version_history_lock();
             versions.maintenance(keyspace.path(), database.visible_seqno()).map_err(fjall::Error::from)?;
         }

@@ -42,7 +42,7 @@ impl Sweeper {
     /// Deletes the tables that a finished sweep has replaced, and starts the next one when it is due and fits the disk.
     pub(super) fn tend(&mut self, database: &Database, keys: &Keys, room: Room) -> Result<(), EngineError> {
         if self.running.take_if(|thread| thread.is_finished()).is_some() {
-            keys.delete_old_tables(database)?;
+            keys.drop_old_versions(database)?;
         }
         let is_due = self.running.is_none()
             && DISCARDED_MIN <= self.discarded

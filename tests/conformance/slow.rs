@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::support::heap_meter::HeapMeter;
 use crate::support::http;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec};
@@ -23,8 +24,8 @@ const MESSAGES: usize = 3_200;
 /// message is dropped.
 const BATCH: usize = 8;
 
-/// Allowed memory growth beyond the limits, for the buffers of four connections and pages that the allocator
-/// keeps. A twelfth of the published volume.
+/// Allowed memory growth beyond the limits, for the buffers of four connections and the black box.
+/// A twelfth of the published volume.
 const SLACK: usize = 16 << 20;
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -64,7 +65,8 @@ fn offline_session_drops_qos_1_beyond_its_queue_limit() {
 
 fn check(fault: Fault, qos: u8, reason: &str) {
     let directory = tempfile::tempdir().expect("a directory for the node");
-    let mut node = start(directory.path());
+    let heap = HeapMeter::new();
+    let mut node = start(directory.path(), &heap);
     let slow_options = Options::new(Version::V5, "slow").persistent();
     let mut slow = Client::connect(node.mqtt(), &slow_options);
     for (filter, qos) in [("load", qos), ("end", 1)] {
@@ -84,15 +86,14 @@ fn check(fault: Fault, qos: u8, reason: &str) {
     }
 
     let before = Counts::of(&node, reason);
-    let resident = node.resident_bytes();
+    let warm_bytes = heap.current_bytes();
     for (batch, first) in (0..MESSAGES).step_by(BATCH).enumerate() {
         send(&mut publisher, &mut healthy, "load", first..first + BATCH, qos);
         if fault == Fault::AcknowledgesNothing && batch == INFLIGHT_MAX / BATCH {
             read_unacknowledged(slow.as_mut().expect("it is connected"));
         }
     }
-    // Peak resident memory over the whole run.
-    let grown = node.memory("VmHWM:").saturating_sub(resident);
+    let grown = heap.peak_bytes().saturating_sub(warm_bytes);
     let bounds = 2 * BOUND + INFLIGHT_MAX * PAYLOAD;
     assert!(grown <= (bounds + SLACK) as u64, "{fault:?}: the node has grown by {} KiB", grown / 1_024);
 
@@ -124,7 +125,7 @@ fn check(fault: Fault, qos: u8, reason: &str) {
     node.assert_alive();
 }
 
-fn start(directory: &std::path::Path) -> Node {
+fn start(directory: &std::path::Path, heap: &HeapMeter) -> Node {
     let auth_lines = format!(
         "[mqtt]\n\
          max_queue_bytes = {BOUND}\n\
@@ -133,7 +134,8 @@ fn start(directory: &std::path::Path) -> Node {
          [sys]\n\
          interval = \"0s\"\n"
     );
-    let spec = Spec { in_cluster: false, auth_lines, ..Spec::new("alone") };
+    let mut spec = Spec { in_cluster: false, auth_lines, ..Spec::new("alone") };
+    heap.attach(&mut spec);
     let mut node = Node::spawn(spec, directory);
     node.wait_ready();
     node

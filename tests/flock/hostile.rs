@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::support::chance::Chance;
 use crate::support::flock::Flock;
+use crate::support::heap_meter::HeapMeter;
 use crate::support::mqtt::{Client, Options, Version, is_timeout};
 use crate::support::signals::uninterrupted;
 use crate::support::wire::{self, packet};
@@ -22,15 +23,16 @@ const GROWTH_BYTES_MAX: u64 = 32 * 1_024 * 1_024;
 
 #[test]
 fn ten_thousand_hostile_strings_leave_the_node_and_its_other_clients_unharmed() {
-    let mut flock = Flock::start(2);
+    let heaps = [(); 2].map(|()| HeapMeter::new());
+    let mut flock = Flock::start_with(2, |node, spec| heaps[node].attach(spec));
     let target = flock.nodes[0].mqtt();
     let neighbour = flock.nodes[1].mqtt();
     let over = AtomicBool::new(false);
     let (exchanged, warm_bytes) = thread::scope(|scope| {
         let bystanders = scope.spawn(|| exchange_until(&over, target, neighbour));
-        // Warm-up: the first inputs also grow long-lived buffers, arenas and threads.
+        // Warm-up: the first inputs also grow long-lived buffers.
         throw(target, 0, STRINGS / 5);
-        let warm_bytes = flock.nodes[0].resident_bytes();
+        let warm_bytes = heaps[0].current_bytes();
         throw(target, STRINGS / 5, STRINGS);
         over.store(true, Ordering::Relaxed);
         (bystanders.join().expect("the other clients were not harmed"), warm_bytes)
@@ -44,7 +46,7 @@ fn ten_thousand_hostile_strings_leave_the_node_and_its_other_clients_unharmed() 
         || node.metric("flockmq_connections"),
         |&connections| connections < 1.0,
     );
-    let bytes = node.resident_bytes();
+    let bytes = heaps[0].current_bytes();
     assert!(bytes < warm_bytes + GROWTH_BYTES_MAX, "grew from {warm_bytes} to {bytes} bytes");
 }
 
@@ -273,9 +275,10 @@ fn an_mqtt_5_client_that_breaks_the_protocol_is_told_why() {
 #[test]
 fn announced_lengths_are_not_allocated() {
     const CONNECTIONS: usize = 200;
-    let flock = Flock::start(1);
+    let heap = HeapMeter::new();
+    let flock = Flock::start_with(1, |_, spec| heap.attach(spec));
     let node = &flock.nodes[0];
-    let before = node.resident_bytes();
+    let before = heap.current_bytes();
     let streams: Vec<TcpStream> = (0..CONNECTIONS)
         .map(|_| {
             let mut stream = TcpStream::connect(node.mqtt()).expect("the node accepts");
@@ -287,7 +290,7 @@ fn announced_lengths_are_not_allocated() {
     // A later client is served after these connections, so the node has read their bytes by then.
     let mut client = Client::connect(node.mqtt(), &Options::new(Version::V5, "after them"));
     client.ping();
-    let grown = node.resident_bytes().saturating_sub(before);
+    let grown = heap.peak_bytes().saturating_sub(before);
     assert!(grown < GROWTH_BYTES_MAX / 2, "{CONNECTIONS} announcements cost {grown} bytes");
     drop(streams);
 }

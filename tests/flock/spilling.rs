@@ -1,10 +1,17 @@
 //! Queues that are much larger than the memory for them.
 
+use std::process::Command;
+
 use crate::support::flock::Flock;
+use crate::support::heap_meter::HeapMeter;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec};
 
 const MIB: u64 = 1 << 20;
+/// The store syncs tables with `fsync` and its journal with `fdatasync`, so this delays flushes and no commit. It hits
+/// only each thread's first call, which is enough for memtables to pile up.
+const SLOW_FLUSHES: &str =
+    "strace -D -f --seccomp-bpf -qqq -o /dev/null -e trace=fsync -e inject=fsync:delay_enter=3000000:when=1";
 
 /// Allows long queues and limits their in-memory part to `memory`.
 fn with_memory(spec: Spec, memory: &str) -> Spec {
@@ -20,18 +27,34 @@ fn leave_session(node: &Node, options: &Options) {
     client.die();
 }
 
-/// Only a fiftieth of the queue is in memory: while the queue grows, after a restart, and during delivery.
 #[test]
 fn spilled_queue_is_delivered_completely_within_the_memory_limit() {
+    check_memory_of_a_spilled_queue("");
+}
+
+#[test]
+fn slow_flushes_do_not_raise_the_memory_of_a_spilled_queue() {
+    Command::new("strace").arg("-V").output().expect("scripts/setup-tests installs strace");
+    check_memory_of_a_spilled_queue(SLOW_FLUSHES);
+}
+
+/// Only a fiftieth of the queue is in memory: while the queue grows, after a restart, and during delivery.
+fn check_memory_of_a_spilled_queue(wrapper: &'static str) {
     const MESSAGES: u32 = 4_000;
     const PAYLOAD: usize = 50_000;
     let mut flock = Flock::empty();
-    let at = flock.spawn(with_memory(Spec { in_cluster: false, ..Spec::new("small") }, "4MiB"));
+    let mut spec = with_memory(Spec { in_cluster: false, wrapper, ..Spec::new("small") }, "4MiB");
+    let heap = HeapMeter::new();
+    heap.attach(&mut spec);
+    let at = flock.spawn(spec);
     flock.nodes[at].wait_ready();
     let options = Options::new(Version::V5, "sleeper").persistent();
     leave_session(&flock.nodes[at], &options);
-    // Most of an empty node is the code of the debug build, of which the page cache maps a varying part.
-    let empty = flock.nodes[at].memory("VmHWM:");
+    let empty = heap.current_bytes();
+    let check_peak = |phase: &str| {
+        let growth = heap.peak_bytes().saturating_sub(empty);
+        assert!(growth < 52 * MIB, "{phase}, the heap grew by {growth} bytes");
+    };
     let publishers: Vec<_> = (0..4)
         .map(|publisher| {
             let mqtt = flock.nodes[at].mqtt();
@@ -47,18 +70,18 @@ fn spilled_queue_is_delivered_completely_within_the_memory_limit() {
         })
         .collect();
     publishers.into_iter().for_each(|publisher| publisher.join().expect("the node takes everything"));
+    check_peak("while the queue grew");
     let node = &flock.nodes[at];
     let queued = node.metric("flockmq_queued_bytes");
     assert!(f64::from(MESSAGES) * PAYLOAD as f64 <= queued, "{queued} bytes wait");
     assert!(node.metric("flockmq_queued_memory_bytes") <= 4.0 * MIB as f64);
-    let mut most = vec![node.memory("VmHWM:")];
 
     flock.nodes[at].kill();
     flock.nodes[at].restart();
     flock.nodes[at].wait_ready();
     let node = &flock.nodes[at];
     assert_eq!(node.metric("flockmq_queued_bytes"), queued);
-    most.push(node.memory("VmHWM:"));
+    check_peak("during recovery");
     let mut client = Client::connect(node.mqtt(), &options);
     assert!(client.session_present);
     let mut next = [0; 4];
@@ -69,11 +92,7 @@ fn spilled_queue_is_delivered_completely_within_the_memory_limit() {
         assert_eq!(number, Ok(next[publisher]), "of publisher {publisher}");
         next[publisher] += 1;
     }
-    most.push(node.memory("VmHWM:"));
-    assert!(
-        most.iter().all(|most| *most < empty + 52 * MIB),
-        "at most {most:?} bytes of memory for {queued} of messages, and {empty} without any"
-    );
+    check_peak("during delivery");
 }
 
 /// Spilled messages are read from the old node's disk during the session transfer.

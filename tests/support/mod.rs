@@ -5,6 +5,7 @@ pub(crate) mod clients;
 pub(crate) mod clock;
 pub(crate) mod driver;
 pub(crate) mod flock;
+pub(crate) mod heap_meter;
 pub(crate) mod http;
 pub(crate) mod inbox;
 pub(crate) mod log;
@@ -29,8 +30,18 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 /// Interval between checks of a condition.
 const POLL: Duration = Duration::from_millis(10);
 
+/// Fails in the quick tier of `scripts/test`, where every user must get the same tests.
+pub(crate) fn needs_root() {
+    let is_quick = std::env::var_os("TESTS_WITHOUT_ROOT").is_some();
+    assert!(
+        !is_quick,
+        "this test needs root, so it cannot be the first of a promise in docs/guarantees.toml"
+    );
+}
+
 /// Says that the current test cannot run here. `scripts/test` lists these lines at its end.
 pub(crate) fn skip(reason: &str) {
+    needs_root();
     let line =
         format!("SKIPPED {}: {}\n", thread::current().name().unwrap_or("a test"), reason.replace('\n', " "));
     // The test runner hides what `eprintln!` prints in a test that passes.

@@ -286,21 +286,6 @@ impl Node {
         http::sample(&answer.body, name, labels).unwrap_or(0.0)
     }
 
-    /// Resident memory in bytes.
-    #[track_caller]
-    pub(crate) fn resident_bytes(&self) -> u64 {
-        self.memory("VmRSS:")
-    }
-
-    /// A memory field of `/proc/PID/status`, in bytes.
-    #[track_caller]
-    pub(crate) fn memory(&self, name: &str) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the node runs");
-        let line = status.lines().find(|line| line.starts_with(name)).expect("a process has a size");
-        let kibibytes: u64 = line.split_whitespace().nth(1).and_then(|n| n.parse().ok()).expect("a number");
-        kibibytes * 1_024
-    }
-
     #[track_caller]
     pub(crate) fn assert_alive(&mut self) {
         let ended = self.child.try_wait().expect("the node can be waited for");

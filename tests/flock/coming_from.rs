@@ -139,7 +139,7 @@ fn start_redis(machines: &mut Machines, entries: &[&str]) {
 
 /// Starts a service that takes web-hooks, and checks passwords for RMQTT.
 fn start_service(machines: &Machines) -> Service {
-    machines.network.inside(BACKEND, || {
+    machines.network.namespaces().inside(BACKEND, || {
         Service::start_at(address(BACKEND, 9000), |request| {
             let is_refused = request.path == "/auth" && request.field("password") != "feather";
             Reply::body(if is_refused { "deny" } else { "allow" })

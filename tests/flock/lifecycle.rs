@@ -293,7 +293,7 @@ fn a_node_behind_forwarded_ports_is_reached_at_the_address_that_it_advertises() 
     let mut flock = Flock::start_with(3, |node, spec| {
         network.place(node, spec);
         if node == 2 {
-            network.forward_port(node, spec.mesh_port, INSIDE);
+            network.namespaces().forward_port(node, spec.mesh_port, INSIDE);
             (spec.mesh_port, spec.advertise) = (INSIDE, Some(advertised.clone()));
         }
     });
@@ -318,7 +318,8 @@ fn a_node_behind_forwarded_ports_is_reached_at_the_address_that_it_advertises() 
 #[test]
 fn a_seed_is_looked_up_again_and_found_where_it_moved_to_under_another_name() {
     let Some(network) = Network::new(3) else { return };
-    let seed_is_at = |host: &str| network.set_hosts(1, &format!("127.0.0.1 localhost\n{host} seed.flock\n"));
+    let seed_is_at =
+        |host: &str| network.namespaces().set_hosts(1, &format!("127.0.0.1 localhost\n{host} seed.flock\n"));
     seed_is_at("10.77.0.99");
     let mut flock = Flock::empty();
     let mut seed = Spec::new("node1");

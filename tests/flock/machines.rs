@@ -94,12 +94,12 @@ impl Machines {
 
     /// Runs a command that must succeed, and returns its output.
     pub(crate) fn run(&self, machine: usize, command: &str) -> String {
-        self.network.inside(machine, || self.terminals[machine].run(command))
+        self.network.namespaces().inside(machine, || self.terminals[machine].run(command))
     }
 
     /// Repeats a command until it succeeds and prints `part`.
     pub(crate) fn wait_output(&self, machine: usize, command: &str, part: &str) {
-        let run = || self.network.inside(machine, || self.terminals[machine].output(command));
+        let run = || self.network.namespaces().inside(machine, || self.terminals[machine].output(command));
         wait_until(command, OUTPUT_PATIENCE, run, |it| {
             let is_done = it.status.success() && String::from_utf8_lossy(&it.stdout).contains(part);
             if !is_done {
@@ -118,7 +118,7 @@ impl Machines {
 
     fn start(&mut self, machine: usize, name: &str, command: &str) {
         let start = || self.terminals[machine].start(command, &format!("{name}.log"));
-        let process = self.network.inside(machine, start);
+        let process = self.network.namespaces().inside(machine, start);
         self.services.insert((machine, name.to_owned()), process);
     }
 
@@ -165,7 +165,9 @@ impl Machines {
 
     fn wait_ready(&self, machine: usize) {
         let ask = || {
-            self.network.inside(machine, || http::get(([127, 0, 0, 1], 8080).into(), "/health/ready").ok())
+            self.network
+                .namespaces()
+                .inside(machine, || http::get(([127, 0, 0, 1], 8080).into(), "/health/ready").ok())
         };
         wait_until("the node is ready", OUTPUT_PATIENCE, ask, |it| {
             it.as_ref().is_some_and(|it| it.status == 200)

@@ -63,6 +63,7 @@ mod log_output;
 mod login_timeouts;
 mod logs;
 mod long_queues;
+mod loopback_partitions;
 mod machines;
 mod managed_access;
 mod mapped_addresses;

@@ -48,7 +48,7 @@ fn check_flow(publisher: &mut Client, subscriber: &mut Client, topic: &str, payl
 /// The client is connected on both sides. After healing, the newer connection stays and receives the older
 /// one's unacknowledged messages.
 #[test]
-fn two_sessions_of_a_client_become_one_when_a_partition_heals() {
+pub(crate) fn two_sessions_of_a_client_become_one_when_a_partition_heals() {
     const SESSION_TAKEN_OVER: u8 = 0x8E;
     let Some((network, flock)) = three_nodes_with(1) else { return };
     let options = Options::new(Version::V5, "torn").persistent();
@@ -80,7 +80,7 @@ fn two_sessions_of_a_client_become_one_when_a_partition_heals() {
 /// Two nodes are cut off from each other, and a third reaches both. Messages published at the third go to
 /// both sessions. Only a flock without standbys lets the client begin the second one.
 #[test]
-fn session_merge_after_a_partial_partition_delivers_each_message_once() {
+pub(crate) fn session_merge_after_a_partial_partition_delivers_each_message_once() {
     let Some((network, flock)) = three_nodes_with(1) else { return };
     let options = Options::new(Version::V5, "twofold").persistent();
     let mut client = Client::connect(flock.nodes[2].mqtt(), &options);
@@ -118,7 +118,7 @@ fn session_merge_after_a_partial_partition_delivers_each_message_once() {
 }
 
 #[test]
-fn both_sides_of_a_partition_serve_and_join_without_a_restart() {
+pub(crate) fn both_sides_of_a_partition_serve_and_join_without_a_restart() {
     let Some((network, mut flock)) = three_nodes() else { return };
     let mut clients = [0, 1, 2].map(|node| client(&flock, node, &format!("client{node}")));
     clients[2].subscribe("from/#", 1);
@@ -175,7 +175,7 @@ fn printed_status(node: &Node) -> String {
 }
 
 #[test]
-fn a_partition_shows_in_readiness_metrics_sys_and_status_within_the_detection_time() {
+pub(crate) fn a_partition_shows_in_readiness_metrics_sys_and_status_within_the_detection_time() {
     let Some((network, flock)) = three_nodes() else { return };
     let cut_off = &flock.nodes[0];
     let mut reader = client(&flock, 0, "reader");
@@ -251,7 +251,7 @@ fn wait_no_alarm(flock: &Flock) {
 }
 
 #[test]
-fn asymmetric_partition_is_detected_and_heals() {
+pub(crate) fn asymmetric_partition_is_detected_and_heals() {
     let Some((network, flock)) = three_nodes() else { return };
     let mut subscriber = client(&flock, 1, "subscriber");
     let mut publisher = client(&flock, 0, "publisher");
@@ -271,7 +271,7 @@ fn asymmetric_partition_is_detected_and_heals() {
 
 /// Links alone carry everything: heartbeats, routes and messages.
 #[test]
-fn without_gossip_the_links_carry_on() {
+pub(crate) fn without_gossip_the_links_carry_on() {
     let Some((network, flock)) = three_nodes() else { return };
     network.cut(Traffic::Udp, &[0], &[1, 2]);
     network.cut(Traffic::Udp, &[1], &[2]);

@@ -222,7 +222,7 @@ fn raft_recover_works_on_a_follower_whose_leader_has_no_quorum() {
 }
 
 #[test]
-fn raft_minority_refuses_clients_and_subscriptions_and_catches_up_after_the_heal() {
+pub(crate) fn raft_minority_refuses_clients_and_subscriptions_and_catches_up_after_the_heal() {
     let Some(network) = Network::new(3) else { return };
     let flock = start(3, |node, spec| network.place(node, spec));
     let (minority, versions) = (&flock.nodes[2], [Version::V5, Version::V311, Version::V31]);

@@ -85,7 +85,7 @@ fn an_established_subscriber_elsewhere_gets_each_retained_message_once_as_it_is_
 }
 
 #[test]
-fn retained_conflicts_after_a_partition_resolve_to_the_last_write() {
+pub(crate) fn retained_conflicts_after_a_partition_resolve_to_the_last_write() {
     let Some(network) = Network::new(3) else { return };
     let mut flock = Flock::start_with(3, |node, spec| network.place(node, spec));
     let mut publishers = [0, 2].map(|n| client(&flock.nodes[n], &format!("publisher{n}")));

@@ -49,7 +49,7 @@ fn check_pause(flock: &Flock) {
 }
 
 #[test]
-fn sealed_node_with_input_of_a_moved_client_restarts_and_repeats_nothing() {
+pub(crate) fn sealed_node_with_input_of_a_moved_client_restarts_and_repeats_nothing() {
     for in_memory in [false, true] {
         let Some(network) = Network::new(3) else { return };
         let flock = start_patient(&network, in_memory);

@@ -407,7 +407,7 @@ fn spool_is_bounded_and_dropped_when_the_peer_is_forgotten() {
 
 /// Both sides of a partition publish for persistent sessions of the other one.
 #[test]
-fn spool_delivers_to_persistent_sessions_on_both_sides_after_a_partition() {
+pub(crate) fn spool_delivers_to_persistent_sessions_on_both_sides_after_a_partition() {
     let Some(network) = Network::new(3) else { return };
     let flock = start_with(3, |node, spec| network.place(node, spec));
     let sleepers = [0, 2].map(|node| sleeper(&flock, node));

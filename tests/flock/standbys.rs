@@ -457,7 +457,7 @@ fn owner_that_returns_from_a_pause_delivers_in_order() {
 /// The session moves from node 0 to node 1 while node 2 does not answer, so node 0 goes on collecting. The client
 /// acknowledges those messages at node 1, and then gets a new session at node 2, which cannot reach node 1.
 #[test]
-fn late_messages_wait_for_the_session_that_has_acknowledged_them() {
+pub(crate) fn late_messages_wait_for_the_session_that_has_acknowledged_them() {
     let Some(network) = Network::new(3) else { return };
     let flock = Flock::start_with(3, |node, spec| {
         network.place(node, spec);

@@ -90,7 +90,7 @@ fn unresponsive_dns_server_blocks_neither_join_nor_shutdown() {
     let spawn = |flock: &mut Flock, node: usize, adapt: &dyn Fn(&mut Spec)| {
         let mut spec = Spec::new(&format!("node{}", node + 1));
         network.place(node, &mut spec);
-        network.set_name_server(node, "10.77.0.254");
+        network.namespaces().set_name_server(node, "10.77.0.254");
         adapt(&mut spec);
         flock.spawn(spec)
     };

@@ -101,7 +101,7 @@ fn junk_and_replays_on_the_mesh_port_change_nothing_and_are_counted() {
         check_datagrams(node, datagrams);
     }
     for node in &flock.nodes {
-        check_kafka_pulsar(node, &captured_streams);
+        check_streams(node, &captured_streams);
     }
 
     for node in &mut flock.nodes {
@@ -160,7 +160,7 @@ fn check_datagrams(node: &Node, captured: &[Vec<u8>]) {
 }
 
 /// Random, truncated and replayed link handshakes are counted, and closed after at most a hello.
-fn check_kafka_pulsar(node: &Node, captured: &[Vec<u8>]) {
+fn check_streams(node: &Node, captured: &[Vec<u8>]) {
     let mut chance = Chance::new(u64::from(node.spec.mesh_port) + 1);
     let mut junk: Vec<Vec<u8>> = (0..60).map(|_| chance.bytes(3_000)).collect();
     junk.push(vec![0xFF; 4]);

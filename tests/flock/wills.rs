@@ -151,7 +151,7 @@ fn wills_of_clean_sessions_outlive_a_flock_that_is_killed_as_a_whole() {
 
 /// The client stayed connected; its node was only unreachable.
 #[test]
-fn a_will_published_during_a_partition_is_not_published_again_after_it() {
+pub(crate) fn a_will_published_during_a_partition_is_not_published_again_after_it() {
     let Some(network) = Network::new(3) else { return };
     let mut flock = Flock::start_with(3, |node, spec| network.place(node, spec));
     let mut watcher = watcher(&flock.nodes[0]);

@@ -50,7 +50,7 @@ fn nodes_find_each_other_by_one_name() {
     let mut specs = three("nodes.test:7946", "");
     for (number, spec) in specs.iter_mut().enumerate() {
         network.place(number, spec);
-        network.set_name_server(number, "10.77.0.254");
+        network.namespaces().set_name_server(number, "10.77.0.254");
         spec.environment.push(("RES_OPTIONS".to_owned(), "timeout:1 attempts:1".to_owned()));
     }
     let server = dnsmasq(address, specs.iter().map(record));

@@ -15,8 +15,8 @@ fn wait_logged(node: &Node, text: &str) {
 /// Places a node in the network, with a hosts file and without a name server.
 fn place(network: &Network, number: usize, spec: &mut Spec, hosts: &str) {
     network.place(number, spec);
-    network.set_name_server(number, "127.0.0.1");
-    network.set_hosts(number, hosts);
+    network.namespaces().set_name_server(number, "127.0.0.1");
+    network.namespaces().set_hosts(number, hosts);
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn a_node_waits_for_its_own_name() {
     flock.spawn(first);
     flock.spawn(named);
     wait_logged(&flock.nodes[1], "cluster.advertise has no address yet");
-    network.set_hosts(1, hosts);
+    network.namespaces().set_hosts(1, hosts);
     flock.wait_converged(2);
     assert_eq!(flock.nodes[0].status().node("node2").expect("a peer").address, "two.test:7946");
 }

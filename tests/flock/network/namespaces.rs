@@ -1,5 +1,4 @@
-//! A private network for one test. Each node has a namespace, attached to a bridge that can drop traffic
-//! between any two nodes.
+//! A network namespace for each node, attached to a bridge that can drop the packets between any two nodes.
 //!
 //! The test's thread moves into the bridge's namespace, so partitions do not affect its access to the nodes.
 //! Requires root, `ip` and `nft`.
@@ -11,19 +10,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+use super::Traffic;
 use crate::support::node::Spec;
 
-/// The kind of traffic to block.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Traffic {
-    All,
-    Udp,
-    Tcp,
-}
-
 impl Traffic {
-    const ALL: [Self; 3] = [Self::All, Self::Udp, Self::Tcp];
-
     fn set(self) -> &'static str {
         match self {
             Self::All => "cut",
@@ -43,16 +33,15 @@ impl Traffic {
 
 /// The namespaces; dropping it removes them.
 #[derive(Debug)]
-pub(crate) struct Network {
+pub(crate) struct Namespaces {
     name: String,
     nodes: usize,
 }
 
-impl Network {
-    /// Creates a network for `nodes` nodes and moves the calling thread into it. Prints SKIPPED and returns
-    /// `None` if namespaces are unavailable.
-    pub(crate) fn new(nodes: usize) -> Option<Self> {
+impl Namespaces {
+    pub(super) fn new(nodes: usize) -> Option<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
+        crate::support::needs_root();
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
         let network = Self { name: format!("flock{}x{count}", std::process::id()), nodes };
         match network.build() {
@@ -117,8 +106,8 @@ impl Network {
         run("ip", &["netns", "exec", &self.name, "nft", command])
     }
 
-    /// Puts a node's spec into the network. Each namespace has all ports for itself.
-    pub(crate) fn place(&self, node: usize, spec: &mut Spec) {
+    /// Each namespace has all ports for itself.
+    pub(super) fn place(&self, node: usize, spec: &mut Spec) {
         spec.host = host(node);
         spec.mesh_host = spec.host.to_string();
         spec.namespace = Some(self.namespace(node));
@@ -169,36 +158,19 @@ impl Network {
         }
     }
 
-    /// Blocks `traffic` from node `from` to node `to`.
     #[track_caller]
-    pub(crate) fn cut_one_way(&self, traffic: Traffic, from: usize, to: usize) {
+    pub(super) fn block(&self, traffic: Traffic, from: usize, to: usize) {
         let element = format!("{} . {}", port(from), port(to));
         self.nft(&format!("add element bridge flock {} {{ {element} }}", traffic.set())).expect("nft works");
     }
 
-    /// Blocks `traffic` between two groups of nodes, in both directions.
     #[track_caller]
-    pub(crate) fn cut(&self, traffic: Traffic, one: &[usize], other: &[usize]) {
-        for (from, to) in one.iter().flat_map(|from| other.iter().map(move |to| (*from, *to))) {
-            self.cut_one_way(traffic, from, to);
-            self.cut_one_way(traffic, to, from);
-        }
-    }
-
-    /// Removes all blocks.
-    #[track_caller]
-    pub(crate) fn heal(&self) {
-        Traffic::ALL.into_iter().for_each(|traffic| self.heal_cuts_of(traffic));
-    }
-
-    /// Removes the blocks that were made for this kind of traffic, and leaves the others.
-    #[track_caller]
-    pub(crate) fn heal_cuts_of(&self, traffic: Traffic) {
+    pub(super) fn unblock(&self, traffic: Traffic) {
         self.nft(&format!("flush set bridge flock {}", traffic.set())).expect("nft works");
     }
 }
 
-impl Drop for Network {
+impl Drop for Namespaces {
     fn drop(&mut self) {
         // Some namespaces may never have been created.
         for namespace in (0..self.nodes).map(|node| self.namespace(node)).chain([self.name.clone()]) {

@@ -50,6 +50,45 @@ fn export_of_a_glob_or_a_module_is_found() {
     }
 }
 
+/// The names that are exported below a `#[doc(hidden)]`.
+fn hidden_names(text: &str) -> Vec<String> {
+    let mut names = Vec::new();
+    for (at, attribute) in text.match_indices("#[doc(hidden)]") {
+        let mut depth = 0;
+        for pair in tokens(&text[at + attribute.len()..]).windows(2) {
+            let [word, next] = [&*pair[0].text, &*pair[1].text];
+            if word.starts_with(char::is_alphabetic) && matches!(next, "," | ";" | "{" | "}") {
+                names.push(word.to_owned());
+            }
+            depth += i32::from(next == "{") - i32::from(next == "}");
+            if depth == 0 && matches!(next, ";" | "}") {
+                break;
+            }
+        }
+    }
+    names
+}
+
+#[test]
+fn hidden_names_end_with_their_item() {
+    let text = "#[doc(hidden)] pub use a::B; pub use a::C; #[doc(hidden)] pub mod d { pub use a::{E, F}; } pub use a::G;";
+    assert_eq!(hidden_names(text), ["B", "d", "E", "F"]);
+}
+
+#[test]
+fn only_names_of_0_3_0_are_exported_without_documentation() {
+    let released =
+        tokens(concat!(include_str!("../library/v0_3_0.rs"), include_str!("../library/features.rs")));
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut files = vec![root.join("lib.rs")];
+    collect(&root.join("exports"), &mut files);
+    for file in files {
+        let mut names = hidden_names(&fs::read_to_string(&file).unwrap());
+        names.retain(|name| released.iter().all(|token| token.text != *name));
+        assert!(names.is_empty(), "{}: document {names:?}, or import them from their crate", file.display());
+    }
+}
+
 /// The table cannot tell `crate::codec` from `flockmq_mqtt::codec`, so this test reads the files as they are written.
 #[test]
 fn the_root_package_imports_from_the_crates() {

@@ -17,7 +17,7 @@ macro_rules! members {
         $(fields[$($field:tt)*])?
         $(variants[$($variant:ident $(($($part:tt)*))?)*])?
         $(values[$($value:ident)*])?
-        $(calls[$($method:ident $arguments:tt)*])?
+        $(calls[$($method:ident $(::<$parameter:ty>)? ($($argument:expr),*))*])?
     ) => {
         const _: () = {
             $(use self::module::$name::{$($variant as _),*};)?
@@ -28,7 +28,7 @@ macro_rules! members {
                 $($(let _ = &it.$field;)*)?
                 $($(if let It::$variant { $($($part: _,)*)? .. } = it {})*)?
                 $($(let _ = It::$value;)*)?
-                $($(let _ = It::$method $arguments;)*)?
+                $($(let _ = It::$method $(::<$parameter>)? ($($argument),*);)*)?
             }
         };
     };
@@ -45,6 +45,7 @@ macro_rules! methods {
     };
 }
 
+mod embedding;
 #[allow(unused, reason = "the lists only name paths")]
 mod features;
 mod forwarding;
@@ -54,6 +55,9 @@ mod v0_1_0;
 #[allow(unused, irrefutable_let_patterns, clippy::all, reason = "the lists only name paths")]
 #[rustfmt::skip]
 mod v0_2_0;
+#[allow(unused, irrefutable_let_patterns, clippy::all, reason = "the lists only name paths")]
+#[rustfmt::skip]
+mod v0_3_0;
 
 /// Stands for an argument of whichever type the method takes.
 fn any<T>() -> T {

@@ -297,7 +297,7 @@ def main() -> None:
     parser.add_argument(
         "--broker", action="append", default=[], help="the program of FlashMQ or a peer, or any command with {port}"
     )
-    parser.add_argument("--profile", default="release", help="the build of flockmq: release, fast or dev")
+    parser.add_argument("--profile", default="profiling", help="the cargo profile; --perf needs one with symbols")
     parser.add_argument("--program", type=os.path.abspath, help="a build of flockmq that is there")
     parser.add_argument("--build", action="append", default=[], metavar="NAME=PROGRAM", help="another build of FlockMQ")
     parser.add_argument("--perf", action="store_true", help="sample FlockMQ with perf instead of comparing it")

@@ -119,7 +119,9 @@ def digests() -> dict[str, str]:
 def main() -> None:
     parser = script.parser(__doc__, takes_program=False)
     parser.add_argument("sections", nargs="*", metavar="SECTION", help=f"of {', '.join(SECTIONS)}; all by default")
-    parser.add_argument("--program", type=os.path.abspath, help="a release build that is there")
+    parser.add_argument(
+        "--program", type=os.path.abspath, help="an existing build, by default of the profile `profiling`"
+    )
     parser.add_argument(
         "--broker", action="append", default=[], help="another broker, as for scripts/benchmarks compare"
     )
@@ -131,8 +133,8 @@ def main() -> None:
     for broker in options.broker:
         recognise(broker)  # A wrong path fails before the build.
     if not options.program:
-        subprocess.run(["cargo", "build", "--release", "--locked", "--bin", "flockmq"], cwd=ROOT, check=True)
-    program = options.program or str(TARGET / "release/flockmq")
+        subprocess.run(["cargo", "build", "--profile=profiling", "--locked", "--bin", "flockmq"], cwd=ROOT, check=True)
+    program = options.program or str(TARGET / "profiling/flockmq")
     digest = hashlib.sha256(Path(program).read_bytes()).hexdigest()[:12]
 
     write("machine", digest, machine(program))

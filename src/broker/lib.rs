@@ -427,6 +427,7 @@ impl Broker {
 
     /// Like [`Broker::is_frozen`], for a caller that has just read the clock.
     #[must_use]
+    #[inline]
     pub fn is_frozen_at(&self, now: Instant) -> bool {
         self.context.cluster.as_ref().is_some_and(|cluster| cluster.context().is_frozen_at(now))
     }

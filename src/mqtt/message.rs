@@ -134,6 +134,7 @@ impl<'a> Publication<'a> {
 
     /// Memory that the owned copy takes once, however many hold it, in bytes; without what an allocator adds.
     #[must_use]
+    #[inline]
     pub fn bytes(&self) -> usize {
         const COUNTERS: usize = 2 * size_of::<usize>();
         let body = self.properties.len() + self.payload.len();
@@ -266,11 +267,13 @@ impl Message {
 
     /// The number under which it is stored, when it has one.
     #[must_use]
+    #[inline]
     pub fn stored_as(&self) -> Option<u64> {
         Some(self.stored_as.load(Ordering::Relaxed)).filter(|number| *number != 0)
     }
 
     /// Sets the message's number in the store. Only the store's writer calls this.
+    #[inline]
     pub fn set_stored_as(&self, number: u64) {
         self.stored_as.store(number, Ordering::Relaxed);
     }
@@ -284,6 +287,7 @@ impl Message {
 
     /// Memory that the message takes once, however many hold it, in bytes; without what an allocator adds.
     #[must_use]
+    #[inline]
     pub fn bytes(&self) -> usize {
         self.publication().bytes()
     }

@@ -5,12 +5,12 @@
 mod client;
 mod connection;
 mod requirements;
+#[cfg(test)]
+mod server_tests;
 mod settings;
 mod store;
 #[doc(hidden)]
 pub mod test_server;
-#[cfg(test)]
-mod tests;
 
 pub use connection::{Connection, RedisError};
 pub use settings::{Fsync, ServerSettings, Settings};

@@ -36,13 +36,24 @@ impl Tasks {
 
     /// Runs a task whose panic harms only itself: it is logged and the node carries on.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.run_boxed(name, false, Box::pin(task));
+    }
+
+    /// Like [`Tasks::spawn`], with one allocation less, for tasks that start on the path of a message.
+    #[doc(hidden)]
+    pub fn spawn_unboxed(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.run(name, false, task);
     }
 
     /// Runs a task that the node cannot do without: when it ends before the node stops, by panic or by
     /// return, the node stops and [`Tasks::failed`] says so.
     pub fn spawn_essential(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.run(name, true, task);
+        self.run_boxed(name, true, Box::pin(task));
+    }
+
+    /// Not generic, so that Tokio's task machinery is compiled once instead of once for each future.
+    fn run_boxed(&self, name: &'static str, essential: bool, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        self.run(name, essential, task);
     }
 
     fn run(&self, name: &'static str, essential: bool, task: impl Future<Output = ()> + Send + 'static) {

@@ -217,7 +217,7 @@ impl Acceptor {
                 place: None,
             })),
         ));
-        shared.tasks.spawn("connection", conversation.run());
+        shared.tasks.spawn_unboxed("connection", conversation.run());
     }
 }
 

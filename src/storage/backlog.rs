@@ -105,6 +105,7 @@ impl Backlog {
     }
 
     /// Whether publishers have to wait.
+    #[inline]
     pub(super) fn is_behind(&self) -> bool {
         self.load().reaches(BEHIND)
     }
@@ -121,6 +122,7 @@ impl Backlog {
     }
 
     /// Whether the disk was unresponsive at the last check.
+    #[inline]
     pub(super) fn is_stuck(&self) -> bool {
         self.is_stuck.load(Ordering::Relaxed)
     }

@@ -156,6 +156,7 @@ pub struct Turn<'a> {
 }
 
 impl Drop for Turn<'_> {
+    #[inline]
     fn drop(&mut self) {
         TURN.with(|turn| {
             let (depth, ticket) = turn.get();
@@ -219,6 +220,7 @@ impl Store {
     }
 
     /// Begins a transaction, or joins this thread's current one.
+    #[inline]
     pub fn turn(&self) -> Turn<'_> {
         let (depth, ticket) = TURN.get();
         let guard = (depth == 0 && !KEEPS_BATCH_OPEN.get()).then(|| self.turns.read());
@@ -236,6 +238,7 @@ impl Store {
     /// The ticket that an acknowledgement in this transaction must wait for, covering all its writes. Zero if
     /// there were none, or if the configured durability does not wait.
     #[must_use]
+    #[inline]
     pub fn ticket(&self) -> Ticket {
         TURN.get().1
     }
@@ -312,6 +315,7 @@ impl Store {
 
     /// Whether this ticket's writes are wherever an acknowledgement needs them: on the disk, at the standbys, or both.
     #[must_use]
+    #[inline]
     pub fn has_written(&self, ticket: Ticket) -> bool {
         ticket.0 <= self.written.load(Ordering::Acquire)
     }
@@ -364,12 +368,14 @@ impl Store {
 
     /// Whether messages that must be persisted can be accepted.
     #[must_use]
+    #[inline]
     pub fn takes_messages(&self) -> bool {
         !self.is_failing() && !self.is_full() && !self.backlog.is_stuck()
     }
 
     /// Whether the disk cannot keep up, so that publishers need backpressure.
     #[must_use]
+    #[inline]
     pub fn is_behind(&self) -> bool {
         self.backlog.is_behind() && self.takes_messages()
     }
@@ -392,12 +398,14 @@ impl Store {
 
     /// Whether the last commit failed.
     #[must_use]
+    #[inline]
     pub fn is_failing(&self) -> bool {
         self.is_failing.load(Ordering::Relaxed)
     }
 
     /// Whether only the space reserved for deletions is left on the disk.
     #[must_use]
+    #[inline]
     pub fn is_full(&self) -> bool {
         self.is_short.load(Ordering::Relaxed)
     }

@@ -313,7 +313,7 @@ impl ClientState {
 
     /// Applies the node-wide memory limits to the session. A blocked client gets no more output while the
     /// limit for all outboxes is exceeded.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn look_at_room(&mut self) {
         let is_closed = self.output == Output::Blocked && self.queue_metrics.are_outboxes_full();
         let room = self.queue_metrics.queue_room();

@@ -136,7 +136,7 @@ impl<'a> Publish<'a> {
     }
 
     /// `flags`, the lower half of the first byte, went through `peek`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn decode(
         version: ProtocolVersion,
         flags: u8,

@@ -47,6 +47,7 @@ impl DurabilityWait {
 
     /// Whether all copies are durable.
     #[must_use]
+    #[inline]
     pub fn is_kept(&self) -> bool {
         self.0.iter().all(|(watermark, number)| watermark.has_kept(*number))
     }

@@ -48,7 +48,7 @@ impl Aliases {
     }
 
     /// Records that a message was sent with this alias.
-    #[inline]
+    #[inline(always)]
     pub(super) fn on_sent(&mut self, topic: &str, alias: Option<Alias>) {
         if let Some((made, Alias { number, is_known: false })) = self.0.as_mut().zip(alias) {
             made.numbers.insert(topic.into(), number);

@@ -88,6 +88,7 @@ impl<'a> Copies<'a> {
 
     /// Makes the owned messages of a run, which share one copy of their Topic Name and publisher.
     #[doc(hidden)]
+    #[inline]
     pub fn own_all(run: &mut [Self]) {
         let [first, sequels @ ..] = run else { return };
         let first = first.message.get_or_insert_with(|| first.publication.to_message());

@@ -778,6 +778,7 @@ impl Session {
 }
 
 /// The connection, if messages may still be sent on it.
+#[inline]
 fn open(connected: &Option<Connected>) -> Option<&Connected> {
     connected.as_ref().filter(|connected| !connected.said_goodbye)
 }

@@ -120,6 +120,7 @@ impl super::Blank for Outbound {
 
 impl Outbound {
     /// Messages that wait or are unacknowledged.
+    #[inline]
     pub(super) fn pending(&self) -> usize {
         self.queued().0 + self.inflight.len() - self.released
     }
@@ -130,6 +131,7 @@ impl Outbound {
     }
 
     /// Messages that wait, and their bytes, in memory or not.
+    #[inline]
     pub(super) fn queued(&self) -> (usize, usize) {
         (self.queue.len() + self.spilled.len(), self.queue_bytes + self.spilled.bytes())
     }
@@ -728,6 +730,7 @@ impl Outbound {
 
     /// The next Packet Identifier that is not in use [MQTT5-2.2.1-4]. One is free: the window is narrower than
     /// the range of identifiers, and it is not full.
+    #[inline]
     fn next_id(&mut self) -> PacketId {
         if self.inflight.is_empty() {
             self.lapped = false;

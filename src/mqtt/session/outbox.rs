@@ -290,6 +290,7 @@ impl Outbox {
 
     /// Whether no copy was dropped since the tally was last taken.
     #[must_use]
+    #[inline]
     pub fn has_sent_all(&self) -> bool {
         self.tally.dropped() == 0
     }

@@ -87,6 +87,7 @@ impl Session {
     }
 
     /// Takes the steps of the session's copies since the last call, for the black box.
+    #[inline]
     pub fn take_steps(&mut self) -> Steps {
         self.outbound.if_used().map(|outbound| std::mem::take(&mut outbound.steps)).unwrap_or_default()
     }

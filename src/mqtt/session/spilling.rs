@@ -65,12 +65,14 @@ impl Session {
 
     /// Bytes of the messages that wait in memory.
     #[must_use]
+    #[inline]
     pub fn queued_here(&self) -> usize {
         self.outbound.bytes_here()
     }
 
     /// Whether messages wait that are only on the disk.
     #[must_use]
+    #[inline]
     pub fn has_spilled(&self) -> bool {
         self.outbound.has_spilled()
     }

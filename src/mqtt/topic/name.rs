@@ -62,6 +62,7 @@ impl<'a> TopicRef<'a> {
     /// Whether it begins with `$`, so that a filter that begins with a wildcard does not match it
     /// [MQTT-4.7.2-1] [MQTT5-4.7.2-1].
     #[must_use]
+    #[inline]
     pub fn is_dollar(self) -> bool {
         self.0.starts_with('$')
     }

@@ -213,7 +213,7 @@ impl BlackBox {
     }
 
     /// Records that a message goes on under another tag.
-    #[inline]
+    #[inline(always)]
     pub fn record_renaming(&self, now: Instant, tag: Tag, to: Tag) {
         if !tag.is_none() && self.is_on() {
             self.0.ring.room(&mut self.0.ring.shard(), 0).push_renaming(self.time(now), tag, to);

@@ -54,6 +54,7 @@ impl Level {
 
     /// The closeness to the limit.
     #[must_use]
+    #[inline]
     pub fn fullness(&self) -> Fullness {
         match self.fullness.load(Ordering::Relaxed) {
             0 => Fullness::Low,

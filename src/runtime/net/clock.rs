@@ -18,6 +18,7 @@ pub fn skip_ms(ms: u64) {
 
 /// The monotonic time of the runtime: real in production, simulated where a test pauses it.
 #[must_use]
+#[inline]
 pub fn now() -> Instant {
     #[expect(clippy::disallowed_methods, reason = "the one reader of the monotonic clock")]
     tokio::time::Instant::now().into_std()

@@ -25,7 +25,7 @@ pub(crate) struct Parked {
 impl Parked {
     /// Starts a task that continues the conversation.
     pub(crate) fn resume(self, shared: &Arc<Shared>) {
-        shared.tasks.spawn("connection", self.into_conversation(shared).run());
+        shared.tasks.spawn_unboxed("connection", self.into_conversation(shared).run());
     }
 
     pub(crate) fn into_conversation(self, shared: &Arc<Shared>) -> Box<Conversation> {

@@ -122,7 +122,8 @@ fn every_crate_is_a_default_member() {
 fn every_build_of_tests_has_the_same_libraries() {
     let workspace = manifest(".");
     let mut libraries = names(workspace["workspace"].as_table().unwrap(), "dependencies");
-    libraries.retain(|name| !name.starts_with("flockmq-"));
+    // Building pulsar needs protoc, which `scripts/test` must not need.
+    libraries.retain(|name| !name.starts_with("flockmq-") && name != "pulsar");
     assert_eq!(names(&manifest("tests/libraries"), "dependencies"), libraries);
     for folder in folders().iter().map(String::as_str).chain([".", "jepsen", "jepsen/sim"]) {
         assert!(names(&manifest(folder), "dev-dependencies").contains("flockmq-test-libraries"), "{folder}");

@@ -136,12 +136,14 @@ impl Touched {
 
     /// Takes the durability wait that must complete before the last forwarded message is acknowledged.
     #[must_use]
+    #[inline]
     pub fn take_durability_wait(&mut self) -> DurabilityWait {
         std::mem::take(&mut self.durability_wait)
     }
 
     /// Whether [`ForwardingDriver::flush`] has nothing to do.
     #[must_use]
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.links.is_empty() && self.copies == 0 && self.steps.is_empty()
     }
@@ -150,6 +152,7 @@ impl Touched {
 impl ForwardingDriver {
     /// Queues one copy for each live peer with a matching route and records the links in `touched`. Returns
     /// the number of copies. A node's own `$SYS` is never forwarded.
+    #[inline]
     pub fn forward(&self, id: MessageId, publication: &Publication<'_>, touched: &mut Touched) -> usize {
         self.forward_run(&PublishRun::single(id, publication), touched)
     }

@@ -62,6 +62,7 @@ impl ForwardingDriver {
 
     /// Whether any queue to a peer is congested. A cheap check before [`Self::congested`].
     #[must_use]
+    #[inline]
     pub fn is_congested(&self) -> bool {
         0 < self.context.queues.congested().load(Ordering::SeqCst)
     }

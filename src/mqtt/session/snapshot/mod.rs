@@ -640,6 +640,7 @@ impl Session {
 
     /// Returns the total number of messages ever queued.
     #[must_use]
+    #[inline]
     pub fn enqueued(&self) -> u64 {
         self.outbound.enqueued()
     }

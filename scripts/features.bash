@@ -2,9 +2,21 @@
 # Sourced by the scripts that build for tests. All of them pass the same options, so that they share one build.
 
 # Every feature that a user can have, except jemalloc, which a debug build would compile and not use.
-features=(--locked --no-default-features --features "jwt,kafka,ldap,mysql,opentelemetry,postgres,pulsar,quic,raft,redis")
+features=(--locked --no-default-features --features "jwt,kafka,ldap,mysql,opentelemetry,postgres,quic,raft,redis")
+
+has_protoc() {
+    command -v "${PROTOC:-protoc}" >/dev/null
+}
+
+# The client library for Pulsar does not build without protoc.
+if has_protoc; then features+=(--features pulsar); fi
 
 # build_program [OPTION...]: builds debug/flockmq as the tests do. Naming a test gives the libraries their tests' features.
 build_program() {
     cargo build --quiet "${features[@]}" --bin flockmq --test idle_client "$@"
+}
+
+# build_seeded TARGET_DIR [OPTION...]: builds debug/flockmq-seeded, which has the seeded bugs, from the same libraries.
+build_seeded() {
+    build_program "${@:2}" --features seeded-bugs && mv "$1/debug/flockmq" "$1/debug/flockmq-seeded" && build_program "${@:2}"
 }

@@ -18,7 +18,7 @@ jobs:
         with: { persist-credentials: false }
       - name: Compare the tag with the version
         run: grep --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: scripts/test
+      - run: .ci/run
 
   packages:
     runs-on: ubuntu-24.04

@@ -194,6 +194,19 @@ impl Cell {
     }
 }
 
+/// Splits the cells into consecutive parts of similar length, and returns one of them, counted from 1.
+pub(crate) fn part(mut cells: Vec<&Cell>, (part, parts): (u64, u64), around: Duration) -> Vec<&Cell> {
+    let length = |cell: &&Cell| cell.seconds + around.as_secs();
+    let part_length = cells.iter().map(length).sum::<u64>().div_ceil(parts);
+    let mut start = 0;
+    cells.retain(|cell| {
+        let is_in_part = start / part_length + 1 == part;
+        start += length(cell);
+        is_in_part
+    });
+    cells
+}
+
 /// Orders cells greedily by new coverage per second, so that the most valuable cells run first under any time
 /// budget.
 pub(crate) fn most_telling_first(mut cells: Vec<&Cell>, around: Duration) -> Vec<&Cell> {
@@ -236,6 +249,19 @@ mod tests {
     use std::time::Duration;
 
     use super::Cell;
+
+    #[test]
+    fn every_cell_is_in_exactly_one_part() {
+        let cells = [90, 10, 20, 30, 40].map(|seconds| Cell { seconds, ..Cell::default() });
+        let part = |part| -> Vec<u64> {
+            let chosen = super::part(cells.iter().collect(), part, Duration::from_secs(1));
+            chosen.iter().map(|cell| cell.seconds).collect()
+        };
+        assert_eq!(part((1, 2)), [90, 10]);
+        for parts in 1..10 {
+            assert_eq!(Vec::from_iter((1..=parts).flat_map(|at| part((at, parts)))), [90, 10, 20, 30, 40]);
+        }
+    }
 
     #[test]
     fn cells_without_new_coverage_come_last() {

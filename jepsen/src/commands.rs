@@ -27,7 +27,8 @@ usage: jepsen/run COMMAND
   soak --hours H [--seed S] [PREFIX]   all cells, or those whose names begin so, again and again with new seeds
   report [--minutes M] [SYSTEM...]     one workload and the same faults for FlockMQ and other brokers, as a table
 options: --jobs N (runs at the same time, 2 unless given), --rate F (publishers send F times as much as the cells say),
---out DIR (where files go), --keep (the history of a green run, too)";
+--out DIR (where files go), --keep (the history of a green run, too),
+--part I/N (of `all` and `controls`, only the I-th of N parts of similar length)";
 
 /// Time that a cell takes beside its faults: start, agreement, drain, checks.
 const AROUND: Duration = Duration::from_secs(16);
@@ -49,6 +50,8 @@ struct Options {
     jobs: usize,
     /// Multiplier for the publish rates of the cells.
     rate: u32,
+    /// The part of the cells to run, counted from 1, and the number of parts.
+    part: (u64, u64),
     out: PathBuf,
     names: Vec<String>,
 }
@@ -88,6 +91,7 @@ fn options(arguments: &[String], home: &Path) -> Result<Options> {
         hours: 1.0,
         jobs: 2,
         rate: 1,
+        part: (1, 1),
         out: home.join("target/runs"),
         names: Vec::new(),
     };
@@ -110,11 +114,17 @@ fn options(arguments: &[String], home: &Path) -> Result<Options> {
             "--hours" => options.hours = value.parse().context("--hours")?,
             "--jobs" => options.jobs = value.parse().context("--jobs")?,
             "--rate" => options.rate = value.parse().context("--rate")?,
+            "--part" => options.part = part(value).context("--part takes a fraction such as 2/5")?,
             "--out" => options.out = value.into(),
             _ => bail!("{argument} is not known\n{USAGE}"),
         }
     }
     Ok(options)
+}
+
+fn part(text: &str) -> Option<(u64, u64)> {
+    let (part, parts) = text.split_once('/')?;
+    Some((part.parse().ok()?, parts.parse().ok()?)).filter(|(part, parts)| (1..=*parts).contains(part))
 }
 
 fn list(cells: &[Cell]) {
@@ -145,7 +155,8 @@ fn one(cell: &Cell, options: &Options) -> Result<bool> {
 
 fn several(cells: &[Cell], options: &Options, tag: &str) -> Result<bool> {
     let chosen: Vec<&Cell> = cells.iter().filter(|cell| cell.tags.iter().any(|it| it == tag)).collect();
-    ensure!(!chosen.is_empty(), "no cell has the tag {tag:?}");
+    let chosen = cell::part(chosen, options.part, AROUND);
+    ensure!(!chosen.is_empty(), "no cell of this part has the tag {tag:?}");
     if let Err(error) = net::available() {
         skipped(&format!("ALL {} CELLS: network namespaces cannot be made here: {error:#}", chosen.len()));
         return Ok(true);
@@ -169,7 +180,7 @@ fn several(cells: &[Cell], options: &Options, tag: &str) -> Result<bool> {
     done.summaries.iter().filter(|it| it.outcome == Outcome::Red).for_each(tell);
     finish(&format!("cells with the tag {tag}, seed {}", options.seed), &done.summaries, &notes, options)?;
     // CI must not fail because the machine is slow. The total reports the invalid runs.
-    Ok(if tag == "control" { done.all_green() } else { done.none_red() })
+    Ok(if tag == "ci" { done.none_red() } else { done.all_green() })
 }
 
 /// Returns the cells that can run on this machine, and a reason for each of the others.

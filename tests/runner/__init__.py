@@ -1,0 +1,1 @@
+"""The implementation of scripts/test. The Python modules are its release check."""

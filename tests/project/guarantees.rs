@@ -16,7 +16,8 @@ fn collect(folder: &Path, names: &mut BTreeSet<String>) {
             for line in text.lines().map(str::trim_start) {
                 // Attributes stand above the function, in any number of lines.
                 is_test |= line.starts_with("#[test]") || line.starts_with("#[tokio::test");
-                let name = line.trim_start_matches("async ").strip_prefix("fn ");
+                let name =
+                    line.trim_start_matches("pub(crate) ").trim_start_matches("async ").strip_prefix("fn ");
                 if let Some(name) = name.and_then(|rest| rest.split('(').next()) {
                     if is_test {
                         names.insert(name.to_owned());

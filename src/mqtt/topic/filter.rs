@@ -152,7 +152,6 @@ fn check(text: &str) -> Result<(), FilterError> {
 
 /// Matches what is left of a filter against what is left of a name; `None` is "no level left", which is
 /// not the same as one empty level. The rule for a leading `$` is the caller's.
-#[inline]
 pub(super) fn levels_match(mut filter: Option<&str>, mut name: Option<&str>) -> bool {
     loop {
         let Some(filter_rest) = filter else { return name.is_none() };

@@ -55,7 +55,7 @@ pub const TOPIC_BYTES_MAX: usize = 65_535;
 pub const LEVELS_MAX: usize = 128;
 
 /// First level of `text` and what follows its separator; `None` when it was the last level.
-#[inline(always)]
+#[inline]
 fn split_level(text: &str) -> (&str, Option<&str>) {
     // Most levels are so short that a call of `memchr` costs more than the search.
     let end = match text.as_bytes().first_chunk::<8>() {

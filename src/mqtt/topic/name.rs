@@ -64,7 +64,7 @@ impl<'a> TopicRef<'a> {
     #[must_use]
     #[inline]
     pub fn is_dollar(self) -> bool {
-        self.0.starts_with('$')
+        matches!(self.0.as_bytes(), [b'$', ..])
     }
 
     /// Whether it is one of the `$` topics that have a meaning to a broker, and so never carry a client's message. The

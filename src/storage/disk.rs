@@ -40,6 +40,9 @@ const WORKERS: usize = 4;
 /// only turn a slow disk into memory use.
 pub(super) const SEALED_MAX: usize = 1;
 const SEALED_MAX_ALONE: usize = 2;
+/// Most memtables in memory before a commit waits for the pending flush. A running merge keeps those of its start
+/// allocated, even after their flush.
+const ALLOCATED_MAX: usize = 3;
 /// Most unmerged runs of tables before a commit waits. Beyond the limits for a store without workers, fjall stalls the
 /// commit itself, indefinitely if its threads have exited.
 const RUNS_MAX: usize = 16;
@@ -73,8 +76,6 @@ pub(super) struct Opened {
     pub(super) database: Database,
     pub(super) keys: Keys,
     pub(super) workers: usize,
-    /// Recovery has put more than one memtable's worth of the journal into memory, so the first commit awaits its flush.
-    has_large_replay: bool,
 }
 
 impl Disk {
@@ -297,18 +298,16 @@ impl Opened {
     /// # Errors
     /// The worker threads have exited, usually because the disk is full, or there are none.
     fn await_workers(&mut self) -> Result<(), EngineError> {
-        let mut sealed_max = SEALED_MAX;
-        if std::mem::take(&mut self.has_large_replay) {
-            self.keys.begin_flush()?;
-            sealed_max = 0;
-        }
         loop {
             let (memtables, runs) = self.keys.pending();
             match self.workers {
                 0 if memtables <= SEALED_MAX_ALONE && runs <= RUNS_MAX_ALONE => return Ok(()),
                 0 => return Err(EngineError("there is no room to merge tables".to_owned())),
-                _ if memtables <= sealed_max && runs <= RUNS_MAX => {
-                    return self.keys.drop_old_versions(&self.database);
+                _ if memtables <= SEALED_MAX && runs <= RUNS_MAX => {
+                    self.keys.drop_old_versions(&self.database)?;
+                    if self.keys.count_allocated_memtables() <= ALLOCATED_MAX || memtables == 0 {
+                        return Ok(());
+                    }
                 }
                 _ => {}
             }
@@ -335,8 +334,7 @@ impl Opened {
         if workers == 0 && SEALED_MAX_ALONE < keys.pending().0 {
             keys.flush(&database)?;
         }
-        let has_large_replay = 0 < workers && keys.has_large_memtable(true);
-        Ok(Self { sweeper: Sweeper::default(), database, keys, workers, has_large_replay })
+        Ok(Self { sweeper: Sweeper::default(), database, keys, workers })
     }
 
     /// Flushes the memtable to a table.

@@ -69,7 +69,7 @@ impl Disk {
     fn give_back(&mut self, room: Room) -> Result<bool, EngineError> {
         let (is_short, removed) = (self.garbage.is_short, self.garbage.bytes);
         let store = self.data_dir.join(STORE_DIRECTORY);
-        let Opened { sweeper, database, keys, workers, .. } = self.opened()?;
+        let Opened { sweeper, database, keys, workers } = self.opened()?;
         match (keys.has_large_memtable(0 < *workers), *workers) {
             (true, 0) => keys.flush(database)?,
             (true, _) => keys.begin_flush()?,

@@ -10,13 +10,14 @@
 //! Two keys stay in the old keyspace until the end because they are rewritten constantly. They would be in
 //! every new table, so all tables would overlap and need merging.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use fjall::compaction::Leveled;
 use fjall::config::{FilterPolicy, PartitioningPolicy};
 use fjall::{
     AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode, Slice,
 };
+use lsm_tree::Memtable;
 
 use super::batch::Batch;
 use super::disk::MARK_KEY;
@@ -42,6 +43,8 @@ pub(super) struct Keys {
     next: Option<Next>,
     /// The size of new tables.
     table_bytes: u64,
+    /// The memtables that were active at a commit, and may still be allocated.
+    memtables: Vec<Weak<Memtable>>,
 }
 
 /// The keyspace into which everything moves.
@@ -63,7 +66,7 @@ impl Keys {
         let frontier = keyspace.get(FRONTIER_KEY)?;
         let frontier = frontier.map_or(START.to_vec(), |frontier| frontier.to_vec());
         let next = numbers.get(1).map(|number| open(*number).map(|keyspace| Next { keyspace, frontier }));
-        let mut keys = Self { keyspace, next: next.transpose()?, table_bytes };
+        let mut keys = Self { keyspace, next: next.transpose()?, table_bytes, memtables: Vec::new() };
         keys.end_compaction(database)?;
         Ok(keys)
     }
@@ -123,6 +126,14 @@ impl Keys {
             most(|keyspace| keyspace.tree.sealed_memtable_count()),
             most(|keyspace| keyspace.tree.l0_run_count()),
         )
+    }
+
+    /// Includes flushed memtables that fjall still holds. Must be called before each commit, to see every memtable.
+    pub(super) fn count_allocated_memtables(&mut self) -> usize {
+        let active = Arc::downgrade(&self.keyspace.tree.active_memtable());
+        self.memtables.retain(|memtable| 0 < memtable.strong_count() && !memtable.ptr_eq(&active));
+        self.memtables.push(active);
+        self.memtables.len()
     }
 
     fn keyspaces(&self) -> impl Iterator<Item = &Keyspace> {

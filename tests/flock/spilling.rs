@@ -1,17 +1,11 @@
 //! Queues that are much larger than the memory for them.
 
-use std::process::Command;
-
 use crate::support::flock::Flock;
 use crate::support::heap_meter::HeapMeter;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec};
 
 const MIB: u64 = 1 << 20;
-/// The store syncs tables with `fsync` and its journal with `fdatasync`, so this delays flushes and no commit. It hits
-/// only each thread's first call, which is enough for memtables to pile up.
-const SLOW_FLUSHES: &str =
-    "strace -D -f --seccomp-bpf -qqq -o /dev/null -e trace=fsync -e inject=fsync:delay_enter=3000000:when=1";
 
 /// Allows long queues and limits their in-memory part to `memory`.
 fn with_memory(spec: Spec, memory: &str) -> Spec {
@@ -29,22 +23,20 @@ fn leave_session(node: &Node, options: &Options) {
 
 #[test]
 fn spilled_queue_is_delivered_completely_within_the_memory_limit() {
-    check_memory_of_a_spilled_queue("");
+    check_memory_of_a_spilled_queue(&HeapMeter::new());
 }
 
 #[test]
 fn slow_flushes_do_not_raise_the_memory_of_a_spilled_queue() {
-    Command::new("strace").arg("-V").output().expect("scripts/setup-tests installs strace");
-    check_memory_of_a_spilled_queue(SLOW_FLUSHES);
+    check_memory_of_a_spilled_queue(&HeapMeter::with_slow_flushes());
 }
 
 /// Only a fiftieth of the queue is in memory: while the queue grows, after a restart, and during delivery.
-fn check_memory_of_a_spilled_queue(wrapper: &'static str) {
+fn check_memory_of_a_spilled_queue(heap: &HeapMeter) {
     const MESSAGES: u32 = 4_000;
     const PAYLOAD: usize = 50_000;
     let mut flock = Flock::empty();
-    let mut spec = with_memory(Spec { in_cluster: false, wrapper, ..Spec::new("small") }, "4MiB");
-    let heap = HeapMeter::new();
+    let mut spec = with_memory(Spec { in_cluster: false, ..Spec::new("small") }, "4MiB");
     heap.attach(&mut spec);
     let at = flock.spawn(spec);
     flock.nodes[at].wait_ready();

@@ -1,14 +1,12 @@
 /* Preloaded into a node by heap_meter.rs. Counts the bytes that the process holds from glibc's allocator, in the file
  * that HEAP_METER_FILE names: two native 64-bit integers, the current value and the peak. */
 
-#define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
 #include <malloc.h>
 #include <stdatomic.h>
 #include <stdint.h>
 #include <stdlib.h>
-#include <string.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
@@ -28,8 +26,6 @@ static struct counts early;
 static struct counts *counts = &early;
 
 __attribute__((constructor)) static void map_file(void) {
-    /* A wrapper such as strace loads this library too. */
-    if (strcmp(program_invocation_short_name, "flockmq") != 0) return;
     const char *path = getenv("HEAP_METER_FILE");
     int file = path ? open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600) : -1;
     if (file < 0 || ftruncate(file, sizeof early) != 0) abort();

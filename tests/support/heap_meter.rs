@@ -21,11 +21,22 @@ pub(crate) struct HeapMeter {
 
 impl HeapMeter {
     pub(crate) fn new() -> Self {
+        Self::build(&[])
+    }
+
+    /// Also makes the node's store flush its memtables slowly.
+    pub(crate) fn with_slow_flushes() -> Self {
+        Self::build(&["slow_flushes.c"])
+    }
+
+    fn build(other_sources: &[&str]) -> Self {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
         let built = Command::new("cc")
             .args(["-O2", "-Wall", "-Wextra", "-Wpedantic", "-Werror", "-shared", "-fPIC", "-o"])
             .arg(directory.path().join("libheap_meter.so"))
-            .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/heap_meter.c"))
+            .arg("heap_meter.c")
+            .args(other_sources)
+            .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support"))
             .output();
         assert!(built.as_ref().is_ok_and(|it| it.status.success()), "{built:?}");
         Self { directory }

@@ -67,10 +67,9 @@ choose_rust() {
     export RUSTC="$debian/rustc"
 }
 
-# build_static NAME: builds that program of the package in this directory with $profile, and sets $program.
-build_static() {
-    local name="$1" key="${triple//-/_}" target
-    target="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
+# Exports the variables with which cargo builds statically for $triple.
+use_static_toolchain() {
+    local key="${triple//-/_}"
     if is_foreign; then
         need "$gnu-gcc" "gcc-${gnu/_/-}"
         need "/usr/$gnu/lib/libc.a" "libc6-dev-$deb_arch-cross"
@@ -83,6 +82,14 @@ build_static() {
     aarch64) export JEMALLOC_SYS_WITH_LG_PAGE=16 ;;
     armv7) export JEMALLOC_SYS_WITH_LG_PAGE=14 ;;
     esac
+    export RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static"
+}
+
+# build_static NAME: builds that program of the package in this directory with $profile, and sets $program.
+build_static() {
+    local name="$1" target
+    target="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
+    use_static_toolchain
     # byteview 0.10, which fjall uses, reads 8 bytes at addresses that are multiples of 4. ARMv7 can, but a build with
     # debug assertions aborts there.
     [ "$arch" != armv7 ] || cargo_options+=(--config profile.dev.package.byteview.debug-assertions=false)
@@ -95,7 +102,7 @@ build_static() {
         [ -x "$lld/ld.lld" ] || { need /usr/bin/ld.lld lld && lld="$(dirname "$(realpath /usr/bin/ld.lld)")"; }
         link+=(-C "link-arg=-B$lld" -C link-arg=-fuse-ld=lld)
     fi
-    RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" cargo rustc --locked --package "$name" --bin "$name" \
+    cargo rustc --locked --package "$name" --bin "$name" \
         --target "$triple" --target-dir "$target" --profile "$profile" "${cargo_options[@]}" -- "${link[@]}"
     program="$target/$triple/$profile/$name"
     [ "$profile" != dev ] || program="$target/$triple/debug/$name"

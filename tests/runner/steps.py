@@ -15,6 +15,7 @@ ENVIRONMENT = {
     "JEPSEN": str(OUT / "debug/jepsen"),
     "INSTALLED": str(OUT / "installed/bin/flockmq"),
     "PYTHONUNBUFFERED": "1",
+    "PATH": os.pathsep.join([*os.get_exec_path(), str(OUT / "tools/bin")]),
 }
 
 
@@ -49,8 +50,17 @@ def release(version: str) -> list[Step]:
 
 def packages(arch: str) -> list[Step]:
     options = f'--dist "$CHECK_DIR/dist" --arch {arch}'
+    libraries = f"""
+        source scripts/timed.bash
+        source packaging/toolchain.bash
+        arch={arch}
+        name_architecture
+        use_static_toolchain
+        {LIBRARIES} --target "$triple"
+    """
     return [
-        Step(f"build-{arch}", f"build the packages for {arch}", f"packaging/make --fast {options}"),
+        Step(f"libs-{arch}", f"build the C libraries for {arch}", libraries),
+        Step(f"build-{arch}", f"build the packages for {arch}", f"packaging/make --fast {options}", (f"libs-{arch}",)),
         Step(
             f"packages-{arch}",
             "install, serve, upgrade and remove them",
@@ -74,17 +84,32 @@ def simulations(name: str, options: str, seeds: int, parts: int) -> list[Step]:
     return [simulation(f"{name}-{at}", command) for at, command in enumerate(commands, 1)]
 
 
+SETUP = """
+    scripts/setup-tests
+    jepsen/setup controls
+    if command -v cargo-deny; then exit; fi
+    if command -v micromamba; then
+        micromamba create --yes --prefix "$CHECK_DIR/tools" -c conda-forge cargo-deny
+    else
+        cargo install --locked --root "$CHECK_DIR/tools" cargo-deny
+    fi
+"""
 BUILD = """
     source scripts/features.bash
     build_program
     cargo build --locked --quiet --package flockmq-jepsen --examples
     install --compare -D -t "$CHECK_DIR/debug" "$TARGET_DIR"/debug/{flockmq,examples/jepsen}
 """
+# A fifth of a release build. In one piece, that build would exceed the timeout on a slow machine.
+LIBRARIES = "cargo build --locked --release --package={tikv-jemalloc,aws-lc,zstd}-sys"
 INSTALL = """
     source="file://$PWD" commit="$(git rev-parse HEAD)" toolchain="$(rustc --print sysroot)"
     cd /
     PATH="$toolchain/bin:$PATH" cargo install --locked --git "$source" --rev "$commit" \
         --root "$CHECK_DIR/installed" --target-dir "$TARGET_DIR"
+    wc --bytes "$INSTALLED"
+    sections="$(readelf --sections "$INSTALLED")"
+    if [[ "$sections" == *.symtab* ]]; then echo "The binary is not stripped." && exit 1; fi
 """
 NO_FEATURES = """
     cargo clippy --locked --no-default-features --package flockmq --all-targets -- -D warnings
@@ -94,7 +119,7 @@ FAULTS = f'FLOCKMQ_OTHER="$PWD/target/released/{RELEASES[-1]}/flockmq" jepsen/ru
 CONTROLS = 'FLOCKMQ_SEEDED="$TARGET_DIR/debug/flockmq-seeded" jepsen/run controls'
 
 STEPS = [
-    Step("setup", "install servers and clients", "scripts/setup-tests; jepsen/setup controls"),
+    Step("setup", "install servers, clients and cargo-deny", SETUP),
     Step("build", "build the debug binary and the fault harness", BUILD, ("setup",)),
     check("quick", "scripts/test", "scripts/test"),
     *(
@@ -102,7 +127,8 @@ STEPS = [
         for part in ("tests", "faults", "lints", "simulations")
     ),
     check("no-features", "lints and error messages of a build without features", NO_FEATURES),
-    Step("install", "cargo install --git, of the last commit", INSTALL),
+    Step("libs", "build the C libraries of a release", LIBRARIES),
+    Step("install", "cargo install --git, of the last commit", INSTALL, ("libs",)),
     load("first-run", "the demo, and mosquitto's clients on three nodes", 'tests/system/run first-run "$INSTALLED"'),
     check("kafka-pulsar", "bridges to Kafka and Pulsar", 'tests/system/run kafka-pulsar "$FLOCKMQ"'),
     check("brokers", "the brokers of the comparison", "tests/system/run brokers"),

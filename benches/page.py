@@ -127,7 +127,7 @@ def main() -> None:
     )
     options = parser.parse_args()
     if unknown := [name for name in options.sections if name not in SECTIONS]:
-        parser.error(f"no such section: {', '.join(unknown)}")
+        parser.error(f"no such section or benchmark: {', '.join(unknown)}; see --help and --list")
     if missing := {"machine", *SECTIONS} - digests().keys():
         sys.exit(f"benchmarks: the pages have no place for {', '.join(sorted(missing))}")
     for broker in options.broker:

@@ -11,8 +11,15 @@ from collections.abc import Callable
 def parser(description: str | None, takes_program: bool = True) -> argparse.ArgumentParser:
     result = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     if takes_program:
-        result.add_argument("program", type=os.path.abspath, help="the flockmq binary")
+        result.add_argument("program", type=executable, help="the flockmq binary")
     return result
+
+
+def executable(path: str) -> str:
+    """Returns the absolute path, or exits if no program is there."""
+    if not (os.path.isfile(path) and os.access(path, os.X_OK)):
+        sys.exit(f"{path} is not an executable file")
+    return os.path.abspath(path)
 
 
 def run(main: Callable[[], int | None]) -> None:

@@ -39,6 +39,8 @@ def main() -> int:
     except KeyboardInterrupt:
         print("\nInterrupted. Add --resume to continue.")
         return 130
+    except PermissionError as error:
+        parser.exit(1, f"{parser.prog}: {error}\n")
     finally:
         print(f"\n{results.table(with_needs(STEPS, chosen), commit)}\nLogs: {OUT}")
 

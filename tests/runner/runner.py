@@ -89,13 +89,19 @@ def execute(command: str, log: Path, timeout_s: float) -> int | None:
 
 
 def end_session(session: int) -> None:
-    for number in (signal.SIGTERM, signal.SIGKILL):
-        for pid in members(session):
-            with suppress(ProcessLookupError):
-                os.kill(pid, number)
-        deadline = time.monotonic() + GRACE_S
-        while any(members(session)) and time.monotonic() < deadline:
-            time.sleep(0.05)
+    try:
+        signal_and_wait(session, signal.SIGTERM)
+    finally:
+        signal_and_wait(session, signal.SIGKILL)
+
+
+def signal_and_wait(session: int, number: int) -> None:
+    for pid in members(session):
+        with suppress(ProcessLookupError):
+            os.kill(pid, number)
+    deadline = time.monotonic() + GRACE_S
+    while any(members(session)) and time.monotonic() < deadline:
+        time.sleep(0.05)
 
 
 def members(session: int) -> Iterator[int]:

@@ -2,9 +2,12 @@
 
 import io
 import tempfile
+import time
 import unittest
 from contextlib import chdir, redirect_stdout
+from itertools import chain, repeat
 from pathlib import Path
+from unittest.mock import patch
 
 from tests.runner.results import Results
 from tests.runner.runner import Runner, matching, members
@@ -57,6 +60,13 @@ class ReleaseCheck(unittest.TestCase):
 
     def test_no_process_outlives_its_step(self) -> None:
         self.check([step("leaks", "echo $$ >session; set -m; sleep 300 &")])
+        self.assertEqual(list(members(int(Path("session").read_text()))), [])
+
+    def test_an_interrupt_during_the_grace_period_kills_the_step(self) -> None:
+        stubborn = step("stubborn", "echo $$ >session; trap '' TERM; sleep 60 &")
+        with patch("tests.runner.runner.time", wraps=time) as clock, self.assertRaises(KeyboardInterrupt):
+            clock.sleep.side_effect = chain([KeyboardInterrupt], repeat(None))
+            self.check([stubborn])
         self.assertEqual(list(members(int(Path("session").read_text()))), [])
 
     def test_real_steps_have_unique_names_and_need_only_earlier_ones(self) -> None:

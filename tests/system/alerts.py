@@ -438,14 +438,14 @@ def run(stack: ExitStack, program: str, chosen: list[str]) -> list[str]:
 
 
 def main() -> None:
-    if (
-        len(sys.argv) < 2
-        or sys.argv[1].startswith("-")
-        or not set(sys.argv[2:]) <= {fault.__name__ for fault in FAULTS}
-    ):
-        sys.exit(f"{__doc__}\nThe faults: {', '.join(fault.__name__ for fault in FAULTS)}")
+    known = [fault.__name__ for fault in FAULTS]
+    parser = script.parser(__doc__)
+    parser.add_argument("faults", nargs="*", default=[], help=f"by default all: {', '.join(known)}")
+    options = parser.parse_args()
+    if not set(options.faults) <= set(known):
+        parser.error(f"the faults are {', '.join(known)}")
     with ExitStack() as stack:
-        failures = run(stack, sys.argv[1], sys.argv[2:])
+        failures = run(stack, options.program, options.faults)
     sys.exit("\n".join(failures) or None)
 
 

@@ -224,9 +224,11 @@ def isolate() -> None:
 
 
 def main() -> None:
-    cases = list(dict.fromkeys(sys.argv[1:])) or CASES
+    parser = script.parser(__doc__, takes_program=False)
+    parser.add_argument("cases", nargs="*")
+    cases = list(dict.fromkeys(parser.parse_args().cases)) or CASES
     if not set(cases) <= set(CASES):
-        sys.exit(__doc__)
+        parser.error(f"the cases are {', '.join(CASES)}")
     program = Path(os.environ.get("FLOCKMQ", ROOT / "target/debug/flockmq")).resolve()
     if not program.is_file():
         raise Failure(f"there is no program {program}: build it, or set FLOCKMQ")

@@ -42,8 +42,9 @@ def main() -> None:
     named, other = arguments.release, os.environ.get("FLOCKMQ_OTHER")
     if other and not named:
         parser.error("name the release that FLOCKMQ_OTHER is")
+    other = other and script.executable(other)
     old_binaries = {version: other or build_release(version) for version in ([named] if named else RELEASES)}
-    new_binary = os.environ.get("FLOCKMQ") or build_current()
+    new_binary = script.executable(os.environ.get("FLOCKMQ") or build_current())
     signal.signal(signal.SIGALRM, lambda *_: sys.exit(f"mixed-flock: not done after {RUN_S_MAX} s"))
     for version, old_binary in old_binaries.items():
         for setup in RELEASES[version].setups:

@@ -16,6 +16,8 @@ beside() {
 join() {
     local code=0
     wait "$job" || code=$?
+    # A job that has failed may have left a part of it running.
+    kill -- "-$job" 2>/dev/null || true
     job=""
     tee -a "$logs/all" <"$logs/job"
     return "$code"

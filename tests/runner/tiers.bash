@@ -18,8 +18,12 @@ quick() {
 
 # Tests and the fault harness mostly wait, so the steps that only compute run beside them.
 gate() {
-    build_and_short_tests
+    beside set_up
+    build_tests
     build_fault_harness
+    build_simulation
+    step "wait for the setup" join
+    short_tests
     beside compute
     remaining_tests
     faults
@@ -27,7 +31,9 @@ gate() {
 }
 
 gate_tests() {
-    build_and_short_tests
+    noted set_up
+    build_tests
+    short_tests
     remaining_tests
 }
 
@@ -43,16 +49,26 @@ gate_lints() {
 }
 
 gate_simulations() {
+    build_simulation
+    simulations
+}
+
+build_simulation() {
     step "build the simulation" cargo build --locked --quiet --package flockmq-sim --example flockmq-sim
-    step "simulation" scripts/simulate --seeds 0..300
-    step "simulation with copies" scripts/simulate --copies --seeds 0..60
-    step "simulation in Raft mode" scripts/simulate --raft --seeds 0..40
-    step "simulation with a stream" scripts/simulate --streams --seeds 0..20
-    step "simulation with long queues" scripts/simulate --long-queues --seeds 0..6 --twice
-    step "simulation with one fault" scripts/simulate --one-fault --seeds 0..51
-    step "simulation with one fault in Raft mode" scripts/simulate --one-fault --raft --seeds 0..17 --twice
-    step "simulation with one fault in 10 nodes" scripts/simulate --one-fault --nodes 10 --seeds 0..4
-    step "simulation with one fault in 18 nodes" scripts/simulate --one-fault --nodes 18 --seeds 2
+    # The simulator is named, because cargo would wait for the lints.
+    export FLOCKMQ_SIM="$target/debug/examples/flockmq-sim"
+}
+
+simulations() {
+    step "simulation" "$FLOCKMQ_SIM" --seeds 0..300
+    step "simulation with copies" "$FLOCKMQ_SIM" --copies --seeds 0..60
+    step "simulation in Raft mode" "$FLOCKMQ_SIM" --raft --seeds 0..40
+    step "simulation with a stream" "$FLOCKMQ_SIM" --streams --seeds 0..20
+    step "simulation with long queues" "$FLOCKMQ_SIM" --long-queues --seeds 0..6 --twice
+    step "simulation with one fault" "$FLOCKMQ_SIM" --one-fault --seeds 0..51
+    step "simulation with one fault in Raft mode" "$FLOCKMQ_SIM" --one-fault --raft --seeds 0..17 --twice
+    step "simulation with one fault in 10 nodes" "$FLOCKMQ_SIM" --one-fault --nodes 10 --seeds 0..4
+    step "simulation with one fault in 18 nodes" "$FLOCKMQ_SIM" --one-fault --nodes 18 --seeds 2
     step "a seeded bug for each rule of single faults" scripts/find-seeded-bugs \
         lone_release moved_session_kept absent_peer_skipped share_not_redirected spilled_copy_lost zone_ignored
 }
@@ -80,12 +96,13 @@ set_up() {
     step "lints of scripts" scripts/lint-scripts
 }
 
-build_and_short_tests() {
-    beside set_up
+build_tests() {
     step "build the tests" cargo test "${features[@]}" --no-run
-    step "wait for the setup" join
     find_guarantee_tests
-    # Cargo locks its directory while it builds, so these short runs cannot wait until the lints have begun.
+}
+
+# Cargo locks its directory while it builds, so these runs cannot wait until the lints have begun.
+short_tests() {
     step "unit tests with servers" run_tests --lib -- "${unit_tests_with_servers[@]}"
     step "examples in the documentation" run_tests --doc
     step "tests of the Python harness" env FLOCKMQ="$target/debug/flockmq" tests/system/run harness
@@ -123,17 +140,21 @@ try_debian_package() {
 
 compute() {
     renice -n 19 -p "$BASHPID" >/dev/null
+    # Neither the simulations nor the lints keep two cores busy on their own.
+    simulations &
     # Cargo locks its directory while it builds, so the tests must be under way first.
     until grep -qs --text '^running ' "$logs/remaining"; do sleep 1; done
     lints
-    gate_simulations
+    wait "$!"
 }
 
 lints() {
     step "instruction counts" scripts/count-instructions --profile dev --check
     step "lints" cargo clippy --all-targets "${features[@]}" -- -D warnings
     step "lints of the simulation" cargo clippy --package flockmq-sim --all-targets --locked -- -D warnings
-    step "documentation" env RUSTDOCFLAGS="-D warnings" cargo doc "${features[@]}" --no-deps --document-private-items
+    # With --examples, the libraries have the features of the tests, so clippy has checked them already.
+    step "documentation" env RUSTDOCFLAGS="-D warnings" \
+        cargo doc "${features[@]}" --lib --examples --no-deps --document-private-items
     if command -v cargo-deny >/dev/null; then
         step "licences and advisories" cargo deny --offline check bans licenses sources
     else

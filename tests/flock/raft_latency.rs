@@ -4,7 +4,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::raft::{start, status, wait_group};
+use crate::raft::{start, status, succeed, wait_group};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::ports::free_port;
@@ -68,10 +68,24 @@ fn busy_raft_leader_that_stops_hands_over_in_one_election() {
     assert_eq!(status(&flock.nodes[others[0]])["term"], term + 1);
 }
 
+/// Of five voters, the successor needs one that still waits for the old leader's heartbeat.
+#[test]
+fn raft_leadership_is_transferred_among_five_voters_in_one_election() {
+    let flock = start(5, |_, spec| {
+        spec.cluster_lines.push_str("dead_after = \"12s\"\nraft.election_tick = 30\n");
+    });
+    for _ in 0..2 {
+        let successor = &flock.nodes[(wait_leader(&flock) + 1) % 5];
+        let term = status(&flock.nodes[0])["term"].as_u64().unwrap();
+        succeed(&flock.nodes[0], &["transfer", &successor.spec.name]);
+        assert_eq!(status(&flock.nodes[0])["term"], term + 1);
+    }
+}
+
 fn wait_leader(flock: &Flock) -> usize {
     wait_for("a leader", PATIENCE, || {
         let status = status(&flock.nodes[0]);
-        (0..3).find(|node: &usize| status["nodes"][*node]["id"] == status["leader"])
+        (0..flock.nodes.len()).find(|node: &usize| status["nodes"][*node]["id"] == status["leader"])
     })
 }
 

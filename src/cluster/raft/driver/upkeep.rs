@@ -44,7 +44,10 @@ impl ElectionBackoff {
         let (now, term) = (now(), member.engine.progress().term);
         let is_new = std::mem::replace(&mut self.term, term) != term;
         if member.hears_leader() {
-            (self.elections, self.until) = (0, now);
+            // A leader that is heard and already deposed is transferring leadership. Its successor gets a head start.
+            let is_transfer = member.engine.leader().is_none();
+            self.until = if is_transfer { now + member.parts.settings().election_min } else { now };
+            self.elections = 0;
         } else if is_new {
             self.until = now + self.elections * member.parts.settings().election_min;
             self.elections = BACKOFF_MAX.min(self.elections + 1);

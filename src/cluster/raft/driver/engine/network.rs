@@ -12,7 +12,7 @@ use openraft::raft::{
 };
 use openraft::{RaftNetwork, RaftNetworkFactory, Snapshot};
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::running::Types;
 use crate::context::Context;
@@ -113,12 +113,25 @@ impl RaftNetwork<Types> for Channel {
         }
     }
 
+    /// A voter refuses every candidate for one election timeout after it has heard a leader, also during a leadership
+    /// transfer. The request is repeated until that is over, or until the library's timeout ends it.
     async fn vote(&mut self, request: VoteRequest<RaftId>, _: RPCOption) -> Outcome<VoteResponse<RaftId>> {
-        let request = Request::Vote { vote: request.vote.into(), last: request.last_log_id.map(Into::into) };
-        let Answer::Ballot { vote, is_granted, last } = self.ask(request).await else {
-            return Err(unreachable().into());
-        };
-        Ok(VoteResponse::new(openraft::Vote::from(vote), last.map(Into::into), is_granted))
+        let (wanted, own_last): (Vote, Option<Position>) =
+            (request.vote.into(), request.last_log_id.map(Into::into));
+        loop {
+            let Answer::Ballot { vote, is_granted, last } =
+                self.ask(Request::Vote { vote: wanted, last: own_last }).await
+            else {
+                return Err(unreachable().into());
+            };
+            let response = VoteResponse::new(openraft::Vote::from(vote), last.map(Into::into), is_granted);
+            let is_too_early =
+                vote.is_won && vote.term < wanted.term && response.last_log_id <= request.last_log_id;
+            if !is_too_early {
+                return Ok(response);
+            }
+            sleep(self.network.context.settings.raft.heartbeat_interval / 3).await;
+        }
     }
 
     async fn full_snapshot(

@@ -185,7 +185,7 @@ impl Cluster {
     /// Builds the features, each from those that it calls. Calls in the other direction go through `this`.
     fn compose(this: &Weak<Self>, context: Arc<Context>, entrance: Entrance, local_addr: SocketAddr) -> Self {
         let Entrance { listener, address, resolved, seeds, membership: gossip, tunnel, .. } = entrance;
-        let membership = MembershipDriver::new(&context, Arc::clone(&gossip), this.clone());
+        let membership = MembershipDriver::new(&context, address.clone(), Arc::clone(&gossip), this.clone());
         let routing = RoutingDriver::new(&context, &membership);
         let forwarding = ForwardingDriver::new(&context, &membership, &routing);
         let bans = BanDriver::new(&context);

@@ -31,6 +31,22 @@ fn failed(output: &Output, words: &[&str]) {
     assert!(words.iter().all(|word| said.contains(word)), "{words:?} are not in {said}");
 }
 
+/// Such a node has a new id at each start, and gossip tells it of the former one.
+#[test]
+fn restarted_node_without_a_data_directory_replaces_its_former_id_on_every_node() {
+    let mut flock = Flock::start_with(3, |node, spec| spec.in_memory = node == 1);
+    flock.nodes[1].kill();
+    flock.nodes[1].restart();
+    flock.nodes[1].wait_ready();
+    for node in &flock.nodes {
+        wait_until("the former id is replaced", PATIENCE, || node.log(), |it| it.contains("peer replaced"));
+        assert_eq!(node.status().nodes.len(), 3);
+    }
+    flock.wait_converged(3);
+    let (file, http) = (flock.directory().join("backup"), flock.nodes[0].http().to_string());
+    succeeded(&flockmq(&["backup", "create", file.to_str().unwrap(), "--node", &http]), &[]);
+}
+
 #[test]
 fn dead_node_is_forgotten_by_all_and_rejoins_as_a_new_incarnation() {
     let mut flock = Flock::start(3);

@@ -77,12 +77,18 @@ pub struct MembershipDriver {
 impl MembershipDriver {
     pub(crate) fn new(
         context: &Arc<Context>,
+        address: String,
         gossip: Arc<dyn Membership>,
         observer: Weak<dyn PeerObserver>,
     ) -> Arc<Self> {
         let settings = &context.settings;
-        let peers =
-            Peers::new(context.me(), settings.dead_after, settings.autoclean, settings.gossip_interval);
+        let peers = Peers::new(
+            context.me(),
+            address,
+            settings.dead_after,
+            settings.autoclean,
+            settings.gossip_interval,
+        );
         Arc::new(Self {
             context: Arc::clone(context),
             gossip,

@@ -106,6 +106,8 @@ pub(crate) enum PeerEvent {
 /// All peers of this node.
 pub(crate) struct Peers {
     me: NodeId,
+    /// The address that this node advertises.
+    address: String,
     dead_after: Duration,
     /// Time for which a peer that is gone stays in the table; `None` means forever.
     autoclean: Option<Duration>,
@@ -133,12 +135,14 @@ pub(crate) struct Peers {
 impl Peers {
     pub(crate) fn new(
         me: NodeId,
+        address: String,
         dead_after: Duration,
         autoclean: Option<Duration>,
         round: Duration,
     ) -> Self {
         Self {
             me,
+            address,
             dead_after,
             autoclean,
             round,
@@ -533,8 +537,8 @@ impl Peers {
         }
     }
 
-    /// Removes a peer that is gone when a node with another id uses its address, as after a reinstall. A peer
-    /// with persistent sessions on disk stays, along with its spool, because it may return at another
+    /// Removes a peer that is gone when another node, or this one, uses its address, as after a reinstall. A
+    /// peer with persistent sessions on disk stays, along with its spool, because it may return at another
     /// address.
     fn drop_replaced(&mut self, events: &mut Vec<PeerEvent>) {
         let in_use: BTreeSet<String> = self
@@ -542,6 +546,7 @@ impl Peers {
             .values()
             .filter(|peer| !peer.state().is_gone())
             .map(|peer| peer.address.clone())
+            .chain([self.address.clone()])
             .collect();
         for peer in self.peers.values_mut() {
             peer.is_address_taken =

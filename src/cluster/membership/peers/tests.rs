@@ -7,6 +7,7 @@ const DEAD_AFTER: Duration = Duration::from_millis(2_500);
 const AUTOCLEAN: Duration = Duration::from_secs(60);
 const ROUND: Duration = Duration::from_millis(200);
 const PEER: NodeId = NodeId::new(7);
+const OWN_ADDRESS: &str = "own:1";
 
 /// One node's view of one peer, with a manually advanced clock.
 struct Case {
@@ -20,7 +21,7 @@ impl Case {
     /// A peer that gossip has told of.
     fn new() -> Self {
         let mut case = Self {
-            peers: Peers::new(NodeId::new(1), DEAD_AFTER, Some(AUTOCLEAN), ROUND),
+            peers: Peers::new(NodeId::new(1), OWN_ADDRESS.to_owned(), DEAD_AFTER, Some(AUTOCLEAN), ROUND),
             now: now(),
             member: member(PEER, 1, "a:1"),
             events: Vec::new(),
@@ -372,7 +373,7 @@ fn last_synced_incarnation_is_remembered() {
 /// The clone has left to take a new id, and a joining node hears of both incarnations.
 #[test]
 fn joining_node_picks_the_running_incarnation() {
-    let mut peers = Peers::new(NodeId::new(1), DEAD_AFTER, Some(AUTOCLEAN), ROUND);
+    let mut peers = Peers::new(NodeId::new(1), OWN_ADDRESS.to_owned(), DEAD_AFTER, Some(AUTOCLEAN), ROUND);
     let (mut original, mut copy) = (member(PEER, 1, "a:1"), member(PEER, 3, "copy:1"));
     copy.advertised.leaving = true;
     let mut events = Vec::new();
@@ -381,7 +382,7 @@ fn joining_node_picks_the_running_incarnation() {
         peers.on_members(now(), &[&original, &copy], &mut events);
         assert_eq!(peers.is_life_of(&original), 11 <= round, "round {round}");
     }
-    let mut peers = Peers::new(NodeId::new(1), DEAD_AFTER, Some(AUTOCLEAN), ROUND);
+    let mut peers = Peers::new(NodeId::new(1), OWN_ADDRESS.to_owned(), DEAD_AFTER, Some(AUTOCLEAN), ROUND);
     assert!(peers.on_hello(now(), PEER, 1, "original", &mut events));
     peers.on_members(now(), &[&original, &copy], &mut events);
     assert!(peers.is_life_of(&original), "it says so itself");

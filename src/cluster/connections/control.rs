@@ -175,7 +175,7 @@ async fn write_dialed(
         for feature in &mut features {
             feature.write_before_routes(is_ping_due.then_some(pings), &mut out)?;
         }
-        push.encode_next(&connections.routing, &mut out)?;
+        push.encode_next(&mut out)?;
         for feature in &mut features {
             feature.write(&mut out)?;
         }

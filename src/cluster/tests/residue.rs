@@ -1,6 +1,8 @@
 //! Subscriptions that come and go leave nothing behind, in none of the nodes.
 
-use super::node::{Node, Setup, route, until};
+use super::node::{Node, Setup, id, route, until};
+use crate::routing::driver::stream::{Push, on_route_answer};
+use crate::routing::frame::RouteFrame;
 
 const PAIRS: usize = 60_000;
 const LOG_LEN_MAX: usize = 2_000;
@@ -26,7 +28,7 @@ async fn many_pairs_of_advertise_and_withdraw_leave_no_residue_on_any_node() {
         let held = || node.cluster.routing.held();
         until("nothing waits", || {
             let held = held();
-            (held.barriers, held.pulls, held.routes.taken) == (0, 0, 0)
+            (held.barriers, held.pulls, held.routes.taken) == (0, 0, 0) && !held.routes.is_log_held
         })
         .await;
         let held = held();
@@ -40,4 +42,36 @@ async fn many_pairs_of_advertise_and_withdraw_leave_no_residue_on_any_node() {
         assert_eq!(held.positions, before.positions, "{held:?}");
     }
     Node::kill_all(nodes);
+}
+
+/// The test takes the place of the connection, so that the log certainly changes during the snapshot.
+#[tokio::test]
+async fn log_that_grew_during_a_snapshot_shrinks_without_another_change() {
+    for is_delivered in [true, false] {
+        let node = Node::start(1, &Setup { route_log_max: LOG_LEN_MAX, ..Setup::default() }).await;
+        let (routing, link) = (node.cluster.routing(), node.cluster.context.links.get_or_create(id(2)));
+        let advertise = |n: usize| _ = routing.advertise(&route(&format!("site/{n}")));
+        let log = || (routing.held().routes.log_len, routing.held().routes.is_log_held);
+        let send_all = |push: &mut Push<'_>| {
+            let mut out = vec![0];
+            while !out.is_empty() || push.is_busy() {
+                out.clear();
+                push.encode_next(&mut out).unwrap();
+            }
+        };
+        (0..2 * LOG_LEN_MAX).for_each(advertise);
+        let mut push = Push::new(routing, &link, None, None);
+        send_all(&mut push);
+        (2 * LOG_LEN_MAX..4 * LOG_LEN_MAX).for_each(advertise);
+        assert_eq!(log(), (3 * LOG_LEN_MAX, true));
+
+        if is_delivered {
+            on_route_answer(routing, &link, &mut None, RouteFrame::Ack(push.position())).unwrap();
+            send_all(&mut push);
+            assert_eq!(log(), (LOG_LEN_MAX, false), "the peer has acknowledged the snapshot");
+        }
+        drop(push);
+        assert_eq!(log(), (LOG_LEN_MAX, false), "the connection has ended");
+        Node::kill_all(vec![node]);
+    }
 }

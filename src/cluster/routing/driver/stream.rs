@@ -88,6 +88,7 @@ impl RouteLink {
 /// The dialer's progress in pushing its routes to the peer. The log stays in the route table, so a slow link
 /// costs no memory. A peer that falls behind the start of the log gets a snapshot.
 pub(crate) struct Push<'a> {
+    routing: &'a RoutingDriver,
     link: &'a Link,
     position: LogPosition,
     snapshot: Option<Outgoing>,
@@ -99,7 +100,7 @@ impl<'a> Push<'a> {
     /// Resumes from the peer's position if it is in this node's log, or else from the peer's partial
     /// snapshot.
     pub(crate) fn new(
-        routing: &RoutingDriver,
+        routing: &'a RoutingDriver,
         link: &'a Link,
         have: Option<Digest>,
         resume: Option<SnapshotResume>,
@@ -121,7 +122,7 @@ impl<'a> Push<'a> {
         let cut_off = link.state::<RouteLink>().cut_off.lock().take();
         let snapshot =
             cut_off.and_then(|mut frames| goes_on(&mut frames).then_some(Outgoing::Frames(frames)));
-        Self { link, position, snapshot, hold: None }
+        Self { routing, link, position, snapshot, hold: None }
     }
 
     /// The position up to which the peer has, or was sent, this node's log.
@@ -149,13 +150,16 @@ impl<'a> Push<'a> {
         }
     }
 
+    fn release_log(&mut self) {
+        if let Some(hold) = self.hold.take() {
+            self.routing.routes.write().release_own_log(hold);
+        }
+    }
+
     /// Appends the next frames. Appends nothing if the peer is up to date or a snapshot is still being
     /// collected.
-    pub(crate) fn encode_next(
-        &mut self,
-        routing: &RoutingDriver,
-        out: &mut Vec<u8>,
-    ) -> Result<(), LinkError> {
+    pub(crate) fn encode_next(&mut self, out: &mut Vec<u8>) -> Result<(), LinkError> {
+        let routing = self.routing;
         if let Some(snapshot) = &mut self.snapshot {
             self.hold.get_or_insert_with(|| routing.routes.read().hold_own_log());
             match snapshot.encode_next(routing, out)? {
@@ -171,7 +175,9 @@ impl<'a> Push<'a> {
         let tail = routing.routes.read().tail(routing.context.me(), self.position, CHANGES_MAX);
         match tail {
             Tail::UpToDate => {
-                self.hold.take_if(|_| self.link.state::<RouteLink>().cut_off.lock().is_none());
+                if self.hold.is_some() && self.link.state::<RouteLink>().cut_off.lock().is_none() {
+                    self.release_log();
+                }
             }
             Tail::Delta(delta) => {
                 self.position = delta.end();
@@ -186,6 +192,7 @@ impl<'a> Push<'a> {
 impl Drop for Push<'_> {
     fn drop(&mut self) {
         self.keep_rest();
+        self.release_log();
     }
 }
 

@@ -54,6 +54,16 @@ impl Log {
     pub(super) fn push(&mut self, change: Change) {
         self.text_bytes += change.key().borrowed().text_len();
         self.changes.push_back(change);
+        self.trim();
+    }
+
+    /// Ends a hold. The last one frees the extra changes at once, since no further change may come to do so.
+    pub(super) fn release(&mut self, hold: LogHold) {
+        drop(hold);
+        self.trim();
+    }
+
+    fn trim(&mut self) {
         let factor = if Arc::weak_count(&self.holds) == 0 { 1 } else { HELD_FACTOR };
         let len_max = self.len_max.saturating_mul(factor);
         while len_max < self.changes.len() || LOG_BYTES_MAX * factor < self.text_bytes {
@@ -74,6 +84,11 @@ impl Log {
     #[cfg(test)]
     pub(super) fn held(&self) -> (usize, usize) {
         (self.changes.len(), self.changes.capacity())
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_held(&self) -> bool {
+        0 < Arc::weak_count(&self.holds)
     }
 
     /// The changes after number `seq`, oldest first, or `None` when the first of them is gone.

@@ -156,6 +156,10 @@ impl Routes {
         self.own().hold_log()
     }
 
+    pub(crate) fn release_own_log(&mut self, hold: LogHold) {
+        self.owner_mut(NodeIdx::ME).release_log(hold);
+    }
+
     /// Adds an own route. Returns the position at which peers know it; nothing changes when it is there already.
     pub fn advertise(&mut self, key: &RouteKey) -> LogPosition {
         if self.insert(NodeIdx::ME, key) {

@@ -63,6 +63,15 @@ impl Owner {
         self.log.hold()
     }
 
+    pub(super) fn release_log(&mut self, hold: LogHold) {
+        self.log.release(hold);
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_log_held(&self) -> bool {
+        self.log.is_held()
+    }
+
     pub(super) fn share_log(&mut self, peers: usize, own_len_max: usize) {
         self.log.share_among(peers, own_len_max);
     }

@@ -19,6 +19,8 @@ pub(crate) struct Held {
     /// Total length and capacity of all logs.
     pub(crate) log_len: usize,
     pub(crate) log_room: usize,
+    /// Whether a peer is still being sent a snapshot, or the changes since.
+    pub(crate) is_log_held: bool,
 }
 
 impl Routes {
@@ -36,6 +38,7 @@ impl Routes {
             index_bytes: self.index.heap_bytes(),
             log_len,
             log_room,
+            is_log_held: self.own().is_log_held(),
         }
     }
 }

@@ -189,8 +189,7 @@ fn a_held_log_keeps_more_changes_until_the_hold_ends() {
     assert!(matches!(routes.tail(A, at(1, 0), 1), Tail::Delta(_)));
     (100..1_000).for_each(|n| _ = routes.advertise(&numbered(n)));
     assert_eq!(routes.held().log_len, 160);
-    drop(hold);
-    routes.withdraw(&numbered(0));
+    routes.release_own_log(hold);
     assert_eq!((routes.held().log_len, routes.held().log_room), (10, 11));
 }
 

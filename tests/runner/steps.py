@@ -56,7 +56,7 @@ def packages(arch: str) -> list[Step]:
         arch={arch}
         name_architecture
         use_static_toolchain
-        {LIBRARIES} --target "$triple"
+        {LIBRARIES} --profile dist --target "$triple"
     """
     return [
         Step(f"libs-{arch}", f"build the C libraries for {arch}", libraries),
@@ -101,7 +101,7 @@ BUILD = """
     install --compare -D -t "$CHECK_DIR/debug" "$TARGET_DIR"/debug/{flockmq,examples/jepsen}
 """
 # A fifth of a release build. In one piece, that build would exceed the timeout on a slow machine.
-LIBRARIES = "cargo build --locked --release --package={tikv-jemalloc,aws-lc,zstd}-sys"
+LIBRARIES = "cargo build --locked --package={tikv-jemalloc,aws-lc,zstd}-sys"
 INSTALL = """
     source="file://$PWD" commit="$(git rev-parse HEAD)" toolchain="$(rustc --print sysroot)"
     cd /
@@ -127,7 +127,7 @@ STEPS = [
         for part in ("tests", "faults", "lints", "simulations")
     ),
     check("no-features", "lints and error messages of a build without features", NO_FEATURES),
-    Step("libs", "build the C libraries of a release", LIBRARIES),
+    Step("libs", "build the C libraries of a release", f"{LIBRARIES} --release"),
     Step("install", "cargo install --git, of the last commit", INSTALL, ("libs",)),
     load("first-run", "the demo, and mosquitto's clients on three nodes", 'tests/system/run first-run "$INSTALLED"'),
     check("kafka-pulsar", "bridges to Kafka and Pulsar", 'tests/system/run kafka-pulsar "$FLOCKMQ"'),

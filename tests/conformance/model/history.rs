@@ -102,7 +102,7 @@ pub(super) struct ConnectOp {
     pub(super) will: Option<WillOp>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct WillOp {
     pub(super) topic: &'static str,
     pub(super) qos: u8,
@@ -111,7 +111,7 @@ pub(super) struct WillOp {
     pub(super) delay: u32,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct SubscribeOp {
     pub(super) qos: u8,
     pub(super) no_local: bool,

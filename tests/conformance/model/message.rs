@@ -21,7 +21,7 @@ impl Message {
 }
 
 /// The copy of a message that one client should receive.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Copy {
     pub(super) message: Rc<Message>,
     pub(super) qos: u8,

@@ -10,36 +10,37 @@ mod message;
 #[path = "../../../fuzz/src/connection/pipe.rs"]
 #[expect(dead_code, reason = "the fuzz targets use the rest")]
 mod pipe;
+mod possible;
 mod reference;
 mod served;
 mod session;
 mod subject;
 
 use history::{ConnectOp, Op, PublishOp, SubscribeOp, WillOp};
+use possible::Possible;
 use proptest::prelude::*;
 use proptest::test_runner::Config;
-use reference::Reference;
 use served::Served;
 use subject::Subject;
 
-use crate::packets::V5;
+use crate::packets::{V5, V311, Version};
 
 /// Clients of a history.
 const CLIENTS: usize = 4;
 
 fn run(history: &[Op]) {
-    let mut reference = Reference::new();
+    let mut reference = Possible::new();
     let mut subject = Subject::new();
     for (number, op) in history.iter().enumerate() {
         perform(&mut reference, &mut subject, op, &format!("step {number}, {op:?}"));
     }
     // Resume all remaining sessions and acknowledge everything. No message may be left afterwards.
     for client in 0..CLIENTS {
-        let back = reference.comeback(client);
+        let back = reference.any().comeback(client);
         for op in back.into_iter().chain([Op::Unstall { client }]) {
             perform(&mut reference, &mut subject, &op, "at the end");
         }
-        while reference.has_unacknowledged(client) {
+        while reference.any().has_unacknowledged(client) {
             perform(
                 &mut reference,
                 &mut subject,
@@ -47,21 +48,18 @@ fn run(history: &[Op]) {
                 "at the end",
             );
         }
-        reference.expect_drained(client);
+        reference.each(|state| state.expect_drained(client));
     }
 }
 
-fn perform(reference: &mut Reference, subject: &mut Subject, op: &Op, at: &str) {
+fn perform(reference: &mut Possible, subject: &mut Subject, op: &Op, at: &str) {
     let Some(input) = reference.step(op) else { return };
     subject.perform(&input);
     for client in 0..CLIENTS {
         for line in subject.lines_before_takeover(client) {
-            reference.observe_before_takeover(client, &line, at);
+            reference.each(|state| state.observe_before_takeover(client, &line, at));
         }
-        for line in subject.lines(client) {
-            reference.observe(client, &line, at);
-        }
-        reference.expect_complete(client, at);
+        reference.observe(client, &subject.lines(client), at);
     }
     subject.check_ledger(at);
 }
@@ -69,7 +67,7 @@ fn perform(reference: &mut Reference, subject: &mut Subject, op: &Op, at: &str) 
 /// Runs a history with pipelining clients. The node processes input only when another client acts or the same
 /// client connects for a second time.
 fn run_without_waiting(history: &[Op]) {
-    let (mut reference, mut node) = (Reference::new(), Served::new());
+    let (mut reference, mut node) = (Possible::new(), Served::new());
     let mut rest = history;
     while let Some(first) = rest.first() {
         let is_connect = |op: &Op| matches!(op, Op::Connect { .. });
@@ -91,11 +89,8 @@ fn run_without_waiting(history: &[Op]) {
         }
         node.settle();
         for client in 0..CLIENTS {
-            reference.forget_last_words(client);
-            for line in node.lines(client) {
-                reference.observe(client, &line, &at);
-            }
-            reference.expect_complete(client, &at);
+            reference.each(|state| state.forget_last_words(client));
+            reference.observe(client, &node.lines(client), &at);
         }
         node.check_ledger(&at);
     }
@@ -133,6 +128,51 @@ fn a_will_at_a_takeover_may_replace_a_message_that_is_still_to_be_replayed() {
         let subscribe = Op::Subscribe { client: 0, filter: "#", options };
         run(&[connect(Some(1)), retain("a"), retain("b"), subscribe, connect(None)]);
     }
+}
+
+/// Two subscriptions still have the same retained message to get, and one of them may skip it, having had it
+/// live. The two copies look alike until `then` shows which was which.
+fn replay_twice(id: Option<u32>, then: &[Op]) {
+    let publish = |topic, qos, retain| Op::Publish {
+        client: 1,
+        publish: PublishOp { topic, qos, retain, empty: false, expiry: None },
+    };
+    let subscribe = |filter, id| Op::Subscribe {
+        client: 0,
+        filter,
+        options: SubscribeOp { qos: 1, no_local: false, as_published: false, handling: 0, id },
+    };
+    let begin = [
+        resume(0, V5, Some(1)),
+        resume(1, V5, None),
+        publish("a", 1, true),
+        publish("a/b", 1, true),
+        subscribe("#", id),
+        publish("a/b", 1, true),
+        // After this loss the broker no longer skips what it delivered live.
+        Op::Drop { client: 0 },
+        publish("a", 0, false),
+        resume(0, V5, Some(1)),
+        subscribe("+/b", None),
+    ];
+    run(&[&begin, then].concat());
+}
+
+fn resume(client: usize, version: Version, window: Option<u16>) -> Op {
+    let connect = ConnectOp { version, clean: false, expiry: u32::MAX, window, aliases: 0, will: None };
+    Op::Connect { client, connect }
+}
+
+#[test]
+fn retransmission_with_mqtt_5_shows_which_subscription_a_replay_was_for() {
+    replay_twice(Some(3), &[resume(0, V311, None), resume(0, V5, None)]);
+}
+
+#[test]
+fn unsubscribing_shows_which_subscription_a_replay_was_for() {
+    let acknowledge = || Op::AcknowledgeAll { client: 0 };
+    let unsubscribe = Op::Unsubscribe { client: 0, filter: "#" };
+    replay_twice(None, &[acknowledge(), acknowledge(), unsubscribe, acknowledge()]);
 }
 
 proptest! {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use super::CLIENTS;
 use super::history::{ConnectOp, Op, PublishOp, SubscribeOp, WillOp};
 use super::message::Message;
-use super::session::{Connection, Expected, Expiry, Session, matches};
+use super::session::{Connection, Expiry, Session, matches};
 use super::subject::{Input, id_of};
 use crate::packets::{self, Connect, PUBREL, Publish, V5, V311, Version, Will};
 use crate::property::{
@@ -20,6 +20,7 @@ const INFLIGHT_MAX: usize = 128;
 const REQUEST_ID: u16 = 60_000;
 
 /// A Will Delay or session expiry timer. Cancelled if the client's epoch changes first.
+#[derive(Clone, PartialEq)]
 struct Timer {
     at: u64,
     client: usize,
@@ -27,6 +28,7 @@ struct Timer {
     is_will: bool,
 }
 
+#[derive(Clone, PartialEq)]
 pub(super) struct Reference {
     /// Seconds since the beginning.
     now: u64,
@@ -378,17 +380,21 @@ impl Reference {
         }
     }
 
-    /// Checks a line that the broker sent to the client.
-    #[track_caller]
-    pub(super) fn observe(&mut self, client: usize, line: &str, at: &str) {
+    /// Checks a line that the broker sent to the client. Returns the other states that it may have led to.
+    pub(super) fn observe(&mut self, client: usize, line: &str) -> Result<Vec<Self>, String> {
         let now = self.now;
         let outcome = match &mut self.sessions[client] {
             Some(session) => session.observe(line, now),
             None => Err("nothing, without a session".to_owned()),
         };
-        if let Err(expected) = outcome {
-            panic!("{at}: client {client} got {line}, expected {expected}");
-        }
+        let others =
+            outcome.map_err(|expected| format!("client {client} got {line}, expected {expected}"))?;
+        let with = |session| {
+            let mut other = self.clone();
+            other.sessions[client] = Some(session);
+            other
+        };
+        Ok(others.into_iter().map(with).collect())
     }
 
     /// Checks a line sent on the connection that was taken over in this step.
@@ -404,22 +410,26 @@ impl Reference {
         self.last_words[client] = None;
     }
 
-    /// Asserts that every packet expected in this step has arrived.
-    #[track_caller]
-    pub(super) fn expect_complete(&mut self, client: usize, at: &str) {
+    /// Checks that every packet expected in this step has arrived.
+    pub(super) fn check_complete(&mut self, client: usize) -> Result<(), String> {
         let missing = self.last_words[client].take().unwrap_or_default();
-        assert!(missing.is_empty(), "{at}: client {client} was taken over without {missing:?}");
-        let Some(session) = &mut self.sessions[client] else { return };
+        if !missing.is_empty() {
+            return Err(format!("client {client} was taken over without {missing:?}"));
+        }
+        let Some(session) = &mut self.sessions[client] else { return Ok(()) };
         let Some(connection) = session.connection.as_ref().filter(|connection| !connection.is_stalled) else {
-            return;
+            return Ok(());
         };
-        let missing: Vec<&Expected> = connection.expected.iter().collect();
-        assert!(missing.is_empty(), "{at}: client {client} did not get {missing:?}");
+        if !connection.expected.is_empty() {
+            return Err(format!("client {client} did not get {:?}", connection.expected));
+        }
         if session.must_have_replayed() {
             session.replays.retain(|replay| !replay.is_optional);
-            let missing = &session.replays;
-            assert!(missing.is_empty(), "{at}: client {client} did not get the retained {missing:?}");
+            if !session.replays.is_empty() {
+                return Err(format!("client {client} did not get the retained {:?}", session.replays));
+            }
         }
+        Ok(())
     }
 
     /// The CONNECT that resumes the client's offline session, if there is one.

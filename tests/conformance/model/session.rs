@@ -16,7 +16,7 @@ pub(super) enum Expiry {
 }
 
 /// The present connection.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Connection {
     pub(super) version: Version,
     pub(super) window: usize,
@@ -25,7 +25,7 @@ pub(super) struct Connection {
     pub(super) expected: VecDeque<Expected>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum Expected {
     Line(String),
     /// A QoS 0 message. Its expiry interval is fixed at `sent_at`, even if the bytes then wait for the
@@ -43,7 +43,7 @@ pub(super) enum Expected {
 }
 
 /// A QoS 1 or 2 message in flight.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Flight {
     key: u64,
     /// The Packet Identifier, known once the client has received the message.
@@ -56,7 +56,7 @@ pub(super) struct Flight {
 }
 
 /// A retained message that a new subscription is still to get.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Replay {
     pub(super) filter: &'static str,
     pub(super) copy: Copy,
@@ -75,7 +75,7 @@ impl Replay {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Session {
     pub(super) expiry: Expiry,
     pub(super) connection: Option<Connection>,
@@ -194,8 +194,9 @@ impl Session {
         (first_byte, id)
     }
 
-    /// Checks a line that the broker sent. The error describes the expected line.
-    pub(super) fn observe(&mut self, line: &str, now: u64) -> Result<(), String> {
+    /// Checks a line that the broker sent. Returns the other states that the line may have led to. The error
+    /// describes the expected line.
+    pub(super) fn observe(&mut self, line: &str, now: u64) -> Result<Vec<Self>, String> {
         let line = normal(line);
         let id = packet_id(&line);
         let Some(connection) = &mut self.connection else { return Err("nothing, being away".to_owned()) };
@@ -225,34 +226,50 @@ impl Session {
         };
         if is_next {
             connection.expected.pop_front();
-            return Ok(());
+            return Ok(Vec::new());
         }
         let expected = format!("{:?}", connection.expected.front());
         self.observe_replay(&line, id, version, now).ok_or(expected)
     }
 
-    fn observe_replay(&mut self, line: &str, id: Option<u16>, version: Version, now: u64) -> Option<()> {
-        let fits = |replay: &Replay| {
-            let is_free = id.is_none() || !self.inflight.iter().any(|flight| flight.id == id);
-            replay.copy.line(id, false, version, now) == line && is_free
-        };
-        let is_due = |replay: &Replay| !replay.is_optional && fits(replay);
-        // Before MQTT 5, several replays can produce the same line. Choose the one with the lowest filter,
-        // because a session replays in filter order.
-        let first = |is_one: &dyn Fn(&Replay) -> bool| {
-            let candidates = self.replays.iter().enumerate().filter(|(_, replay)| is_one(replay));
-            candidates.min_by_key(|(_, replay)| replay.filter).map(|(at, _)| at)
-        };
-        let at = first(&is_due).or_else(|| first(&fits))?;
-        let copy = self.replays[at].copy.clone();
-        if !self.queue.is_empty() || copy.qos > 0 && !self.has_room() {
+    fn observe_replay(
+        &mut self,
+        line: &str,
+        id: Option<u16>,
+        version: Version,
+        now: u64,
+    ) -> Option<Vec<Self>> {
+        if !self.queue.is_empty() || id.is_some() && !self.has_room() {
             return None;
         }
+        let is_free = id.is_none() || !self.inflight.iter().any(|flight| flight.id == id);
+        let fits = |at: &usize| is_free && self.replays[*at].copy.line(id, false, version, now) == line;
+        // Several replays can produce the same line. A session replays in filter order, so the line belongs to
+        // the first one that is due, or to an optional one before it.
+        let mut candidates: Vec<usize> = (0..self.replays.len()).filter(fits).collect();
+        candidates.sort_by_key(|at| self.replays[*at].filter);
+        if let Some(due) = candidates.iter().position(|at| !self.replays[*at].is_optional) {
+            candidates.truncate(due + 1);
+        }
+        candidates.first()?;
+        let others = (1..candidates.len()).map(|chosen| {
+            let mut other = self.clone();
+            other.take_replay(candidates[chosen], &candidates[..chosen], id);
+            other
+        });
+        let others = others.collect();
+        self.take_replay(candidates[0], &[], id);
+        Some(others)
+    }
+
+    /// The replay at index `at` was sent, and those at `skipped` were not.
+    fn take_replay(&mut self, at: usize, skipped: &[usize], id: Option<u16>) {
+        let copy = self.replays[at].copy.clone();
         if copy.qos > 0 {
             self.start(copy, id);
         }
-        self.replays.remove(at);
-        Some(())
+        let mut indices = 0..;
+        self.replays.retain(|_| indices.next().is_some_and(|it| it != at && !skipped.contains(&it)));
     }
 
     /// Replaces the message in pending replays with a newly published retained message.

@@ -12,6 +12,7 @@ use flockmq_runtime::metrics::{DropReason, Metrics};
 use flockmq_runtime::workers::{Event, EventKind};
 use flockmq_storage::{self as storage, Store, Ticket, Turn};
 
+use super::long_queues::LongQueues;
 use crate::backup_watch::BackupWatch;
 use crate::counters::BrokerMetrics;
 use crate::event_queue::EventQueue;
@@ -33,6 +34,13 @@ pub(super) struct Context {
     pub(super) store: Option<Arc<Store>>,
 }
 
+/// What sessions report to. They reach it through the node's metrics, which are their only handle of the node.
+#[derive(Default)]
+pub(crate) struct Recorders {
+    pub(crate) events: Arc<EventQueue>,
+    pub(crate) long_queues: Arc<LongQueues>,
+}
+
 impl Context {
     pub(super) fn new(
         metrics: Arc<Metrics>,
@@ -41,7 +49,7 @@ impl Context {
     ) -> Self {
         Self {
             counters: Arc::new(BrokerMetrics::new(&metrics)),
-            events: Arc::clone(metrics.extension::<Arc<EventQueue>>()),
+            events: Arc::clone(&metrics.extension::<Recorders>().events),
             backup_watch: Arc::default(),
             unrepeatable: Arc::default(),
             metrics,
@@ -222,6 +230,12 @@ impl Context {
     pub(super) fn count_received(&self, messages: u64, payload_bytes: u64) {
         self.metrics.messages_received.inc_by(messages);
         self.metrics.payload_bytes_received.inc_by(payload_bytes);
+    }
+
+    /// Whether the disk hangs, and another node can take the persistent sessions.
+    pub(crate) fn sheds_sessions(&self) -> bool {
+        self.store.as_ref().is_some_and(|store| store.is_stuck())
+            && self.cluster.as_ref().is_some_and(|cluster| !cluster.membership().heirs().is_empty())
     }
 }
 

@@ -12,6 +12,9 @@ flockmq_runtime::metrics! {
     pub struct BrokerMetrics {
         protocol_errors: Family<ReasonLabel, Counter> = "protocol_errors",
             "Network connections closed because of what the client sent";
+        connections_outlived: Counter = "connections_closed_after_will",
+            "Network connections closed because another node had published their Will or ended their session";
+        queues_filling: Gauge = "queues_nearly_full", "Queues that have reached 80 % of mqtt.max_queue or mqtt.max_queue_bytes";
         sessions_expired: Counter = "sessions_expired",
             "Sessions that expired before their client reconnected";
         subscriptions: Gauge = "subscriptions", "Subscriptions of this node's sessions";

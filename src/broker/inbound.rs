@@ -242,7 +242,10 @@ impl InboundBurst for PeerBurst<'_> {
                 cluster::Arrival::Fetched(fetch) if !publication.payload.is_empty() => {
                     self.broker.fetcher.on_fetched_message(fetch, publication, stamp);
                 }
-                _ => self.broker.retained.retain_from_peer(now, from, publication, stamp, arrival),
+                _ => {
+                    self.broker.retained.retain_from_peer(now, from, publication, stamp, arrival);
+                    self.broker.wills.outlived.on_retained_elsewhere(now, publication, stamp);
+                }
             }
             if is_live {
                 self.publish(now, from, id, publication);

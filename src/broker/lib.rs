@@ -23,6 +23,7 @@ mod event_queue;
 mod events;
 mod grants;
 mod inbound;
+mod long_queues;
 mod persistence;
 mod publish;
 mod recovery;
@@ -124,6 +125,7 @@ pub struct Broker {
     delayed: Arc<DelayedMessages>,
     publish: Arc<PublishHandler>,
     backpressure: Backpressure,
+    shedding: clients::shedding::Shedding,
     wills: Arc<Wills>,
     lifecycle: Arc<Lifecycle>,
     dedup_window: Arc<DedupWindow>,
@@ -305,6 +307,8 @@ impl Broker {
         }
         let _transaction = self.context.transaction();
         self.backpressure.on_serving(now);
+        self.publish.full_queues.on_tick(now);
+        self.shedding.on_tick(now);
         let in_doubt = self.wall_clock.doubted_before(now).is_some();
         let expired = self.retained.expire(now, in_doubt);
         if expired > 0 {
@@ -339,6 +343,7 @@ impl Broker {
             is_more_due |= self.delayed.publish_due(now, &mut burst);
         }
         is_more_due |= self.wills.publish_last_wills(now, &mut burst);
+        self.wills.close_outlived(now);
         is_more_due |= self.subscribe.remove_leftovers(subscribe::REMOVED_AT_ONCE);
         self.sys.on_tick(now, &mut burst);
         burst.flush(&self.context);

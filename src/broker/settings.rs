@@ -214,6 +214,9 @@ pub struct SessionsSettings {
     pub queued_max: usize,
     /// Maximum total bytes of queued messages.
     pub queued_bytes_max: usize,
+    /// Disk space for the parts of queues beyond their automatic limits, including the replicas on this node's disk.
+    #[doc(hidden)]
+    pub overflow_bytes_max: usize,
     /// Maximum bytes of pending output for all slow clients together.
     pub outbox_memory_max: usize,
     /// Maximum bytes of memory for the queues of persisted sessions. Further messages are spilled and read
@@ -237,6 +240,7 @@ impl Default for SessionsSettings {
             connections_max: 0,
             will_bytes_max: 256 << 20,
             queued_max: 10_000_000,
+            overflow_bytes_max: 0,
             queued_bytes_max: usize::try_from(64_u64 << 30).unwrap_or(usize::MAX / 2),
             outbox_memory_max: 256 << 20,
             queue_memory_max: 256 << 20,

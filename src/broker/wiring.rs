@@ -21,6 +21,7 @@ use super::backup::{Backups, Parts};
 use super::bans::Bans;
 use super::capture::Capture;
 use super::clients::Clients;
+use super::clients::shedding::Shedding;
 use super::connect::{Connector, Gatekeeper};
 use super::context::Context;
 use super::grants::Grants;
@@ -104,6 +105,7 @@ impl Broker {
             delayed: delivery.delayed,
             publish: delivery.publish,
             backpressure: delivery.backpressure,
+            shedding: delivery.shedding,
             wills: sessions.wills,
             lifecycle: sessions.lifecycle,
             dedup_window: sessions.dedup_window,
@@ -202,6 +204,7 @@ struct Delivery {
     delayed: Arc<DelayedMessages>,
     publish: Arc<PublishHandler>,
     backpressure: Backpressure,
+    shedding: Shedding,
 }
 
 impl Delivery {
@@ -242,6 +245,7 @@ impl Delivery {
             delayed,
             publish,
             backpressure,
+            shedding: Shedding::new(context, clients),
         }
     }
 }

@@ -141,6 +141,15 @@ impl Context {
         if node == self.me() { self.identity.name.clone() } else { self.names.get(node) }
     }
 
+    /// The zone of this node or of a peer, if it has named one.
+    pub(super) fn zone_of(&self, node: NodeId) -> Option<Arc<str>> {
+        if node == self.me() {
+            self.settings.zone.as_deref().map(Arc::from)
+        } else {
+            self.links.get(node)?.zone()
+        }
+    }
+
     /// Starts the join timer, so earlier startup work such as reading the store does not count against it.
     pub(super) fn start_joining(&self, inbound: Arc<dyn Inbound>) {
         self.started_at.get_or_init(now);

@@ -33,7 +33,9 @@ flockmq_runtime::metrics! {
         seed_errors: Family<Labels, Counter> = "cluster_seed_errors",
             "Polls of a seed's source that failed in whole or in part";
         suback_timeouts: Counter = "cluster_suback_timeouts",
-            "SUBACKs sent before every live peer had acknowledged the route";
+            "Routes that a live peer had not acknowledged within cluster.suback_timeout";
+        subscriptions_unconfirmed: Counter = "cluster_subscriptions_unconfirmed",
+            "Subscriptions of persistent sessions that got no SUBACK, because a peer did not acknowledge the route";
         takeovers_failed: Family<ReasonLabel, Counter> = "takeovers_failed",
             "Session takeovers between nodes that failed";
         session_frames: Counter = "cluster_session_frames", "Frames about sessions that were sent to peers";

@@ -63,6 +63,7 @@ impl PeerObserver for Cluster {
             PeerEvent::Down { peer } => {
                 warn!(peer = name(peer), peer_id = peer.short(), "peer down");
                 self.routing.set_live(peer, false);
+                self.forwarding.overflows().review();
                 self.takeover.on_peer_gone(peer, false);
                 self.shared.on_peer_gone(peer);
                 self.wills.on_peer_down(peer);

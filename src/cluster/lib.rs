@@ -105,6 +105,7 @@ pub use self::raft::driver::{
 pub use self::rendezvous::first_nodes;
 use self::retained::driver::RetainedDriver;
 pub use self::retained::{Arrival, RetainedStore};
+pub use self::routing::detour::driver::{DetourDriver, Unconfirmed};
 use self::routing::driver::RoutingDriver;
 pub use self::routing::suback_barrier::Reach;
 pub use self::routing::table::RouteKey;
@@ -140,6 +141,7 @@ pub struct Cluster {
     context: Arc<Context>,
     membership: Arc<MembershipDriver>,
     routing: Arc<RoutingDriver>,
+    detours: Arc<DetourDriver>,
     forwarding: Arc<ForwardingDriver>,
     bans: Arc<BanDriver>,
     access: Arc<AccessDriver>,
@@ -187,6 +189,7 @@ impl Cluster {
         let Entrance { listener, address, resolved, seeds, membership: gossip, tunnel, .. } = entrance;
         let membership = MembershipDriver::new(&context, address.clone(), Arc::clone(&gossip), this.clone());
         let routing = RoutingDriver::new(&context, &membership);
+        let detours = DetourDriver::new(&context, &membership, &routing);
         let forwarding = ForwardingDriver::new(&context, &membership, &routing);
         let bans = BanDriver::new(&context);
         let access = AccessDriver::new(&context, &membership);
@@ -195,7 +198,7 @@ impl Cluster {
         let session_registry = RegistryDriver::new(&context, this.clone());
         let publish_order = PublishOrder::new(&context, &session_registry);
         let late_messages = LateMessageDriver::new(&context, &membership, &routing);
-        let wills = WillDriver::new(&context, &membership, &session_registry, &publish_order);
+        let wills = WillDriver::new(&context, &membership, &session_registry, &publish_order, &late_messages);
         let takeover = TakeoverDriver::new(
             &context,
             &membership,
@@ -206,7 +209,7 @@ impl Cluster {
             &wills,
         );
         let is_raft = context.settings.consistency == Consistency::Raft;
-        let raft = is_raft.then(|| RaftDriver::new(&context, &membership, &routing));
+        let raft = is_raft.then(|| RaftDriver::new(&context, &membership, &routing, &detours));
         let standby = StandbyDriver::new(
             &context,
             Arc::clone(&gossip),
@@ -237,6 +240,7 @@ impl Cluster {
         let mut features: Vec<Arc<dyn Feature>> = vec![
             membership.clone(),
             routing.clone(),
+            detours.clone(),
             forwarding.clone(),
             bans.clone(),
             access.clone(),
@@ -256,6 +260,7 @@ impl Cluster {
             context,
             membership,
             routing,
+            detours,
             forwarding,
             bans,
             access,
@@ -300,6 +305,13 @@ impl Cluster {
         &self.routing
     }
 
+    /// The confirmation of new routes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn detours(&self) -> &Arc<DetourDriver> {
+        &self.detours
+    }
+
     /// Publishes on their way to peers.
     #[must_use]
     pub fn forwarding(&self) -> &ForwardingDriver {
@@ -338,7 +350,7 @@ impl Cluster {
 
     /// Waits until `[cluster.health]` ends the node, and returns its exit code.
     pub async fn unavailable(&self) -> u8 {
-        health::await_unavailable(&self.context.settings.health, &self.membership, self.raft()).await
+        health::await_unavailable(&self.context.settings, &self.membership, self.raft()).await
     }
 
     /// The number of nodes that are to have this node's sessions, itself included.

@@ -51,6 +51,9 @@ pub struct Settings {
     pub suback: SubackMode,
     /// The longest that a SUBACK waits for the peers.
     pub suback_timeout: Duration,
+    /// Whether a persistent session with copies waits beyond that, until each peer has the route or is down.
+    #[doc(hidden)]
+    pub persistent_suback_waits: bool,
     /// Whether sessions move to the node where their client connects.
     pub sessions: bool,
     /// Timeout for a peer's next frame during a session takeover.
@@ -66,6 +69,9 @@ pub struct Settings {
     pub forward_timeout: Duration,
     /// Memory limit of one peer's spool. With a data directory, the spool is also backed by the disk.
     pub spool_bytes_max: usize,
+    /// Disk space for the messages that exceed that memory, for all peers together.
+    #[doc(hidden)]
+    pub spool_disk_bytes_max: usize,
     /// Maximum time that a message stays in a spool.
     pub spool_age_max: Duration,
     /// Most route changes kept per owner, so that a peer that lags gets a range and not a snapshot.
@@ -142,6 +148,7 @@ impl Default for Settings {
             heartbeat_interval: Duration::from_millis(500),
             suback: SubackMode::Reachable,
             suback_timeout: Duration::from_millis(500),
+            persistent_suback_waits: true,
             sessions: true,
             session_timeout: Duration::from_secs(2),
             directory_nodes_min: 8,
@@ -149,6 +156,7 @@ impl Default for Settings {
             link_buffer_bytes: 16 * 1_024 * 1_024,
             forward_timeout: Duration::from_millis(500),
             spool_bytes_max: 64 << 20,
+            spool_disk_bytes_max: 1 << 30,
             spool_age_max: Duration::from_secs(24 * 3_600),
             route_log_max: 65_536,
             autoclean: Some(Duration::from_secs(24 * 3_600)),

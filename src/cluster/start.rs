@@ -186,6 +186,7 @@ impl Cluster {
         self.context.endpoint.is_starting.send_replace(false);
         self.listen();
         self.spawn("mesh-barriers", |this| async move { this.membership.run_barrier_timer().await });
+        self.spawn("mesh-detours", |this| async move { this.detours.run().await });
         self.spawn("mesh-sync", |this| async move { this.routing.run_sync().await });
         self.spawn("mesh-pushes", |this| async move { this.routing.run_pushes().await });
         self.spawn("mesh-sweeps", |this| async move { this.routing.run_sweeps().await });

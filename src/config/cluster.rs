@@ -78,6 +78,7 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
     section.fill("gossip_interval", duration(10 * MS..=60_000 * MS), &mut settings.gossip_interval)?;
     let dead_after = section.fill("dead_after", duration(100 * MS..=HOUR), &mut settings.dead_after)?;
     section.fill("heartbeat_interval", duration(10 * MS..=60_000 * MS), &mut settings.heartbeat_interval)?;
+    settings.persistent_suback_waits = !section.has("suback") && !section.has("suback_timeout");
     let modes = &[("reachable", SubackMode::Reachable), ("local", SubackMode::Local)];
     section.fill("suback", word(modes), &mut settings.suback)?;
     section.fill("suback_timeout", duration(MS..=60_000 * MS), &mut settings.suback_timeout)?;
@@ -89,6 +90,7 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
     section.fill_size("link_buffer", 64 << 10..=16 << 30, &mut settings.link_buffer_bytes)?;
     section.fill("forward_timeout", duration(10 * MS..=60_000 * MS), &mut settings.forward_timeout)?;
     section.fill_size("max_spool_bytes", 0..=1 << 40, &mut settings.spool_bytes_max)?;
+    section.fill_size("max_spool_disk_bytes", 0..=1 << 50, &mut settings.spool_disk_bytes_max)?;
     section.fill("max_spool_age", duration(1_000 * MS..=10_000 * HOUR), &mut settings.spool_age_max)?;
     let route_log = |node: &_| integer(16..=1i64 << 30)(node).map(|changes| changes.unsigned_abs() as usize);
     section.fill("route_log", route_log, &mut settings.route_log_max)?;

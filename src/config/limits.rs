@@ -89,6 +89,13 @@ pub(super) fn choose(machine: &Machine, needs: Needs) -> Defaults {
         let whole = |bytes: u64| bytes / MIB * MIB;
         session.queue_bytes_max = size(whole(queue).max(16 * MIB));
         broker.sessions.queued_bytes_max = size(whole(queued));
+        if let Some(disk) = disk {
+            // A queue's size beyond these limits is bounded by the share of all such queues, and its index by their count.
+            (session.queue_overflow_len, session.queue_overflow_bytes) =
+                (broker.sessions.queued_max, size(disk));
+            broker.sessions.overflow_bytes_max = size(whole(disk / 4));
+            cluster.spool_disk_bytes_max = size(whole(disk / 4));
+        }
         broker.retained.bytes_max = size(if disk.is_some() { whole(retained).max(GIB) } else { retained });
     }
     let sessions = &mut broker.sessions;

@@ -31,14 +31,24 @@ pub(super) fn fill(section: &mut Section, settings: &mut Settings) -> Result<(),
     section.fill("receive_maximum", integer(1..=u16::MAX), &mut settings.receive_maximum)?;
     section.fill("max_inflight", integer(1..=u16::MAX), &mut settings.inflight_max)?;
     section.fill_size("max_inflight_bytes", 0..=1 << 40, &mut settings.inflight_bytes_max)?;
+    // Only an automatic limit may be exceeded.
     section.fill_count("max_queue", 0..=10_000_000, &mut settings.queue_len_max)?;
+    if section.has_set("max_queue") {
+        settings.queue_overflow_len = 0;
+    }
     section.fill_size("max_queue_bytes", 0..=1 << 40, &mut settings.queue_bytes_max)?;
-    section.fill(
-        "queue_drop",
-        word(&[("newest", false), ("oldest", true)]),
-        &mut settings.queue_drops_oldest,
-    )?;
+    if section.has_set("max_queue_bytes") {
+        settings.queue_overflow_bytes = 0;
+    }
+    let mut drop = (settings.queue_drops_oldest, settings.queue_never_drops);
+    let drops = &[("newest", (false, false)), ("oldest", (true, false)), ("never", (false, true))];
+    section.fill("queue_drop", word(drops), &mut drop)?;
+    (settings.queue_drops_oldest, settings.queue_never_drops) = drop;
     section.fill("max_outbox_bytes", capped_bytes(4 << 10..=1 << 40), &mut settings.outbox_bytes_max)?;
+    let holds = Duration::ZERO..=Duration::from_secs(600);
+    section.fill("max_connect_hold", duration(holds), &mut settings.connect_hold_max)?;
+    let answers = &[("refuse", false), ("close", true)];
+    section.fill("when_unavailable", word(answers), &mut settings.closes_when_unavailable)?;
     let expiry = Duration::ZERO..=Duration::from_secs(u64::from(u32::MAX) - 1);
     let place =
         section.fill("session_expiry_max", duration_or_never(expiry), &mut settings.session_expiry_max)?;
@@ -128,6 +138,7 @@ pub(super) fn read_broker(
     section.fill("max_connections", count(0..=u32::MAX), &mut sessions.connections_max)?;
     section.fill_size("max_will_bytes", 0..=1 << 40, &mut sessions.will_bytes_max)?;
     section.fill_count("max_queued", 0..=u32::MAX, &mut sessions.queued_max)?;
+    section.fill_size("max_overflow_bytes", 0..=1 << 50, &mut sessions.overflow_bytes_max)?;
     section.fill_size("max_queued_bytes", 0..=1 << 50, &mut sessions.queued_bytes_max)?;
     section.fill_size("max_outbox_memory", 0..=1 << 40, &mut sessions.outbox_memory_max)?;
     section.fill_size("max_queue_memory", 0..=1 << 40, &mut sessions.queue_memory_max)?;

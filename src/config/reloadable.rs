@@ -23,6 +23,7 @@ const RELOADABLE: &[&str] = &[
     "rewrite.",
     "sessions.max_connections",
     "sessions.max_outbox_memory",
+    "sessions.max_overflow_bytes",
     "sessions.max_queued",
     "sessions.max_queued_bytes",
     "sessions.max_sessions",
@@ -164,6 +165,7 @@ fn adopt_broker(own: &mut flockmq_broker::Settings, new: &flockmq_broker::Settin
     own.sessions.outbox_memory_max = new.sessions.outbox_memory_max;
     own.sessions.queued_max = new.sessions.queued_max;
     own.sessions.queued_bytes_max = new.sessions.queued_bytes_max;
+    own.sessions.overflow_bytes_max = new.sessions.overflow_bytes_max;
     own.sessions.sessions_max = new.sessions.sessions_max;
     own.sessions.will_bytes_max = new.sessions.will_bytes_max;
 }

@@ -403,6 +403,11 @@ impl Section {
         Ok(())
     }
 
+    /// Whether the limit that was filled last, which has this key, is not automatic.
+    pub(super) fn has_set(&self, key: &str) -> bool {
+        !self.left.last().is_some_and(|left| left.starts_with(&format!("{}=", join(&self.path, key))))
+    }
+
     fn fill_or_leave(
         &mut self,
         key: &'static str,

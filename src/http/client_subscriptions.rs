@@ -101,8 +101,11 @@ async fn settle(edit: Result<SubscriptionEdit, SubscriptionEditError>) -> Result
         }
         Err(error) => return Err(Refusal::new(StatusCode::CONFLICT, error.to_string())),
     };
-    // A peer that is late gets the route by itself.
-    _ = tokio::time::timeout(ROUTE_TIME_MAX, routed).await;
+    if !matches!(tokio::time::timeout(ROUTE_TIME_MAX, routed).await, Ok(Ok(()))) {
+        let problem =
+            "the subscription is in effect, but a peer has not confirmed it yet: repeat the request";
+        return Err(Refusal::new(StatusCode::CONFLICT, problem));
+    }
     let unstored =
         |_| Refusal::new(StatusCode::CONFLICT, "the change is in force, but the node cannot store it");
     until_safe(&durability).await.map(|()| true).map_err(unstored)

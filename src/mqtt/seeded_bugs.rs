@@ -88,10 +88,16 @@ pub enum Bug {
     StreamPositionStale,
     /// Readers get a stream's messages before the disk and the standbys have their positions.
     StreamReadEarly,
+    /// A persistent session gets its SUBACK after `cluster.suback_timeout`, although a peer lacks the route.
+    SubackTimesOut,
+    /// A connection stays open after another node has published its Will.
+    WillOutlived,
+    /// A node that is cut off publishes the Wills of its peers at once.
+    MinorityWills,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 40] = [
+pub const BUGS: [(Bug, &str); 43] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -132,6 +138,9 @@ pub const BUGS: [(Bug, &str); 40] = [
     (Bug::ForgetfulVoter, "forgetful_voter"),
     (Bug::StreamPositionStale, "stream_position_stale"),
     (Bug::StreamReadEarly, "stream_read_early"),
+    (Bug::SubackTimesOut, "suback_times_out"),
+    (Bug::WillOutlived, "will_outlived"),
+    (Bug::MinorityWills, "minority_wills"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

@@ -408,6 +408,8 @@ fn widest_queue(listeners: &server::Settings, session: &session::Settings) -> se
     own.fold(session.clone(), |widest, settings| session::Settings {
         queue_len_max: widest.queue_len_max.max(settings.queue_len_max),
         queue_bytes_max: widest.queue_bytes_max.max(settings.queue_bytes_max),
+        queue_overflow_len: widest.queue_overflow_len.max(settings.queue_overflow_len),
+        queue_overflow_bytes: widest.queue_overflow_bytes.max(settings.queue_overflow_bytes),
         ..widest
     })
 }

@@ -215,6 +215,8 @@ impl Acceptor {
                 packet_size_max: u32::MAX,
                 unfinished: Unfinished::of(&shared.unfinished),
                 place: None,
+                connect_bytes: 0,
+                hold: None,
             })),
         ));
         shared.tasks.spawn_unboxed("connection", conversation.run());

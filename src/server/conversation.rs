@@ -4,6 +4,7 @@
 mod admitted;
 mod auth_waits;
 mod bulk;
+mod hold;
 mod last_packets;
 mod linger;
 mod parked;
@@ -30,6 +31,7 @@ use tracing::field::display;
 use self::admitted::Earlier;
 pub(super) use self::admitted::Entrance;
 use self::bulk::BulkTurn;
+pub(super) use self::hold::HoldBudget;
 use self::linger::{LINGER, linger};
 pub(super) use self::parked::Parked;
 use super::Shared;
@@ -207,6 +209,9 @@ impl Conversation {
             }
             if matches!(self.stage, Stage::Claiming(..)) {
                 Box::pin(self.await_session()).await?;
+                if matches!(self.stage, Stage::Following(..)) {
+                    continue; // The CONNECT is held for another attempt.
+                }
             }
             if let Stage::TurnedAway(until) = self.stage {
                 return Err(Box::pin(self.turn_away(until)).await);
@@ -589,7 +594,9 @@ impl Conversation {
                     return Ok(used);
                 }
                 Ok(Packet::Publish(_)) if !self.may_publish(now) => return Ok(used),
-                Ok(Packet::Connect(connect)) if self.follows_older(connect.client_id) => return Ok(used),
+                Ok(Packet::Connect(connect)) if self.follows_older(connect.client_id, frame.len()) => {
+                    return Ok(used);
+                }
                 Ok(packet) => {
                     self.shared.metrics.packets_received.inc();
                     self.has_more = used + header.total_len < bytes.len();

@@ -7,5 +7,6 @@ flockmq_runtime::metrics! {
     pub struct ServerMetrics {
         connections_delayed: Counter = "connections_delayed",
             "Network connections delayed because too many arrived at once";
+        connects_held: Counter = "connects_held", "CONNECTs that have waited for the end of a transient fault";
     }
 }

@@ -95,6 +95,7 @@ pub struct Shared {
     bulk_turn: tokio::sync::Semaphore,
     /// Total bytes of incomplete or unhandled CONNECTs.
     unfinished: Arc<AtomicUsize>,
+    held: conversation::HoldBudget,
     connect_queue: Arc<ConnectQueue>,
     newcomers: Arc<Newcomers>,
     parking: Arc<Parking>,
@@ -206,6 +207,7 @@ impl Shared {
             tasks: tasks.clone(),
             password_checks,
             unfinished: Arc::default(),
+            held: conversation::HoldBudget::default(),
             connect_queue: Arc::default(),
             newcomers: Arc::default(),
             parking: Arc::default(),

@@ -24,6 +24,9 @@ use super::upgrade::{OLDEST_FORMAT, upgrade};
 use super::wills::{self, LAST_WILL, LastWill, SPENT_WILL, SpentWill};
 use super::write::Ban;
 
+/// Bytes of each spool that a start keeps in memory. The cluster reads the rest as it has room.
+const SPOOL_BYTES_LOADED: usize = 8 << 20;
+
 /// All state that a node persisted before it stopped. Deadlines may have passed.
 #[derive(Debug, Default)]
 pub struct Recovered {
@@ -37,6 +40,9 @@ pub struct Recovered {
     pub delayed: Vec<(u64, Instant, Later)>,
     /// Messages spooled for other nodes, in order for each node.
     pub spooled: Vec<Spooled>,
+    /// The later messages of long spools, which stay on the disk: the node, the position and the size of each.
+    #[doc(hidden)]
+    pub overflow: Vec<(u128, LogPosition, usize)>,
     /// Watermarks of the spooled messages taken from other nodes, by Node Id.
     pub taken: Vec<(u128, LogPosition)>,
     /// Subscriptions of other nodes' persistent sessions, by Node Id.
@@ -172,9 +178,18 @@ pub(super) fn load_within(
         recovered.retained.push((topic.into(), record.stamp.map(Into::into), message));
         Ok(())
     })?;
+    let mut loaded = (0, 0);
     each(engine, SPOOLED, |key, value| {
         let record: SpooledRecord<'_> = record::decode(value, "message for another node")?;
-        recovered.spooled.push(record.to_spooled(key, moment)?);
+        let spooled = record.to_spooled(key, moment)?;
+        let bytes = spooled.message.bytes();
+        loaded =
+            (spooled.peer, if loaded.0 == spooled.peer { bytes.saturating_add(loaded.1) } else { bytes });
+        if loaded.1 <= SPOOL_BYTES_LOADED {
+            recovered.spooled.push(spooled);
+        } else {
+            recovered.overflow.push((spooled.peer, spooled.place, bytes));
+        }
         Ok(())
     })?;
     each(engine, TAKEN, |key, value| {

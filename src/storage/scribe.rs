@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use flockmq_mqtt::hashing::{HashMap, HashMapExt as _};
+use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::message::Message;
 use flockmq_mqtt::session::{Absent, Change, Queued, ReadCopy, Snapshot};
+use flockmq_mqtt::session_log::Spooled;
 use flockmq_mqtt::session_log::{Head, Later};
 use flockmq_mqtt::topic::TopicName;
 
@@ -441,6 +443,20 @@ pub(super) fn read_retained(
     let Some(record) = look_up(engine, batch, &retained_key(topic.as_str()))? else { return Ok(None) };
     let record: RetainedRecord<'_> = record::decode(&record, "retained message")?;
     Ok(record.message.map(|message| message.to_message(moment)).transpose()?)
+}
+
+/// Reads a message for another node.
+pub(super) fn read_spooled(
+    engine: &mut dyn Engine,
+    batch: &Batch,
+    moment: Moment,
+    peer: u128,
+    place: LogPosition,
+) -> Result<Option<Spooled>, EngineError> {
+    let key = spooled_key(peer, place);
+    let Some(record) = look_up(engine, batch, &key)? else { return Ok(None) };
+    let record: SpooledRecord<'_> = record::decode(&record, "message for another node")?;
+    Ok(Some(record.to_spooled(&key, moment)?))
 }
 
 /// Reads a session's message at a queue position, committed or not; `None` if there is none.

@@ -7,10 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::message::Message;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::ReadCopy;
 use flockmq_mqtt::session_log::Entry;
+use flockmq_mqtt::session_log::Spooled;
 use flockmq_mqtt::topic::TopicName;
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::{info, warn};
@@ -58,6 +60,8 @@ type TakeRetained = Box<dyn FnOnce(Vec<Option<Arc<Message>>>) + Send>;
 pub(super) enum Reading {
     /// A session's messages, by queue position.
     Copies { session: u64, places: Vec<u64>, then: Box<dyn FnOnce(Vec<ReadCopy>) + Send> },
+    /// The messages for another node, by position in its spool.
+    Spooled { peer: u128, places: Vec<LogPosition>, then: Box<dyn FnOnce(Vec<Spooled>) + Send> },
     /// Retained messages, by topic.
     Retained { topics: Vec<TopicName>, then: TakeRetained },
 }
@@ -303,6 +307,17 @@ impl Store {
         self.ask(Reading::Retained { topics, then: Box::new(then) });
     }
 
+    /// Reads the messages for another node, like `read`. Those that are missing or unreadable are left out.
+    #[doc(hidden)]
+    pub fn read_spooled(
+        &self,
+        peer: u128,
+        places: Vec<LogPosition>,
+        then: impl FnOnce(Vec<Spooled>) + Send + 'static,
+    ) {
+        self.ask(Reading::Spooled { peer, places, then: Box::new(then) });
+    }
+
     fn ask(&self, reading: Reading) {
         self.open.lock().readings.push_back(reading);
         self.arrived.notify_one();
@@ -394,6 +409,13 @@ impl Store {
                 false => info!("the data directory answers again"),
             }
         }
+    }
+
+    /// Whether the disk has stopped responding.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_stuck(&self) -> bool {
+        self.backlog.is_stuck()
     }
 
     /// Whether the last commit failed.

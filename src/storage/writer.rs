@@ -236,6 +236,13 @@ impl Writer {
                     Err(_) => self.doubted.push(Reading::Copies { session, places, then }),
                 }
             }
+            Reading::Spooled { peer, places, then } => {
+                let read = |place: &_| scribe::read_spooled(engine, batch, moment, peer, *place).transpose();
+                match places.iter().filter_map(read).collect() {
+                    Ok(messages) => then(messages),
+                    Err(_) => self.doubted.push(Reading::Spooled { peer, places, then }),
+                }
+            }
             Reading::Retained { topics, then } => {
                 let read = |topic| scribe::read_retained(engine, batch, moment, topic);
                 match topics.iter().map(read).collect() {
@@ -265,6 +272,17 @@ impl Writer {
                     }
                 }
                 then(copies);
+            }
+            Reading::Spooled { peer, places, then } => {
+                let read = |place| {
+                    let message = scribe::read_spooled(&mut *self.engine, &self.batch, moment, peer, place);
+                    let message = message.inspect_err(|error| {
+                        error!(%error, "a message for another node cannot be read: it is lost");
+                        self.store.counters.storage_errors.inc();
+                    });
+                    message.unwrap_or(None)
+                };
+                then(places.into_iter().filter_map(read).collect());
             }
             Reading::Retained { topics, then } => {
                 let mut messages = Vec::with_capacity(topics.len());

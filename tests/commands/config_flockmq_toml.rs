@@ -117,7 +117,9 @@ fn the_described_defaults_are_those_of_the_code() {
         text.push_str(&format!("{}\n", entry.line));
     }
     let described = load_text(&text);
-    let defaults = load_text("[cluster]");
+    let mut defaults = load_text("[cluster]");
+    // The mere presence of `suback` or `suback_timeout` selects the wait of earlier releases.
+    assert!(std::mem::take(&mut defaults.cluster.as_mut().unwrap().persistent_suback_waits));
     assert_eq!(format!("{described:#?}"), format!("{defaults:#?}"));
 }
 

@@ -286,10 +286,10 @@ fn clients_are_found_counted_and_followed_over_all_nodes_and_a_slow_one_is_named
     assert_eq!(fields(&get(first, "clients?slow=true")["clients"], &["client"]), ["lamp-slow"]);
     let (is_done, text) = run(first, &["clients", "--slow"]);
     assert!(is_done && text.contains("lamp-slow") && !text.contains("panel"), "{text}");
-    let alarms = wait(first, "alarms", |it| rows(&it["alarms"]).count() == 2);
+    let alarms = wait(first, "alarms", |it| rows(&it["alarms"]).count() == 3);
     assert_eq!(
         fields(&alarms["alarms"], &["name", "node", "subject"]),
-        ["messages_dropped node2 queue_full", "slow_subscribers node2"]
+        ["messages_dropped node2 queue_full", "queue_nearly_full node2", "slow_subscribers node2"]
     );
     assert!(alarms["alarms"][1]["text"].to_string().contains("lamp-slow"), "{alarms}");
     assert_eq!(second.metric("flockmq_slow_subscribers"), 1.0);

@@ -1,7 +1,7 @@
 //! Repeats partition tests on loopback, so that `scripts/test` checks their guarantees without root.
 
 use crate::network::on_loopback;
-use crate::{partitions, raft, retained, seals, spool, standbys, wills};
+use crate::{overflow, partitions, presence, raft, retained, seals, spool, standbys, wills};
 
 #[test]
 fn both_sides_serve_and_converge_on_loopback() {
@@ -61,4 +61,14 @@ fn will_is_published_once_on_loopback() {
 #[test]
 fn raft_minority_refuses_on_loopback() {
     on_loopback(raft::raft_minority_refuses_clients_and_subscriptions_and_catches_up_after_the_heal);
+}
+
+#[test]
+fn presence_converges_on_loopback() {
+    on_loopback(presence::devices_of_a_cut_off_node_announce_themselves_again_and_no_others);
+}
+
+#[test]
+fn spool_overflows_to_the_disk_on_loopback() {
+    on_loopback(overflow::spool_of_a_stalled_link_overflows_to_the_disk);
 }

@@ -1,6 +1,7 @@
 //! Raft mode with real processes: founding, refusals, claims, the operator's commands, and switching modes.
 
 use std::process::Output;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -411,8 +412,30 @@ fn unavailable_node_exits_with_its_code_in_both_modes() {
                     .success()
             )
         });
-        flock.nodes[1..].iter_mut().for_each(Node::kill);
+        // In gossip mode the others must be able to serve, as they would behind a partition.
+        flock.nodes[1..].iter_mut().for_each(|node| if mode == RAFT { node.kill() } else { node.pause() });
         assert_eq!(flock.nodes[0].wait_exit().code(), Some(7), "{mode}");
+    }
+}
+
+#[test]
+fn health_exit_spares_the_only_node_that_can_serve() {
+    const HEALTH: &str = "health = { exit_on_node_unavailable = true, max_continuous_unavailable_count = 20, \
+                          unavailable_check_interval = \"50ms\" }\n";
+    let lose_in_turn = |nodes: &mut [Node]| {
+        for node in nodes {
+            node.pause();
+            std::thread::sleep(Duration::from_secs(4));
+        }
+    };
+    let kill = |nodes: &mut [Node]| nodes.iter_mut().for_each(Node::kill);
+    for (count, fault) in [(2, lose_in_turn as fn(&mut [Node])), (3, lose_in_turn), (3, kill)] {
+        let mut flock = Flock::start_with(count, |_, spec| spec.cluster_lines = HEALTH.to_owned());
+        std::thread::sleep(Duration::from_secs(1));
+        fault(&mut flock.nodes[1..]);
+        flock.wait_state(0, &format!("node{count}"), &["down"]);
+        std::thread::sleep(Duration::from_secs(3));
+        flock.nodes[0].assert_alive();
     }
 }
 

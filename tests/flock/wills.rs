@@ -162,7 +162,7 @@ pub(crate) fn a_will_published_during_a_partition_is_not_published_again_after_i
     client.ping();
     network.heal();
     flock.wait_converged(3);
-    client.ping();
+    assert!(client.wait_closed(PATIENCE), "a connection does not outlive its Will");
     wait_until("nobody holds it", PATIENCE, || held(&flock, &[0, 1]), |held| *held == 0.0);
     client.die();
     flock.nodes[2].kill();

@@ -70,7 +70,8 @@ simulations() {
     step "simulation with one fault in 10 nodes" "$FLOCKMQ_SIM" --one-fault --nodes 10 --seeds 0..4
     step "simulation with one fault in 18 nodes" "$FLOCKMQ_SIM" --one-fault --nodes 18 --seeds 2
     step "a seeded bug for each rule of single faults" scripts/find-seeded-bugs \
-        lone_release moved_session_kept absent_peer_skipped share_not_redirected spilled_copy_lost zone_ignored
+        lone_release moved_session_kept absent_peer_skipped share_not_redirected spilled_copy_lost zone_ignored \
+        suback_times_out will_outlived
 }
 
 # Sets guarantee_tests to the first test of each promise in docs/guarantees.toml, unless that is a unit test.

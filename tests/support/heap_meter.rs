@@ -29,6 +29,11 @@ impl HeapMeter {
         Self::build(&["slow_flushes.c"])
     }
 
+    /// Also lets the disk hang while the file that the variable `HANGING_DISK_FILE` names exists.
+    pub(crate) fn with_hanging_disk() -> Self {
+        Self::build(&["hanging_disk.c"])
+    }
+
     fn build(other_sources: &[&str]) -> Self {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
         let built = Command::new("cc")

@@ -265,6 +265,33 @@ impl Client {
         self.publish_flagged(topic, payload, qos, 0, properties);
     }
 
+    /// Publishes at QoS 1, and returns the reason code of the PUBACK; `None` if the connection is closed instead.
+    #[track_caller]
+    pub(crate) fn try_publish(&mut self, topic: &str, payload: &[u8]) -> Option<u8> {
+        let mut body = Vec::new();
+        wire::string(&mut body, topic);
+        body.extend_from_slice(&self.next_packet_id().to_be_bytes());
+        wire::properties(&mut body, self.version, &[]);
+        body.extend_from_slice(payload);
+        self.send(&wire::packet(wire::PUBLISH | 1 << 1, &body));
+        match self.next_packet(ANSWER_TIMEOUT) {
+            Ok(packet) if packet.first_byte == wire::PUBACK => Some(packet.body.get(2).copied().unwrap_or(0)),
+            Err(Silence::Closed) => None,
+            other => panic!("{other:?} instead of a PUBACK"),
+        }
+    }
+
+    /// Sends a SUBSCRIBE without waiting for its SUBACK.
+    pub(crate) fn begin_subscribe(&mut self, filters: &[String], qos: u8) {
+        let mut body = self.next_packet_id().to_be_bytes().to_vec();
+        wire::properties(&mut body, self.version, &[]);
+        for filter in filters {
+            wire::string(&mut body, filter);
+            body.push(qos);
+        }
+        self.send(&wire::packet(wire::SUBSCRIBE, &body));
+    }
+
     /// Retains a message for the topic, or with an empty payload removes it, at QoS 1.
     #[track_caller]
     pub(crate) fn retain(&mut self, topic: &str, payload: &[u8]) {

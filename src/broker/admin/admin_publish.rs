@@ -71,8 +71,10 @@ pub enum Refused {
     /// Nobody may publish to the topic.
     #[error("{0}")]
     Topic(String),
-    /// A limit of `[retained]`, `[delayed]` or a bridge is reached.
-    #[error("there is no room for it: see the limits under [retained] and [delayed], and `flockmq bridges`")]
+    /// A limit of `[retained]`, `[delayed]`, a bridge, a spool or a queue that never drops is reached.
+    #[error(
+        "there is no room for it: see the limits under [retained] and [delayed], `flockmq bridges` and `flockmq alarms`"
+    )]
     Full,
     /// The message must be persisted, but the store cannot accept it.
     #[error("the data directory cannot be written: {0}")]
@@ -223,7 +225,7 @@ impl AdminPublisher {
         };
         let is_delayed = matches!(destination, Destination::Later(_));
         self.check_disk(&publication, is_delayed)?;
-        if self.fan_out.capture.refuses(now, &destination, &publication, Publisher::Absent(None)) {
+        if self.publish.lacks_room(now, &destination, &publication, Publisher::Absent(None)) {
             return Err(Refused::Full);
         }
         match destination {

@@ -3,13 +3,14 @@
 //! A sweep visits only the clients whose backlog has changed since the previous one, and those that were behind then.
 //! Clients without a backlog cost nothing.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use flockmq_mqtt::hashing::HashMap;
-use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::session::{ClientId, Session};
 use flockmq_runtime::incidents::{Fingerprint, Kind, Who};
 use parking_lot::Mutex;
 
@@ -18,6 +19,8 @@ use crate::context::Context;
 
 /// Time for which a connected client must be behind to count as slow.
 const SLOW_AFTER: Duration = Duration::from_secs(5);
+/// The percentage of its limit from which a queue is nearly full.
+const FILLING_PERCENT: usize = 80;
 const SLOT_MS: u64 = 300_000;
 /// Slots of a day.
 const SLOTS: u32 = 288;
@@ -31,6 +34,8 @@ pub struct Backlogs {
     clients: Arc<Clients>,
     /// The clients that were behind at the last sweep.
     behind: ArcSwap<HashMap<ClientId, Behind>>,
+    /// The clients whose queues were nearly full at the last sweep, each with the percentage of its limit.
+    filling: ArcSwap<HashMap<ClientId, usize>>,
     queues: Mutex<QueueHistories>,
 }
 
@@ -61,6 +66,7 @@ impl Backlogs {
             context: context.clone(),
             clients: Arc::clone(clients),
             behind: ArcSwap::default(),
+            filling: ArcSwap::default(),
             queues: Mutex::default(),
         }
     }
@@ -68,7 +74,9 @@ impl Backlogs {
     /// Whether [`Self::sweep`] has any client to visit.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        !self.behind.load().is_empty() || self.context.metrics.backlogs.has_changed()
+        !self.behind.load().is_empty()
+            || !self.filling.load().is_empty()
+            || self.context.metrics.backlogs.has_changed()
     }
 
     /// Looks at the clients with a backlog. Meant to be called once a second, by one thread.
@@ -88,13 +96,22 @@ impl Backlogs {
             None => self.clients.all(),
         };
         clients.extend(before.keys().filter_map(|id| self.clients.find(id)));
+        clients.extend(self.filling.load().keys().filter_map(|id| self.clients.find(id)));
         clients.sort_unstable_by_key(Arc::as_ptr);
         clients.dedup_by_key(|client| Arc::as_ptr(client));
 
-        let mut behind = HashMap::default();
+        let (mut behind, mut filling) = (HashMap::default(), HashMap::default());
         for client in clients {
             let look = client.state.lock().look_at_backlog();
             self.queues.lock().note(Fingerprint::of(client.id().as_str()), slot, look.longest, look.queued);
+            let percent = if look.queued == 0 || client.is_worker() {
+                0
+            } else {
+                fill_percent(&client.state.lock().session)
+            };
+            if FILLING_PERCENT <= percent {
+                filling.insert(client.id().clone(), percent);
+            }
             if !look.is_behind {
                 continue;
             }
@@ -108,6 +125,8 @@ impl Backlogs {
         }
         let slow = behind.values().filter(|it: &&Behind| it.is_slow).count();
         self.behind.store(Arc::new(behind));
+        self.context.counters.queues_filling.set(filling.len() as i64);
+        self.filling.store(Arc::new(filling));
         self.context.metrics.backlogs.slow.set(slow as i64);
     }
 
@@ -139,6 +158,23 @@ impl Backlogs {
         }
         slow.sort_unstable();
         slow.into_iter().map(|(_, id)| id.as_str().to_owned()).collect()
+    }
+
+    /// The number of queues that are nearly full, and the clients and percentages of the `limit` fullest.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn fullest(&self, limit: usize) -> (usize, Vec<(String, usize)>) {
+        let filling = self.filling.load();
+        let mut fullest: Vec<_> = filling.iter().map(|(id, percent)| (Reverse(*percent), id)).collect();
+        if limit < fullest.len() {
+            fullest.select_nth_unstable(limit);
+            fullest.truncate(limit);
+        }
+        fullest.sort_unstable();
+        (
+            filling.len(),
+            fullest.into_iter().map(|(Reverse(percent), id)| (id.as_str().to_owned(), percent)).collect(),
+        )
     }
 
     /// The start, in Unix milliseconds, and the longest queue of each slot of the last day in which messages waited.
@@ -203,6 +239,13 @@ impl QueueHistories {
         let day = number.saturating_sub(SLOTS - 1)..=number;
         day.filter_map(|it| Some((u64::from(it) * SLOT_MS, longest(it).filter(|len| 0 < *len)?))).collect()
     }
+}
+
+/// The size of a queue as a percentage of `mqtt.max_queue` or `mqtt.max_queue_bytes`, whichever is more.
+fn fill_percent(session: &Session) -> usize {
+    let (settings, (len, bytes)) = (session.settings(), session.queued());
+    let percent = |used: usize, max: usize| (used as u64 * 100 / max.max(1) as u64) as usize;
+    percent(len, settings.queue_len_max).max(percent(bytes, settings.queue_bytes_max))
 }
 
 fn slot_of(unix_ms: u64) -> u32 {

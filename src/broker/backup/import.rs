@@ -199,15 +199,15 @@ fn capacity(parts: &Parts) -> NodeCapacity {
         worker.with_state(|state| {
             let (limits, (count, bytes)) = (state.session.settings(), state.session.queued());
             Amount::of(
-                limits.queue_len_max.saturating_sub(count),
-                limits.queue_bytes_max.saturating_sub(bytes),
+                limits.queue_capacity().0.saturating_sub(count),
+                limits.queue_capacity().1.saturating_sub(bytes),
             )
         })
     };
     let workers = parts.clients.select(|id, _| id.as_str().starts_with(WORKER_PREFIX));
     NodeCapacity {
         sessions: sessions.sessions_max as u64,
-        queue: Amount::of(queue.queue_len_max, queue.queue_bytes_max),
+        queue: Amount::of(queue.queue_ceiling().0, queue.queue_ceiling().1),
         queues: Amount::of(sessions.queued_max, sessions.queued_bytes_max),
         retained: Amount::of(retained.messages_max, retained.bytes_max),
         retained_payload: retained.payload_max as u64,

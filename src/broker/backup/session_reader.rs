@@ -142,6 +142,7 @@ fn is_later(cuts: &[MessageCut], copy: &Queued) -> bool {
 fn head(state: &ClientState) -> Snapshot {
     let (own, mut head) = (state.session.snapshot_of_self(), Snapshot::default());
     (head.user, head.mountpoint, head.expiry) = (own.user, own.mountpoint, own.expiry);
+    head.never_drops = own.never_drops;
     head.will = state.will_with_delay();
     head.outstanding = state.replays.iter().flat_map(|replays| replays.outstanding()).collect();
     // Restored retained messages get new timestamps, which must not pass for live deliveries.

@@ -90,6 +90,7 @@ impl SessionWriter {
             let (session, out) = state.session_and_outbox();
             // The command has checked the node's total. Queues must not shrink as they come near it.
             out.set_queue_room(QueueRoom::Plenty);
+            out.set_overflow_full(false);
             let before = session.pending();
             session.deliver(at.now, &mut Copies::of(&copy.message, at.now).named(copy.id), &delivery, out);
             // Bridges have heard of this message when it was first queued.

@@ -62,6 +62,9 @@ impl ConfiguredBridge {
         let limits = Arc::new(session::Settings {
             queue_len_max: queue_len_max.saturating_add(reserve(auto_len)),
             queue_bytes_max: queue_bytes_max.saturating_add(reserve(auto_bytes)),
+            queue_overflow_len: 0,
+            queue_overflow_bytes: 0,
+            queue_never_drops: false,
             queue_drops_oldest: settings.queue_drop == QueueDrop::Oldest,
             // The queue of a stream is never sent.
             inflight_max: if name.starts_with(STREAM_MARK) { 0 } else { settings.inflight_max.max(1) },

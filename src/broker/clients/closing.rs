@@ -112,6 +112,11 @@ impl Client {
 
     /// Closes the connection with 0x9C, and discards the output that waits. Another node may have the client by now.
     pub(crate) fn close_isolated(&self) {
+        self.abandon("no_lease");
+    }
+
+    /// Like [`Client::close_isolated`], with another cause for the log.
+    pub(super) fn abandon(&self, cause: &'static str) {
         let wire = self.with_state(|state| {
             if state.wire.is_none() || state.is_isolated {
                 return None;
@@ -120,7 +125,7 @@ impl Client {
             state.say_goodbye(ReasonCode::UseAnotherServer, None)
         });
         let Some(wire) = wire else { return };
-        self.tell(Kind::CutOff, "no_lease", &"");
+        self.tell(Kind::CutOff, cause, &"");
         self.flush();
         wire.wake();
     }

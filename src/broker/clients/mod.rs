@@ -14,6 +14,7 @@ mod rare;
 pub(super) mod readers;
 mod replays;
 mod roster;
+pub(crate) mod shedding;
 mod state;
 mod table;
 mod timers;

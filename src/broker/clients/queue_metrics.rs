@@ -6,7 +6,9 @@ use flockmq_mqtt::session::{ClientId, QueueRoom, Session, Tally, Traffic};
 use flockmq_runtime::black_box::BlackBox;
 use flockmq_runtime::metrics::{Account, Arrival, Departure, DropReason, Fullness, Metrics, Place};
 
+use crate::context::Recorders;
 use crate::event_queue::EventQueue;
+use crate::long_queues::LongQueues;
 
 /// One client's share of the gauges, subtracted on drop.
 pub(crate) struct QueueMetrics {
@@ -21,6 +23,12 @@ struct Told {
     bytes: usize,
     /// The queued bytes that are in memory.
     bytes_here: usize,
+    /// The queued bytes beyond the automatic limits.
+    overflow: usize,
+    /// Whether the queue is at its automatic limit or near it, so that the disk's share concerns it.
+    is_long: bool,
+    /// Whether the queue has become full since the last report, and never drops.
+    is_refusing: bool,
     /// Bytes of pending output.
     outbox: usize,
     /// The most queued messages since [`QueueMetrics::take_queue`], and whether there were none at some time.
@@ -84,7 +92,7 @@ impl QueueMetrics {
     }
 
     pub(super) fn events(&self) -> &EventQueue {
-        self.account.metrics().extension::<Arc<EventQueue>>()
+        &self.account.metrics().extension::<Recorders>().events
     }
 
     /// Returns the ledger account, for copies that the broker adds or removes outside the session.
@@ -110,14 +118,28 @@ impl QueueMetrics {
             session.map_or(((0, 0), 0), |it| (it.queued(), it.queued_here()));
         let told = self.told.as_ref().map_or((0, 0, 0), |it| (it.messages, it.bytes, it.bytes_here));
         if told != (messages, bytes, bytes_here) {
-            self.on_queue_changed(messages, bytes, bytes_here);
+            self.on_queue_changed(messages, bytes, bytes_here, session);
         }
     }
 
     #[inline(never)]
-    fn on_queue_changed(&mut self, messages: usize, bytes: usize, bytes_here: usize) {
+    fn on_queue_changed(
+        &mut self,
+        messages: usize,
+        bytes: usize,
+        bytes_here: usize,
+        session: Option<&Session>,
+    ) {
         let old = self.told.as_deref().copied().unwrap_or_default();
-        let new = Told { messages, bytes, bytes_here, ..old };
+        let mut new = Told { messages, bytes, bytes_here, overflow: 0, is_long: false, ..old };
+        if let Some((session, settings)) = session.map(|it| (it, it.settings())) {
+            new.is_long = settings.queue_len_max / 2 <= messages || settings.queue_bytes_max / 2 <= bytes;
+            new.overflow = if new.is_long { LongQueues::overflow_of(settings, (messages, bytes)) } else { 0 };
+            new.is_refusing |= settings.queue_never_drops && self.is_refusing(session);
+        }
+        if new.overflow != old.overflow {
+            self.long_queues().add_overflow(new.overflow as i64 - old.overflow as i64);
+        }
         let (longest, has_emptied) = (old.longest.max(new.messages), old.has_emptied || new.messages == 0);
         **self.told.get_or_insert_default() =
             Told { longest, has_emptied, news: old.news.max(News::Changed), ..new };
@@ -142,6 +164,9 @@ impl QueueMetrics {
 
     /// Has the next sweep for slow subscribers visit the client, if its backlog has changed.
     pub(super) fn report_change(&mut self, client: &ClientId) {
+        if self.told.as_mut().is_some_and(|told| std::mem::take(&mut told.is_refusing)) {
+            self.long_queues().set_refusing(client, true);
+        }
         if let Some(told) = self.told.as_mut().filter(|told| told.news == News::Changed) {
             told.news = News::Reported;
             self.account.metrics().backlogs.on_changed(client.as_str());
@@ -172,6 +197,26 @@ impl QueueMetrics {
             _ if self.told.as_ref().is_some_and(|told| told.is_apart) => QueueRoom::Plenty,
             Fullness::High => QueueRoom::Little,
             Fullness::Full => QueueRoom::Nothing,
+        }
+    }
+
+    fn long_queues(&self) -> &LongQueues {
+        &self.account.metrics().extension::<Recorders>().long_queues
+    }
+
+    /// Whether the queue may not grow beyond its automatic limits.
+    #[inline]
+    pub(super) fn is_overflow_full(&self) -> bool {
+        self.told.as_ref().is_some_and(|told| told.is_long) && self.long_queues().is_overflow_full()
+    }
+
+    /// Whether the session's queue is full and never drops, so that its publishers must be refused.
+    pub(crate) fn is_refusing(&self, session: &Session) -> bool {
+        let (settings, queued) = (session.settings(), session.queued());
+        settings.queue_never_drops && 0 < queued.0 && {
+            let (len, bytes) =
+                settings.queue_limits(queued, self.queue_room(), self.long_queues().is_overflow_full());
+            len <= queued.0 || bytes <= queued.1
         }
     }
 

@@ -317,7 +317,11 @@ impl ClientState {
     pub(crate) fn look_at_room(&mut self) {
         let is_closed = self.output == Output::Blocked && self.queue_metrics.are_outboxes_full();
         let room = self.queue_metrics.queue_room();
-        if let Some(outbox) = self.outbox.if_needed(is_closed || room != QueueRoom::Plenty) {
+        let is_overflow_full = self.queue_metrics.is_overflow_full();
+        if let Some(outbox) =
+            self.outbox.if_needed(is_closed || is_overflow_full || room != QueueRoom::Plenty)
+        {
+            outbox.set_overflow_full(is_overflow_full);
             outbox.set_closed(is_closed);
             outbox.set_queue_room(room);
         }

@@ -223,6 +223,12 @@ impl Gatekeeper {
     ) -> Result<Negotiated, ReasonCode> {
         self.check_not_stopping()?;
         let negotiated = Negotiated::new(connect, settings, random)?;
+        if negotiated.expiry.is_persistent()
+            && !is_of_worker(negotiated.client_id.as_str())
+            && self.context.sheds_sessions()
+        {
+            return Err(ReasonCode::ServerUnavailable);
+        }
         self.check_room(&negotiated)?;
         Ok(negotiated)
     }
@@ -273,7 +279,12 @@ impl Gatekeeper {
         Ok(())
     }
 
-    fn check_not_stopping(&self) -> Result<(), ReasonCode> {
+    /// Checks that the node takes clients.
+    ///
+    /// # Errors
+    /// 0x88 while it stops or restores a backup, and 0x9C while it drains.
+    #[doc(hidden)]
+    pub fn check_not_stopping(&self) -> Result<(), ReasonCode> {
         if self.clients.is_stopping() || self.context.backup_watch.is_restoring() {
             return Err(ReasonCode::ServerUnavailable);
         }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use flockmq_cluster::{NodeId, Purpose, SpoolStore, SpooledMessage, Stamp};
+use flockmq_cluster::{NodeId, SpoolStore, SpooledMessage, Stamp};
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::session::ClientId;
 use flockmq_mqtt::topic::SubscriptionFilter;
-use flockmq_storage::{self as storage, SpentWill, Spooled, WillWrite, Write};
+use flockmq_storage::{SpentWill, Spooled, WillWrite, Write};
 
 use crate::context::{Context, cluster_stamp, stored_stamp};
 
@@ -26,6 +26,22 @@ impl SpoolStore for DiskSpool {
         for position in positions {
             store.push(Write::Unspooled { peer: peer.as_u128(), place: *position });
         }
+    }
+
+    fn read(
+        &self,
+        peer: NodeId,
+        positions: Vec<LogPosition>,
+        then: Box<dyn FnOnce(Vec<SpooledMessage>) + Send>,
+    ) {
+        let Some(store) = self.context.disk() else { return then(Vec::new()) };
+        store.read_spooled(peer.as_u128(), positions, |read| {
+            then(read.into_iter().map(SpooledMessage::from_logged).collect())
+        });
+    }
+
+    fn takes_overflow(&self) -> bool {
+        self.context.disk().is_some_and(|store| store.takes_messages())
     }
 
     fn note_wanted(&self, peer: NodeId, at: LogPosition, changes: Vec<(SubscriptionFilter, bool)>) {
@@ -93,6 +109,7 @@ impl DiskSpool {
     pub(crate) fn recover(
         &self,
         spooled: Vec<Spooled>,
+        overflow: Vec<(u128, LogPosition, usize)>,
         taken: Vec<(u128, LogPosition)>,
         wanted: Vec<(u128, SubscriptionFilter)>,
     ) {
@@ -102,15 +119,12 @@ impl DiskSpool {
             by_peer.entry(NodeId::new(peer)).or_default().push(filter);
         }
         cluster.routing().recover_wanted(by_peer);
-        let to_spooled = |it: Spooled| {
-            let Spooled { peer, place, seq, stamp, share, until, message } = it;
-            let retain = stamp.map(|storage::Stamp { time, node }| {
-                Purpose::Retain(Stamp { time, node: NodeId::new(node) })
-            });
-            let purpose = retain.or(share.map(Purpose::Share)).unwrap_or(Purpose::Deliver);
-            (NodeId::new(peer), SpooledMessage { position: place, seq, purpose, until, message })
-        };
+        let to_spooled = |it: Spooled| (NodeId::new(it.peer), SpooledMessage::from_logged(it));
         cluster.forwarding().recover_spool(spooled.into_iter().map(to_spooled).collect());
+        cluster
+            .forwarding()
+            .overflows()
+            .recover(overflow.into_iter().map(|(peer, at, bytes)| (NodeId::new(peer), at, bytes)));
         for (from, place) in taken {
             cluster.forwarding().recover_taken(NodeId::new(from), place);
         }

@@ -4,6 +4,7 @@ mod backpressure;
 mod census;
 mod delayed;
 mod fan_out;
+mod full_queues;
 mod tap;
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ pub(super) use census::{Excerpt, TopicCount, topic_hash};
 pub(super) use delayed::{DelayedMessages, DueKey};
 pub(super) use fan_out::{FanOut, Reached};
 use flockmq_auth::Rights;
+use flockmq_cluster::forwarding::driver::ForwardingDriver;
 use flockmq_mqtt::codec::{ProtocolVersion, ReasonCode, Run, Sequel};
 use flockmq_mqtt::message::{Publication, Qos, Step};
 use flockmq_mqtt::session::Incoming;
@@ -51,6 +53,7 @@ pub(super) struct PublishHandler {
     access: Arc<Access>,
     fan_out: Arc<FanOut>,
     delayed: Arc<DelayedMessages>,
+    pub(super) full_queues: full_queues::FullQueues,
 }
 
 impl PublishHandler {
@@ -74,6 +77,7 @@ impl PublishHandler {
             access: Arc::clone(access),
             fan_out: Arc::clone(fan_out),
             delayed: Arc::clone(delayed),
+            full_queues: full_queues::FullQueues::new(context, clients, subscriptions),
         }
     }
 
@@ -120,8 +124,8 @@ impl PublishHandler {
         let mut sequels = Vec::new();
         let reason = match destination {
             Ok(_) if lacks_disk => ReasonCode::QuotaExceeded,
-            Ok(it) if self.fan_out.capture.refuses(now, &it, &publication, Publisher::Connected(client)) => {
-                let detail = "a bridge has no room, and this version of MQTT has no reason code for that";
+            Ok(it) if self.lacks_room(now, &it, &publication, Publisher::Connected(client)) => {
+                let detail = "a queue has no room, and this version of MQTT has no reason code for that";
                 if close_unacknowledged(client, generation, incoming, ReasonCode::QuotaExceeded, detail) {
                     return;
                 }
@@ -272,6 +276,38 @@ impl PublishHandler {
             self.retained.tell_full(now, publication);
         }
         is_refused
+    }
+
+    /// Whether the message needs a bridge, a spool or a queue that is full and must not drop it. Counts the refusal.
+    #[inline]
+    pub(super) fn lacks_room(
+        &self,
+        now: Instant,
+        destination: &Destination<'_>,
+        publication: &Publication<'_>,
+        publisher: Publisher<'_>,
+    ) -> bool {
+        if publication.qos == Qos::AtMostOnce {
+            return false;
+        }
+        let is_due = matches!(destination, Destination::Now);
+        let forwarding =
+            self.context.cluster.as_ref().map(|it| it.forwarding()).filter(|it| it.is_congested());
+        let needs_full_spool = |forwarding: &ForwardingDriver| {
+            let workers = self.fan_out.capture.candidates(publication.topic, publication.publisher);
+            forwarding.overflows().refuses(publication.topic, publication.qos)
+                || workers.iter().any(|it| forwarding.overflows().refuses(it.topic(), publication.qos))
+        };
+        let reason = if is_due && forwarding.is_some_and(needs_full_spool) {
+            DropReason::SpoolFull
+        } else if is_due && self.full_queues.refuses(publication) {
+            DropReason::QueueFull
+        } else {
+            return self.fan_out.capture.refuses(now, destination, publication, publisher);
+        };
+        self.context.metrics.dropped(reason).inc();
+        self.context.record(now, None, reason.step(), publication);
+        true
     }
 
     /// Whether the message must be persisted before it is acknowledged, but the store cannot accept it.

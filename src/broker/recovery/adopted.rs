@@ -76,6 +76,9 @@ impl Recovery {
         for spooled in recovered.spooled.extract_if(.., |spooled| spooled_through < spooled.place) {
             store.push(Write::Unspooled { peer: spooled.peer, place: spooled.place });
         }
+        for (peer, place, _) in recovered.overflow.extract_if(.., |(_, place, _)| spooled_through < *place) {
+            store.push(Write::Unspooled { peer, place });
+        }
         info!(
             sessions,
             delayed, "another node has adopted the sessions of the data directory: they are dropped here"

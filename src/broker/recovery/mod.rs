@@ -81,6 +81,7 @@ impl Recovery {
             retained,
             delayed,
             spooled,
+            overflow,
             taken,
             wanted,
             bans,
@@ -92,7 +93,7 @@ impl Recovery {
             self.wall_clock.start(now, read_at);
         }
         self.bans.recover(bans);
-        self.spool.recover(spooled, taken, wanted);
+        self.spool.recover(spooled, overflow, taken, wanted);
         let (sessions_len, retained_len, delayed_len) = (sessions.len(), retained.len(), delayed.len());
         for (topic, stamp, message) in retained {
             let stamp = self.context.cluster.as_ref().map(|cluster| {

@@ -109,7 +109,7 @@ impl Lifecycle {
         burst: &mut Burst,
     ) {
         if let Some((will, _)) = farewell.will {
-            self.wills.publish(now, client.id(), &will, burst);
+            self.wills.publish_ended(now, client, &will, burst);
         }
         match farewell.ends_at {
             Some(at) if at <= now => return self.end_session(now, client, generation, burst),

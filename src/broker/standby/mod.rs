@@ -15,6 +15,7 @@ use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{ClientId, QueueStore, ReadCopy, Snapshot};
 use flockmq_mqtt::session_log::{Later, Log, SessionCopy};
 use flockmq_runtime::metrics::DropReason;
+use flockmq_runtime::net::clock;
 use flockmq_storage::Write;
 use parking_lot::Mutex;
 
@@ -48,9 +49,29 @@ struct Adoption {
     /// The sessions' subscriptions, for the messages that were spooled for the owner.
     subscribers: MovedSessions,
     delayed: Mutex<Vec<DueKey>>,
+    /// The sessions' epochs at the owner and here, until the owner returns. `None` from the start if this node heard no
+    /// majority, since its own cut must not disturb the owner's clients.
+    epochs: Mutex<Option<Vec<(ClientId, Stamp, Stamp)>>>,
 }
 
 impl Standby {
+    /// Tells a returning owner of the sessions that were used or ended here. Must precede its fetch of the others.
+    fn report_outlived(&self, owner: NodeId) {
+        let Some((adoption, cluster)) = self.adoption(owner).zip(self.context.cluster.as_ref()) else {
+            return;
+        };
+        let Some(epochs) = adoption.epochs.lock().take() else { return };
+        let is_unused = |client: &ClientId, adopted: Stamp| {
+            let is_collecting = adoption.collecting.lock().contains_key(client);
+            is_collecting || self.takeover.epoch_of(client) == Some(adopted)
+        };
+        let outlived = self.clients.in_bulk(|| {
+            let changed = epochs.into_iter().filter(|(client, _, adopted)| !is_unused(client, *adopted));
+            changed.map(|(client, original, _)| (client, original)).collect()
+        });
+        cluster.wills().report_outlived(owner, outlived);
+    }
+
     pub(super) fn new(
         context: &Context,
         clients: &Arc<Clients>,
@@ -144,7 +165,10 @@ impl StandbyHost for Standby {
         let _transaction = self.context.transaction();
         self.takeover.end_reservation(owner);
         self.clients.in_bulk(|| drop(self.takeover.inheritance().forget(owner)));
+        let is_majority =
+            self.context.cluster.as_ref().is_some_and(|it| it.membership().hears_majority(clock::now()));
         let adoption = Adoption {
+            epochs: Mutex::new(is_majority.then(Vec::new)),
             through,
             collecting: Mutex::default(),
             tails: Mutex::default(),
@@ -169,10 +193,11 @@ impl StandbyHost for Standby {
             let original = cluster.context().recover_stamp(cluster_stamp(epoch));
             let epoch = adopted_epoch(original, owner, adoption.through, cluster.identity().id);
             let (user, subscriptions) = (snapshot.user.clone(), snapshot.subscriptions.clone());
-            let room = self.clients.limits_of(&id).queue_len_max;
+            let room = self.clients.limits_of(&id).queue_ceiling().0;
             adoption.subscribers.note(&id, (epoch, user), subscriptions, BTreeSet::from([owner]), room);
             self.takeover.inheritance().note(owner, &id, epoch, snapshot.message_ids().collect());
             let client = self.takeover.adopt(now, &id, epoch, clean_since.map(cluster_stamp), snapshot);
+            adoption.epochs.lock().iter_mut().for_each(|it| it.push((id.clone(), original, epoch)));
             collecting.insert(id, client);
         }
         self.context.ticket().number()
@@ -346,6 +371,7 @@ impl StandbyHost for Standby {
         self.takeover.inheritance().set_owner_alive(owner, is_alive);
         if is_alive {
             self.give_delayed_back(owner);
+            self.report_outlived(owner);
         }
     }
 

@@ -324,7 +324,15 @@ mod tests {
 
     fn states() -> impl Strategy<Value = Vec<GroupState>> {
         let state = (0..3_u32, 0..3_u32, 0..3_u32, 0..3_u32, 0..20_u64, 0..5_u64).prop_map(
-            |(ready, busy, away, full, load, since)| GroupState { ready, busy, away, full, load, since },
+            |(ready, busy, away, full, load, since)| GroupState {
+                ready,
+                busy,
+                away,
+                full,
+                load,
+                since,
+                is_repeatable: false,
+            },
         );
         proptest::collection::vec(state, 1..6)
     }

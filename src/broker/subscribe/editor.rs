@@ -21,7 +21,7 @@ pub struct SubscriptionEditor(Arc<SubscribeHandler>);
 pub struct SubscriptionEdit {
     /// The progress of the change towards the disk and the standbys.
     pub durability: PublishDurability,
-    /// Ends when the peers know a new route, or have timed out.
+    /// Ends when a SUBACK would be sent. The sender is dropped if a peer does not confirm the route.
     pub routed: oneshot::Receiver<()>,
 }
 
@@ -99,8 +99,13 @@ impl SubscriptionEditor {
         // A session that has begun to move may have left without the subscription.
         client.with_connected(generation, |_| ()).ok_or(SubscriptionEditError::Busy)?;
         let (tell, routed) = oneshot::channel();
-        if let Some((cluster, position)) = handler.context.cluster.as_ref().zip(position) {
-            cluster.routing().reach(position, Box::new(move |_| _ = tell.send(())));
+        match handler.context.cluster.as_ref().zip(position) {
+            Some((cluster, position)) => {
+                let is_persistent = client.state.lock().session.is_persistent();
+                let done = move |reach: Result<_, _>| _ = reach.map(|_| tell.send(()));
+                cluster.detours().confirm(position, is_persistent, Box::new(done));
+            }
+            None => _ = tell.send(()),
         }
         Ok(SubscriptionEdit { durability: self.durability(), routed })
     }
@@ -132,7 +137,9 @@ impl SubscriptionEditor {
             handler.dispatcher.on_left(now, &client, &filter, &mut burst);
             burst.flush(&handler.context);
         }
-        Ok(SubscriptionEdit { durability: self.durability(), routed: oneshot::channel().1 })
+        let (tell, routed) = oneshot::channel();
+        _ = tell.send(());
+        Ok(SubscriptionEdit { durability: self.durability(), routed })
     }
 
     fn find(

@@ -12,7 +12,7 @@ pub(super) use automatic::AutoSubscriber;
 pub use editor::{SubscriptionEdit, SubscriptionEditError, SubscriptionEditor};
 pub(super) use fetches::Fetcher;
 use flockmq_auth::Rights;
-use flockmq_cluster::{Reach, RouteKey, Spread};
+use flockmq_cluster::{Reach, RouteKey, Spread, Unconfirmed};
 use flockmq_mqtt::codec::{PacketId, ProtocolVersion, Qos, ReasonCode, RetainHandling, SubscribeOptions};
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::session::Subscription;
@@ -153,14 +153,32 @@ impl SubscribeHandler {
             Some(step) => step(Box::new(move || acknowledge(reach, spread))),
             None => acknowledge(reach, spread),
         };
-        match (&self.context.cluster, strict, known_at) {
-            (_, Some(raft), Some(position)) => {
-                raft.spread(position, Box::new(move |spread| acknowledge(Reach::default(), spread)));
+        let Some((cluster, position)) = self.context.cluster.as_ref().zip(known_at) else {
+            return acknowledge(Reach::default(), Spread::Prompt);
+        };
+        let (detours, subscriber) = (Arc::clone(cluster.detours()), Arc::clone(client));
+        let is_persistent = client.state.lock().session.is_persistent();
+        // Raft has not waited for a node without a lease, which may still serve its publishers.
+        let confirm = move |by_raft: Option<Spread>| match by_raft {
+            Some(spread) if spread == Spread::Failed || !is_persistent => {
+                acknowledge(Reach::default(), spread)
             }
-            (Some(cluster), None, Some(position)) => {
-                cluster.routing().reach(position, Box::new(move |reach| acknowledge(reach, Spread::Prompt)));
+            _ => {
+                let done = move |reach: Result<Reach, Unconfirmed>| {
+                    // Clients do not repeat a SUBSCRIBE after a failure code, but they do after a reconnect.
+                    if reach.is_err() {
+                        let detail = "a peer has not confirmed its subscription";
+                        subscriber.close_because(generation, ReasonCode::ServerBusy, &detail);
+                    }
+                    let reach = reach.ok().filter(|_| by_raft.is_none()).unwrap_or_default();
+                    acknowledge(reach, by_raft.unwrap_or(Spread::Prompt));
+                };
+                detours.confirm(position, is_persistent, Box::new(done));
             }
-            _ => acknowledge(Reach::default(), Spread::Prompt),
+        };
+        match strict {
+            Some(raft) => raft.spread(position, Box::new(move |spread| confirm(Some(spread)))),
+            None => confirm(None),
         }
     }
 

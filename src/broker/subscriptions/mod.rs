@@ -298,6 +298,7 @@ impl Subscriptions {
         let state = |share: SubscriptionFilter| {
             let mut state = GroupState::default();
             self.with_members(&share, |members| {
+                state.is_repeatable = members.iter().all(|member| member.options.qos != Qos::ExactlyOnce);
                 for member in members.iter().filter(|member| !member.is_leaving()) {
                     let member_load = member.client.member_load();
                     state.add(member_load.acknowledged, if counts_loads { member_load.load } else { 0 });

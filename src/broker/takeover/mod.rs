@@ -404,6 +404,10 @@ impl Sessions for Takeover {
         self.wills.disarm(now, client, epoch);
     }
 
+    fn close_outlived(&self, now: Instant, client: &ClientId, epoch: Stamp) {
+        self.wills.outlived.on_reported(now, client, epoch);
+    }
+
     fn held(&self) -> Vec<(ClientId, Stamp)> {
         self.walk_held().collect()
     }

@@ -1,6 +1,7 @@
 //! Wills: their delay, their publication, their replicas at other nodes and their recovery after a restart.
 
 mod last_wills;
+mod presence;
 mod replicas;
 
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use flockmq_runtime::debug;
 use flockmq_runtime::metrics::DropReason;
 use last_wills::LastWills;
 use parking_lot::Mutex;
+use presence::Outlived;
 
 use super::access::Access;
 use super::capture::Publisher;
@@ -35,6 +37,7 @@ pub(super) struct Wills {
     publish: Arc<PublishHandler>,
     /// Wills of clients that were connected when the node was killed.
     last_wills: LastWills,
+    pub(super) outlived: Outlived,
     /// Memory of the Wills that wait for their delay.
     pending_bytes: AtomicUsize,
     /// Held while a Will is replicated, so that peers receive its latest state last.
@@ -63,6 +66,7 @@ impl Wills {
             fan_out: Arc::clone(fan_out),
             publish: Arc::clone(publish),
             last_wills: LastWills::default(),
+            outlived: Outlived::new(context, clients, retained),
             pending_bytes: AtomicUsize::default(),
             replication_lock: Mutex::default(),
         }
@@ -79,13 +83,35 @@ impl Wills {
         let outcome = self.topics.destination(publication.topic).map(|destination| {
             self.publish.publish(now, &destination, &publication, Publisher::Absent(will.author()), burst)
         });
-        self.note_publish(client);
-        if let Some(client) = self.clients.find(client) {
-            client.state.lock().note_input(self.context.ticket());
-        }
+        self.note_published(client);
         // There is no client to report the error to.
         if let Err(reason) | Ok(reason @ ReasonCode::QuotaExceeded) = outcome {
             debug!(%client, ?reason, "a Will is not published");
+        }
+    }
+
+    /// Publishes the Will of a connection that has ended without a successor on this node. While a peer is out of reach
+    /// the client may have connected there, so a retained Will must not replace what it has retained since.
+    pub(super) fn publish_ended(&self, now: Instant, client: &Client, will: &Will, burst: &mut Burst) {
+        let cluster = self.context.cluster.as_ref().filter(|_| will.publication(now, "").retain);
+        if !cluster.is_some_and(|it| it.takeover().moves_sessions() && it.membership().misses_member(now)) {
+            return self.publish(now, client.id(), will, burst);
+        }
+        let epoch = client.state.lock().epoch;
+        burst.links().promise_room();
+        self.publish_late_will(now, client.id(), epoch, will, burst);
+        self.note_published(client.id());
+    }
+
+    /// Closes the next connections that have outlived their Will.
+    pub(super) fn close_outlived(&self, now: Instant) {
+        self.outlived.close_due(now, |client| self.replicate(now, client));
+    }
+
+    fn note_published(&self, client: &ClientId) {
+        self.note_publish(client);
+        if let Some(client) = self.clients.find(client) {
+            client.state.lock().note_input(self.context.ticket());
         }
     }
 
@@ -121,7 +147,7 @@ impl Wills {
         });
         match (&will, late) {
             (Some(will), Some(epoch)) => self.publish_late_will(now, client.id(), epoch, will, burst),
-            (Some(will), None) => self.publish(now, client.id(), will, burst),
+            (Some(will), None) => self.publish_ended(now, client, will, burst),
             (None, _) => {}
         }
         will.is_some()

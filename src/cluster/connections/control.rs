@@ -129,7 +129,7 @@ async fn read_answers(
             next_frame(reader, |kind, _| Err(connections.features.misplaced(StreamKind::Control, kind)))?
         {
             match frame {
-                Incoming::Heartbeat(Heartbeat::Pong(_)) => {}
+                Incoming::Heartbeat(Heartbeat::Pong(_)) => connections.membership.on_response(link.peer),
                 Incoming::Heartbeat(_) => return Err(frame.misplaced()),
                 Incoming::Routes(frame) => {
                     if is_bulk(&frame) {

@@ -27,6 +27,8 @@ pub(crate) struct Congestion {
     is_on: AtomicBool,
     /// The queue has stopped draining.
     is_stuck: AtomicBool,
+    /// The queue is full and must not drop, so its publishers are refused. It then counts in `all`.
+    is_refusing: AtomicBool,
     /// Some publishers may still be waiting to be resumed.
     is_awaited: AtomicBool,
     /// Number of calls to [`Congestion::look`] since the queue last made progress.
@@ -51,6 +53,7 @@ impl Congestion {
             bytes: AtomicUsize::new(0),
             is_on: AtomicBool::new(false),
             is_stuck: AtomicBool::new(false),
+            is_refusing: AtomicBool::new(false),
             is_awaited: AtomicBool::new(false),
             idle_looks: AtomicU32::new(0),
             all,
@@ -97,6 +100,22 @@ impl Congestion {
             (true, false) => _ = self.all.fetch_sub(1, Ordering::SeqCst),
             (true, true) | (false, false) => {}
         }
+    }
+
+    pub(crate) fn set_refusing(&self, is_refusing: bool) {
+        if self.is_refusing() != is_refusing {
+            self.is_refusing.store(is_refusing, Ordering::Relaxed); // The value changes only under the queue's lock.
+            _ = if is_refusing {
+                self.all.fetch_add(1, Ordering::SeqCst)
+            } else {
+                self.all.fetch_sub(1, Ordering::SeqCst)
+            };
+        }
+    }
+
+    /// Whether the publishes that need this queue are refused.
+    pub(crate) fn is_refusing(&self) -> bool {
+        self.is_refusing.load(Ordering::Relaxed)
     }
 
     /// Whether publishers have to wait.
@@ -151,6 +170,7 @@ impl Congestion {
 impl Drop for Congestion {
     fn drop(&mut self) {
         self.set(false);
+        self.set_refusing(false);
     }
 }
 

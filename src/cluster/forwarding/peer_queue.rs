@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use super::congestion::Congestion;
 use super::incoming::Incoming;
-use super::queue::spool::Spool;
+use super::queue::spool::{Excess, Spool};
 use super::queue::{Claim, Full, Queue};
 use super::watermark::Watermark;
 use crate::node_id::NodeId;
@@ -129,8 +129,16 @@ impl PeerQueue {
         let result = act(&mut locked.queue);
         locked.settle();
         self.volatile_congestion.on_level(locked.queue.volatile_bytes());
-        self.durable_congestion.on_level(locked.queue.spool.size().1);
+        let spool = &locked.queue.spool;
+        self.durable_congestion.on_level(spool.pressure());
+        let is_refusing = spool.excess == Excess::Tolerated && spool.is_at_limit();
+        self.durable_congestion.set_refusing(is_refusing);
         result
+    }
+
+    /// Whether the spool has reached the limit of its memory, so that a message with a choice should go elsewhere.
+    pub(crate) fn is_spool_at_limit(&self) -> bool {
+        self.read(|queue| queue.spool.is_at_limit())
     }
 
     /// Whether publishers wait for room for either kind of entry.

@@ -17,6 +17,21 @@ pub trait SpoolStore: Send + Sync {
     /// Deletes the messages at these positions.
     fn let_go(&self, peer: NodeId, positions: &[LogPosition]);
 
+    /// Reads the messages at these positions, and calls `then` on any thread with those that are readable, in order.
+    fn read(
+        &self,
+        _peer: NodeId,
+        _positions: Vec<LogPosition>,
+        then: Box<dyn FnOnce(Vec<SpooledMessage>) + Send>,
+    ) {
+        then(Vec::new());
+    }
+
+    /// Whether [`Self::read`] works, and the disk takes messages now.
+    fn takes_overflow(&self) -> bool {
+        false
+    }
+
     /// Persists changes to the subscriptions of a peer's persistent sessions, in order: each filter, and
     /// whether it is subscribed. `at` is the position in the peer's route log after the changes.
     fn note_wanted(&self, peer: NodeId, at: LogPosition, changes: Vec<(SubscriptionFilter, bool)>);

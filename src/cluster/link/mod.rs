@@ -125,7 +125,19 @@ pub(super) struct Link {
     stop: CancellationToken,
 }
 
+/// The `node.zone` that a link's peer has named.
+#[derive(Default)]
+struct Zone(Mutex<Option<Arc<str>>>);
+
 impl Link {
+    pub(super) fn zone(&self) -> Option<Arc<str>> {
+        self.state::<Zone>().0.lock().clone()
+    }
+
+    pub(super) fn set_zone(&self, zone: Option<Arc<str>>) {
+        *self.state::<Zone>().0.lock() = zone;
+    }
+
     /// A link that is not dialed yet.
     pub(super) fn new(queue: Arc<PeerQueue>, numbering: u64, stop: CancellationToken) -> Self {
         Self {

@@ -4,6 +4,7 @@ pub mod driver;
 pub(super) mod forgotten;
 pub mod frame;
 pub mod gossip;
+pub(crate) mod minority;
 pub(super) mod past;
 pub(super) mod peers;
 pub(super) mod seeds;

@@ -2,8 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-
-use flockmq_mqtt::sorting::SortCold as _;
+use std::sync::Arc;
 
 use super::command::RaftId;
 use super::log::Member;
@@ -31,6 +30,8 @@ pub(super) struct Candidate {
     /// `None` if the node has never joined.
     pub(super) state: Option<NodeState>,
     pub(super) preference: Option<bool>,
+    /// An unknown zone is shared with no other member.
+    pub(super) zone: Option<Arc<str>>,
 }
 
 impl Candidate {
@@ -96,21 +97,32 @@ fn wanted_voters(members: &[Candidate], listed: &[String]) -> Option<BTreeSet<Ra
     Some(successors.take(HANDOVER_VOTERS_MAX - 1).chain([leader]).map(|it| it.id).collect())
 }
 
-/// Chooses an odd number of voters. `None` if they would have no quorum, or a new one has not caught up.
+/// Chooses an odd number of voters, spread over the zones. `None` if they would have no quorum, or a new one has not caught up.
 fn choose<'a>(eligible: impl Iterator<Item = &'a Candidate>, listed: &[String]) -> Option<BTreeSet<RaftId>> {
-    let mut chosen: Vec<&Candidate> = eligible.collect();
-    let count = voter_count(chosen.len(), listed);
-    // A voter that is away keeps its vote unless the number of voters shrinks.
-    chosen.sort_cold_by_key(|it| {
-        (
-            Reverse((it.preference == Some(true), it.is_leader, it.is_voter, it.is_present, it.is_caught_up)),
-            it.id,
-        )
-    });
-    chosen.truncate(count);
+    let mut rest: Vec<&Candidate> = eligible.collect();
+    let count = voter_count(rest.len(), listed);
+    let mut chosen: Vec<&Candidate> = Vec::with_capacity(count);
+    // A voter that is away keeps its vote, unless the number of voters shrinks or another zone has fewer.
+    let rank = |it: &Candidate, chosen: &[&Candidate]| {
+        let in_zone = chosen.iter().filter(|other| it.zone.is_some() && other.zone == it.zone).count();
+        let is_fixed = (it.preference == Some(true), it.is_leader, it.is_voter || it.is_up());
+        (Reverse(is_fixed), in_zone, Reverse((it.is_voter, it.is_present, it.is_caught_up)), it.id)
+    };
+    while let Some(best) =
+        (0..rest.len()).min_by_key(|at| rank(rest[*at], &chosen)).filter(|_| chosen.len() < count)
+    {
+        chosen.push(rest.swap_remove(best));
+    }
     let has_quorum = count < 2 * chosen.iter().filter(|it| it.is_up()).count();
     (has_quorum && chosen.iter().all(|it| it.is_voter || it.is_caught_up))
         .then(|| chosen.iter().map(|it| it.id).collect())
+}
+
+/// The zone whose loss would end the quorum of these voters, if there is one.
+pub(super) fn majority_zone(voters: &[Option<Arc<str>>]) -> Option<&Arc<str>> {
+    let has_majority =
+        |zone: &&Option<Arc<str>>| voters.len() < 2 * voters.iter().filter(|it| it == zone).count();
+    voters.iter().find(has_majority)?.as_ref()
 }
 
 /// Whether a member will not return. A node that has lost its log or its disk comes under a new Raft id.

@@ -32,6 +32,8 @@ struct Open {
     least: Room,
     /// The number of its frame on the link.
     frame: u64,
+    /// Whether a member gets the message at a QoS below 2, so that a second one may get it too.
+    is_repeatable: bool,
 }
 
 /// A delivery that is no longer outstanding at a node.
@@ -85,10 +87,18 @@ impl SharedDeliveries {
             return Err(delivery);
         }
         let Some(frame) = send(self.next, &delivery) else { return Err(delivery) };
-        self.open.insert((node, self.next), Open { delivery, least, frame });
+        let is_repeatable = delivery.message.qos() != Qos::ExactlyOnce;
+        self.open.insert((node, self.next), Open { delivery, least, frame, is_repeatable });
         *self.bytes.entry(node).or_default() += cost;
         self.next += 1;
         Ok(())
+    }
+
+    /// Lets the delivery that was just given to this node be redispatched, whatever the QoS of its message.
+    pub(super) fn allow_repeat(&mut self, node: NodeId) {
+        if let Some(open) = self.open.get_mut(&(node, self.next - 1)) {
+            open.is_repeatable = true;
+        }
     }
 
     /// Allocates a number for a delivery whose outcome is not tracked.
@@ -130,8 +140,10 @@ impl SharedDeliveries {
             self.open.range((node, 0)..=(node, through)).map(|((_, number), _)| *number).collect();
         let mut lost = Lost::default();
         for number in numbers {
-            let Some(Open { delivery, frame, .. }) = self.remove(node, number) else { continue };
-            if delivery.message.qos() == Qos::ExactlyOnce && frame <= sent {
+            let Some(Open { delivery, frame, is_repeatable, .. }) = self.remove(node, number) else {
+                continue;
+            };
+            if !is_repeatable && frame <= sent {
                 lost.given_up += 1;
             } else {
                 lost.returned += 1;

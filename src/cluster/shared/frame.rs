@@ -10,10 +10,17 @@ use crate::frame::publish::{BodyReader, Publish, decode_publish, group_len, push
 use crate::frame::{ControlFrame, DATA_FRAME_LEN_MAX, FrameError, Kinds, append, get, put};
 
 /// The kinds of these frames.
-pub(super) const KINDS: &[Kinds] =
-    &[Kinds::control(GROUP_STATES..=GROUP_STATES, "states of groups"), Kinds::data(ORDER..=SETTLED)];
+pub(super) const KINDS: &[Kinds] = &[
+    Kinds::control(GROUP_STATES..=GROUP_STATES, "states of groups"),
+    Kinds::control(GROUP_STATES_QOS..=GROUP_STATES_QOS, "states of groups").announced_by(FEATURE_GROUP_QOS),
+    Kinds::data(ORDER..=SETTLED),
+];
+
+/// Feature bit: the node takes group states that say whether a member has QoS 2.
+pub(super) const FEATURE_GROUP_QOS: u64 = 1 << 33;
 
 const GROUP_STATES: u8 = 0x22;
+const GROUP_STATES_QOS: u8 = 0x82;
 
 /// The control frame of shared subscriptions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +32,11 @@ pub enum SharedFrame {
 impl ControlFrame for SharedFrame {
     fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
         match self {
+            Self::GroupStates(told) if told.states.iter().any(|(_, state)| state.is_repeatable) => {
+                let groups = told.states.iter().filter(|(share, _)| share.share().is_some());
+                let flags: Vec<bool> = groups.map(|(_, state)| state.is_repeatable).collect();
+                put(out, GROUP_STATES_QOS, &(WireGroupStates::from(told), flags))
+            }
             Self::GroupStates(states) => put(out, GROUP_STATES, &WireGroupStates::from(states)),
         }
     }
@@ -32,6 +44,15 @@ impl ControlFrame for SharedFrame {
     fn decode(kind: u8, body: &[u8]) -> Result<Self, FrameError> {
         Ok(match kind {
             GROUP_STATES => Self::GroupStates(get::<WireGroupStates<'_>>(body)?.into_states()?),
+            GROUP_STATES_QOS => {
+                let (wire, flags) = get::<(WireGroupStates<'_>, Vec<bool>)>(body)?;
+                let mut told = wire.into_states()?;
+                if flags.len() != told.states.len() {
+                    return Err(FrameError::Body("not one flag for each group"));
+                }
+                told.states.iter_mut().zip(flags).for_each(|((_, state), flag)| state.is_repeatable = flag);
+                Self::GroupStates(told)
+            }
             _ => return Err(FrameError::Kind(kind)),
         })
     }
@@ -129,7 +150,7 @@ struct WireGroupState<'a> {
 impl<'a> From<&'a GroupStates> for WireGroupStates<'a> {
     fn from(told: &'a GroupStates) -> Self {
         let states = told.states.iter().filter_map(|(share, state)| {
-            let GroupState { ready, busy, away, full, load, since } = *state;
+            let GroupState { ready, busy, away, full, load, since, .. } = *state;
             let (share, filter) = (share.share()?.as_str(), share.filter.as_str());
             Some(WireGroupState { share, filter, ready, busy, away, full, load, since })
         });
@@ -146,7 +167,7 @@ impl WireGroupStates<'_> {
             let WireGroupState { share, filter, ready, busy, away, full, load, since } = wire;
             let share = ShareName::parse(share).map_err(|_| FrameError::Body("share group"))?;
             let filter = TopicFilter::parse(filter).map_err(|_| FrameError::Body("topic filter"))?;
-            let state = GroupState { ready, busy, away, full, load, since };
+            let state = GroupState { ready, busy, away, full, load, since, is_repeatable: false };
             Ok((SubscriptionFilter::new(Some(share), filter), state))
         };
         let states = self.states.into_iter().map(state).collect::<Result<_, FrameError>>()?;

@@ -36,11 +36,14 @@ pub struct GroupState {
     pub load: u64,
     /// Start of the period in which a member has been connected, in Unix milliseconds; 0 if none is.
     pub since: u64,
+    /// Whether every member is known to have QoS 0 or 1, so that a second member may get a message that one has lost.
+    pub is_repeatable: bool,
 }
 
 impl GroupState {
     /// The state assumed for a node that has a route but has not reported yet: one newly connected member.
-    pub const UNKNOWN: Self = Self { ready: 1, busy: 0, away: 0, full: 0, load: 0, since: u64::MAX };
+    pub const UNKNOWN: Self =
+        Self { ready: 1, busy: 0, away: 0, full: 0, load: 0, since: u64::MAX, is_repeatable: false };
 
     /// Counts one more member.
     pub fn add(&mut self, room: Room, load: u32) {

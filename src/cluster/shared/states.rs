@@ -234,6 +234,14 @@ impl States {
         GroupSnapshot { views, ticket: known.map_or(0, |known| known.tickets[lane % LANES]) }
     }
 
+    /// Whether all of the node's members have reported a QoS below 2.
+    pub(super) fn is_repeatable(&self, share: &SubscriptionFilter, node: NodeId) -> bool {
+        self.groups
+            .get(share)
+            .and_then(|group| group.nodes.get(&node))
+            .is_some_and(|state| state.is_repeatable)
+    }
+
     /// Adds a dispatched message to the node's load.
     pub fn on_given(&mut self, share: &SubscriptionFilter, node: NodeId) {
         self.change(share, node, |state| state.load = state.load.saturating_add(1));

@@ -121,7 +121,7 @@ fn member_load_reports_cover_changed_and_removed_groups() {
 fn refused_shared_delivery_lowers_assumed_availability() {
     let mut states = States::new(node(1));
     let a = share("$share/g/a");
-    let told = GroupState { ready: 2, busy: 1, away: 1, full: 0, load: 5, since: 9 };
+    let told = GroupState { ready: 2, busy: 1, away: 1, full: 0, load: 5, since: 9, is_repeatable: false };
     let check = |best, qos, expected| {
         let mut states = States::new(node(1));
         states.on_states(node(2), vec![(a.clone(), told)]);
@@ -159,7 +159,7 @@ fn review_finds_a_ready_member_whose_report_overtook_a_refusal() {
 #[test]
 fn node_availability_is_that_of_its_best_member() {
     let check = |ready, busy, away, full, expected: [Room; 2]| {
-        let state = GroupState { ready, busy, away, full, load: 0, since: 0 };
+        let state = GroupState { ready, busy, away, full, ..GroupState::default() };
         assert_eq!([Qos::AtMostOnce, Qos::AtLeastOnce].map(|qos| state.best(qos)), expected, "{state:?}");
     };
     check(1, 1, 1, 1, [Room::Now, Room::Now]);

@@ -5,6 +5,7 @@ pub mod board;
 pub mod driver;
 pub mod frame;
 mod host;
+mod inherited;
 mod location;
 mod origins;
 mod room;

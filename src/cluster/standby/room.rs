@@ -1,9 +1,10 @@
-//! Keeps a standby's replicas within `sessions.max_copy_bytes`. The longest queues go to the disk, or lose their
-//! messages if that does not help. Sans-io.
+//! Keeps a standby's replicas within `sessions.max_copy_bytes`. The longest queues and then the spools go to the disk.
+//! Queues lose their messages if that does not help. Sans-io.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use flockmq_mqtt::session::QueueStore;
 use flockmq_mqtt::session_log::Replica;
@@ -37,6 +38,7 @@ pub(super) struct Relief {
 
 /// Frees memory until the replicas take at most `bytes_max`. `disk` is the store, if it has room.
 pub(super) fn make_room(
+    now: Instant,
     all: &mut [Occupant<'_>],
     bytes_max: usize,
     disk: Option<&Arc<dyn QueueStore>>,
@@ -58,6 +60,12 @@ pub(super) fn make_room(
         }
         if relief.spilled == before {
             break;
+        }
+    }
+    if let Some(disk) = disk.filter(|_| 0 < excess(all, bytes_max)) {
+        for index in 0..all.len() {
+            let bytes = excess(all, target);
+            relief.spilled += all[index].replica.spill_spools(now, disk, bytes);
         }
     }
     if 0 < excess(all, bytes_max) {
@@ -159,7 +167,7 @@ mod tests {
             has_grown,
         });
         let disk = has_disk.then(|| Arc::new(Sink) as Arc<dyn QueueStore>);
-        let relief = make_room(&mut all, bytes_max, disk.as_ref());
+        let relief = make_room(flockmq_runtime::net::clock::now(), &mut all, bytes_max, disk.as_ref());
         (relief, first.queue_sizes().chain(second.queue_sizes()).filter(|it| 0 < it.disk).count())
     }
 

@@ -124,6 +124,9 @@ pub trait Sessions: Send + Sync {
     /// Removes the client's Will because another node has published it, if the session still has this epoch.
     fn disarm_will(&self, now: Instant, client: &ClientId, epoch: Stamp);
 
+    /// Closes the client's connection, if it still has this epoch. Another node has published its Will or ended its session.
+    fn close_outlived(&self, _now: Instant, _client: &ClientId, _epoch: Stamp) {}
+
     /// The user that owns the client's local session.
     fn owner_of(&self, client: &ClientId) -> Applicant;
 

@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{ClientId, Mountpoint};
 use flockmq_runtime::info;
 use flockmq_runtime::metrics::ReasonLabel;
 use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 
-use super::frame::WillFrame;
+use super::frame::{PublishVote, WillFrame};
 use super::{Action, WillReplica, Wills};
 use crate::context::Context;
 use crate::feature::Feature;
@@ -18,8 +20,11 @@ use crate::frame::{ControlFrame, Kinds};
 use crate::link::handshake::Hello;
 use crate::link::{Link, LinkError};
 use crate::membership::driver::MembershipDriver;
+use crate::membership::minority::MinorityGuard;
 use crate::node_id::{NodeId, first_number};
 use crate::stamp::Stamp;
+use crate::takeover::late_messages::driver::LateMessageDriver;
+use crate::takeover::late_messages::flush_marker::Terms;
 use crate::takeover::publishers::driver::PublishOrder;
 use crate::takeover::session_registry::driver::RegistryDriver;
 
@@ -31,7 +36,10 @@ pub struct WillDriver {
     membership: Arc<MembershipDriver>,
     session_registry: Arc<RegistryDriver>,
     publish_order: Arc<PublishOrder>,
+    late_messages: Arc<LateMessageDriver>,
     wills: Mutex<Wills>,
+    /// Locked after the peers.
+    minority: Mutex<MinorityGuard>,
 }
 
 impl WillDriver {
@@ -40,6 +48,7 @@ impl WillDriver {
         membership: &Arc<MembershipDriver>,
         session_registry: &Arc<RegistryDriver>,
         publish_order: &Arc<PublishOrder>,
+        late_messages: &Arc<LateMessageDriver>,
     ) -> Arc<Self> {
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
@@ -47,6 +56,8 @@ impl WillDriver {
             membership: Arc::clone(membership),
             session_registry: Arc::clone(session_registry),
             publish_order: Arc::clone(publish_order),
+            late_messages: Arc::clone(late_messages),
+            minority: Mutex::default(),
             wills: Mutex::new(Wills::new(
                 context.me(),
                 context.settings.held_will_bytes_max,
@@ -70,6 +81,23 @@ impl WillDriver {
     /// and session epoch. Call before [`crate::Cluster::start`].
     pub fn recover_spent_wills(&self, spent: impl IntoIterator<Item = (NodeId, ClientId, Stamp)>) {
         self.drive(|wills, _| wills.recover_spent(spent));
+    }
+
+    /// Tells a returning owner to close the connections with these epochs, whose adopted sessions were used or ended.
+    #[doc(hidden)]
+    pub fn report_outlived(&self, owner: NodeId, sessions: Vec<(ClientId, Stamp)>) {
+        let Some(link) = self.context.links.get(owner) else { return };
+        *link.state::<Outlived>().0.lock() = sessions;
+        send_outlived(&link);
+    }
+
+    /// Calls `done` once the messages that peers have queued for this node by now have arrived, or after the session
+    /// timeout. Those include the Wills that they have published.
+    #[doc(hidden)]
+    pub fn when_received(&self, done: Box<dyn FnOnce() + Send>) {
+        let deadline = now() + self.context.settings.session_timeout;
+        let terms = Terms { position: LogPosition::NONE, is_patient: false, deadline };
+        self.late_messages.raise_flush_marker(terms, Box::new(|_| done()));
     }
 
     /// The node `at` claims the client's session under this epoch: an older Will that is held for the client is void,
@@ -109,8 +137,16 @@ impl WillDriver {
     pub(crate) fn on_tick(&self) {
         let is_idle = self.wills.lock().is_idle();
         if !is_idle {
-            let live: BTreeSet<NodeId> = self.membership.with_peers(|peers| peers.present().collect());
-            self.drive(|wills, out| wills.on_timeout(now(), |node| live.contains(&node), out));
+            let dead_after = self.context.settings.dead_after;
+            let (live, deferred): (BTreeSet<NodeId>, _) = self.membership.with_peers(|peers| {
+                (peers.present().collect(), self.minority.lock().deferred(now(), peers, dead_after))
+            });
+            self.drive(|wills, out| {
+                if !seeded_bugs::has(Bug::MinorityWills) {
+                    wills.defer(deferred);
+                }
+                wills.on_timeout(now(), |node| live.contains(&node), out);
+            });
         }
         let (held, bytes) = self.wills.lock().held();
         self.context.counters.held_wills.set(i64::try_from(held).unwrap_or(i64::MAX));
@@ -118,6 +154,11 @@ impl WillDriver {
     }
 
     pub(crate) fn on_frame(&self, from: NodeId, frame: WillFrame) {
+        if let WillFrame::Fire { owner, client, epoch, step: PublishVote::Done } = &frame
+            && *owner == self.context.me()
+        {
+            self.context.with_sessions(|sessions| sessions.close_outlived(now(), client, *epoch));
+        }
         self.drive(|wills, out| wills.on_frame(now(), from, frame, out));
     }
 
@@ -191,6 +232,19 @@ impl WillDriver {
     }
 }
 
+/// The connections that a link's peer must close, until the link can tell it.
+#[derive(Default)]
+struct Outlived(Mutex<Vec<(ClientId, Stamp)>>);
+
+fn send_outlived(link: &Link) {
+    let (owner, mut sessions) = (link.peer, link.state::<Outlived>().0.lock());
+    if !sessions.is_empty() && link.session_sender.is_open() {
+        let done = move |(client, epoch)| WillFrame::Fire { owner, client, epoch, step: PublishVote::Done };
+        link.session_sender.send_list(std::mem::take(&mut *sessions).into_iter().map(done));
+        link.wake_control();
+    }
+}
+
 impl Feature for WillDriver {
     fn kinds(&self) -> &'static [Kinds] {
         super::frame::KINDS
@@ -203,6 +257,7 @@ impl Feature for WillDriver {
 
     fn on_sessions_open(&self, peer: NodeId) {
         self.drive(|wills, out| wills.on_open(now(), peer, out));
+        self.context.links.get(peer).inspect(|link| send_outlived(link));
     }
 
     fn on_sessions_closed(&self, peer: NodeId) {

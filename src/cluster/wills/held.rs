@@ -209,6 +209,11 @@ impl Wills {
         }
     }
 
+    /// Sets the owners whose Wills must wait, unless their incarnation is known to have ended.
+    pub(super) fn defer(&mut self, owners: BTreeSet<NodeId>) {
+        self.deferred = owners;
+    }
+
     /// Reassigns holders and advances the Wills that are due. `is_live` says whether this node hears from a
     /// given node.
     pub fn on_timeout(&mut self, now: Instant, is_live: impl Fn(NodeId) -> bool, out: &mut Vec<Action>) {
@@ -240,6 +245,9 @@ impl Wills {
         let Some(held) = self.held.get_mut(key) else { return };
         if held.is_back {
             self.give_up(key, out);
+            return;
+        }
+        if !held.is_orphan && self.deferred.contains(&key.1) {
             return;
         }
         let epoch = held.epoch;

@@ -8,7 +8,7 @@
 //!
 //! A holder publishes only with the vote of the other holder, if that one is alive. Either can therefore
 //! veto, and two connected holders never both publish. A node that was only partitioned learns afterwards
-//! which Wills were published for it.
+//! which Wills were published for it. A holder that hears no majority waits: see `membership::minority`.
 
 pub mod driver;
 pub mod frame;
@@ -163,6 +163,8 @@ pub struct Wills {
     held_bytes: usize,
     /// Whether any replica may have a publication time, because its owner is gone.
     has_due: bool,
+    /// The owners that may still be running, whose Wills wait although they are due.
+    deferred: BTreeSet<NodeId>,
     /// The replica with which the search for due ones goes on.
     due_from: Option<(ClientId, NodeId)>,
     /// Spent Wills: replicas that were published, voided or left to another holder.
@@ -204,6 +206,7 @@ impl Wills {
             held: BTreeMap::new(),
             held_bytes: 0,
             has_due: false,
+            deferred: BTreeSet::new(),
             due_from: None,
             spent: BTreeMap::new(),
             spent_order: VecDeque::new(),

@@ -305,6 +305,12 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
             let remedy = "Bring a majority of the voters back. `flockmq cluster raft status` names them.";
             found.push(Condition::warning("raft_no_quorum", own, text, remedy).critical().after(SETTLING));
         }
+        if let Some(zone) = raft.operator().majority_zone() {
+            let text = format!("Most Raft voters are in the zone `{zone}`. Its loss would end the quorum.");
+            let remedy = "Run nodes with a `data_dir` in three zones, and allow them to vote. \
+                          `flockmq cluster raft status` names the voters.";
+            found.push(Condition::warning("voters_share_zone", own, text, remedy).after(SETTLING));
+        }
         let alarm = raft.operator().alarm();
         found.extend((!alarm.is_empty()).then(|| advice("raft", own, "", &alarm).critical()));
     }
@@ -327,6 +333,21 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
         let remedy = "`flockmq clients --slow` lists them. Make them read faster, or spread their messages over a \
                       shared subscription.";
         found.push(Condition::warning("slow_subscribers", own, text, remedy));
+    }
+    let (filling, fullest) = state.broker.admin().backlogs.fullest(NAMED_MAX);
+    if 0 < filling {
+        let shown = |(name, percent): &(String, usize)| {
+            format!("`{}` ({percent} %)", name.chars().take(NAME_CHARS_MAX).collect::<String>())
+        };
+        let names = fullest.iter().map(shown).collect::<Vec<_>>().join(", ");
+        let more = if NAMED_MAX < filling { " and others" } else { "" };
+        let text = format!(
+            "{name} has {} near or above the limit: {names}{more}.",
+            several(filling as u64, "queue")
+        );
+        let remedy = "Bring those clients back, end their sessions if they will not return, or raise `mqtt.max_queue` \
+                      and `mqtt.max_queue_bytes`.";
+        found.push(Condition::warning("queue_nearly_full", own, text, remedy));
     }
     let keys = state.changes.configuration.needs_restart();
     if !keys.is_empty() {

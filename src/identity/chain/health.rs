@@ -29,9 +29,9 @@ pub enum SourceState {
 pub(super) struct Health {
     has_answered: bool,
     failures_in_row: u32,
-    /// The name that all those failures were about. Other names are still asked about, so that one client whose
-    /// requests crash the service cannot lock out the rest.
-    only_name: Option<Digest>,
+    /// The first five names that those failures were about. While they are fewer, other names are still asked about, so
+    /// that the repeated attempts of a few clients whose requests crash the service cannot lock out the rest.
+    names: Vec<Digest>,
     next_probe_at: Option<Instant>,
     pub(super) last_error: Option<(Instant, String)>,
     last_logged: Option<(Instant, String)>,
@@ -51,7 +51,7 @@ impl Health {
     /// Lets a request through, or returns the cause for which the source is down.
     pub(super) fn admit(&mut self, now: Instant, name: &Digest) -> Result<(), String> {
         let Some(probe_at) = self.next_probe_at else { return Ok(()) };
-        if self.only_name.is_some_and(|only| only != *name) {
+        if self.names.len() < FAILURES_MAX as usize && !self.names.contains(name) {
             return Ok(());
         }
         if now < probe_at {
@@ -64,13 +64,15 @@ impl Health {
     /// Records an answer. Returns whether it ends an outage that was logged.
     pub(super) fn on_answer(&mut self) -> bool {
         (self.has_answered, self.failures_in_row, self.next_probe_at) = (true, 0, None);
+        self.names.clear();
         std::mem::take(&mut self.is_outage_logged)
     }
 
     /// Records a request without an answer.
     pub(super) fn on_failure(&mut self, now: Instant, name: &Digest) {
-        self.only_name =
-            Some(*name).filter(|name| self.failures_in_row == 0 || self.only_name == Some(*name));
+        if self.names.len() < FAILURES_MAX as usize && !self.names.contains(name) {
+            self.names.push(*name);
+        }
         self.failures_in_row = self.failures_in_row.saturating_add(1);
         if self.failures_in_row == FAILURES_MAX {
             self.next_probe_at = Some(now + PROBE_PAUSE);
@@ -122,5 +124,7 @@ mod tests {
         let now = clock::now();
         let mut health = after_failures(now, &[1; 8]);
         assert_eq!([1, 2].map(|name| health.admit(now, &[name; 32]).is_ok()), [false, true]);
+        let mut health = after_failures(now, &[1, 2, 1, 2, 1, 2]);
+        assert_eq!([1, 2, 3].map(|name| health.admit(now, &[name; 32]).is_ok()), [false, false, true]);
     }
 }

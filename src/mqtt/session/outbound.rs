@@ -29,7 +29,7 @@ use super::aliases::Aliases;
 use super::changes::{Change, Journal};
 use super::copies::{Address, Copies, is_expired};
 use super::history::{History, Name};
-use super::outbox::{Outbox, QueueRoom};
+use super::outbox::Outbox;
 use super::settings::Settings;
 use super::shared::Returned;
 use crate::codec::{PacketId, PacketType, Qos, ReasonCode};
@@ -209,7 +209,8 @@ impl Outbound {
 
     /// Drops queued messages that exceed the current, possibly lowered, limits.
     pub(super) fn shrink_queue(&mut self, settings: &Settings, out: &mut Outbox) {
-        let is_too_long = |(len, bytes)| settings.queue_len_max < len || settings.queue_bytes_max < bytes;
+        let (len_max, bytes_max) = settings.queue_capacity();
+        let is_too_long = |(len, bytes)| !settings.queue_never_drops && (len_max < len || bytes_max < bytes);
         while is_too_long(self.queued()) && self.drop_one(settings.queue_drops_oldest, out) {}
     }
 
@@ -709,17 +710,11 @@ impl Outbound {
     /// Returns the queue's effective limits, which shrink when the node-wide limits are nearly reached.
     /// Messages already queued stay.
     fn queue_max(&self, settings: &Settings, out: &Outbox) -> QueueMax {
-        let Settings { queue_len_max: len, queue_bytes_max: bytes, .. } = *settings;
-        let (queued, queued_bytes) = self.queued();
-        let within = |part: usize| QueueMax {
-            len: len.min(queued.max(len.checked_div(part).unwrap_or(0))),
-            bytes: bytes.min(queued_bytes.max(bytes.checked_div(part).unwrap_or(0))),
+        let (len, bytes) = match settings.queue_never_drops {
+            true => settings.queue_capacity(),
+            false => settings.queue_limits(self.queued(), out.queue_room(), out.is_overflow_full()),
         };
-        match out.queue_room() {
-            QueueRoom::Plenty => QueueMax { len, bytes },
-            QueueRoom::Little => within(SHORT_PART),
-            QueueRoom::Nothing => within(0),
-        }
+        QueueMax { len, bytes }
     }
 
     fn queue_takes(&self, bytes: usize, max: &QueueMax) -> bool {
@@ -752,9 +747,6 @@ impl Outbound {
 /// The unit in which in-flight bytes are counted. Smaller messages are ignored, since the in-flight count
 /// bounds them well enough.
 const WEIGHT_BYTES: usize = 64 << 10;
-
-/// Divisor of a queue's limits while the node-wide limits are nearly reached.
-const SHORT_PART: usize = 16;
 
 /// A queue's effective limits, in messages and bytes.
 struct QueueMax {

@@ -114,6 +114,7 @@ pub struct Outbox {
     /// is reached.
     is_closed: bool,
     queue_room: QueueRoom,
+    is_overflow_full: bool,
     /// The QoS 2 messages that have never been taken and are in no held range.
     exactly_once: u16,
     contents: Contents,
@@ -142,6 +143,7 @@ impl Outbox {
             writing: 0,
             is_closed: false,
             queue_room: QueueRoom::Plenty,
+            is_overflow_full: false,
             exactly_once: 0,
             contents,
             held: None,
@@ -186,6 +188,16 @@ impl Outbox {
     /// Sets the room left under the node-wide queue limits.
     pub fn set_queue_room(&mut self, room: QueueRoom) {
         self.queue_room = room;
+    }
+
+    pub(super) fn is_overflow_full(&self) -> bool {
+        self.is_overflow_full
+    }
+
+    /// Says whether the disk's share for queues beyond their automatic limits is used up.
+    #[doc(hidden)]
+    pub fn set_overflow_full(&mut self, is_full: bool) {
+        self.is_overflow_full = is_full;
     }
 
     /// Takes all bytes and leaves an empty outbox without memory of its own.

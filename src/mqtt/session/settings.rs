@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::client_id::{ASSIGNED_PREFIX, ClientId};
 use super::mountpoint::Mountpoint;
+use super::outbox::QueueRoom;
 use crate::codec::{Connect, ProtocolVersion, Qos, ReasonCode};
 use crate::topic::{SubscriptionFilter, TopicName, TopicRef};
 
@@ -28,11 +29,23 @@ pub struct Settings {
     pub queue_len_max: usize,
     /// Maximum bytes queued for an offline or slow client, including per-message overhead.
     pub queue_bytes_max: usize,
+    /// Further messages that a queue may hold while the disk's share for such queues has room.
+    #[doc(hidden)]
+    pub queue_overflow_len: usize,
+    /// Further bytes that it may hold then.
+    #[doc(hidden)]
+    pub queue_overflow_bytes: usize,
+    /// Whether a full queue has its publishers refused, instead of dropping messages.
+    pub queue_never_drops: bool,
     /// Whether a full queue drops its oldest message instead of the new one.
     pub queue_drops_oldest: bool,
     /// Encoded packets that may wait for a socket; beyond it QoS 0 is dropped and QoS 1 and 2 wait in the
     /// queue.
     pub outbox_bytes_max: usize,
+    /// Longest time, from the start of its connection, for which a CONNECT waits for the end of a transient fault.
+    pub connect_hold_max: Duration,
+    /// Whether a CONNECT that fails for a transient reason is closed without a CONNACK, after which every client retries.
+    pub closes_when_unavailable: bool,
     /// Longest time a session is kept after its connection ended; `None` keeps it for ever.
     pub session_expiry_max: Option<Duration>,
     /// Shortest keep alive in seconds: a shorter one, unless it is none, is replaced by it for MQTT 5 clients
@@ -110,7 +123,12 @@ impl Default for Settings {
             inflight_bytes_max: 128 << 20,
             queue_len_max: 100_000,
             queue_bytes_max: 16 << 20,
+            queue_overflow_len: 0,
+            queue_overflow_bytes: 0,
+            queue_never_drops: false,
             queue_drops_oldest: false,
+            connect_hold_max: Duration::from_secs(6),
+            closes_when_unavailable: false,
             outbox_bytes_max: 4 << 20,
             session_expiry_max: None,
             keep_alive_min: 0,
@@ -188,12 +206,65 @@ impl Settings {
             && !(self.control_characters_refused && topic.chars().any(char::is_control))
     }
 
-    /// These limits for a restored session, with its mountpoint if it has one.
-    pub(super) fn with_mountpoint(self: &Arc<Self>, mountpoint: Option<&Mountpoint>) -> Arc<Self> {
-        match mountpoint {
-            Some(mountpoint) => Arc::new(Self { mountpoint: Some(mountpoint.clone()), ..Self::clone(self) }),
-            None => Arc::clone(self),
+    /// These limits for a restored session, with what it has kept of its last listener.
+    pub(super) fn restored(
+        self: &Arc<Self>,
+        mountpoint: Option<&Mountpoint>,
+        never_drops: bool,
+    ) -> Arc<Self> {
+        if mountpoint.is_none() && self.queue_never_drops == never_drops {
+            return Arc::clone(self);
         }
+        let mountpoint = mountpoint.or(self.mountpoint.as_ref()).cloned();
+        Arc::new(Self { mountpoint, queue_never_drops: never_drops, ..Self::clone(self) })
+    }
+
+    /// The most messages and bytes of a queue that overflows to the disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn queue_ceiling(&self) -> (usize, usize) {
+        (
+            self.queue_len_max.saturating_add(self.queue_overflow_len),
+            self.queue_bytes_max.saturating_add(self.queue_overflow_bytes),
+        )
+    }
+
+    /// The present limits of a queue with so many messages and bytes. A shortage of the node's `room`, or of the disk's
+    /// share for long queues, stops its growth but takes nothing away.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn queue_limits(
+        &self,
+        queued: (usize, usize),
+        room: QueueRoom,
+        is_overflow_full: bool,
+    ) -> (usize, usize) {
+        // Divisor of a queue's limits while the node-wide limits are nearly reached.
+        const SHORT_PART: usize = 16;
+
+        let (len, bytes) = (self.queue_len_max, self.queue_bytes_max);
+        let ceiling = self.queue_ceiling();
+        let assured = match room {
+            QueueRoom::Plenty if is_overflow_full => (len, bytes),
+            QueueRoom::Plenty => return ceiling,
+            QueueRoom::Little => (len / SHORT_PART, bytes / SHORT_PART),
+            QueueRoom::Nothing => (0, 0),
+        };
+        (ceiling.0.min(queued.0.max(assured.0)), ceiling.1.min(queued.1.max(assured.1)))
+    }
+
+    /// The most messages and bytes that a queue ever holds. One that never drops has a reserve for the messages that were
+    /// accepted before all nodes knew that it is full.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn queue_capacity(&self) -> (usize, usize) {
+        const RESERVE: (usize, usize) = (100_000, 64 << 20);
+        let (len, bytes) = self.queue_ceiling();
+        if !self.queue_never_drops {
+            return (len, bytes);
+        }
+        (len.saturating_add(len.max(RESERVE.0)), bytes.saturating_add(bytes.max(RESERVE.1)))
     }
 
     /// Whether a payload is within `payload_size_max`.

@@ -14,7 +14,8 @@ mod tests;
 pub use entry::{Away, Entry, Head, Later, Restated, Spooled, Stamp};
 pub use record::encode;
 pub use replica::{
-    Contents, MalformedBatch, QueueSize, Replica, ReplicaClients, STUB_BYTES, SessionCopy, StoredInFlight,
+    Contents, MalformedBatch, QueueSize, Replica, ReplicaClients, STUB_BYTES, SessionCopy, SpoolSegment,
+    StagedSpooled, StoredInFlight,
 };
 
 /// The log of this node, for the sender. Batches are numbered in ascending order, with gaps.

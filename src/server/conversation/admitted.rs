@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 use tracing::field::display;
 
 use super::auth_waits::LoginWait;
+use super::hold::Hold;
 use super::{Conversation, End, Stage};
 use crate::connect_queue::Place;
 use crate::connection::Connection;
@@ -51,6 +52,10 @@ pub(crate) struct Entrance {
     pub(crate) unfinished: Unfinished,
     /// The position among the client's waiting connections.
     pub(crate) place: Option<Place>,
+    /// The size of the CONNECT, once it has arrived.
+    pub(crate) connect_bytes: u32,
+    /// Set once the CONNECT waits for the end of a fault.
+    pub(crate) hold: Option<Box<Hold>>,
 }
 
 /// A step that must complete before a connection proceeds.
@@ -61,6 +66,8 @@ pub(crate) enum Earlier {
     Packets(LastPackets),
     /// A check that the client is still connected.
     Presence,
+    /// The pause before the next attempt of a held CONNECT, and the cause of the last failure.
+    Retry(Instant, &'static str),
 }
 
 /// Longest wait for an older connection's CONNECT to be read.
@@ -69,9 +76,10 @@ const OLDER_WAIT_MAX: Duration = Duration::from_millis(500);
 const OLDER_PAUSE: Duration = Duration::from_millis(1);
 
 impl Conversation {
-    /// Whether the CONNECT of this client has to wait for that of an older connection.
-    pub(super) fn follows_older(&mut self, client: &str) -> bool {
+    /// Notes the size of this client's CONNECT, and returns whether it has to wait for that of an older connection.
+    pub(super) fn follows_older(&mut self, client: &str, bytes: usize) -> bool {
         let Some(entrance) = &mut self.entrance else { return false };
+        entrance.connect_bytes = bytes as u32; // At most `CONNECT_BYTES_MAX`.
         entrance.is_behind = entrance.newcomer.as_mut().is_some_and(|newcomer| newcomer.is_behind(client));
         entrance.is_behind
     }
@@ -143,6 +151,7 @@ impl Conversation {
             connection: &self.connection,
             entrance: self.entrance.as_deref_mut(),
             has_read_more,
+            hold_max: self.settings.connect_hold_max,
         }
     }
 
@@ -156,7 +165,7 @@ impl Conversation {
         burst: &mut Burst,
     ) -> Result<(), End> {
         if self.shared.broker.claims().lacks_lease() {
-            return Err(self.refuse_connect(ReasonCode::ServerUnavailable, "no_lease"));
+            return self.hold_connect(negotiated, "no_lease");
         }
         if self.shared.broker.grants().must_ask_first(&negotiated) {
             self.wait_for_node(&negotiated.client_id)?;
@@ -170,6 +179,29 @@ impl Conversation {
         self.wait_for_node(&negotiated.client_id)?;
         self.stage = Stage::Following(negotiated, Box::new(earlier));
         Ok(())
+    }
+
+    /// Tries again after a pause, or refuses the client with 0x88 if its CONNECT cannot be held any longer.
+    fn hold_connect(&mut self, negotiated: Box<Negotiated>, cause: &'static str) -> Result<(), End> {
+        let hold_max = self.settings.connect_hold_max;
+        let Some(until) = self.entrance.as_mut().and_then(|it| it.hold_until(&self.shared, hold_max)) else {
+            return Err(self.refuse_connect(ReasonCode::ServerUnavailable, cause));
+        };
+        self.wait_for_node(&negotiated.client_id)?;
+        self.stage = Stage::Following(negotiated, Box::new(Earlier::Retry(until, cause)));
+        Ok(())
+    }
+
+    /// Waits for the next attempt of a held CONNECT. A client that has left may be connected elsewhere by then.
+    async fn await_retry(&mut self, until: Instant, cause: &'static str) -> Result<(), End> {
+        tokio::select! {
+            biased;
+            () = self.connection.hung_up() => Err(self.refuse_connect(ReasonCode::ServerUnavailable, cause)),
+            () = self.connection.overdue() => Err(self.refuse_connect(ReasonCode::ServerUnavailable, cause)),
+            () = tokio::time::sleep_until(until.into()) => {
+                self.shared.broker.gatekeeper().check_not_stopping().map_err(|reason| self.refuse_connect(reason, ""))
+            }
+        }
     }
 
     fn earlier(
@@ -198,6 +230,9 @@ impl Conversation {
         else {
             return Ok(());
         };
+        if let Earlier::Retry(until, cause) = *earlier {
+            self.await_retry(until, cause).await?;
+        }
         let waiting = async {
             match &mut *earlier {
                 // The sender is dropped, never used.
@@ -206,7 +241,7 @@ impl Conversation {
                 Earlier::Packets(last) => {
                     _ = tokio::time::timeout(LAST_PACKETS_WAIT_MAX, last.handled()).await;
                 }
-                Earlier::Presence => {}
+                Earlier::Presence | Earlier::Retry(..) => {}
             }
         };
         tokio::select! {
@@ -215,7 +250,7 @@ impl Conversation {
         }
         let heard = match &*earlier {
             Earlier::Packets(last) => Some(last),
-            Earlier::Connect(_) => None,
+            Earlier::Connect(_) | Earlier::Retry(..) => None,
             Earlier::Presence => {
                 self.look_for_end();
                 None
@@ -266,13 +301,11 @@ impl Conversation {
                     return Err(self.refuse_connect(ReasonCode::NotAuthorized, "other_user"));
                 }
                 Err(NotYet::Stopping) => return Err(self.refuse_connect(ReasonCode::ServerUnavailable, "")),
-                Err(NotYet::NoLease) => {
-                    return Err(self.refuse_connect(ReasonCode::ServerUnavailable, "no_lease"));
-                }
+                Err(NotYet::NoLease) => return self.hold_connect(negotiated, "no_lease"),
                 Err(NotYet::OnItsWay) => claim = self.shared.broker.claims().claim_for(&negotiated, claimant),
             }
         }
-        let Some(claim) = claim else { return self.attach(now, &negotiated, None, burst) };
+        let Some(claim) = claim else { return self.attach(now, negotiated, None, burst) };
         self.wait_for_node(&negotiated.client_id)?;
         self.stage = Stage::Claiming(negotiated, Box::new(claim));
         Ok(())
@@ -321,7 +354,11 @@ impl Conversation {
             return Err(self.refuse_connect(ReasonCode::NotAuthorized, "other_user"));
         }
         if let Claimed::Unavailable(reason) = claimed {
-            return Err(self.refuse_connect(ReasonCode::ServerUnavailable, reason));
+            // Another attempt would take the session from the newer connection that has won it.
+            if has_left || reason == ReasonCode::SessionTakenOver.name() {
+                return Err(self.refuse_connect(ReasonCode::ServerUnavailable, reason));
+            }
+            return self.hold_connect(negotiated, reason);
         }
         if claimed == Claimed::Lost {
             self.shared.count_refused(ReasonCode::SessionTakenOver.name());
@@ -337,7 +374,7 @@ impl Conversation {
         }
         self.in_burst(|this, now, burst| {
             let is_patient = !has_left && !this.claimant().has_said_more;
-            this.attach(now, &negotiated, (!is_patient).then_some(&claim), burst)?;
+            this.attach(now, negotiated, (!is_patient).then_some(&claim), burst)?;
             // Later claims for the session find the client connected.
             drop(claim);
             this.on_backlog(now, burst)
@@ -349,18 +386,23 @@ impl Conversation {
     fn attach(
         &mut self,
         now: Instant,
-        negotiated: &Negotiated,
+        negotiated: Box<Negotiated>,
         claim: Option<&Claim>,
         burst: &mut Burst,
     ) -> Result<(), End> {
-        let wire = self.prepare(now, negotiated)?;
+        let wire = self.prepare(now, &negotiated)?;
         let broker = &self.shared.broker;
         let attached = match claim {
-            Some(claim) => broker.connector().connect_under(now, negotiated, &wire, claim, burst),
-            None => broker.connector().connect(now, negotiated, &wire, burst),
+            Some(claim) => broker.connector().connect_under(now, &negotiated, &wire, claim, burst),
+            None => broker.connector().connect(now, &negotiated, &wire, burst),
         };
-        let attached = attached.map_err(|reason| self.refuse_connect(reason, ""))?;
-        self.on_attached(now, negotiated, attached);
+        match attached {
+            Ok(attached) => self.on_attached(now, &negotiated, attached),
+            Err(ReasonCode::ServerUnavailable) if claim.is_none() => {
+                return self.hold_connect(negotiated, "");
+            }
+            Err(reason) => return Err(self.refuse_connect(reason, "")),
+        }
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use flockmq_broker::external::{ClientGrant, Login, LoginOutcome, SourceFailure};
 use flockmq_broker::{Attached, Broker, PasswordCheck};
@@ -24,6 +25,8 @@ pub(super) struct LoginWait<'a> {
     pub(super) entrance: Option<&'a mut Entrance>,
     /// Whether packets behind the CONNECT have been read.
     pub(super) has_read_more: bool,
+    /// `mqtt.max_connect_hold`.
+    pub(super) hold_max: Duration,
 }
 
 /// The reason for which a wait does not let the client in.
@@ -74,13 +77,13 @@ impl LoginWait<'_> {
             negotiated = self.log_in(negotiated, self.with_certificate(*login)).await?;
         } else if let Some((login, empty)) = broker.grants().missing(&negotiated) {
             let login = self.with_certificate(login);
-            let grant = self.wait_for_source(renew(broker, &login, &empty)).await?;
+            let grant = self.wait_for_source(|| renew(broker, &login, &empty)).await?;
             let grant = grant.ok_or(NoLogin::Refused(ReasonCode::NotAuthorized, "source_refused"))?;
             negotiated.grant = Some(Arc::new(ClientGrant::new(login, grant)));
         }
         if let Some(grant) = broker.grants().of_connecting(&negotiated) {
             let questions = broker.grants().questions_at_connect(&negotiated);
-            self.wait_for_source(ask_all(broker, &grant, questions, None)).await?;
+            self.wait_for_source(|| ask_all(broker, &grant, questions.clone(), None)).await?;
         }
         let judged = broker.gatekeeper().authorize_will(&mut negotiated);
         judged.map(|()| negotiated).map_err(|reason| NoLogin::Refused(reason, "will_not_allowed"))
@@ -88,7 +91,7 @@ impl LoginWait<'_> {
 
     async fn log_in(&mut self, negotiated: Negotiated, login: Login) -> Result<Negotiated, NoLogin> {
         let Shared { broker, password_checks, .. } = self.shared;
-        let cause = match self.wait_for_source(log_in(broker, password_checks, &login)).await? {
+        let cause = match self.wait_for_source(|| log_in(broker, password_checks, &login)).await? {
             LoginOutcome::Allow(grant) => {
                 let names = self.entrance.as_mut().and_then(|entrance| entrance.names.as_mut());
                 if let Some((names, user)) = names.zip(grant.user.as_ref()) {
@@ -116,11 +119,23 @@ impl LoginWait<'_> {
         }
     }
 
-    async fn wait_for_source<T>(
-        &mut self,
-        request: impl Future<Output = Result<T, SourceFailure>>,
-    ) -> Result<T, NoLogin> {
-        self.wait(request, NoLogin::SourceTimeout).await?.map_err(NoLogin::Failed)
+    /// Makes a request, and repeats it after a failure for as long as the CONNECT may be held.
+    async fn wait_for_source<T, R>(&mut self, request: impl Fn() -> R) -> Result<T, NoLogin>
+    where
+        R: Future<Output = Result<T, SourceFailure>>,
+    {
+        let mut timeout = NoLogin::SourceTimeout;
+        loop {
+            let failure = match self.wait(request(), timeout).await? {
+                Ok(outcome) => return Ok(outcome),
+                Err(failure) => failure,
+            };
+            let until = self.entrance.as_mut().and_then(|it| it.hold_until(self.shared, self.hold_max));
+            let Some(until) = until else { return Err(NoLogin::Failed(failure)) };
+            self.wait(tokio::time::sleep_until(until.into()), NoLogin::Failed(failure.clone())).await?;
+            self.shared.broker.gatekeeper().check_not_stopping()?;
+            timeout = NoLogin::Failed(failure);
+        }
     }
 
     /// Waits for a step of the login, and fails with `timeout` at the connect timeout.

@@ -207,7 +207,8 @@ impl Conversation {
                 Who { client, user: user.as_deref(), address: self.entrance.as_ref().map(|it| it.address) };
             self.shared.broker.gatekeeper().report_refusal(who, self.version, reason);
         }
-        if self.version < ProtocolVersion::V5 && !reason.has_return_code() {
+        let is_unanswered = self.settings.closes_when_unavailable && is_transient(reason);
+        if is_unanswered || self.version < ProtocolVersion::V5 && !reason.has_return_code() {
             return End::Ours;
         }
         let elsewhere = match reason {
@@ -236,6 +237,17 @@ impl Conversation {
         }
         End::Ours
     }
+}
+
+/// Whether a refusal is due to the node's state, so that the same CONNECT can succeed later or on another node.
+fn is_transient(reason: ReasonCode) -> bool {
+    matches!(
+        reason,
+        ReasonCode::ServerUnavailable
+            | ReasonCode::ServerBusy
+            | ReasonCode::UseAnotherServer
+            | ReasonCode::QuotaExceeded
+    )
 }
 
 impl Shared {

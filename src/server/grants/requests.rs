@@ -1,6 +1,7 @@
 //! The requests to the sources in force: logins, renewals and questions. A reload may remove the sources at any time.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use flockmq_broker::external::{
     AccessQuestion, ClientGrant, Grant, HashPool, Login, LoginOutcome, Pending, SourceFailure,
@@ -66,14 +67,15 @@ pub(crate) async fn ask_all(
         grant.on_reply(asked_at, question, &reply);
         Ok(())
     };
-    let mut outcomes = stream::iter(questions).map(ask).buffer_unordered(QUESTIONS_AT_ONCE);
-    // A keeper asks all its questions, so that one that always fails cannot keep the other answers alive.
+    // A keeper asks all its questions, so that one that always fails cannot keep the other answers alive. Requests that
+    // have begun always end, since one of them may be the probe that finds a failed source working again.
+    let has_failed = AtomicBool::new(false);
+    let wanted = questions.into_iter().take_while(|_| turns.is_some() || !has_failed.load(Ordering::Relaxed));
+    let mut outcomes = stream::iter(wanted).map(ask).buffer_unordered(QUESTIONS_AT_ONCE);
     let mut all = Ok(());
     while let Some(outcome) = outcomes.next().await {
         all = all.and(outcome);
-        if all.is_err() && turns.is_none() {
-            break;
-        }
+        has_failed.store(all.is_err(), Ordering::Relaxed);
     }
     all
 }

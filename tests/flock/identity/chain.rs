@@ -6,7 +6,7 @@ use std::thread;
 use serde_json::json;
 
 use super::service::{Reply, Service};
-use super::{ACCEPTED, REFUSED, UNAVAILABLE, connect, log_in, options, rights, wait_login};
+use super::{ACCEPTED, NO_HOLD, REFUSED, UNAVAILABLE, connect, log_in, options, rights, wait_login};
 use crate::http_logins::edit;
 use crate::refusals::{line, start};
 use crate::rotation::reload;
@@ -25,8 +25,9 @@ fn sources_are_asked_in_order_and_a_listener_selects_some() {
     let other = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let sources = ["url = 'URL/first'\non_error = 'ignore'", "url = 'URL/second'", "url = 'URL/third'"];
     let sources = sources.map(|lines| service.source(lines)).concat();
-    let flock =
-        start(&format!("{sources}[[listener]]\nbind = '{other}'\n[listener.auth]\nsources = ['http-3']\n"));
+    let flock = start(&format!(
+        "{sources}{NO_HOLD}[[listener]]\nbind = '{other}'\n[listener.auth]\nsources = ['http-3']\n"
+    ));
     let outcomes = ["fin", "denied", "unknown", "broken", "lost", "failed"]
         .map(|user| log_in(&flock.nodes[0], user, "x"));
     assert_eq!(outcomes, [ACCEPTED, REFUSED, REFUSED, ACCEPTED, UNAVAILABLE, UNAVAILABLE]);
@@ -96,7 +97,7 @@ fn a_hanging_source_delays_nobody_else_and_takes_a_bounded_number_of_requests() 
 #[test]
 fn an_outage_marks_a_source_as_down_and_bad_rules_do_not() {
     let service = Service::start(|_| Reply::body(json!({ "result": "allow", "acl": [7] })));
-    let flock = start(&service.source("url = 'URL'"));
+    let flock = start(&(service.source("url = 'URL'") + NO_HOLD));
     let (node, address) = (&flock.nodes[0], service.address);
     let up_after_failures = || {
         assert_eq!(["a", "b", "c", "d", "e"].map(|user| log_in(node, user, "x")), [UNAVAILABLE; 5]);

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::service::{Reply, Request, Service};
 use super::tokens::Signer;
-use super::{ACCEPTED, REFUSED, UNAVAILABLE, connect, log_in, wait_login};
+use super::{ACCEPTED, NO_HOLD, REFUSED, UNAVAILABLE, connect, log_in, wait_login};
 use crate::answers::{terminal_at, words};
 use crate::managed_access::ask_as;
 use crate::refusals::{line, start};
@@ -81,7 +81,7 @@ fn a_refresh_reaches_all_nodes_and_names_those_that_it_misses() {
 #[test]
 fn a_source_that_is_down_raises_an_alarm_until_it_answers() {
     let service = Service::start(|_| Reply::status(502));
-    let flock = start(&service.source("name = 'accounts'\nurl = 'URL/auth?key=hush'"));
+    let flock = start(&(service.source("name = 'accounts'\nurl = 'URL/auth?key=hush'") + NO_HOLD));
     let node = &flock.nodes[0];
     assert_eq!([(); 5].map(|()| log_in(node, "fin", "x")), [UNAVAILABLE; 5]);
     let alarms = || ask_as("", node, "GET /api/v1/alarms", &Value::Null).1["alarms"].to_string();

@@ -184,7 +184,7 @@ fn names_stay_text_in_paths_queries_headers_and_bodies() {
 #[test]
 fn a_wrong_answer_lets_nobody_in() {
     let service = Service::start(|_| Reply::Close);
-    let flock = start(&service.source("url = 'URL/login'\ncache = '0s'"));
+    let flock = start(&(service.source("url = 'URL/login'\ncache = '0s'") + super::NO_HOLD));
     let node = &flock.nodes[0];
     let rule = json!({ "permission": "allow", "action": "all", "topic": "#" });
     let with = |field: &str, value: Value| Reply::body(json!({ "result": "allow", field: value }));

@@ -22,6 +22,8 @@ use crate::support::{PATIENCE, wait_until, wire};
 const ACCEPTED: Option<u8> = None;
 const REFUSED: Option<u8> = Some(0x86);
 const UNAVAILABLE: Option<u8> = Some(0x88);
+/// For the tests that count requests or expect many refusals: each CONNECT makes one attempt.
+const NO_HOLD: &str = "[mqtt]\nmax_connect_hold = '0s'\n";
 
 fn options(user: &str, password: &str) -> Options {
     Options::new(Version::V5, "c1").user(user, password)

@@ -36,7 +36,10 @@ fn the_raft_group_returns_with_its_claims(release: &Release) {
     let group: Group = release.json("raft.json");
     let mut flock = Flock::empty();
     release.unpack("raft.tar.gz", flock.directory());
-    let [first, second, owner] = specs();
+    let [mut first, mut second, owner] = specs();
+    for spec in [&mut first, &mut second] {
+        spec.auth_lines += "[mqtt]\nmax_connect_hold = '100ms'\n";
+    }
     flock.spawn(first);
     flock.spawn(second);
     for node in &mut flock.nodes {

@@ -59,7 +59,17 @@ pub(crate) const BROKER: Folders = Folders {
         folder("counters", &[]),
         folder("event_queue", &[]),
         folder("events", &[]),
+        folder("long_queues", &[]),
         folder("settings", &[]),
     ],
-    open: &["clients", "clock_jump", "context", "counters", "event_queue", "events", "settings"],
+    open: &[
+        "clients",
+        "clock_jump",
+        "context",
+        "counters",
+        "event_queue",
+        "events",
+        "long_queues",
+        "settings",
+    ],
 };

@@ -69,7 +69,10 @@ const ROWS: &[Folder] = &[
             "forwarding",
         ],
     ),
-    folder("raft::driver", &["routing::driver", "membership::driver", "raft", "membership"]),
+    folder(
+        "raft::driver",
+        &["routing::detour::driver", "routing::driver", "membership::driver", "raft", "membership"],
+    ),
     folder(
         "connections",
         &[
@@ -98,10 +101,13 @@ const ROWS: &[Folder] = &[
     folder(
         "wills::driver",
         &[
+            "takeover::late_messages::driver",
             "takeover::publishers::driver",
             "takeover::session_registry::driver",
             "membership::driver",
+            "takeover",
             "wills",
+            "membership",
         ],
     ),
     folder(
@@ -126,6 +132,7 @@ const ROWS: &[Folder] = &[
             "routing",
         ],
     ),
+    folder("routing::detour::driver", &["routing::driver", "membership::driver", "routing", "membership"]),
     folder("routing::driver", &["membership::driver", "routing", "membership", "forwarding", "shared"]),
     folder("membership::driver", &["membership", "routing"]),
     // The ground on which every driver stands. It calls no driver.

@@ -111,7 +111,7 @@ impl LateMessages {
                 .with_state(|state| (state.session.subscriptions().collect(), state.session.user().cloned()));
             // Record the session before collecting ends, so that no message is missed; duplicates are
             // detected by id.
-            let room = self.clients.limits_of(client.id()).queue_len_max;
+            let room = self.clients.limits_of(client.id()).queue_ceiling().0;
             self.moved.note(client.id(), (epoch, user), subscriptions, missing, room);
         }
         self.collected(id, true)
@@ -125,7 +125,7 @@ impl LateMessages {
         session: Snapshot,
         missing: &BTreeSet<NodeId>,
     ) {
-        let room = self.clients.limits_of(client).queue_len_max;
+        let room = self.clients.limits_of(client).queue_ceiling().0;
         self.moved.note(client, (epoch, session.user), session.subscriptions, missing.clone(), room);
     }
 

@@ -494,7 +494,10 @@ impl ForwardingDriver {
                     false => link.queue.is_standby.load(Ordering::Relaxed),
                     true => touched.spooled.is_empty() && link.is_greeted(),
                 };
-                if !is_meant || link.queue.is_adopted.load(Ordering::Acquire) {
+                if !is_meant
+                    || link.queue.is_adopted.load(Ordering::Acquire)
+                    || link.queue.is_spool_at_limit()
+                {
                     continue;
                 }
                 // A copy that is only to be retained is on no subscriber's way.

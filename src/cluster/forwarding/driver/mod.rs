@@ -1,6 +1,7 @@
 //! Forwards publishes to the peers that want them, and makes publishers wait while the queues to those peers are too full.
 
 pub(crate) mod forward;
+mod overflow;
 pub(crate) mod receive;
 mod spool;
 
@@ -15,9 +16,10 @@ use flockmq_runtime::metrics::DropReason;
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::warn;
 
+pub use self::overflow::Overflows;
 use super::frame::{ForwardData, Kept};
 use super::peer_queue::PeerQueue;
-use super::queue::spool::Gone;
+use super::queue::spool::{Excess, Gone};
 use super::queue::{Claim, Queue};
 use crate::context::{Context, Wakeup};
 use crate::feature::Feature;
@@ -158,13 +160,14 @@ impl ForwardingDriver {
     /// Runs an operation that may remove entries from a queue. Afterwards, without the lock, counts the losses,
     /// resumes publishers and ends the waits for both watermarks.
     pub(crate) fn change<T>(&self, queue: &PeerQueue, act: impl FnOnce(&mut Queue) -> T) -> T {
-        let (result, gone, steps, received, durable) = queue.with(|queue| {
+        let (result, gone, steps, received, durable, unread) = queue.with(|queue| {
             (
                 act(queue),
                 queue.spool.take_gone(),
                 std::mem::take(&mut queue.spool.steps),
                 queue.received(),
                 queue.spool.gone_through(),
+                queue.spool.begin_read(),
             )
         });
         for congestion in [&queue.volatile_congestion, &queue.durable_congestion] {
@@ -179,16 +182,27 @@ impl ForwardingDriver {
             self.context.metrics.black_box.record_for_peer(now(), queue.peer.as_u128(), &steps);
         }
         self.on_gone(queue.peer, gone);
+        if let Some(positions) = unread {
+            self.overflows().read(queue.peer, positions);
+        }
         queue.on_received(received);
         queue.durable.reach(durable);
         result
     }
 
-    fn on_gone(&self, peer: NodeId, Gone { expired, too_old, too_large, stored }: Gone) {
+    /// The part of the spools that exceeds their memory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn overflows(&self) -> Overflows<'_> {
+        Overflows { context: &self.context, routing: &self.routing }
+    }
+
+    fn on_gone(&self, peer: NodeId, Gone { expired, too_old, too_large, unreadable, stored }: Gone) {
         let drops = [
             (DropReason::Expired, expired),
             (DropReason::SpoolTooOld, too_old),
             (DropReason::LinkFull, too_large),
+            (DropReason::Unreadable, unreadable),
         ];
         for (reason, messages) in drops.into_iter().filter(|(_, messages)| 0 < *messages) {
             self.context.metrics.dropped(reason).inc_by(messages);
@@ -214,7 +228,13 @@ impl ForwardingDriver {
             let looks = self.patience(entries.first_bytes()).as_millis() / pause.as_millis().max(1);
             let looks_max = u32::try_from(looks).unwrap_or(u32::MAX).max(1);
             queue.volatile_congestion.look(looks_max);
-            queue.durable_congestion.look(looks_max);
+            // The disk takes what a stalled peer does not, so its publishers need not wait as long.
+            let is_brief = entries.spool.excess == Excess::ToDisk;
+            queue.durable_congestion.look(if is_brief {
+                looks_max.min(spool::LOOKS_PER_TIMEOUT)
+            } else {
+                looks_max
+            });
         });
         if let Some(messages) = queue.volatile_congestion.losses_to_tell(now) {
             let peer = self.context.name_of(queue.peer);

@@ -14,13 +14,13 @@ use flockmq_runtime::{info, warn};
 use super::ForwardingDriver;
 use crate::forwarding::peer_queue::PeerQueue;
 use crate::forwarding::queue::Claim;
-use crate::forwarding::queue::spool::{Purpose, Spool, SpooledMessage};
+use crate::forwarding::queue::spool::{Excess, Purpose, Spool, SpooledMessage};
 use crate::forwarding::spool_store::SpoolStore;
 use crate::link::Link;
 use crate::node_id::NodeId;
 
 /// Number of checks per forward timeout.
-const LOOKS_PER_TIMEOUT: u32 = 5;
+pub(super) const LOOKS_PER_TIMEOUT: u32 = 5;
 /// Minimum interval between checks.
 const LOOK_PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Time for which an interrupted route snapshot is kept for resumption.
@@ -60,8 +60,11 @@ impl ForwardingDriver {
         durability_wait: &mut DurabilityWait,
     ) -> usize {
         let (queue, spool_store) = (&link.queue, self.context.spool_store());
-        let claim = claim.map(|claim| queue.durable_congestion.grant(claim));
         queue.with(|entries| {
+            // A spool that refuses its publishers keeps the promise to those that came before.
+            let may_drop = entries.spool.excess == Excess::Refused;
+            let claim =
+                claim.map(|claim| if may_drop { queue.durable_congestion.grant(claim) } else { claim });
             // Take the time and number under the lock, so both increase along the spool.
             let (now, before) = (now(), self.spooled_seq.fetch_add(messages.len() as u64, Ordering::Relaxed));
             let until = now.checked_add(self.context.settings.spool_age_max).unwrap_or(now);
@@ -119,7 +122,9 @@ impl ForwardingDriver {
     /// are sent afterwards.
     fn store(&self, spool_store: &dyn SpoolStore, queue: &Arc<PeerQueue>, spool: &mut Spool, since: Instant) {
         // Write under the spool's lock, so a message's deletion cannot precede its write.
-        let ticket = spool.store(since).map(|spooled| spool_store.keep(queue.peer, spooled)).max();
+        let overflowed = spool.take_overflowed();
+        let messages = spool.store(since).chain(&overflowed);
+        let ticket = messages.map(|spooled| spool_store.keep(queue.peer, spooled)).max();
         let (Some(ticket), Some(inbound)) = (ticket, self.context.inbound()) else { return };
         let (through, queue) = (spool.stored_through(), Arc::clone(queue));
         let written = move || {
@@ -223,6 +228,7 @@ impl ForwardingDriver {
             self.look_after_queues(now, now.checked_sub(timeout), is_time);
             // Includes peers without a link.
             let queues: Vec<Arc<PeerQueue>> = self.context.queues.all();
+            self.overflows().review();
             for queue in queues {
                 queue.end_waits(looks_max);
                 self.look_at_congestion(now, &queue, pause);

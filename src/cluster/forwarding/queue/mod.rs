@@ -183,6 +183,12 @@ impl Queue {
         self.spool.recover(now, self.last, message);
     }
 
+    /// Like [`Queue::recover`], for an entry that stays on the disk.
+    pub(crate) fn recover_overflow(&mut self, now: Instant, position: LogPosition, bytes: usize) {
+        self.last += 1;
+        self.spool.recover_overflow(now, self.last, position, bytes);
+    }
+
     /// Whether a volatile entry of this size finds room.
     pub(crate) fn has_room(&self, frame_len: usize, claim: Claim) -> bool {
         let fits = match claim {

@@ -189,6 +189,27 @@ impl MembershipDriver {
         })
     }
 
+    /// The peer has responded to a heartbeat.
+    pub(crate) fn on_response(&self, peer: NodeId) {
+        self.state.lock().peers.on_response(now(), peer);
+    }
+
+    /// Whether a peer that may be running does not respond, so that clients may have moved there unnoticed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn misses_member(&self, now: Instant) -> bool {
+        let since = now.checked_sub(2 * self.context.settings.heartbeat_interval);
+        since.is_some_and(|since| self.with_peers(|peers| peers.misses_member(since)))
+    }
+
+    /// Whether most members have responded since a peer that is down now would have fallen silent.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn hears_majority(&self, now: Instant) -> bool {
+        let since = now.checked_sub(self.context.settings.dead_after / 2);
+        since.is_some_and(|since| self.with_peers(|peers| peers.hears_majority(since)))
+    }
+
     /// Sets the incarnations that get no link.
     pub(crate) fn set_sealed(&self, sealed: BTreeMap<NodeId, u64>) {
         self.state.lock().peers.set_sealed(sealed);

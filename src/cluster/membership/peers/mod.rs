@@ -4,6 +4,7 @@
 //! A peer whose links fail while its heartbeat continues is suspect, not down.
 
 mod disagreement;
+mod majority;
 mod peer;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -57,6 +57,8 @@ pub(crate) struct Peer {
     pub(crate) draining: bool,
     /// The last time that anything showed it alive.
     pub(crate) last_sign: Instant,
+    /// The last time at which it responded to a heartbeat, which shows that both directions work.
+    pub(super) responded_at: Option<Instant>,
     /// The time at which this incarnation became known.
     pub(super) known_since: Instant,
     /// Whether this incarnation has shown a sign of life. Stale gossip does not count.
@@ -95,7 +97,7 @@ pub(crate) struct Peer {
     /// Whether the peer is gone and another node answers at its address, as after a replaced disk.
     pub(crate) is_address_taken: bool,
     /// The time at which the peer went down or left.
-    pub(super) gone_since: Option<Instant>,
+    pub(crate) gone_since: Option<Instant>,
     pub(super) witnesses: Witnesses,
     /// A lasting disagreement between gossip and the link, if any.
     pub(crate) disagreement: Option<Disagreement>,
@@ -114,6 +116,7 @@ impl Peer {
             clients: None,
             draining: false,
             last_sign: now,
+            responded_at: None,
             known_since: now,
             was_heard: false,
             link_up: false,
@@ -172,6 +175,11 @@ impl Peer {
     /// Whether it has shown a sign of life within this time, on a link or by gossip.
     pub(crate) fn is_heard_within(&self, now: Instant, time: Duration) -> bool {
         self.was_heard && !self.state().is_gone() && now.saturating_duration_since(self.last_sign) < time
+    }
+
+    /// Whether its clients may be publishing. A starting node has no clients until it has this node's routes.
+    pub(crate) fn may_have_publishers(&self) -> bool {
+        !self.state().is_gone() && (self.counts || self.was_in_step)
     }
 
     /// Whether the peer is running and this node lacks its routes.
@@ -246,7 +254,7 @@ impl Peer {
         self.incarnation = incarnation;
         (self.twin, self.was_in_step) = (None, false);
         (self.last_sign, self.known_since, self.was_heard) = (now, now, false);
-        self.heartbeat = 0;
+        (self.heartbeat, self.responded_at) = (0, None);
         // Gossip supplies the address again, which triggers a dial.
         self.address.clear();
         self.draining = false;

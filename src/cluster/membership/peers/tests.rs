@@ -616,3 +616,43 @@ fn there_is_room_for_a_bounded_number_of_peers() {
     case.peers.on_members(case.now, &crowd.iter().collect::<Vec<_>>(), &mut case.events);
     assert_eq!(case.peers.iter().count(), PEERS_MAX);
 }
+
+/// The view of node `me` among so many nodes, which are numbered from 1. Only some have responded after the returned time.
+fn view(me: u128, nodes: u128, responders: &[u128]) -> (Peers, Instant) {
+    let mut peers = Peers::new(NodeId::new(me), OWN_ADDRESS.to_owned(), DEAD_AFTER, None, ROUND);
+    let others = (1..=nodes).filter(|id| *id != me);
+    let members: Vec<Member> = others.map(|id| member(NodeId::new(id), 1, &format!("n{id}:1"))).collect();
+    let start = now();
+    peers.on_members(start, &members.iter().collect::<Vec<_>>(), &mut Vec::new());
+    members.iter().for_each(|it| peers.on_response(start, it.id));
+    responders.iter().for_each(|id| peers.on_response(start + ROUND, NodeId::new(*id)));
+    (peers, start)
+}
+
+#[test]
+fn exactly_one_side_of_any_partition_has_the_majority() {
+    for nodes in 2..=6 {
+        for cut in 1..(1_u32 << nodes) - 1 {
+            let side = |is_in: bool| (1..=nodes).filter(|id| (cut >> (id - 1) & 1 == 1) == is_in).collect();
+            let verdicts = [true, false].map(side).map(|side: Vec<u128>| {
+                let hears = |me: &u128| {
+                    let (peers, since) = view(*me, nodes, &side);
+                    peers.hears_majority(since)
+                };
+                assert!(side.iter().all(|me| hears(me) == hears(&side[0])), "{side:?} of {nodes}");
+                (hears(&side[0]), side.len())
+            });
+            let [(first, first_len), (second, second_len)] = verdicts;
+            assert!(first != second && (first_len == second_len || first == (second_len < first_len)));
+        }
+    }
+}
+
+#[test]
+fn majority_needs_responses_and_does_not_count_nodes_that_have_left() {
+    let (mut peers, since) = view(3, 3, &[]);
+    [1, 2].iter().for_each(|id| peers.on_sign(since + ROUND, NodeId::new(*id), &mut Vec::new()));
+    assert!(!peers.hears_majority(since), "it receives, but perhaps cannot send");
+    [1, 2].iter().for_each(|id| peers.on_bye(since + ROUND, NodeId::new(*id), 1, &mut Vec::new()));
+    assert!(peers.hears_majority(since));
+}

@@ -61,6 +61,7 @@ impl Barriers {
             Some(common) if position <= common => done(Spread::Prompt),
             Some(_) if self.waiting.lock().len() < WAITING_MAX => {
                 self.waiting.lock().push(Barrier { position, began, done });
+                member.parts.detours.hasten(position);
             }
             Some(_) | None => done(Spread::Failed),
         }

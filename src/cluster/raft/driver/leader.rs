@@ -288,6 +288,7 @@ fn candidates(member: &Member, progress: &Progress, resigned: &BTreeSet<NodeId>)
                 has_resigned: resigned.contains(&it.node),
                 state: record.map(|record| record.state),
                 preference: record.and_then(|record| record.preference),
+                zone: member.parts.context.zone_of(it.node),
             }
         };
         roster.members.iter().map(candidate).collect()

@@ -51,6 +51,7 @@ use crate::link::{Link, LinkError};
 use crate::membership::driver::MembershipDriver;
 use crate::membership::seeds::Seeds;
 use crate::node_id::NodeId;
+use crate::routing::detour::driver::DetourDriver;
 use crate::routing::driver::RoutingDriver;
 use crate::settings::{Isolated, RaftSettings};
 
@@ -66,6 +67,7 @@ struct Parts {
     context: Arc<Context>,
     membership: Arc<MembershipDriver>,
     routing: Arc<RoutingDriver>,
+    detours: Arc<DetourDriver>,
     peers: Arc<Peers>,
     lease: Arc<Lease>,
     disk: OnceLock<Arc<dyn RaftDisk>>,
@@ -133,11 +135,13 @@ impl RaftDriver {
         context: &Arc<Context>,
         membership: &Arc<MembershipDriver>,
         routing: &Arc<RoutingDriver>,
+        detours: &Arc<DetourDriver>,
     ) -> Arc<Self> {
         let parts = Arc::new(Parts {
             context: Arc::clone(context),
             membership: Arc::clone(membership),
             routing: Arc::clone(routing),
+            detours: Arc::clone(detours),
             peers: Peers::new(context),
             lease: Arc::new(Lease::new(context.settings.raft.isolated == Isolated::Close)),
             disk: OnceLock::new(),

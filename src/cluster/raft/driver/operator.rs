@@ -13,7 +13,7 @@ use super::{Order, RaftDriver, TICK};
 use crate::node_id::NodeId;
 use crate::raft::command::{Command, GroupId};
 use crate::raft::frame::Question;
-use crate::raft::roles::is_wanted;
+use crate::raft::roles::{is_wanted, majority_zone};
 use crate::raft::table::{Mode, NodeRecord, NodeState};
 
 /// The group as one node sees it.
@@ -132,6 +132,18 @@ impl RaftOperator<'_> {
 
     fn member_with_log(&self) -> Option<Arc<Member>> {
         self.0.member.load_full().filter(|member| member.engine.has_log())
+    }
+
+    /// The zone that has a majority of the voters. Only the leader of several nodes reports one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn majority_zone(&self) -> Option<String> {
+        let member =
+            self.member_with_log().filter(|it| it.engine.leader().is_some_and(|leader| leader.is_me))?;
+        let roster = Some(member.engine.progress().roster).filter(|roster| 1 < roster.members.len())?;
+        let voters = roster.members.iter().filter(|(id, _)| roster.is_voter(**id));
+        let zones: Vec<_> = voters.map(|(_, it)| member.parts.context.zone_of(it.node)).collect();
+        majority_zone(&zones).map(ToString::to_string)
     }
 
     fn other_group(&self) -> Option<(String, GroupId)> {

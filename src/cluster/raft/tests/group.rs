@@ -82,6 +82,7 @@ fn members(roles: &str) -> Vec<Candidate> {
         state: Some(if role.is_uppercase() { NodeState::In } else { NodeState::Out }),
         has_resigned: false,
         preference: None,
+        zone: None,
     };
     (1..).zip(roles.chars()).map(candidate).collect()
 }
@@ -159,4 +160,20 @@ fn node_is_out_only_after_its_lease_and_then_gets_no_other() {
     assert_eq!(leases.decisions(at(3), head), [Decision::Out { node: node(2), since: 2 }]);
     assert!(leases.grant(at(3), head, node(1), request(1, &[])));
     assert!(!leases.grant(at(3), head, node(2), request(2, &[])));
+}
+
+#[test]
+fn voters_are_spread_over_zones_and_then_stay() {
+    let check = |roles: &str, zones: &str, voters: &[u64]| {
+        let mut members = members(roles);
+        members.iter_mut().zip(zones.chars()).for_each(|(it, zone)| it.zone = Some(zone.to_string().into()));
+        let expected = (!voters.is_empty()).then(|| Change::SetVoters(voters.iter().copied().collect()));
+        assert_eq!(next_change(&members, &[]), expected, "{roles} in {zones}");
+    };
+    check("VVVVVLLLL", "aaabbbccc", &[1, 2, 4, 5, 7]);
+    check("VVLVVLVLL", "aaabbbccc", &[]);
+    check("VVVL", "aabc", &[1, 3, 4]);
+    check("VVVL", "aaaa", &[]);
+    // The zone that is lost keeps its votes.
+    check("VVLVVLvLL", "aaabbbcab", &[]);
 }

@@ -94,6 +94,12 @@ impl RoutingDriver {
         }
     }
 
+    /// Pulls an owner's log from `relay`, which has it up to `position`, because the owner's own link does not work.
+    pub(crate) fn pull_through(&self, relay: NodeId, owner: NodeId, position: LogPosition) {
+        self.sync.lock().on_detour(now(), relay, owner, position);
+        self.sync_changed.notify_one();
+    }
+
     /// Records progress on a pull.
     pub(super) fn on_pull_progress(&self, owner: NodeId) {
         let mut sync = self.sync.lock();

@@ -17,7 +17,7 @@ use crate::link::Link;
 use crate::membership::peers::{PeerState, Peers};
 use crate::node_id::NodeId;
 use crate::routing::offline_interest::{OfflineInterest, PeerInterest};
-use crate::routing::table::{Change, Delta, Holders, RouteRef, Shared};
+use crate::routing::table::{Change, Delta, Holders, NodeSet, RouteRef, Shared};
 use crate::shared::RemoteGroup;
 
 /// Number of slices of the table that are searched at once when a peer leaves. A task searches the rest.
@@ -45,6 +45,15 @@ impl RoutingDriver {
         }
         groups.retain(|group| !group.nodes.is_empty() || (group.away.is_some() && qos != Qos::AtMostOnce));
         groups
+    }
+
+    /// Whether a live peer has a route that matches the topic, other than that of a group.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_live_route(&self, topic: TopicRef<'_>) -> bool {
+        let (mut live, mut durable) = (NodeSet::new(), NodeSet::new());
+        self.routes.read().nodes(topic, &mut live, &mut durable);
+        !live.is_empty()
     }
 
     /// The other nodes that have members of a group; perhaps none.

@@ -79,6 +79,10 @@ struct Lag {
     seen: LogPosition,
     /// The time of the last progress. `None` if the last pull made progress, so the next follows immediately.
     stuck_since: Option<Instant>,
+    /// The last time at which anything of the owner's log arrived.
+    progress_at: Option<Instant>,
+    /// Whether the owner has reported that its link does not deliver.
+    avoids_owner: bool,
     pull: Option<Pull>,
     failures: BTreeMap<NodeId, Failures>,
     /// When to look again if nothing happens before.
@@ -164,6 +168,19 @@ impl AntiEntropy {
         self.changed = Some(now);
     }
 
+    /// Handles an owner's report that its routes do not get here directly, and that `relay` has them up to `position`.
+    /// The lag is pulled at once, and from the owner only if other peers fail too.
+    pub(crate) fn on_detour(&mut self, now: Instant, relay: NodeId, owner: NodeId, position: LogPosition) {
+        self.on_claim(now, relay, owner, position);
+        let lag = self.lags.entry(owner).or_insert_with(|| Lag::new(now, LogPosition::NONE));
+        // Routes that are still arriving, as the parts of a large snapshot do, need no second source.
+        if lag.progress_at.is_none_or(|at| at + self.settings.lag_grace <= now) {
+            lag.pull.take_if(|pull| pull.from == owner);
+            lag.stuck_since = None;
+        }
+        lag.avoids_owner = true;
+    }
+
     /// Discards the reported positions of a peer that has left the membership.
     pub fn on_gone(&mut self, now: Instant, peer: NodeId) {
         self.peers.remove(&peer);
@@ -175,6 +192,7 @@ impl AntiEntropy {
     pub fn on_progress(&mut self, now: Instant, owner: NodeId) {
         let timeout = self.settings.pull_timeout;
         if let Some(lag) = self.lags.get_mut(&owner) {
+            lag.progress_at = Some(now);
             match &mut lag.pull {
                 Some(pull) => pull.deadline = now + timeout,
                 // Data is arriving by push; a pull would duplicate it.
@@ -319,14 +337,23 @@ fn choose(
         (!owner_only && have < claimed).then_some((id, claimed))
     });
     let (id, _) = candidates.min_by_key(|&(id, claimed)| {
-        (lag.failures.get(&id).map_or(0, |failures| failures.count), Reverse(claimed), id)
+        let failures = lag.failures.get(&id).map_or(0, |failures| failures.count);
+        (failures, lag.avoids_owner && id == owner, Reverse(claimed), id)
     })?;
     Some((id, lag.failures.get(&id).copied()))
 }
 
 impl Lag {
     fn new(now: Instant, have: LogPosition) -> Self {
-        Self { seen: have, stuck_since: Some(now), pull: None, failures: BTreeMap::new(), wake: None }
+        Self {
+            seen: have,
+            stuck_since: Some(now),
+            progress_at: None,
+            avoids_owner: false,
+            pull: None,
+            failures: BTreeMap::new(),
+            wake: None,
+        }
     }
 
     fn note_progress(&mut self, now: Instant, have: LogPosition) {
@@ -337,7 +364,7 @@ impl Lag {
         self.failures.clear();
         // Any progress makes the pull for the older position obsolete.
         let was_pulled = self.pull.take().is_some();
-        self.stuck_since = (!was_pulled).then_some(now);
+        self.stuck_since = (!was_pulled && !self.avoids_owner).then_some(now);
     }
 
     fn fail(&mut self, now: Instant, from: NodeId) {

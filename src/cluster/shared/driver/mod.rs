@@ -17,7 +17,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use self::receipts::{receipts_of, renew_receipts};
-use super::frame::{GroupStates, Order, SETTLED_MAX, STATES_MAX, SettledOrders, SharedData, SharedFrame};
+use super::frame::{
+    FEATURE_GROUP_QOS, GroupStates, Order, SETTLED_MAX, STATES_MAX, SettledOrders, SharedData, SharedFrame,
+};
 use super::{GroupSnapshot, GroupState, Lost, RemoteGroup, SharedDeliveries, SharedDelivery, States};
 use crate::context::Context;
 use crate::feature::{ControlWriter, Feature};
@@ -128,6 +130,8 @@ impl SharedDriver {
         let (Some(link), Some(share)) = (link, order.share.share().cloned()) else { return Err(order) };
         let group = Arc::clone(&order.share);
         let is_acknowledged = order.message.qos() != Qos::AtMostOnce;
+        let is_downgraded =
+            order.message.qos() == Qos::ExactlyOnce && self.groups.lock().is_repeatable(&group, to);
         let mut given_as = None;
         // Number and queue the delivery under one lock, so that ending a node's deliveries also covers those
         // in flight.
@@ -145,6 +149,9 @@ impl SharedDriver {
         given.inspect(|()| {
             self.settle_deliveries(&deliveries, |account| account.add(Arrival::Published, 1))
         })?;
+        if is_downgraded {
+            deliveries.allow_repeat(to);
+        }
         drop(deliveries);
         self.groups.lock().on_given(&group, to);
         self.context.metrics.messages_forwarded.inc();
@@ -416,8 +423,12 @@ impl Feature for SharedDriver {
         Ok(())
     }
 
-    fn control_writer<'a>(&'a self, _: &'a Link, _: &Hello) -> Option<Box<dyn ControlWriter + 'a>> {
-        Some(Box::new(StateWriter { driver: self, told: None }))
+    fn control_writer<'a>(&'a self, _: &'a Link, peer: &Hello) -> Option<Box<dyn ControlWriter + 'a>> {
+        Some(Box::new(StateWriter {
+            driver: self,
+            told: None,
+            has_qos: peer.features & FEATURE_GROUP_QOS != 0,
+        }))
     }
 
     fn on_data(&self, intake: &mut Intake<'_>, kind: u8, body: &[u8]) -> Result<(), LinkError> {
@@ -461,12 +472,15 @@ struct StateWriter<'a> {
     driver: &'a SharedDriver,
     /// The version up to which the peer has been sent the member load of groups.
     told: Option<u64>,
+    /// Whether the peer takes [`GroupState::is_repeatable`].
+    has_qos: bool,
 }
 
 impl ControlWriter for StateWriter<'_> {
     fn write(&mut self, out: &mut Vec<u8>) -> Result<(), LinkError> {
         let is_first = self.told.is_none();
-        let (states, told) = self.driver.group_states_since(self.told.unwrap_or(0));
+        let (mut states, told) = self.driver.group_states_since(self.told.unwrap_or(0));
+        states.iter_mut().for_each(|(_, state)| state.is_repeatable &= self.has_qos);
         if is_first || !states.is_empty() {
             SharedFrame::GroupStates(GroupStates { is_first, states }).encode(out)?;
         }

@@ -36,7 +36,8 @@ impl SharedDriver {
         let Some(link) = self.context.links.get(to) else { return false };
         let is_adopted =
             link.queue.is_adopted.load(Ordering::Acquire) || self.forwarding.has_adopted_routes(&link);
-        let is_stalled = link.queue.read(|queue| !queue.is_connected() && !queue.spool.is_empty());
+        let is_stalled =
+            link.queue.read(|it| !it.is_connected() && !it.spool.is_empty() || it.spool.is_at_limit());
         if is_adopted
             || is_stalled
             || link.queue.durable_congestion.is_on()

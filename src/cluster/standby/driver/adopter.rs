@@ -167,7 +167,7 @@ impl Adopter {
         let advance_seal =
             |stage| seal.into_iter().for_each(|it| self.sealer.advance(Seal { position, stage, ..it }));
         let sessions = replica.sessions();
-        let Contents { delayed, spooled, spooled_through, taken } = replica.take_contents();
+        let Contents { delayed, spooled, staged, spooled_through, taken } = replica.take_contents();
         info!(
             owner = self.context.name_of(owner.0),
             sessions,
@@ -195,7 +195,7 @@ impl Adopter {
         };
         let ticket = ticket.max(self.with_notices(installation, notice).await);
         self.change(owner.0, |it| (it.taken, it.ticket, it.progressed_at) = (Some(taken), ticket, now()));
-        self.relay.inherit(owner.0, spooled);
+        self.relay.inherit(owner.0, spooled, staged);
 
         let routes = self.routing.position();
         self.with_notices(self.await_spools(owner.0, || redirect(routes, false)), notice).await;

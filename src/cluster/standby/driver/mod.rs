@@ -15,6 +15,7 @@ mod resumption;
 mod sealer;
 mod sender;
 mod settling;
+mod spool_fill;
 mod spreader;
 mod tails;
 
@@ -490,6 +491,13 @@ impl StandbyDriver {
         Some(format!(
             "{name} is away with its sessions: start it, or give it up with `flockmq cluster forget {name}`"
         ))
+    }
+
+    /// The bytes of the queues that this node keeps on its disk as a standby.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn replica_disk_bytes(&self) -> usize {
+        usize::try_from(self.context.copies_counters.disk_bytes.get()).unwrap_or_default()
     }
 
     /// Whether two copies of this node's sessions are in one zone.

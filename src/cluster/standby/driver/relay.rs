@@ -1,18 +1,19 @@
 //! Passes spooled messages on when a node is gone: those that waited for it go to its adopter, and those that waited
 //! at it go from its adopter to their targets. Each keeps its origin's position, by which its receiver knows a repetition.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::message::MessageId;
-use flockmq_mqtt::session_log::{self, Entry, Spooled};
+use flockmq_mqtt::session_log::{self, Entry, Spooled, StagedSpooled};
 use flockmq_runtime::metrics::DropReason;
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::warn;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use super::questions::{Questions, Reply};
 use super::replicas::Life;
@@ -30,6 +31,7 @@ use crate::routing::driver::RoutingDriver;
 use crate::stamp::Stamp;
 use crate::standby::AdopterRank;
 use crate::standby::frame::{Answer, Question, Redirect};
+use crate::standby::inherited::Inherited;
 
 /// Bytes of messages in one question, beside its last message.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
@@ -57,7 +59,7 @@ struct State {
     /// The adopter of each adopted incarnation whose node has returned, and the time of the return.
     returned: BTreeMap<Life, (NodeId, Instant)>,
     /// The messages of adopted nodes, by target and origin.
-    inherited: BTreeMap<(NodeId, NodeId), VecDeque<Spooled>>,
+    inherited: BTreeMap<(NodeId, NodeId), Inherited>,
     /// The targets for which a task is sending.
     sending: BTreeSet<NodeId>,
     /// The last time at which this node heard of an adoption in progress, or the start of a recent one, by owner and
@@ -67,7 +69,7 @@ struct State {
 
 impl State {
     /// The inherited messages that go to a target next, and their origin.
-    fn next_inherited(&self, target: NodeId) -> Option<(NodeId, &VecDeque<Spooled>)> {
+    fn next_inherited(&self, target: NodeId) -> Option<(NodeId, &Inherited)> {
         let ((to, origin), messages) = self.inherited.range((target, NodeId::new(0))..).next()?;
         (*to == target).then_some((*origin, messages))
     }
@@ -227,13 +229,12 @@ impl Relay {
     }
 
     /// Takes over the messages that waited at an adopted node.
-    pub(super) fn inherit(self: &Arc<Self>, origin: NodeId, messages: Vec<Spooled>) {
+    pub(super) fn inherit(self: &Arc<Self>, origin: NodeId, here: Vec<Spooled>, staged: Vec<StagedSpooled>) {
+        let spools = Inherited::by_target(here, staged);
         {
             let mut state = self.state.lock();
             state.inherited.retain(|(_, from), _| *from != origin);
-            for message in messages {
-                state.inherited.entry((NodeId::new(message.peer), origin)).or_default().push_back(message);
-            }
+            state.inherited.extend(spools.into_iter().map(|(target, spool)| ((target, origin), spool)));
         }
         self.on_tick(now());
     }
@@ -258,9 +259,7 @@ impl Relay {
             });
             let mut too_old = 0;
             inherited.retain(|_, messages| {
-                while messages.pop_front_if(|message| message.until <= now).is_some() {
-                    too_old += 1;
-                }
+                too_old += messages.remove_too_old(now);
                 !messages.is_empty()
             });
             (
@@ -308,7 +307,7 @@ impl Relay {
                 return None;
             }
             let batch: Vec<&Spooled> =
-                first_bytes(messages.iter(), BATCH_BYTES, |it| it.message.bytes()).collect();
+                first_bytes(messages.in_memory(), BATCH_BYTES, |it| it.message.bytes()).collect();
             let entries = batch.iter().map(|it| Entry::Spooled(Box::new((*it).clone()))).collect();
             return Some((origin, batch.last()?.place, entries));
         }
@@ -330,8 +329,25 @@ impl Relay {
         });
     }
 
+    /// Reads the target's next inherited messages, if they are on the disk.
+    async fn read_next(&self, target: NodeId) {
+        let unread =
+            self.state.lock().next_inherited(target).and_then(|(origin, it)| Some((origin, it.unread()?)));
+        let Some(((origin, segment), host)) = unread.zip(self.context.standby_host()) else { return };
+        let ((tell, told), (queue, places)) = (oneshot::channel(), segment.location());
+        host.read_staged(queue, places, Box::new(move |copies| _ = tell.send(copies)));
+        let Ok(read) = told.await else { return };
+        let messages = segment.decode(&read);
+        let inherited = &mut self.state.lock().inherited;
+        if let Some(spool) = inherited.get_mut(&(target, origin)) {
+            self.context.metrics.dropped(DropReason::Unreadable).inc_by(spool.on_read(&segment, messages));
+        }
+        inherited.retain(|_, messages| !messages.is_empty());
+    }
+
     async fn send_all(&self, target: NodeId) {
-        while let Some(receiver) = self.receiver(target)
+        while let () = self.read_next(target).await
+            && let Some(receiver) = self.receiver(target)
             && let Some((origin, through, entries)) = self.next_batch(target)
         {
             let batch = session_log::encode(&entries, now());
@@ -358,7 +374,7 @@ impl Relay {
         }
         let inherited = &mut self.state.lock().inherited;
         if let Some(messages) = inherited.get_mut(&(target, origin)) {
-            while messages.pop_front_if(|message| message.place <= through).is_some() {}
+            messages.remove_through(through);
         }
         inherited.retain(|_, messages| !messages.is_empty());
     }
@@ -412,7 +428,7 @@ mod tests {
         let (position, routes) = (LogPosition::NONE, LogPosition::NONE);
         let redirect = |owner| Redirect { owner, position, routes, age_ms: 0, is_done: true };
         let mut state = State::default();
-        state.inherited.extend([dead, adopter, other].map(|target| ((target, origin), VecDeque::new())));
+        state.inherited.extend([dead, adopter, other].map(|target| ((target, origin), Inherited::default())));
         let held_back = |state: &State| [dead, adopter, other].map(|it| state.is_held_back(it, origin));
         assert_eq!(held_back(&state), [false; 3], "nobody is adopted");
         state.adopters.insert(dead, (adopter, redirect(dead)));

@@ -117,7 +117,7 @@ impl Replicas {
             })
             .unzip();
         let Relief { spilled, dropped, cut, fits } =
-            make_room(&mut occupants, self.context.settings.copy_bytes_max, disk.as_ref());
+            make_room(now(), &mut occupants, self.context.settings.copy_bytes_max, disk.as_ref());
         self.context.copies_counters.spilled.inc_by(spilled as u64);
         self.context.copies_counters.dropped.inc_by(dropped as u64);
         if 0 < spilled {

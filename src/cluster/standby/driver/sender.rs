@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session_log::{self, Entry, Log};
 use flockmq_runtime::net::clock::now;
@@ -15,7 +14,7 @@ use flockmq_runtime::{info, warn};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::spooled_entry;
+use super::spool_fill::SpoolFiller;
 use crate::context::Context;
 use crate::frame::feature_bits::FEATURE_SESSIONS;
 use crate::frame::{ControlFrame, FrameError, PIECE_BYTES_MAX};
@@ -35,10 +34,6 @@ const SUPPLY_STEP_BYTES: usize = 1 << 20;
 const FILL_PAUSE: Duration = Duration::from_millis(5);
 /// `cluster.link_buffer` times this is the memory for one standby's unconfirmed batches.
 const BUFFERS_PER_STANDBY: usize = 4;
-
-/// The zone that a link's peer has named.
-#[derive(Default)]
-struct Zone(Mutex<Option<Arc<str>>>);
 
 /// The owner's driver.
 pub(super) struct LogSender {
@@ -232,8 +227,7 @@ impl LogSender {
     /// The locations of these peers and of this node.
     fn locations(&self, peers: &[(NodeId, u64)]) -> BTreeMap<NodeId, Location> {
         let locate = |&(peer, _): &(NodeId, u64)| {
-            let link = self.context.links.get(peer)?;
-            let zone = link.state::<Zone>().0.lock().clone();
+            let zone = self.context.links.get(peer)?.zone();
             self.membership.with_peers(|known| Some((peer, Location::new(zone, &known.get(peer)?.address))))
         };
         peers.iter().filter_map(locate).chain([(self.context.me(), self.location.clone())]).collect()
@@ -241,7 +235,7 @@ impl LogSender {
 
     pub(super) fn on_zone(&self, peer: NodeId, zone: Option<String>) {
         if let Some(link) = self.context.links.get(peer) {
-            *link.state::<Zone>().0.lock() = zone.map(Arc::from);
+            link.set_zone(zone.map(Arc::from));
         }
     }
 
@@ -389,10 +383,12 @@ impl LogSender {
             }
             let room = self.streams.lock().has_room_to_fill();
             let step = match (&mut fill, room) {
-                (Some((spools, sessions)), Some(true)) => match spools.step(&self.context, &**log) {
-                    FillStep::Done => sessions.step(FILL_STEP_BYTES),
-                    step => step,
-                },
+                (Some((spools, sessions)), Some(true)) => {
+                    match spools.step(&self.context, &**log, FILL_STEP_BYTES) {
+                        FillStep::Done => sessions.step(FILL_STEP_BYTES),
+                        step => step,
+                    }
+                }
                 (Some(_), Some(false)) => FillStep::Waiting,
                 (None, _) | (_, None) => {
                     fill = None;
@@ -410,41 +406,5 @@ impl LogSender {
                 FillStep::More | FillStep::Done => tokio::task::yield_now().await,
             }
         }
-    }
-}
-
-/// Restates the watermarks in the peers' spools, and the stored entries of this node's own.
-struct SpoolFiller {
-    /// The peers that are left, each with the last position restated.
-    left: Vec<(NodeId, LogPosition)>,
-}
-
-impl SpoolFiller {
-    fn new(context: &Context, log: &dyn Log) -> Self {
-        let queues = context.queues.all();
-        for queue in &queues {
-            log.append(Entry::Taken(queue.peer.as_u128(), queue.incoming.watermarks().0));
-        }
-        Self { left: queues.iter().map(|queue| (queue.peer, LogPosition::NONE)).collect() }
-    }
-
-    fn step(&mut self, context: &Context, log: &dyn Log) -> FillStep {
-        while let Some((peer, after)) = self.left.last_mut() {
-            let before = *after;
-            // Under the queue's lock, so that an entry's removal cannot come first.
-            context.queues.get(*peer).inspect(|queue| {
-                queue.read(|queue| {
-                    for message in queue.spool.stored_after(before, FILL_STEP_BYTES) {
-                        log.append(spooled_entry(*peer, message));
-                        *after = message.position;
-                    }
-                });
-            });
-            if before < *after {
-                return FillStep::More;
-            }
-            self.left.pop();
-        }
-        FillStep::Done
     }
 }

@@ -8,6 +8,7 @@ use crate::frame::heartbeat::Heartbeat;
 use crate::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, DATA_FRAME_LEN_MAX, FrameError, open};
 use crate::membership::frame::MemberFrame;
 use crate::retained::frame::{RetainedData, RetainedFrame};
+use crate::routing::detour::frame::DetourFrame;
 use crate::routing::frame::RouteFrame;
 use crate::shared::frame::{SharedData, SharedFrame};
 use crate::standby::frame::StandbyFrame;
@@ -47,6 +48,7 @@ any_frame!(Control, decode_control, CONTROL_FRAME_LEN_MAX, {
     Will(WillFrame),
     Question(QueryFrame),
     Standby(StandbyFrame),
+    Detour(DetourFrame),
 });
 
 any_frame!(Data<'a>, decode_data, DATA_FRAME_LEN_MAX, {
@@ -69,6 +71,7 @@ impl Control {
             Self::Session(frame) => frame.encode(out),
             Self::Directory(frame) => frame.encode(out),
             Self::Will(frame) => frame.encode(out),
+            Self::Detour(frame) => frame.encode(out),
             Self::Question(frame) => frame.encode(out),
         }
     }

@@ -14,8 +14,8 @@ use crate::tests::node::{Node, Setup};
 const VERSION_1: &str = include_str!("../../frame/golden/version-1.txt");
 const PAGE: &str = include_str!("../../../../docs/internals/protocol.md");
 
-/// Lower kinds belong to the control stream.
-const FIRST_DATA_KIND: u8 = 0x41;
+/// All other kinds belong to the control stream.
+const DATA_KINDS: std::ops::Range<u8> = 0x41..0x80;
 
 fn unhex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
@@ -33,7 +33,7 @@ fn golden() -> impl Iterator<Item = (&'static str, Vec<u8>)> {
 /// Decodes a frame and returns its debug text and its re-encoded bytes.
 fn read_and_write(frame: &[u8]) -> (String, Vec<u8>) {
     let mut again = Vec::new();
-    if frame[LENGTH_LEN + 1] < FIRST_DATA_KIND {
+    if !DATA_KINDS.contains(&frame[LENGTH_LEN + 1]) {
         let control = decode_control(frame).unwrap();
         control.encode(&mut again).unwrap();
         return (format!("{control:?}"), again);
@@ -102,7 +102,7 @@ async fn every_kind_of_frame_has_an_owner_in_the_list_of_features() {
     }
     owned.sort_unstable();
     let kept: BTreeSet<u8> = golden().map(|(_, frame)| frame[LENGTH_LEN + 1]).collect();
-    assert_eq!(owned, kept.into_iter().map(|kind| (kind, FIRST_DATA_KIND <= kind)).collect::<Vec<_>>());
+    assert_eq!(owned, kept.into_iter().map(|kind| (kind, DATA_KINDS.contains(&kind))).collect::<Vec<_>>());
     node.kill();
 }
 

@@ -37,6 +37,9 @@ pub struct Snapshot {
     pub user: Option<Arc<str>>,
     /// The mountpoint of the client's last listener, if it was noted.
     pub mountpoint: Option<Mountpoint>,
+    /// Whether that listener has `mqtt.queue_drop = "never"`.
+    #[doc(hidden)]
+    pub never_drops: bool,
     /// The Session Expiry Interval.
     pub expiry: Expiry,
     /// Time until the session expires; `None` if it was connected or never expires.
@@ -497,6 +500,7 @@ impl Session {
         Snapshot {
             user: self.user.clone(),
             mountpoint: self.mountpoint().cloned(),
+            never_drops: self.settings.queue_never_drops,
             expiry: self.expiry,
             history: self.outbound.history_to_store(),
             ..Snapshot::default()
@@ -510,6 +514,7 @@ impl Session {
         let mut snapshot = Snapshot {
             user: self.user.clone(),
             mountpoint: self.mountpoint().cloned(),
+            never_drops: self.settings.queue_never_drops,
             expiry: self.expiry,
             subscriptions: self.subscriptions().collect(),
             unreleased: self.inbound.unreleased().collect(),
@@ -531,7 +536,7 @@ impl Session {
 
     /// Sets the limits that apply until the client connects. The session keeps its mountpoint.
     pub fn set_limits(&mut self, settings: &Arc<Settings>) {
-        self.settings = settings.with_mountpoint(self.mountpoint());
+        self.settings = settings.restored(self.mountpoint(), self.settings.queue_never_drops);
     }
 
     /// Restores an offline session from a snapshot, with these settings. All messages are kept; the queue is
@@ -542,7 +547,7 @@ impl Session {
         Self {
             client_id,
             user: snapshot.user,
-            settings: settings.with_mountpoint(snapshot.mountpoint.as_ref()),
+            settings: settings.restored(snapshot.mountpoint.as_ref(), snapshot.never_drops),
             connected: None,
             expiry: snapshot.expiry,
             will: None,

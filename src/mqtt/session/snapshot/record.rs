@@ -19,6 +19,8 @@ const LENGTH_BYTES: usize = 4;
 /// The filter of the [`Record::Outstanding`] whose `next` is the session's mountpoint. Released nodes refuse a session
 /// with an unknown record, but skip a replay without a subscription. No topic of a real replay for it is a mountpoint.
 const MOUNTPOINT: &str = "$mountpoint";
+/// Likewise, the filter of the record that marks a queue that never drops.
+const NEVER_DROPS: &str = "$never-drops";
 
 /// One record. New ones are appended, none is changed.
 #[derive(Serialize, Deserialize)]
@@ -119,6 +121,7 @@ pub(super) fn encode_all_but_the_queue(snapshot: &mut Snapshot, now: Instant) {
     let Snapshot {
         user,
         mountpoint,
+        never_drops,
         expiry,
         ends_in,
         will,
@@ -138,6 +141,12 @@ pub(super) fn encode_all_but_the_queue(snapshot: &mut Snapshot, now: Instant) {
         last_id: *last_id,
     };
     encode(&head, carry);
+    if *never_drops {
+        encode(
+            &Record::Outstanding { filter: NEVER_DROPS.into(), next: Some("/".into()), until: None },
+            carry,
+        );
+    }
     if let Some(mountpoint) = mountpoint {
         let next = Some(mountpoint.as_str().into());
         encode(&Record::Outstanding { filter: MOUNTPOINT.into(), next, until: None }, carry);
@@ -285,6 +294,9 @@ pub(super) fn decode(snapshot: &mut Snapshot, now: Instant, record: &[u8]) -> Re
             if filter == MOUNTPOINT && next.ends_with('/') =>
         {
             snapshot.mountpoint = Some(Mountpoint::parse(&next).map_err(|_| SnapshotError("mountpoint"))?);
+        }
+        Record::Outstanding { filter, next: Some(next), .. } if filter == NEVER_DROPS && next == "/" => {
+            snapshot.never_drops = true;
         }
         Record::Outstanding { filter, next, until } => {
             let filter = SubscriptionFilter::parse(&filter).map_err(|_| SnapshotError("filter"))?;

@@ -6,6 +6,7 @@ mod long_queues;
 mod memory;
 mod place_map;
 mod queue;
+mod spools;
 mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,8 @@ pub use self::long_queues::{QueueSize, StoredInFlight};
 use self::memory::Memory;
 pub use self::queue::STUB_BYTES;
 use self::queue::{GapCause, Queue};
+use self::spools::Spools;
+pub use self::spools::{SpoolSegment, StagedSpooled};
 use super::decoder::Decoder;
 use super::entry::{Later, Spooled, Stamp};
 use super::record::Record;
@@ -42,7 +45,7 @@ pub struct Replica {
     numbers: ReplicaClients,
     delayed: BTreeMap<u64, (Instant, Later)>,
     delayed_through: u64,
-    spooled: BTreeMap<(u128, LogPosition), Spooled>,
+    spools: Spools,
     spooled_through: LogPosition,
     taken: BTreeMap<u128, LogPosition>,
     fill: Fill,
@@ -131,6 +134,8 @@ pub struct Contents {
     pub delayed: Vec<(Instant, Later)>,
     /// Messages that wait for other nodes, in order for each.
     pub spooled: Vec<Spooled>,
+    /// Further such messages, which are on the disk; in order for each node.
+    pub staged: Vec<StagedSpooled>,
     /// The highest position of all spooled messages that the replica has ever had.
     pub spooled_through: LogPosition,
     /// The owner's watermarks in the spools of other nodes.
@@ -255,11 +260,9 @@ impl Replica {
                 let (stamp, until) = (stamp.map(stamp_of), at(left_ms).ok_or(MalformedBatch("age"))?);
                 self.spooled_through = self.spooled_through.max(place);
                 let spooled = Spooled { peer, place, seq, stamp, share, until, message };
-                self.spooled.entry((peer, place)).or_insert(spooled);
+                self.spools.add(spooled, &mut self.memory);
             }
-            Record::Unspooled(peer, place) => {
-                self.spooled.remove(&(peer, place)).inspect(|spooled| self.memory.release(&spooled.message));
-            }
+            Record::Unspooled(peer, place) => self.spools.remove(peer, place, &mut self.memory),
             Record::Watermark(from, place) => {
                 let taken = self.taken.entry(from).or_default();
                 *taken = place.max(*taken);
@@ -287,9 +290,11 @@ impl Replica {
 
     /// Takes everything but the sessions out.
     pub fn take_contents(&mut self) -> Contents {
+        let (spooled, staged) = self.spools.take();
         Contents {
             delayed: std::mem::take(&mut self.delayed).into_values().collect(),
-            spooled: std::mem::take(&mut self.spooled).into_values().collect(),
+            spooled,
+            staged,
             spooled_through: self.spooled_through,
             taken: std::mem::take(&mut self.taken),
         }

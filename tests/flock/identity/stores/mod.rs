@@ -94,7 +94,7 @@ impl Site {
     }
 
     fn start(self, config: &str) -> Self {
-        let lines = self.lines(config);
+        let lines = self.lines(config) + "\n" + super::NO_HOLD;
         Self { door: self.door.start(&lines), ..self }
     }
 

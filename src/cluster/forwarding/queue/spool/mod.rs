@@ -2,9 +2,10 @@
 //!
 //! The peer persists its receive position in the same commit as the messages' effects, so it processes each
 //! message once even if either node restarts. Messages that it does not store in time are written to this
-//! node's disk.
+//! node's disk, where the spool also continues beyond its memory: see `overflow`.
 
 mod adoption;
+mod overflow;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use flockmq_mqtt::message::{Message, Qos, Step, Steps};
 use flockmq_mqtt::session_log::{self, Spooled};
 use flockmq_mqtt::topic::SubscriptionFilter;
 
+use self::overflow::Overflow;
 use super::{Claim, Full};
 use crate::forwarding::frame::{Entrust, EntrustShared};
 use crate::frame::publish::Publish;
@@ -86,6 +88,15 @@ impl SpooledMessage {
         }
     }
 
+    /// The inverse of [`Self::to_logged`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn from_logged(Spooled { place, seq, stamp, share, until, message, .. }: Spooled) -> Self {
+        let retain = stamp.map(|it| Purpose::Retain(Stamp { time: it.time, node: NodeId::new(it.node) }));
+        let purpose = retain.or(share.map(Purpose::Share)).unwrap_or(Purpose::Deliver);
+        Self { position: place, seq, purpose, until, message }
+    }
+
     fn cost(&self) -> usize {
         let share = self.purpose.share().map_or(0, |share| share.text_len());
         size_of::<Self>() + self.message.bytes() + share
@@ -146,8 +157,22 @@ pub(crate) struct Gone {
     pub(crate) too_old: u64,
     /// Number of messages that no frame can hold.
     pub(crate) too_large: u64,
+    /// Number of messages that could not be read back from the disk.
+    pub(crate) unreadable: u64,
     /// Positions of persisted messages that can be deleted from the disk.
     pub(crate) stored: Vec<LogPosition>,
+}
+
+/// The treatment of a message that exceeds the spool's memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Excess {
+    /// It is refused.
+    #[default]
+    Refused,
+    /// It goes to the disk.
+    ToDisk,
+    /// It is kept unless its claim is [`Claim::Rest`]. The driver refuses further publishes.
+    Tolerated,
 }
 
 /// The spool for one peer.
@@ -155,8 +180,13 @@ pub(crate) struct Gone {
 pub(crate) struct Spool {
     incarnation: u64,
     bytes_max: usize,
+    /// Set by the driver, from the states of the peer and the disk.
+    pub(crate) excess: Excess,
+    /// The entries in memory, and their size.
     entries: VecDeque<Entry>,
     bytes: usize,
+    /// The entries behind those. While there are any, all in memory are persisted.
+    overflow: Overflow,
     /// Number of leading entries sent on the current connection.
     sent: usize,
     /// Number of leading entries written to this node's disk.
@@ -198,6 +228,8 @@ impl Spool {
         Self {
             incarnation,
             bytes_max,
+            excess: Excess::Refused,
+            overflow: Overflow::default(),
             entries: VecDeque::new(),
             bytes: 0,
             sent: 0,
@@ -223,6 +255,18 @@ impl Spool {
         self.stored = self.entries.len();
     }
 
+    /// Like [`Spool::recover`], for a message of this size that stays on the disk. Call after that for the same peer.
+    pub(super) fn recover_overflow(
+        &mut self,
+        now: Instant,
+        number: u64,
+        position: LogPosition,
+        bytes: usize,
+    ) {
+        self.flow.recovered += 1;
+        self.overflow.index(now, number, position, size_of::<SpooledMessage>() + bytes, true);
+    }
+
     /// Appends a message, whose position must exceed all others. `claim` is `None` for an offline peer.
     pub(super) fn append(
         &mut self,
@@ -231,14 +275,23 @@ impl Spool {
         message: SpooledMessage,
         claim: Option<Claim>,
     ) -> Result<(), Full> {
-        let fits = self.bytes <= self.bytes_max / 2 || self.bytes + message.cost() <= self.bytes_max;
-        if !(fits || claim == Some(Claim::Promised)) || self.bytes_max == 0 {
+        let bytes = self.size().1;
+        let fits = bytes <= self.bytes_max / 2 || bytes + message.cost() <= self.bytes_max;
+        let is_taken = fits
+            || claim == Some(Claim::Promised)
+            || self.excess == Excess::ToDisk
+            || self.excess == Excess::Tolerated && claim.is_none();
+        if !is_taken || self.bytes_max == 0 {
             return Err(Full);
         }
         self.last = message.position.seq;
-        self.bytes += message.cost();
         self.flow.published += 1;
         let is_late = claim.is_none();
+        if !self.overflow.is_empty() || !fits && self.excess == Excess::ToDisk {
+            self.overflow.append(now, number, message, is_late);
+            return Ok(());
+        }
+        self.bytes += message.cost();
         self.add(Entry { number, message, since: now, is_late, was_sent: false, is_reserved: false });
         Ok(())
     }
@@ -326,6 +379,7 @@ impl Spool {
     /// Handles a restart of the peer: all entries were published for its previous incarnation.
     pub(crate) fn on_restarted(&mut self) {
         self.entries.iter_mut().for_each(|entry| entry.is_late = true);
+        self.overflow.on_restarted();
     }
 
     /// Drops expired messages until the next one to send is valid.
@@ -450,8 +504,9 @@ impl Spool {
 
     /// Drops all messages and returns their number.
     pub(crate) fn clear(&mut self, reason: Step) -> u64 {
-        let dropped = self.entries.len() as u64;
-        self.flow.dropped += self.entries.len();
+        let dropped = self.size().0 as u64;
+        self.flow.dropped += self.size().0;
+        self.clear_overflow(reason);
         while !self.entries.is_empty() {
             self.remove(0, reason);
         }
@@ -485,7 +540,12 @@ impl Spool {
 
     /// The number up to which all of this incarnation's messages have left the spool.
     pub(crate) fn gone_through(&self) -> u64 {
-        match self.entries.front().map(|entry| entry.message.position) {
+        match self
+            .entries
+            .front()
+            .map(|entry| entry.message.position)
+            .or_else(|| self.overflow.positions().next())
+        {
             None => self.last,
             Some(position) if position.incarnation == self.incarnation => position.seq - 1,
             Some(_) => 0,
@@ -494,50 +554,64 @@ impl Spool {
 
     /// The number of the newest message, if it is from this incarnation.
     pub(crate) fn newest_number(&self) -> Option<u64> {
-        let position = self.entries.back()?.message.position;
+        let position =
+            self.overflow.positions().next_back().or_else(|| Some(self.entries.back()?.message.position))?;
         (position.incarnation == self.incarnation).then_some(position.seq)
     }
 
     /// The number of the newest persisted message; 0 if it is not from this incarnation or there is none.
     pub(crate) fn stored_through(&self) -> u64 {
         let newest = self.stored.checked_sub(1).map(|at| self.entries[at].message.position);
+        let newest = self.overflow.positions().next_back().or(newest);
         newest.filter(|position| position.incarnation == self.incarnation).map_or(0, |position| position.seq)
     }
 
     /// The number of the oldest entry, and the time at which it was appended.
     pub(crate) fn oldest(&self) -> Option<(u64, Instant)> {
-        self.entries.front().map(|entry| (entry.number, entry.since))
+        self.entries.front().map(|entry| (entry.number, entry.since)).or_else(|| self.overflow.oldest())
     }
 
     /// The number of the first entry not known to be sent on the current connection.
     pub(super) fn first_unsent(&self) -> Option<u64> {
         let sent = if self.is_open { self.sent } else { 0 };
-        self.entries.get(sent).map(|entry| entry.number)
+        self.entries.get(sent).map(|entry| entry.number).or_else(|| Some(self.overflow.oldest()?.0))
     }
 
     /// Whether any message is persisted, as when the peer is slow or offline.
     pub(crate) fn has_stored(&self) -> bool {
-        0 < self.stored
+        0 < self.stored || !self.overflow.is_empty()
     }
 
     /// Number of messages that are neither in flight nor received.
     pub(super) fn unsent(&self) -> usize {
-        self.entries.len() - self.sent
+        self.size().0 - self.sent
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.is_empty() && self.overflow.is_empty()
     }
 
     /// The number of messages and their size in bytes.
     pub(crate) fn size(&self) -> (usize, usize) {
-        (self.entries.len(), self.bytes)
+        (self.entries.len() + self.overflow.messages, self.bytes + self.overflow.bytes)
+    }
+
+    /// The size by which publishers are slowed down. They do not wait for a peer to work off the disk.
+    pub(crate) fn pressure(&self) -> usize {
+        if self.overflow.is_empty() { self.bytes } else { 0 }
+    }
+
+    /// Whether the spool has reached the limit of its memory.
+    pub(crate) fn is_at_limit(&self) -> bool {
+        0 < self.bytes_max && self.bytes_max <= self.size().1
     }
 
     /// Whether the spool lacks room even for an empty message with a topic of this length.
     pub(crate) fn is_full_for(&self, topic_len: usize) -> bool {
-        let bytes = self.bytes + size_of::<SpooledMessage>() + size_of::<Message>() + topic_len;
-        self.bytes_max < bytes && (self.bytes_max / 2 < self.bytes || self.bytes_max == 0)
+        let used = self.size().1;
+        let bytes = used + size_of::<SpooledMessage>() + size_of::<Message>() + topic_len;
+        self.bytes_max == 0
+            || self.excess != Excess::ToDisk && self.bytes_max < bytes && self.bytes_max / 2 < used
     }
 }
 

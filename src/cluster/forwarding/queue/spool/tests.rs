@@ -95,13 +95,16 @@ fn spool_drops_and_counts_messages_by_age_and_message_expiry() {
     spool.open(LogPosition::default());
     assert!(spool.next(now).is_some_and(|next| next.is_late));
     assert_eq!(sent(&mut spool, now + second), [(1, 0), (3, 1)]);
-    assert_eq!(spool.take_gone(), Gone { expired: 1, too_old: 0, too_large: 0, stored: vec![position(2)] });
+    assert_eq!(
+        spool.take_gone(),
+        Gone { expired: 1, too_old: 0, too_large: 0, unreadable: 0, stored: vec![position(2)] }
+    );
     spool.sweep(now + second);
     assert_eq!(spool.take_gone(), Gone::default());
     spool.sweep(now + HOUR);
     assert_eq!(
         spool.take_gone(),
-        Gone { expired: 0, too_old: 2, too_large: 0, stored: vec![position(1), position(3)] }
+        Gone { expired: 0, too_old: 2, too_large: 0, unreadable: 0, stored: vec![position(1), position(3)] }
     );
     assert_eq!((spool.size(), spool.unsent(), spool.has_stored()), ((0, 0), 0, false));
 }
@@ -333,5 +336,50 @@ fn spool_delivers_exactly_once_across_restarts_of_either_end() {
             spool.on_sent();
         }
         assert_eq!(receiver.taken, (1..=published).collect::<Vec<_>>(), "seed {seed}");
+    }
+}
+
+/// Appends, reads and acknowledgements in any order, with a disk that loses one message.
+#[test]
+fn overflow_keeps_the_order_and_the_memory_limit() {
+    const UNREADABLE: u64 = 150;
+    let now = clock::now();
+    let cost = message(now, 1, None).cost();
+    for seed in 0..50 {
+        let (mut rng, mut spool) = (StdRng::seed_from_u64(seed), Spool::new(1, 20 * cost));
+        let (mut disk, mut reading, mut arrived, mut last) = (BTreeMap::new(), None, Vec::new(), 0);
+        let (mut unreadable, mut has_overflowed) = (0, false);
+        spool.excess = Excess::ToDisk;
+        spool.open(LogPosition::default());
+        while last < 300 || !spool.is_empty() {
+            match rng.random_range(0..40) {
+                0 => {
+                    arrived.extend(sent(&mut spool, now).into_iter().map(|(number, _)| number));
+                    spool.on_kept(position(arrived.last().copied().unwrap_or(0)));
+                }
+                1..4 => reading = reading.or_else(|| spool.begin_read()),
+                4..8 => {
+                    let Some(positions) = reading.take() else { continue };
+                    let readable = positions.iter().filter(|it| it.seq != UNREADABLE);
+                    spool.on_read(positions[0], readable.map(|it| disk.get(it).cloned().unwrap()).collect());
+                }
+                _ if last < 300 => {
+                    last += 1;
+                    let before = spool.bytes;
+                    spool.append(now, last, message(now, last, None), LIVE).unwrap();
+                    assert!(spool.bytes <= before.max(20 * cost));
+                    let overflowed = spool.take_overflowed();
+                    has_overflowed |= !overflowed.is_empty();
+                    disk.extend(spool.store(now).chain(&overflowed).map(|it| (it.position, it.clone())));
+                }
+                _ => {}
+            }
+            let gone = spool.take_gone();
+            unreadable += gone.unreadable;
+            gone.stored.iter().for_each(|position| assert!(disk.remove(position).is_some()));
+        }
+        let expected: Vec<u64> =
+            (1..=300).filter(|number| unreadable == 0 || *number != UNREADABLE).collect();
+        assert_eq!((arrived, disk.len(), has_overflowed), (expected, 0, true), "seed {seed}");
     }
 }

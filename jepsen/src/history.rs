@@ -123,6 +123,8 @@ pub(crate) enum What {
     /// The retained message, if any, that a new subscriber at a node received for a topic at the end of the
     /// run.
     Retained { node: Node, topic: Text, message: Option<Message> },
+    /// The `wrong` ones of so many devices, whose status at a node is not what they all are at the end of the run.
+    Presence { node: Node, devices: Client, are_connected: bool, wrong: Vec<Client> },
     /// A fault begins. `pairs` are the affected directions (from, to), and `nodes` the affected nodes.
     Fault {
         id: u32,

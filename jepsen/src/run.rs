@@ -21,7 +21,7 @@ use crate::net::Network;
 use crate::remotes::Remotes;
 use crate::watch::Watchers;
 use crate::workload::crowd::Crowd;
-use crate::workload::{self, Phase, World};
+use crate::workload::{self, Phase, World, beacons};
 
 /// Timeout for convergence, at the start and at the end.
 const AGREE_PATIENCE: Duration = Duration::from_secs(60);
@@ -209,7 +209,16 @@ fn go_through(
     if 0 < looked_at {
         phase.send_replace(Phase::Look);
         let wanted = usize::from(cell.nodes) * looked_at;
-        wait_looked(history, wanted, brokers)?;
+        wait_looked(history, wanted, |what| matches!(what, What::Retained { .. }), brokers)?;
+    }
+    if cell.has_beacons() {
+        phase.send_replace(Phase::Presence);
+        wait_looked(
+            history,
+            beacons::looks(cell.nodes),
+            |what| matches!(what, What::Presence { .. }),
+            brokers,
+        )?;
     }
     if brokers.kind() == Kind::Flockmq {
         // Let the watchers take a last sample while the clients are idle.
@@ -220,12 +229,15 @@ fn go_through(
 
 /// Clients live on one thread of their own.
 fn start_clients(cell: &Cell, world: World) -> Result<JoinHandle<Result<()>>> {
-    let load = cell.load.clone();
+    let (load, has_beacons) = (cell.load.clone(), cell.has_beacons());
     let run = move || -> Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async move {
             let mut tasks = tokio::task::JoinSet::new();
             workload::crowd(&world, &load, &mut tasks)?;
+            if has_beacons {
+                tasks.spawn(beacons::run(world.clone()));
+            }
             let mut phases = world.phase.clone();
             // An error means that the run was given up.
             let _ = phases.wait_for(|phase| *phase == Phase::Over).await;
@@ -380,13 +392,16 @@ fn all_connected(log: &Log) -> bool {
 }
 
 /// Waits until all final reads of retained messages are recorded.
-fn wait_looked(history: &History, wanted: usize, brokers: &mut Brokers) -> Result<()> {
-    let deadline = Instant::now() + CLOSE_PATIENCE;
+fn wait_looked(
+    history: &History,
+    wanted: usize,
+    is_look: fn(&What) -> bool,
+    brokers: &mut Brokers,
+) -> Result<()> {
+    let deadline = Instant::now() + 2 * CLOSE_PATIENCE;
     while Instant::now() < deadline {
         brokers.assert_own()?;
-        let seen = history.read(|log| {
-            log.events.iter().rev().filter(|event| matches!(event.what, What::Retained { .. })).count()
-        });
+        let seen = history.read(|log| log.events.iter().rev().filter(|event| is_look(&event.what)).count());
         if seen >= wanted {
             return Ok(());
         }

@@ -3,10 +3,13 @@
 //! Each fault begins when all sessions have their copies, and stays within what those copies cover.
 
 mod contenders;
+mod dialer;
 mod journal;
 mod machine;
 mod messenger;
 pub mod one_fault;
+mod presence;
+mod probes;
 pub mod raft;
 mod raft_disk;
 mod reader;
@@ -29,6 +32,8 @@ use rand::{RngExt as _, SeedableRng as _};
 use self::journal::Journal;
 use self::machine::{LONG_STEP, Machine, Setup};
 use self::messenger::{Manner, Messenger, Role, SILENCE, Step};
+use self::presence::Devices;
+use self::probes::Probes;
 use self::reader::Reader;
 use self::streams::Readers;
 use self::visits::{DELAY_MAX, Visits};
@@ -125,6 +130,11 @@ struct World {
     messengers: Vec<Messenger>,
     visits: Visits,
     readers: Readers,
+    devices: Devices,
+    /// Set in runs with one fault.
+    probes: Option<Probes>,
+    /// The time since which each node is cut off.
+    silent_since: BTreeMap<NodeAt, Duration>,
     manner: Manner,
     /// The time until which the clients publish at their full rate.
     busy_until: Duration,
@@ -197,6 +207,9 @@ impl World {
             messengers,
             visits,
             readers: Readers::default(),
+            devices: Devices::new(seed),
+            probes: (setup.mode == Mode::OneFault).then(|| Probes::new(seed, count)),
+            silent_since: BTreeMap::new(),
             manner,
             busy_until: Duration::MAX,
             hurried: Vec::new(),
@@ -215,6 +228,7 @@ impl World {
         let messenger = |number| Messenger::new(number, Role::Ring { count: MESSENGERS, hears_all });
         self.messengers = (0..MESSENGERS).map(messenger).collect();
         self.wait("the subscriptions", Self::is_everybody_connected)?;
+        self.add_devices()?;
         let mut healed_in = Duration::ZERO;
         for _ in 0..self.rng.random_range(1..=3) {
             self.manner = Manner::Roaming;
@@ -227,6 +241,8 @@ impl World {
             self.disturb()?;
             healed_in = healed_in.max(self.wait("the copies after a fault", Self::has_all_copies)?);
             self.visits.vanish(self.now());
+            self.check_presence()?;
+            self.devices.cut_off = None;
             self.check_sessions()?;
             self.wait("the Wills", |world| world.are_visitors_heard(false))?;
             self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(false));
@@ -241,6 +257,7 @@ impl World {
         self.pass(Duration::from_secs(2))?;
         self.check_sessions()?;
         self.are_visitors_heard(true)?;
+        self.check_last_presence()?;
         Ok(self.outcome(healed_in))
     }
 
@@ -256,7 +273,9 @@ impl World {
     fn explain(&self, seed: u64, problem: &str) -> String {
         let Setup { nodes, copies, has_disks, raft, .. } = &*self.setup;
         let raft = raft.as_ref().map(|raft| format!(", isolated {:?}", raft.isolated)).unwrap_or_default();
-        let story = self.journal.explain(problem, self.messengers.iter().map(|it| &it.journal));
+        let journals = self.messengers.iter().map(|it| &it.journal).chain(self.devices.journals());
+        let story =
+            self.journal.explain(problem, journals.chain(self.probes.iter().flat_map(Probes::journals)));
         format!(
             "seed {seed} ({nodes} nodes, {copies} copies, disks {has_disks}{raft}, {:?}): {story}",
             self.faults
@@ -377,7 +396,10 @@ impl World {
                 self.kill(&nodes[..1], self.setup.has_disks)
             }
             Fault::Pause => self.interrupt(|world, is_on| world.set_paused(node, is_on)),
-            Fault::Isolate => self.interrupt(|world, is_on| world.set_cut(node, is_on)),
+            Fault::Isolate => {
+                self.devices.cut_off = Some(node);
+                self.interrupt(|world, is_on| world.set_cut(node, is_on))
+            }
         }
     }
 
@@ -475,6 +497,7 @@ impl World {
             self.set_cut(node, true);
         }
         self.visits.doubt(self.now()..self.now());
+        self.devices.on_died(node, self.silent_since.get(&node).copied().unwrap_or(self.now()));
         let disk = if keeps_disk { "keeps its disk" } else { "leaves nothing" };
         self.journal.note(self.now(), None, format!("node{node} ends and {disk}"));
         self.sim.crash(name(node));
@@ -528,6 +551,8 @@ impl World {
     }
 
     fn set_cut(&mut self, node: NodeAt, is_cut: bool) {
+        let since = self.silent_since.remove(&node).unwrap_or(self.now());
+        self.silent_since.extend(is_cut.then_some((node, since)));
         for other in (0..self.machines.len()).filter(|other| *other != node) {
             match is_cut {
                 true => self.sim.partition(name(node), name(other)),
@@ -553,6 +578,8 @@ impl World {
             }
             self.readers.step(now, self.manner, &self.machines, &mut self.rng)?;
             self.visits.step(now, &self.machines)?;
+            self.devices.step(step, &self.machines)?;
+            self.probes.iter_mut().try_for_each(|probes| probes.step(step, &self.machines))?;
             if let Some(checks) = &mut self.raft {
                 checks.step(now, self.tick, &self.machines, &mut self.rng)?;
             }
@@ -616,6 +643,7 @@ impl World {
 
     fn is_everything_delivered(&self) -> Result<(), String> {
         self.is_everybody_connected()?;
+        self.probes.iter().try_for_each(Probes::are_complete)?;
         let has_all =
             |receiver: &Messenger| self.messengers.iter().try_for_each(|it| receiver.has_all_of(it));
         self.messengers.iter().try_for_each(has_all)?;
@@ -633,7 +661,9 @@ impl World {
             let sessions: i64 = world.machines.iter().map(|machine| machine.sessions()).sum();
             let readers = world.readers.all.iter().filter(|it| it.has_session()).count();
             let workers = usize::from(world.setup.mode == Mode::Streams);
-            let expected = (world.messengers.len() + world.visits.sessions() + readers + workers) as i64;
+            let simple = world.devices.sessions() + world.probes.as_ref().map_or(0, Probes::sessions);
+            let expected =
+                (world.messengers.len() + world.visits.sessions() + readers + workers + simple) as i64;
             if sessions == expected { Ok(()) } else { Err(format!("there are {sessions}, not {expected}")) }
         };
         self.wait("one session for each client", is_single)?;

@@ -165,6 +165,7 @@ impl<'a> Facts<'a> {
             What::Subscribed { client, connection, filter, granted, reached } if granted < 0x80 => {
                 let Some(met) = self.connections.get(&connection) else { return };
                 let holder = Holder { client, connection: met.clean.then_some(connection) };
+                let reached = reached || !met.clean && self.terms.persistent_suback_holds;
                 let known = self.open(holder).any(|subscription| subscription.filter == filter);
                 if !known {
                     self.subscriptions.push(Subscription {

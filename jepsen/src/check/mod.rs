@@ -14,6 +14,7 @@ mod moves;
 #[cfg(test)]
 mod one_fault_tests;
 mod outage;
+mod presence;
 mod retained;
 mod sessions;
 mod shared;
@@ -58,6 +59,8 @@ pub(crate) struct Terms {
     pub(crate) one_owner: bool,
     /// Whether a SUBACK must reach all peers or fail.
     pub(crate) always_reached: bool,
+    /// Whether the SUBACK of a persistent session holds for all nodes, whatever it reports.
+    pub(crate) persistent_suback_holds: bool,
     /// Time limit from a SUBACK that reached all peers to the first delivery, at nodes without faults.
     pub(crate) visible_ms: u64,
     /// Delivery time allowed for a subscriber that leaves before the end of the run.
@@ -86,6 +89,7 @@ impl Default for Terms {
             overlap_ms: 500,
             one_owner: false,
             always_reached: false,
+            persistent_suback_holds: false,
             visible_ms: 2_000,
             settle_ms: 3_000,
             clocks_agree: true,
@@ -164,6 +168,7 @@ pub(crate) fn judge(log: &Log, terms: &Terms) -> Vec<Verdict> {
     let facts = Facts::new(log, terms);
     let wanted = NAMES.into_iter().filter(|name| terms.checks.iter().any(|wanted| wanted == name));
     let mut verdicts: Vec<Verdict> = wanted.map(|name| run(name, &facts)).collect();
+    verdicts.extend(presence::is_true(log));
     verdicts.push(calm::whole(&facts));
     verdicts
 }

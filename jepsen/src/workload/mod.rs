@@ -1,8 +1,10 @@
 //! Workloads: clients that run throughout a test and record their requests and responses in the history.
 
+pub(crate) mod beacons;
 pub(crate) mod crowd;
 mod device;
 mod laggard;
+mod latecomer;
 mod mortal;
 mod moving;
 mod passer;
@@ -38,6 +40,8 @@ pub(crate) enum Phase {
     Drain,
     /// Readers record the final retained messages.
     Look,
+    /// The beacons record their presence.
+    Presence,
     /// All clients disconnect.
     Over,
 }
@@ -349,6 +353,10 @@ pub(crate) fn crowd(world: &World, load: &Load, tasks: &mut tokio::task::JoinSet
                 }
             }
             (publishers(&mut next, false), subscribers(&mut next, Habit::Stays, true))
+        }
+        "latecomers" => {
+            latecomer::start(world, &mut next, tasks);
+            (Vec::new(), Vec::new())
         }
         "retained" => {
             for node in 0..world.nodes {

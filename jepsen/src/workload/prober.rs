@@ -29,7 +29,7 @@ pub(crate) struct Prober {
 }
 
 /// A connection with its number.
-struct End {
+pub(super) struct End {
     link: Link,
     connection: Connection,
     client: Client,
@@ -81,14 +81,14 @@ impl Prober {
     }
 }
 
-async fn open(world: &World, client: Client, node: Node) -> Option<End> {
+pub(super) async fn open(world: &World, client: Client, node: Node) -> Option<End> {
     // Use MQTT 5, whose SUBACK reports whether all nodes were reached.
     let identity = Identity { version: Version::V5, ..Identity::new(client, true) };
     let (link, connection, _) = identity.connect(world, node).await?;
     Some(End { link, connection, client })
 }
 
-async fn close(world: &World, end: End, by_client: bool) {
+pub(super) async fn close(world: &World, end: End, by_client: bool) {
     let End { client, connection, .. } = end;
     world.history.note(What::Closed { client, connection, reason: None, by_client });
     end.link.disconnect().await;
@@ -118,7 +118,7 @@ async fn probe(
 }
 
 /// Receives until a message for the topic arrives or `patience` has passed.
-async fn receive(
+pub(super) async fn receive(
     link: &mut Link,
     receiver: &Receiver,
     topic: &str,
@@ -137,7 +137,12 @@ async fn receive(
     timeout(patience, waiting).await.unwrap_or(Ok(()))
 }
 
-async fn publish(world: &World, end: &mut End, topic: &str, messages: &mut u64) -> Result<(), Option<u8>> {
+pub(super) async fn publish(
+    world: &World,
+    end: &mut End,
+    topic: &str,
+    messages: &mut u64,
+) -> Result<(), Option<u8>> {
     *messages += 1;
     let message = Message::new(end.client, *messages);
     let publish = Publish {

@@ -27,7 +27,7 @@ const LEAVES: f64 = 0.000_2;
 const PING_PAUSE: Duration = Duration::from_millis(20);
 /// `cluster.raft.try_lock_timeout`, with time for a search that has begun by then.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(11);
-/// The time in which a node without a lease must refuse.
+/// The time in which a node without a lease must refuse, once it no longer holds the CONNECT.
 const REFUSED_WITHIN: Duration = Duration::from_millis(200);
 
 struct Connection {
@@ -147,7 +147,8 @@ impl Contenders {
             connection.asked_at = now;
         }
         connection.is_doomed &= machine.lacks_lease();
-        let limit = if connection.is_doomed { REFUSED_WITHIN } else { ANSWERED_WITHIN };
+        let limit =
+            machine.connect_hold() + if connection.is_doomed { REFUSED_WITHIN } else { ANSWERED_WITHIN };
         if connection.asked_at + limit < now {
             Err(format!("has no CONNACK after {limit:?}"))
         } else {

@@ -229,6 +229,12 @@ impl Machine {
         Arc::clone(&self.state.lock().raft_disk)
     }
 
+    /// Its `mqtt.max_connect_hold`. Every other machine in a run with contenders refuses at once.
+    pub fn connect_hold(&self) -> Duration {
+        let holds = self.setup.mode != Mode::Raft || self.node.is_multiple_of(2);
+        if holds { session::Settings::default().connect_hold_max } else { Duration::ZERO }
+    }
+
     /// Whether it closes its clients without a lease.
     pub fn closes_isolated(&self) -> bool {
         self.setup.raft.as_ref().is_some_and(|raft| raft.isolated == Isolated::Close)
@@ -401,7 +407,9 @@ impl Machine {
         }
         wiring::start(&cluster, &broker, &tasks);
         let shared = server::Shared::start(Arc::clone(&broker), Arc::clone(&metrics), &tasks);
-        let acceptor = Acceptor::new(shared, Listener::new(DEVICES_ADDRESS.into()), &Arc::default());
+        let session =
+            session::Settings { connect_hold_max: self.connect_hold(), ..session::Settings::default() };
+        let acceptor = Acceptor::new(shared, Listener::new(DEVICES_ADDRESS.into()), &Arc::new(session));
         let running = Running { broker, cluster, metrics };
         let must_restart = tokio::select! {
             biased;

@@ -1,4 +1,5 @@
-//! A run with the default copies and exactly one fault. Clients move at any moment, and no check has an exemption.
+//! A run with the default copies and exactly one fault. Clients move at any moment, and no check of the promise has an
+//! exemption.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -32,6 +33,8 @@ const AIMED_AT_MOVES: f64 = 0.5;
 const MOVE_STEPS: u32 = 16;
 /// The time that each slice of a starved node waits.
 const STARVED_MS: RangeInclusive<u64> = 50..=1_500;
+/// The longest blip.
+const BLIP_MS_MAX: u64 = 1_500;
 /// The number of seeds of which one has a pause of minutes. Such a run costs as much as ten others.
 const LONG_PAUSE_EVERY: u64 = 100;
 const LONG_PAUSES_S: [u64; 4] = [70, 70, 130, 330];
@@ -64,12 +67,14 @@ pub enum Fault {
     Starve,
     /// The traffic between two nodes is held or lost. Both reach the rest.
     Stall,
+    /// The traffic of one node is held, for less time than its peers need to declare it down.
+    Blip,
     /// All nodes shut down, and start again in any order.
     FullStop,
 }
 
 /// Seeds take these in turn, so that a short range has them all.
-const FAULTS: [Fault; 17] = [
+const FAULTS: [Fault; 19] = [
     Fault::Pause,
     Fault::Crash,
     Fault::Destroy,
@@ -87,6 +92,8 @@ const FAULTS: [Fault; 17] = [
     Fault::Freeze,
     Fault::Starve,
     Fault::Pause,
+    Fault::Blip,
+    Fault::Blip,
 ];
 
 /// Runs one seed. The calling thread must be fresh.
@@ -146,6 +153,7 @@ impl World {
         let residents = self.is_large().then(|| self.draw_residents());
         self.add_messengers(residents.as_ref());
         self.wait("the subscriptions", Self::is_everybody_connected)?;
+        self.add_devices()?;
         self.manner = Manner::Roaming;
         self.rush()?;
         self.pass_up_to(300)?;
@@ -157,9 +165,11 @@ impl World {
             self.aim_at_move()?;
         }
         let nodes = residents.map_or_else(|| self.shuffled_nodes(), |it| it.nodes);
+        self.probes.iter_mut().for_each(|it| it.unaware = (fault == Fault::Freeze).then_some(nodes[0]));
         self.inflict(fault, nodes)?;
         self.rush()?;
         let healed_in = RUSH + self.wait("the copies after the fault", Self::is_whole)?;
+        self.probes.iter_mut().for_each(|it| it.unaware = None);
         self.rush()?;
         self.manner = Manner::Settling;
         self.wait("the last messages", Self::is_everything_delivered)?;
@@ -169,6 +179,7 @@ impl World {
         self.pass(RUSH)?;
         self.check_retained()?;
         self.has_group_none_twice()?;
+        self.check_last_presence()?;
         Ok(self.outcome(healed_in))
     }
 
@@ -244,6 +255,7 @@ impl World {
             Fault::Freeze => self.pause(node, |world| world.in_long_steps(&nodes[1..], Self::last)),
             Fault::Starve => self.starve(node),
             Fault::Stall => self.stall(node, nodes[1]),
+            Fault::Blip => self.blip(node, &nodes[1..]),
             Fault::FullStop => self.stop_all(nodes),
         }
     }
@@ -350,6 +362,14 @@ impl World {
         self.passes_datagrams = false;
         self.sim.release(one, other);
         self.journal.note(self.now(), None, "the link works".to_owned());
+        Ok(())
+    }
+
+    fn blip(&mut self, node: NodeAt, others: &[NodeAt]) -> Result<(), String> {
+        others.iter().for_each(|other| self.sim.hold(name(node), name(*other)));
+        self.pass_up_to(BLIP_MS_MAX)?;
+        others.iter().for_each(|other| self.sim.release(name(node), name(*other)));
+        self.journal.note(self.now(), None, "the links work".to_owned());
         Ok(())
     }
 

@@ -141,6 +141,7 @@ impl World {
             .map(|number| Messenger::new(number, Role::Ring { count: MESSENGERS, hears_all: false }))
             .collect();
         self.wait("the subscriptions", Self::is_everybody_connected)?;
+        self.add_devices()?;
         self.checks().contenders.are_on = true;
         let mut healed_in = Duration::ZERO;
         for _ in 0..self.rng.random_range(1..=2) {
@@ -164,6 +165,7 @@ impl World {
         self.wait("the last messages", Self::is_everything_delivered)?;
         self.check_sessions()?;
         self.wait("one claim for each session", Self::has_no_stray_claims)?;
+        self.check_last_presence()?;
         Ok(self.outcome(healed_in))
     }
 
@@ -321,7 +323,7 @@ impl World {
 
     fn has_no_stray_claims(&self) -> Result<(), String> {
         self.machines.iter().try_for_each(|machine| match machine.raft_status()?.claims {
-            MESSENGERS => Ok(()),
+            claims if claims == MESSENGERS + self.devices.sessions() => Ok(()),
             claims => Err(format!("there are {claims}")),
         })
     }

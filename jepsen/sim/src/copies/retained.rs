@@ -50,16 +50,28 @@ impl World {
         if self.messengers.iter().all(|messenger| messenger.writes().is_empty()) {
             return Ok(());
         }
+        self.wait_retained("state/#", |world, node, replay| {
+            world.messengers.iter().try_for_each(|it| compare(node, replay, it))
+        })
+    }
+
+    /// Waits until the check holds for the numbers that a new subscriber at each node gets, by topic.
+    pub(super) fn wait_retained(
+        &mut self,
+        filter: &str,
+        check: impl Fn(&Self, NodeAt, &BTreeMap<String, usize>) -> Result<(), String>,
+    ) -> Result<(), String> {
         let until = self.now() + SETTLED_WITHIN;
         loop {
-            let subscribers: Vec<_> = (0..self.machines.len()).map(|node| self.subscribe_at(node)).collect();
+            let subscribers: Vec<_> =
+                (0..self.machines.len()).map(|node| self.subscribe_at(node, filter)).collect();
             self.pass(REPLAY_TIME)?;
             let mut outcome = Ok(());
             for (node, subscriber) in subscribers.iter().enumerate() {
                 subscriber.close(self.now());
                 subscriber.advance(self.now());
                 let replay = read_replay(subscriber)?;
-                outcome = outcome.and(self.messengers.iter().try_for_each(|it| compare(node, &replay, it)));
+                outcome = outcome.and(check(self, node, &replay));
             }
             if outcome.is_ok() || until < self.now() {
                 return outcome;
@@ -68,7 +80,7 @@ impl World {
         }
     }
 
-    fn subscribe_at(&self, node: NodeAt) -> Arc<Stream> {
+    fn subscribe_at(&self, node: NodeAt, filter: &str) -> Arc<Stream> {
         let (stream, now) = (Arc::default(), self.now());
         self.machines[node].connect(&stream);
         let options = SubscribeOptions::with_qos(Qos::AtMostOnce);
@@ -76,7 +88,7 @@ impl World {
             packet_id: PacketId::new(1).expect("above 0"),
             subscription_id: None,
             user: UserProperties::default(),
-            filters: vec![SubscribeFilter { filter: "state/#", options }],
+            filters: vec![SubscribeFilter { filter, options }],
         };
         stream.send_packet(&Packet::Connect(Connect::new(V5, "")), now);
         stream.send_packet(&Packet::Subscribe(subscribe), now);

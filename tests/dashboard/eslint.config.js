@@ -27,5 +27,5 @@ export default [
       ],
     },
   },
-  { files: ["tests/dashboard/**"], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
+  { files: ["tests/**"], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
 ];

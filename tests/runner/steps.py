@@ -133,6 +133,7 @@ STEPS = [
     check("kafka-pulsar", "bridges to Kafka and Pulsar", 'tests/system/run kafka-pulsar "$FLOCKMQ"'),
     check("brokers", "the brokers of the comparison", "tests/system/run brokers"),
     check("balancers", "load balancers and a lost machine", 'tests/system/run balancers "$FLOCKMQ"'),
+    check("reconnects", "client libraries come back after faults", 'tests/system/run reconnects "$FLOCKMQ"'),
     check("chart", "the Helm chart under a control plane", "tests/system/run chart"),
     check("alerts", "Prometheus fires each alert", 'tests/system/run alerts "$FLOCKMQ"'),
     check("stream-disk", "the disk use of a stream", 'scripts/benchmarks streams "$FLOCKMQ" --only disk'),

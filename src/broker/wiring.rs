@@ -352,6 +352,7 @@ fn admin(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping, grants
             access,
             dispatcher,
             &sessions.lifecycle,
+            &publish.full_queues,
         ),
         listings: Listings::new(context, clients, &backlogs),
         backlogs,

@@ -9,7 +9,7 @@ use crate::support::{PATIENCE, http, wait_until};
 
 /// Runs `explain` against `node` and returns the output lines.
 #[track_caller]
-fn explain(node: &Node, arguments: &[&str]) -> Vec<String> {
+pub(crate) fn explain(node: &Node, arguments: &[&str]) -> Vec<String> {
     let address = node.http().to_string();
     let output = flockmq(&[&["explain", "--node", &address], arguments].concat());
     assert!(output.status.success(), "{output:?}");

@@ -1,8 +1,10 @@
 //! Spools and queues go to the disk, and then refuse their publishers, before an acknowledged message is dropped.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::alarms::wait_alarm;
+use crate::explain::explain;
 use crate::network::{Network, Traffic};
 use crate::support::flock::Flock;
 use crate::support::heap_meter::HeapMeter;
@@ -189,6 +191,37 @@ fn queue_that_never_drops_refuses_publishers_on_all_nodes_and_after_a_failover()
     let count = publish_until_refused(&mut far, count);
     check_pictures(&flock.nodes[2], count);
     wait_until("room", PATIENCE, || far.try_publish("pictures/1", b""), |code| *code == Some(0));
+}
+
+#[test]
+fn shared_subscription_that_never_drops_refuses_publishers_once_every_member_is_full() {
+    let flock = Flock::start_with(3, |_, spec| spec.listener_lines += NEVER);
+    let worker = |node: usize| Options::new(Version::V5, &format!("worker-{node}")).persistent();
+    for node in 0..2 {
+        let mut client = Client::connect(flock.nodes[node].mqtt(), &worker(node));
+        client.subscribe("$share/archive/pictures/+", 1);
+        client.disconnect();
+    }
+    let count = publish_until_refused(&mut publisher(&flock.nodes[2]), 0);
+    assert!(20 <= count, "refused after {count} pictures, while a member had room");
+    for node in &flock.nodes {
+        let mut camera = publisher(node);
+        let verdict = || explain(node, &["pictures/1"]).remove(0);
+        wait_until("the explanation", PATIENCE, verdict, |verdict| verdict.contains("mqtt.queue_drop"));
+        assert_eq!(camera.try_publish("pictures/1", b""), Some(QUOTA_EXCEEDED));
+    }
+
+    let mut workers = [0, 1].map(|node| Client::connect(flock.nodes[node].mqtt(), &worker(node)));
+    let mut missing: BTreeSet<_> = (0..count).map(picture).collect();
+    let take = || {
+        for worker in &mut workers {
+            while let Some(message) = worker.message(Duration::from_millis(50)) {
+                missing.remove(&message.payload[..]);
+            }
+        }
+        missing.len()
+    };
+    wait_until("every acknowledged picture", PATIENCE, take, |missing| *missing == 0);
 }
 
 #[test]

@@ -441,9 +441,11 @@ impl Client {
         state.look_at_room();
         let ClientState { session, outbox, .. } = &*state;
         let outlook = session.outlook(qos, bytes, ahead, outbox);
+        let needs_reserve =
+            matches!(outlook, Outlook::Waits { .. }) && state.queue_metrics.is_refusing(session);
         Prospect {
             outlook,
-            room: outlook.room().min(state.room_max(qos)),
+            room: if needs_reserve { Room::Full } else { outlook.room().min(state.room_max(qos)) },
             backlog: session.backlog(outbox),
             is_connected: state.is_staying(),
             is_persistent: session.is_persistent(),

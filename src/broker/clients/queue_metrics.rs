@@ -212,12 +212,13 @@ impl QueueMetrics {
 
     /// Whether the session's queue is full and never drops, so that its publishers must be refused.
     pub(crate) fn is_refusing(&self, session: &Session) -> bool {
-        let (settings, queued) = (session.settings(), session.queued());
-        settings.queue_never_drops && 0 < queued.0 && {
-            let (len, bytes) =
-                settings.queue_limits(queued, self.queue_room(), self.long_queues().is_overflow_full());
-            len <= queued.0 || bytes <= queued.1
-        }
+        let settings = session.settings();
+        settings.queue_never_drops
+            && settings.queue_refuses(
+                session.queued(),
+                self.queue_room(),
+                self.long_queues().is_overflow_full(),
+            )
     }
 
     /// Returns the memory used by all queues of the node, in bytes.

@@ -51,7 +51,7 @@ impl FullQueues {
 
     /// Whether a message at QoS 1 or 2 would enter a queue that is full and never drops.
     #[inline]
-    pub(super) fn refuses(&self, publication: &Publication<'_>) -> bool {
+    pub(crate) fn refuses(&self, publication: &Publication<'_>) -> bool {
         self.long_queues.has_refusing() && self.refuses_here(publication)
             || self.has_remote.load(Ordering::Relaxed)
                 && self.is_advertised(&format!("{FULL}{}", publication.topic))

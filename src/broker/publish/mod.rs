@@ -22,6 +22,7 @@ use flockmq_mqtt::message::{Publication, Qos, Step};
 use flockmq_mqtt::session::Incoming;
 use flockmq_runtime::incidents::Kind;
 use flockmq_runtime::metrics::DropReason;
+pub(super) use full_queues::FullQueues;
 pub use tap::{Tap, TapQuery, Tapped, TooManyWatches};
 
 use super::access::{Access, UNANSWERED};
@@ -53,7 +54,7 @@ pub(super) struct PublishHandler {
     access: Arc<Access>,
     fan_out: Arc<FanOut>,
     delayed: Arc<DelayedMessages>,
-    pub(super) full_queues: full_queues::FullQueues,
+    pub(super) full_queues: Arc<FullQueues>,
 }
 
 impl PublishHandler {
@@ -77,7 +78,7 @@ impl PublishHandler {
             access: Arc::clone(access),
             fan_out: Arc::clone(fan_out),
             delayed: Arc::clone(delayed),
-            full_queues: full_queues::FullQueues::new(context, clients, subscriptions),
+            full_queues: Arc::new(FullQueues::new(context, clients, subscriptions)),
         }
     }
 

@@ -18,6 +18,7 @@ mod explain;
 mod foretold;
 mod goodbye;
 mod listing;
+mod long_queues;
 mod peer;
 mod persistence;
 mod publishing;

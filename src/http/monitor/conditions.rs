@@ -345,8 +345,8 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
             "{name} has {} near or above the limit: {names}{more}.",
             several(filling as u64, "queue")
         );
-        let remedy = "Bring those clients back, end their sessions if they will not return, or raise `mqtt.max_queue` \
-                      and `mqtt.max_queue_bytes`.";
+        let remedy = "Bring those clients back, end their sessions if they will not return, or raise the limits: \
+                      `mqtt.max_queue` and `mqtt.max_queue_bytes` if you have set them, else `sessions.max_overflow_bytes`.";
         found.push(Condition::warning("queue_nearly_full", own, text, remedy));
     }
     let keys = state.changes.configuration.needs_restart();

@@ -254,6 +254,18 @@ impl Settings {
         (ceiling.0.min(queued.0.max(assured.0)), ceiling.1.min(queued.1.max(assured.1)))
     }
 
+    /// Whether a queue that never drops has reached its [limits](Self::queue_limits). It then takes only messages that have
+    /// nowhere else to go.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn queue_refuses(&self, queued: (usize, usize), room: QueueRoom, is_overflow_full: bool) -> bool {
+        self.queue_never_drops && 0 < queued.0 && {
+            let (len, bytes) = self.queue_limits(queued, room, is_overflow_full);
+            len <= queued.0 || bytes <= queued.1
+        }
+    }
+
     /// The most messages and bytes that a queue ever holds. One that never drops has a reserve for the messages that were
     /// accepted before all nodes knew that it is full.
     #[doc(hidden)]

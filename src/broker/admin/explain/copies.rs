@@ -224,7 +224,9 @@ impl Prediction {
                 let why = format!(
                     "its queue is full: {queued} of {queued_max} messages, {queued_bytes} of {queued_bytes_max} bytes"
                 );
-                Self::new(Outcome::Dropped, "queue_full", why)
+                let is_beyond = queued_max < queued || queued_bytes_max < queued_bytes;
+                let excess = if is_beyond { "; `sessions.max_overflow_bytes` bounds the excess" } else { "" };
+                Self::new(Outcome::Dropped, "queue_full", why + excess)
             }
         }
     }

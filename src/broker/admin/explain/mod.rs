@@ -25,6 +25,7 @@ pub use report::{
 use crate::access::Access;
 use crate::clients::{Client, Clients};
 use crate::context::Context;
+use crate::publish::FullQueues;
 use crate::retained::Retained;
 use crate::sessions::Lifecycle;
 use crate::shared::{Dispatcher, Foreseen};
@@ -128,6 +129,7 @@ pub struct Explainer {
     access: Arc<Access>,
     dispatcher: Arc<Dispatcher>,
     lifecycle: Arc<Lifecycle>,
+    full_queues: Arc<FullQueues>,
 }
 
 impl Explainer {
@@ -141,6 +143,7 @@ impl Explainer {
         access: &Arc<Access>,
         dispatcher: &Arc<Dispatcher>,
         lifecycle: &Arc<Lifecycle>,
+        full_queues: &Arc<FullQueues>,
     ) -> Self {
         Self {
             context: context.clone(),
@@ -151,6 +154,7 @@ impl Explainer {
             access: Arc::clone(access),
             dispatcher: Arc::clone(dispatcher),
             lifecycle: Arc::clone(lifecycle),
+            full_queues: Arc::clone(full_queues),
         }
     }
 
@@ -192,11 +196,17 @@ impl Explainer {
         let (unlisted, copies) =
             (found.unlisted, predict(&self.subscriptions, &publication, &found, &groups));
         let is_other = way.topic != question.topic;
+        // The copies stay in the answer, because they show which queue is full.
+        let can_be_refused = goes_on && way.delay_seconds.is_none() && question.qos != Qos::AtMostOnce;
+        let refused = way.refused.or_else(|| {
+            let why = "the publish would be refused: a subscriber's queue is full, and `mqtt.queue_drop` is \"never\"";
+            (can_be_refused && self.full_queues.refuses(&publication)).then(|| why.to_owned())
+        });
         let explanation = Explanation {
             verdict: String::new(),
             topic: question.topic.as_str().to_owned(),
-            published_as: way.refused.is_none().then(|| topic.as_str().to_owned()),
-            refused: way.refused,
+            published_as: refused.is_none().then(|| topic.as_str().to_owned()),
+            refused,
             delay_seconds: way.delay_seconds,
             qos: question.qos as u8,
             publisher: question.publisher.clone(),

@@ -24,6 +24,9 @@ impl Outbound {
         }
         match window {
             Some(window) if self.is_open(window, settings, out) => Room::Now,
+            _ if settings.queue_refuses(self.queued(), out.queue_room(), out.is_overflow_full()) => {
+                Room::Full
+            }
             _ if !self.queue_takes(bytes, &self.queue_max(settings, out)) => Room::Full,
             Some(_) => Room::Queue,
             None => Room::Away,

@@ -11,6 +11,7 @@ mod identity_api;
 mod identity_sources;
 mod invitation;
 mod managed_access;
+mod queue_limits;
 #[cfg(feature = "redis")]
 mod redis;
 mod reload;

@@ -12,6 +12,8 @@ const GIB: u64 = 1 << 30;
 
 /// Baseline memory of a node with an active data directory, independent of the limits.
 const NODE_BYTES: u64 = 96 * MIB;
+/// Disk space for the store's journals and compactions, which long queues must leave free on a small disk.
+const STORE_BYTES: u64 = 256 * MIB;
 /// Cap on one queue, because a session in takeover is temporarily held entirely in the new node's memory.
 const MOVING_BYTES_MAX: u64 = 512 * MIB;
 /// The limit for all queues, as a multiple of the disk's size. Queues use less disk than their accounted
@@ -93,7 +95,9 @@ pub(super) fn choose(machine: &Machine, needs: Needs) -> Defaults {
             // A queue's size beyond these limits is bounded by the share of all such queues, and its index by their count.
             (session.queue_overflow_len, session.queue_overflow_bytes) =
                 (broker.sessions.queued_max, size(disk));
-            broker.sessions.overflow_bytes_max = size(whole(disk / 4));
+            // After a failover a node holds up to twice its share, and the store needs room of its own to compact that.
+            let share = (disk / 4).min(disk.saturating_sub(STORE_BYTES) / 3);
+            broker.sessions.overflow_bytes_max = size(whole(share));
             cluster.spool_disk_bytes_max = size(whole(disk / 4));
         }
         broker.retained.bytes_max = size(if disk.is_some() { whole(retained).max(GIB) } else { retained });
@@ -164,6 +168,15 @@ mod tests {
         check(4_096, None, false, [280, 280, 240, 1_000, 1_040]);
         check(4_096, Some(100), true, [280, 280, 512, 1_638_400, 25_600]);
         check(65_536, Some(1_000), false, [4_580, 4_580, 64_000, 16_384_000, 256_000]);
+    }
+
+    #[test]
+    fn long_queues_get_less_than_a_quarter_of_a_small_disk() {
+        let share = |disk_mib: u64| {
+            let machine = Machine { memory: Some(256 * MIB), disk: Some(disk_mib * MIB) };
+            choose(&machine, needs(true, true)).broker.sessions.overflow_bytes_max >> 20
+        };
+        assert_eq!([200, 400, 1_024, 8_192].map(share), [0, 48, 256, 2_048]);
     }
 
     /// On 4 GiB, the automatic limits are at least the fixed defaults of earlier releases.

@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 
 use super::http_files::{self, HttpFiles};
 use super::identity_sources::{self, ChainInForce};
-use super::{authenticator, cluster_credentials, offered};
+use super::{authenticator, cluster_credentials, offered, queue_limits};
 use crate::config::{Basis, Changed, Config, ConfigError};
 
 /// Number of clients rechecked before yielding.
@@ -149,6 +149,8 @@ impl Parts {
         let changed_users =
             self.broker.admin().access_reload.renew_access(authenticator, config.auth.rules.clone());
         self.listeners.apply(listeners);
+        let before = self.in_force.lock().clone();
+        queue_limits::renew(&self.broker, &before, &config);
         self.http_accounts.renew(config.http.token.clone(), http.users);
         if let Some((certificates, loaded)) = self.http_certificates.as_ref().zip(http.certificates) {
             certificates.replace(loaded);

@@ -396,22 +396,9 @@ impl Running<'_> {
 fn bind_listeners(config: &Config) -> Result<(Server, session::Settings), ConfigError> {
     let (listeners, session) =
         offered(config.server.clone(), config.session.clone(), config.cluster.is_none());
-    let away_limits = widest_queue(&listeners, &session);
+    let away_limits = super::queue_limits::widest(&listeners, &session);
     let server = Server::bind(listeners, session).map_err(|error| config.places.error(&error.key, &error))?;
     Ok((server, away_limits))
-}
-
-/// The limits for sessions whose client has not connected yet. The listener is unknown, so the largest queue
-/// limits apply.
-fn widest_queue(listeners: &server::Settings, session: &session::Settings) -> session::Settings {
-    let own = listeners.listeners.iter().filter_map(|listener| listener.session.as_ref());
-    own.fold(session.clone(), |widest, settings| session::Settings {
-        queue_len_max: widest.queue_len_max.max(settings.queue_len_max),
-        queue_bytes_max: widest.queue_bytes_max.max(settings.queue_bytes_max),
-        queue_overflow_len: widest.queue_overflow_len.max(settings.queue_overflow_len),
-        queue_overflow_bytes: widest.queue_overflow_bytes.max(settings.queue_overflow_bytes),
-        ..widest
-    })
 }
 
 /// Runs the storage writer on a blocking thread until the store is closed.

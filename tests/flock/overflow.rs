@@ -1,6 +1,7 @@
 //! Spools and queues go to the disk, and then refuse their publishers, before an acknowledged message is dropped.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::time::Duration;
 
 use crate::alarms::wait_alarm;
@@ -9,7 +10,7 @@ use crate::network::{Network, Traffic};
 use crate::support::flock::Flock;
 use crate::support::heap_meter::HeapMeter;
 use crate::support::mqtt::{Client, Options, Version};
-use crate::support::node::{Node, Spec};
+use crate::support::node::{Node, Spec, flockmq};
 use crate::support::{PATIENCE, wait_for, wait_until};
 
 const QUOTA_EXCEEDED: u8 = 0x97;
@@ -222,6 +223,22 @@ fn shared_subscription_that_never_drops_refuses_publishers_once_every_member_is_
         missing.len()
     };
     wait_until("every acknowledged picture", PATIENCE, take, |missing| *missing == 0);
+}
+
+#[test]
+fn reload_raises_the_limit_of_a_queue_whose_client_is_offline() {
+    let flock = Flock::start_with(1, |_, spec| spec.listener_lines += NEVER);
+    let node = &flock.nodes[0];
+    subscribe_and_leave(node);
+    let mut camera = publisher(node);
+    assert_eq!(publish_until_refused(&mut camera, 0), 10);
+
+    let config = fs::read_to_string(node.config_path()).unwrap();
+    fs::write(node.config_path(), config.replace("max_queue = 10", "max_queue = 25")).unwrap();
+    let reloaded = flockmq(&["reload", "--node", &node.http().to_string()]);
+    assert!(reloaded.status.success(), "{reloaded:?}");
+    assert_eq!(publish_until_refused(&mut camera, 10), 25);
+    check_pictures(node, 25);
 }
 
 #[test]

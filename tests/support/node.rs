@@ -204,6 +204,10 @@ impl Node {
         Self { spec, directory: directory.to_owned(), child }
     }
 
+    pub(crate) fn config_path(&self) -> PathBuf {
+        config_path(&self.directory, &self.spec.name)
+    }
+
     pub(crate) fn mqtt(&self) -> SocketAddr {
         SocketAddr::from((self.spec.host, self.spec.mqtt_port))
     }

@@ -31,6 +31,7 @@ pub use client::{Arrival, Attached, Client, Duty, Generation, Gone, Wire};
 pub(super) use client::{Offered, Prospect, Survey};
 pub use closing::{LastPackets, Newcomers};
 use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::hashing::HashMap;
 use flockmq_mqtt::session::{self, ClientId};
 use flockmq_runtime::tasks::in_bulk;
 pub(super) use holds::Holds;
@@ -217,6 +218,29 @@ impl Clients {
     /// Replaces those limits for the sessions that come later.
     pub(super) fn set_away_limits(&self, limits: session::Settings) {
         self.away_limits.store(Arc::new(limits));
+    }
+
+    /// Raises each session's queue limits to those of its listener, or to `away` if it has none. Lowers nothing.
+    #[doc(hidden)]
+    pub fn raise_queue_limits(&self, away: &session::Settings, listeners: &[session::Settings]) {
+        if let Some(wider) = self.away_limits().with_wider_queue(away) {
+            self.set_away_limits(wider);
+        }
+        // Sessions that shared their settings still do. The old ones are kept, so that no address is used again.
+        let mut raised: HashMap<usize, (Arc<session::Settings>, Option<Arc<session::Settings>>)> =
+            HashMap::default();
+        for client in self.select(|_, client| !client.is_worker()) {
+            client.with_state(|state| {
+                let old = state.session.settings();
+                let (_, new) = raised.entry(Arc::as_ptr(old).addr()).or_insert_with(|| {
+                    let limits = listeners.iter().find(|it| it.listener == old.listener).unwrap_or(away);
+                    (Arc::clone(old), old.with_wider_queue(limits).map(Arc::new))
+                });
+                if let Some(new) = new {
+                    state.session.set_limits(new);
+                }
+            });
+        }
     }
 
     /// The limits of a session without a connection. A worker whose bridge this node lacks may fill the node's totals

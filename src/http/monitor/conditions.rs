@@ -417,7 +417,12 @@ fn of_loss(own: &NodeStatus, reason: &str, count: u32) -> Option<Condition> {
         "unreadable" => (true, remedy(reason)),
         "storage_failing" => (true, "free space on the disk, or repair it"),
         "link_full" => (true, "a peer takes messages too slowly: check its load and the network"),
-        "peer_down" | "peer_forgotten" | "spool_full" | "spool_too_old" => {
+        "spool_full" => (
+            true,
+            "a node is down or its link is stalled: bring it back, or raise cluster.max_spool_bytes and \
+             cluster.max_spool_disk_bytes",
+        ),
+        "peer_down" | "peer_forgotten" | "spool_too_old" => {
             (true, "the messages were for a node that is gone: bring it back, or forget it")
         }
         "peer_malformed" => (true, "a peer sends invalid messages: please report it"),

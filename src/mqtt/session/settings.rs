@@ -219,6 +219,25 @@ impl Settings {
         Arc::new(Self { mountpoint, queue_never_drops: never_drops, ..Self::clone(self) })
     }
 
+    /// These settings with the queue limits of `other` where those are larger; `None` if none is.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_wider_queue(&self, other: &Self) -> Option<Self> {
+        let limits = |it: &Self| {
+            [it.queue_len_max, it.queue_bytes_max, it.queue_overflow_len, it.queue_overflow_bytes]
+        };
+        let (own, other) = (limits(self), limits(other));
+        let wider = std::array::from_fn(|at| own[at].max(other[at]));
+        let [queue_len_max, queue_bytes_max, queue_overflow_len, queue_overflow_bytes] = wider;
+        (wider != own).then(|| Self {
+            queue_len_max,
+            queue_bytes_max,
+            queue_overflow_len,
+            queue_overflow_bytes,
+            ..self.clone()
+        })
+    }
+
     /// The most messages and bytes of a queue that overflows to the disk.
     #[doc(hidden)]
     #[must_use]

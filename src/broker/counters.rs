@@ -14,6 +14,8 @@ flockmq_runtime::metrics! {
             "Network connections closed because of what the client sent";
         connections_outlived: Counter = "connections_closed_after_will",
             "Network connections closed because another node had published their Will or ended their session";
+        queue_overflow_bytes: Gauge = "queue_overflow_bytes", "Bytes of this node's queues beyond their automatic limits";
+        queue_overflow_limit_bytes: Gauge = "queue_overflow_limit_bytes", "The part of sessions.max_overflow_bytes that this node's own queues may use";
         queues_filling: Gauge = "queues_nearly_full", "Queues that have reached 80 % of mqtt.max_queue or mqtt.max_queue_bytes";
         sessions_expired: Counter = "sessions_expired",
             "Sessions that expired before their client reconnected";

@@ -37,6 +37,11 @@ impl LongQueues {
         self.overflow_max.store(i64::try_from(own).unwrap_or(i64::MAX), Ordering::Relaxed);
     }
 
+    /// The bytes beyond the automatic limits, and the most that this node's own queues may have.
+    pub(crate) fn overflow(&self) -> (i64, i64) {
+        (self.overflow.load(Ordering::Relaxed), self.overflow_max.load(Ordering::Relaxed))
+    }
+
     pub(crate) fn is_overflow_full(&self) -> bool {
         self.overflow_max.load(Ordering::Relaxed) <= self.overflow.load(Ordering::Relaxed)
     }

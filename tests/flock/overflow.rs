@@ -226,6 +226,17 @@ fn shared_subscription_that_never_drops_refuses_publishers_once_every_member_is_
 }
 
 #[test]
+fn queue_that_never_drops_arrives_whole_at_a_node_with_a_lower_limit() {
+    let flock = Flock::start_with(2, |node, spec| match node {
+        0 => spec.listener_lines += NEVER,
+        _ => spec.auth_lines += "[mqtt]\nmax_queue = 2\nmax_inflight = 1\n",
+    });
+    subscribe_and_leave(&flock.nodes[0]);
+    assert_eq!(publish_until_refused(&mut publisher(&flock.nodes[0]), 0), 10);
+    check_pictures(&flock.nodes[1], 10);
+}
+
+#[test]
 fn reload_raises_the_limit_of_a_queue_whose_client_is_offline() {
     let flock = Flock::start_with(1, |_, spec| spec.listener_lines += NEVER);
     let node = &flock.nodes[0];

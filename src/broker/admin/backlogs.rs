@@ -177,6 +177,15 @@ impl Backlogs {
         )
     }
 
+    /// The percentage of the disk's share that queues beyond their automatic limits use; `None` if there are none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn overflow_percent(&self) -> Option<i64> {
+        let counters = &self.context.counters;
+        let (used, max) = (counters.queue_overflow_bytes.get(), counters.queue_overflow_limit_bytes.get());
+        (0 < used).then(|| used.saturating_mul(100) / max.max(used))
+    }
+
     /// The start, in Unix milliseconds, and the longest queue of each slot of the last day in which messages waited.
     #[must_use]
     pub fn longest_queues(&self, unix_ms: u64, client: &str) -> Vec<(u64, u32)> {

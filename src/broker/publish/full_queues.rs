@@ -90,6 +90,9 @@ impl FullQueues {
         let (copies, replicas) =
             cluster.map_or((1, 0), |it| (it.copies(), it.standby().replica_disk_bytes()));
         self.long_queues.set_share(self.clients.settings().overflow_bytes_max, copies, replicas);
+        let (overflow, overflow_max) = self.long_queues.overflow();
+        self.context.counters.queue_overflow_bytes.set(overflow);
+        self.context.counters.queue_overflow_limit_bytes.set(overflow_max);
         let Some(cluster) = cluster else { return };
         let marked = filters
             .iter()

@@ -32,6 +32,8 @@ fn abandoned_queue_takes_the_shared_excess_but_not_the_room_of_other_queues() {
     publish("a", 150);
     let kept = queued(&node, "abandoned");
     assert!((90..=110).contains(&kept), "{kept} messages");
+    node.advance(secs(1));
+    assert_eq!(node.broker.admin().backlogs.overflow_percent(), Some(100));
     publish("b", 20);
     assert_eq!(queued(&node, "asleep"), 10);
     assert_eq!(node.dropped(DropReason::QueueFull), (200 - kept + 10) as u64);

@@ -166,7 +166,11 @@ fn why(node: &NodeStatus, matches: &Matches, chances: Chances) -> String {
     let mut why = if is_sys {
         "$SYS is never forwarded".to_owned()
     } else if is_kept && is_full {
-        format!("dropped (spool_full): {unacked} for it wait here, and cluster.max_spool_bytes is reached")
+        let (outcome, limit) = match matches.is_live {
+            true => ("refused", "cluster.max_spool_bytes and cluster.max_spool_disk_bytes are"),
+            false => ("dropped", "cluster.max_spool_bytes is"),
+        };
+        format!("{outcome} (spool_full): {unacked} for it wait here, and {limit} reached")
     } else if is_kept && !matches.is_live {
         format!(
             "peer {state}, spooled: kept here for its persistent sessions until it is back, behind {unacked}"

@@ -341,8 +341,11 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
         };
         let names = fullest.iter().map(shown).collect::<Vec<_>>().join(", ");
         let more = if NAMED_MAX < filling { " and others" } else { "" };
+        let excess = state.broker.admin().backlogs.overflow_percent().map_or_else(String::new, |percent| {
+            format!(" The excess is on the disk, and uses {percent} % of the room for it.")
+        });
         let text = format!(
-            "{name} has {} near or above the limit: {names}{more}.",
+            "{name} has {} near or above the limit: {names}{more}.{excess}",
             several(filling as u64, "queue")
         );
         let remedy = "Bring those clients back, end their sessions if they will not return, or raise the limits: \

@@ -130,10 +130,12 @@ impl Session {
 
     /// Starts or resumes the session on a new connection: sends CONNACK, then retransmits unacknowledged
     /// messages. The limits of the new listener apply from now on. Existing subscriptions and in-flight
-    /// messages stay; queued messages beyond the new limits are dropped by the new listener's policy.
+    /// messages stay; queued messages beyond the new limits are dropped by the new listener's policy,
+    /// unless they were accepted by a queue that never drops.
     pub fn on_connected(&mut self, now: Instant, negotiated: &Negotiated, present: bool, out: &mut Outbox) {
         let version = negotiated.version;
         out.push(version, &Packet::ConnAck(negotiated.connack(present)));
+        let may_drop = !self.settings.queue_never_drops;
         self.settings = Arc::clone(&negotiated.settings);
         self.user.clone_from(&negotiated.user);
         self.expiry = negotiated.expiry;
@@ -160,7 +162,9 @@ impl Session {
         if let Some(outbound) = self.outbound.if_needed(0 < aliases_max) {
             outbound.on_connected(aliases_max);
             self.pump(now, out);
-            self.outbound.shrink_queue(&self.settings, out);
+            if may_drop {
+                self.outbound.shrink_queue(&self.settings, out);
+            }
         }
     }
 

@@ -49,8 +49,13 @@ impl FullQueues {
         }
     }
 
-    /// Whether a message at QoS 1 or 2 would enter a queue that is full and never drops.
+    /// Whether any queue in the cluster may be refusing publishers.
     #[inline]
+    pub(super) fn has_any(&self) -> bool {
+        self.long_queues.has_refusing() || self.has_remote.load(Ordering::Relaxed)
+    }
+
+    /// Whether a message at QoS 1 or 2 would enter a queue that is full and never drops.
     pub(crate) fn refuses(&self, publication: &Publication<'_>) -> bool {
         self.long_queues.has_refusing() && self.refuses_here(publication)
             || self.has_remote.load(Ordering::Relaxed)

@@ -288,10 +288,16 @@ impl PublishHandler {
         publication: &Publication<'_>,
         publisher: Publisher<'_>,
     ) -> bool {
-        if publication.qos == Qos::AtMostOnce {
-            return false;
-        }
-        let is_due = matches!(destination, Destination::Now);
+        let is_congested = || self.context.cluster.as_ref().is_some_and(|it| it.forwarding().is_congested());
+        publication.qos != Qos::AtMostOnce
+            && (self.full_queues.has_any() || is_congested())
+            && matches!(destination, Destination::Now)
+            && self.needs_full_queue(now, publication)
+            || self.fan_out.capture.refuses(now, destination, publication, publisher)
+    }
+
+    #[cold]
+    fn needs_full_queue(&self, now: Instant, publication: &Publication<'_>) -> bool {
         let forwarding =
             self.context.cluster.as_ref().map(|it| it.forwarding()).filter(|it| it.is_congested());
         let needs_full_spool = |forwarding: &ForwardingDriver| {
@@ -299,12 +305,12 @@ impl PublishHandler {
             forwarding.overflows().refuses(publication.topic, publication.qos)
                 || workers.iter().any(|it| forwarding.overflows().refuses(it.topic(), publication.qos))
         };
-        let reason = if is_due && forwarding.is_some_and(needs_full_spool) {
+        let reason = if forwarding.is_some_and(needs_full_spool) {
             DropReason::SpoolFull
-        } else if is_due && self.full_queues.refuses(publication) {
+        } else if self.full_queues.refuses(publication) {
             DropReason::QueueFull
         } else {
-            return self.fan_out.capture.refuses(now, destination, publication, publisher);
+            return false;
         };
         self.context.metrics.dropped(reason).inc();
         self.context.record(now, None, reason.step(), publication);

@@ -16,7 +16,7 @@ use flockmq_runtime::net::clock;
 use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::tls::{Certificates, Watcher};
 use flockmq_runtime::{info, warn};
-use flockmq_server::{self as server, Listeners, Server};
+use flockmq_server::{Listeners, Server};
 use flockmq_spans::Exporter;
 use flockmq_storage::{EngineError, Incarnation, Recovered, Store, Writer};
 use tokio_util::sync::CancellationToken;

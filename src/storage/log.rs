@@ -83,10 +83,10 @@ impl Store {
         self.life.get().is_some()
     }
 
-    /// Whether the disk is failing, and the standbys have everything from before its failure.
+    /// Whether the disk is failing or hangs, and the standbys have everything from before that.
     #[must_use]
     pub fn is_failing_but_copied(&self) -> bool {
-        self.is_failing() && {
+        (self.is_failing() || self.is_stuck()) && {
             let open = self.open.lock();
             open.uncopied.first().is_none_or(|first| open.failed_at < first)
         }

@@ -115,7 +115,7 @@ pub(super) struct Open {
     pub(super) is_closed: bool,
     /// The error of the last commit, if it failed.
     obstacle: Option<String>,
-    /// The ticket that was open when the commits began to fail.
+    /// The ticket that was open when the commits began to fail, or were found to hang.
     pub(super) failed_at: u64,
     shortage: Option<Room>,
 }
@@ -400,7 +400,16 @@ impl Store {
         let Load { writes, bytes } = self.backlog.load();
         self.counters.storage_waiting.set(writes as i64);
         self.counters.storage_waiting_bytes.set(bytes as i64);
-        if self.backlog.look(now) {
+        let has_changed = {
+            // Under the lock, so that nobody sees the hang with the ticket of an earlier one.
+            let mut open = self.open.lock();
+            let has_changed = self.backlog.look(now);
+            if has_changed && self.is_stuck() && !self.is_failing() {
+                open.failed_at = open.ticket;
+            }
+            has_changed
+        };
+        if has_changed {
             match self.backlog.is_stuck() {
                 true => warn!(
                     writes,

@@ -2,6 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::path::Path;
 use std::time::Duration;
 
 use crate::alarms::wait_alarm;
@@ -105,16 +106,52 @@ fn draining_node_holds_no_connect_and_closes_without_a_connack() {
     });
 }
 
-#[test]
-fn node_whose_disk_hangs_is_unready_and_sheds_its_persistent_clients() {
-    let (meter, directory) = (HeapMeter::with_hanging_disk(), tempfile::tempdir().unwrap());
-    let flag = directory.path().join("hangs");
-    let flock = Flock::start_with(3, |node, spec| {
+/// Three nodes. The disk of the first hangs while the file `flag` exists.
+fn with_hanging_disk(meter: &HeapMeter, flag: &Path) -> Flock {
+    Flock::start_with(3, |node, spec| {
         if node == 0 {
             meter.attach(spec);
             spec.environment.push(("HANGING_DISK_FILE".to_owned(), flag.display().to_string()));
         }
-    });
+    })
+}
+
+/// A QoS 2 message waits for its node's disk before it is forwarded, and its client's session waits for the message.
+#[test]
+fn publisher_leaves_a_node_whose_disk_hangs_and_its_message_arrives_once() {
+    let (meter, directory) = (HeapMeter::with_hanging_disk(), tempfile::tempdir().unwrap());
+    let flag = directory.path().join("hangs");
+    let mut flock = with_hanging_disk(&meter, &flag);
+    let mut office =
+        Client::connect(flock.nodes[1].mqtt(), &Options::new(Version::V5, "office").persistent());
+    office.subscribe("till/#", 2);
+    let options = Options::new(Version::V311, "till").persistent().will("till/status", b"offline", 1);
+    let mut till = Client::connect(flock.nodes[0].mqtt(), &options);
+    let sale = |first_byte: u8| [&[first_byte, 14, 0, 9][..], b"till/sale", &[0, 7, b'1']].concat();
+
+    std::fs::write(&flag, "").unwrap();
+    till.send(&sale(0x34));
+    raft::wait_unready(&flock.nodes[0], "the disk does not answer");
+    assert_eq!(office.expect_message().topic, "till/sale");
+    assert_eq!(office.expect_message().topic, "till/status");
+
+    let mut till = Client::connect(flock.nodes[2].mqtt(), &options);
+    assert!(till.session_present);
+    till.send(&sale(0x3c));
+    till.next_packet(PATIENCE).expect("a PUBREC");
+    till.publish("till/end", b"", 1);
+    assert_eq!(office.messages_before("till/end").len(), 0);
+    std::fs::remove_file(&flag).unwrap();
+    flock.nodes[0].wait_ready();
+    till.publish("till/end", b"", 1);
+    assert_eq!(office.messages_before("till/end").len(), 0);
+}
+
+#[test]
+fn node_whose_disk_hangs_is_unready_and_sheds_its_persistent_clients() {
+    let (meter, directory) = (HeapMeter::with_hanging_disk(), tempfile::tempdir().unwrap());
+    let flag = directory.path().join("hangs");
+    let flock = with_hanging_disk(&meter, &flag);
     let options = Options::new(Version::V5, "meter").persistent();
     let mut persistent = Client::connect(flock.nodes[0].mqtt(), &options);
     persistent.subscribe("commands", 1);

@@ -142,8 +142,9 @@ impl Sessions for Takeover {
         burst.flush(&self.context);
         self.wills.replicate(now, client.id());
         drop(client.with_state(ClientState::end_will));
-        // Clients still connect while the store is failing.
-        let is_stored = was_kept && self.context.store.as_ref().is_some_and(|store| !store.is_failing());
+        // Clients still connect while the store is failing or hangs.
+        let is_stored = was_kept
+            && self.context.store.as_ref().is_some_and(|store| !store.is_failing() && !store.is_stuck());
         match reply {
             TakeoverReply::Nothing if is_stored => TakeoverReply::Ended(self.context.ticket().number()),
             reply => reply,

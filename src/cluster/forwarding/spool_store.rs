@@ -55,7 +55,7 @@ pub trait SpoolStore: Send + Sync {
     /// Whether the store is currently refusing all writes.
     fn is_failing(&self) -> bool;
 
-    /// Whether the store is failing, and the standbys have everything from before its failure.
+    /// Whether the store is failing or hangs, and the standbys have everything from before that.
     fn is_failing_but_copied(&self) -> bool {
         self.is_failing()
     }

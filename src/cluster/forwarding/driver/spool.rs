@@ -337,7 +337,7 @@ impl ForwardingDriver {
 /// Whether the message must be on this node's disk before it is forwarded. Once a QoS 2 Packet Identifier is
 /// persisted, retransmissions are ignored, so the message must be persisted with it. The message must not be
 /// forwarded earlier, because a crash before the commit makes the client publish it again. While the disk is
-/// failing, only the standbys are waited for.
+/// failing or hangs, only the standbys are waited for.
 fn is_for_own_disk(spool_store: &dyn SpoolStore, message: &Message) -> bool {
     message.qos() == Qos::ExactlyOnce && spool_store.is_waited_for() && !spool_store.is_failing_but_copied()
 }

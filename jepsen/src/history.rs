@@ -75,8 +75,8 @@ pub(crate) enum What {
     /// The CONNECT of this connection has a Will.
     Will { connection: Connection, message: Message, topic: Text },
     /// Another user connected with the client's identifier at `asked`. `reason` and `present` are from the
-    /// CONNACK; `came` is the number of messages received.
-    Trespass { client: Client, node: Node, asked: Nanos, reason: u8, present: bool, came: u32 },
+    /// CONNACK; `came` is the number of messages received. `closed` says that the node closed the connection at once.
+    Trespass { client: Client, node: Node, asked: Nanos, reason: u8, present: bool, came: u32, closed: bool },
     /// A client with a Will ends its connection, with DISCONNECT if `politely`.
     Leaves { connection: Connection, politely: bool },
     /// SUBSCRIBE is sent.

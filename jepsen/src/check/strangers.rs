@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::facts::Facts;
 use super::{Verdict, at};
-use crate::history::{Client, Nanos, SECOND, What};
+use crate::history::{Client, Event, Nanos, SECOND, What};
 
 /// Reason codes of a CONNACK that says "not authorized", in MQTT 5 and before.
 const NOT_AUTHORIZED: [u8; 2] = [0x87, 5];
@@ -23,7 +23,9 @@ pub(super) fn kept_out(facts: &Facts<'_>) -> Verdict {
         }
     }
     for event in &facts.log.events {
-        let What::Trespass { client, node, asked, reason, present, came } = event.what else { continue };
+        let What::Trespass { client, node, asked, reason, present, came, closed } = event.what else {
+            continue;
+        };
         verdict.checked += 1;
         let (node, time) = (node + 1, at(asked));
         // A stranger who was accepted earlier may have its own session, which MQTT 3.1.1 keeps.
@@ -35,8 +37,16 @@ pub(super) fn kept_out(facts: &Facts<'_>) -> Verdict {
         if reason != 0 {
             continue;
         }
-        let_in += 1;
         with_own.insert(client);
+        // Of two CONNECTs at the same time, the loser gets a CONNACK and is closed, without a session.
+        let is_rival = |other: &Event| {
+            matches!(other.what, What::Trespass { client: name, asked: since, .. }
+                if name == client && asked < since && since < event.at)
+        };
+        if closed && facts.log.events.iter().any(is_rival) {
+            continue;
+        }
+        let_in += 1;
         let is_calm = facts.outages.spans.iter().all(|span| {
             span.end.saturating_add(facts.terms.agree()).saturating_add(SECOND) < asked
                 || event.at < span.begin

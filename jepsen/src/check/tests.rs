@@ -864,7 +864,10 @@ fn c20_a_stranger_gets_nothing_and_is_refused_where_the_session_can_be_reached()
         if fault {
             told.fault(8_000, Severity::Severed, &[(0, 1)], &[]);
         }
-        told.note(9_000, What::Trespass { client: 3, node: 1, asked: 8_900 * MS, reason, present, came });
+        told.note(
+            9_000,
+            What::Trespass { client: 3, node: 1, asked: 8_900 * MS, reason, present, came, closed: false },
+        );
         told.drained(40_000);
         told
     };
@@ -873,6 +876,30 @@ fn c20_a_stranger_gets_nothing_and_is_refused_where_the_session_can_be_reached()
     trespass(0, false, 0, true).check("C20", 0);
     trespass(0, true, 0, true).check("C20", 1);
     trespass(0, false, 2, true).check("C20", 1);
+}
+
+#[test]
+fn c20_a_stranger_who_loses_to_a_simultaneous_connect_is_not_let_in() {
+    let race = |closed, rival_ms| {
+        let mut told = Told::default();
+        told.connect(0, 3, 0, false);
+        let trespass = |node, ms, reason| What::Trespass {
+            client: 3,
+            node,
+            asked: ms * MS,
+            reason,
+            present: false,
+            came: 0,
+            closed,
+        };
+        told.note(9_000, trespass(1, 8_900, 0));
+        told.note(9_500, trespass(2, rival_ms, 0x87));
+        told.drained(40_000);
+        told
+    };
+    race(true, 8_950).check("C20", 0);
+    race(false, 8_950).check("C20", 1);
+    race(true, 9_100).check("C20", 1);
 }
 
 fn strict() -> Terms {

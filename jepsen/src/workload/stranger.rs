@@ -35,25 +35,26 @@ impl Stranger {
             let connect = Connect { user: Some(STRANGER), expiry_s: 0, ..own };
             let asked = world.history.now();
             let opened = Link::open(net::mqtt(node), &connect, Duration::from_secs(4)).await;
-            let (reason, present, came) = match opened {
+            let (reason, present, came, closed) = match opened {
                 Ok((mut link, present)) => {
-                    let came = count_messages(&mut link).await;
+                    let (came, closed) = stay(&mut link).await;
                     link.disconnect().await;
-                    (0, present, came)
+                    (0, present, came, closed)
                 }
-                Err(Refusal::Reason(reason)) => (reason, false, 0),
+                Err(Refusal::Reason(reason)) => (reason, false, 0, true),
                 Err(Refusal::Failed(_)) => continue,
             };
-            world.history.note(What::Trespass { client, node, asked, reason, present, came });
+            world.history.note(What::Trespass { client, node, asked, reason, present, came, closed });
         }
     }
 }
 
-/// Messages that come within [`STAY`].
-async fn count_messages(link: &mut Link) -> u32 {
+/// The messages that come within [`STAY`], and whether the connection ends within it.
+async fn stay(link: &mut Link) -> (u32, bool) {
     let (until, mut came) = (Instant::now() + STAY, 0);
-    while let Ok(Ok(packet)) = timeout_at(until, link.next()).await {
+    while let Ok(read) = timeout_at(until, link.next()).await {
+        let Ok(packet) = read else { return (came, true) };
         came += u32::from(matches!(packet, Packet::Publish(_)));
     }
-    came
+    (came, false)
 }

@@ -1,5 +1,6 @@
 //! A private network for one test, which can block the traffic between any two nodes.
 
+mod inodes;
 mod namespaces;
 mod switch;
 

@@ -13,6 +13,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::Traffic;
+use super::inodes::{look_up_inode, search_inode};
 use crate::support::node::Spec;
 use crate::support::ports::free_port;
 use crate::support::signals::uninterrupted;
@@ -156,12 +157,8 @@ impl Fabric {
 
     /// Finds the node that owns a connection's socket. Addresses cannot tell, because all nodes have the same one.
     fn dialer(&self, source: SocketAddr, target: SocketAddr) -> Option<usize> {
-        let [source, target] = [source, target].map(|address| format!(":{:04X}", address.port()));
-        let table = fs::read_to_string("/proc/net/tcp").ok()?;
-        let mut rows =
-            table.lines().filter(|row| row.contains(&source)).map(str::split_whitespace).map(Vec::from_iter);
-        let row = rows.find(|row| row[1].ends_with(&source) && row[2].ends_with(&target))?;
-        let socket = format!("socket:[{}]", row[9]);
+        let inode = look_up_inode(source, target).ok().or_else(|| search_inode(source, target))?;
+        let socket = format!("socket:[{inode}]");
         let is_socket =
             |file: fs::DirEntry| fs::read_link(file.path()).is_ok_and(|it| it == Path::new(&socket));
         let mut processes = fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path());

@@ -34,7 +34,7 @@ pub(super) struct Context {
     pub(super) store: Option<Arc<Store>>,
 }
 
-/// What sessions report to. They reach it through the node's metrics, which are their only handle of the node.
+/// Node-wide state that sessions update. They reach it through the metrics, which are their only handle to the node.
 #[derive(Default)]
 pub(crate) struct Recorders {
     pub(crate) events: Arc<EventQueue>,

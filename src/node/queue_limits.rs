@@ -4,7 +4,6 @@ use flockmq_broker::Broker;
 use flockmq_mqtt::session;
 use flockmq_server as server;
 
-use super::offered;
 use crate::config::Config;
 
 /// The limits for sessions whose client has not connected yet. The listener is unknown, so the largest queue
@@ -21,9 +20,7 @@ pub(super) fn renew(broker: &Broker, before: &Config, config: &Config) {
             listener: Some(listener.name.as_str().into()),
             ..listener.session.as_ref().unwrap_or(&config.session).clone()
         };
-        let (listeners, session) =
-            offered(config.server.clone(), config.session.clone(), config.cluster.is_none());
-        std::iter::once(widest(&listeners, &session))
+        std::iter::once(widest(&config.server, &config.session))
             .chain(config.server.listeners.iter().map(limits))
             .collect()
     };

@@ -38,7 +38,7 @@ pub(super) fn kept_out(facts: &Facts<'_>) -> Verdict {
             continue;
         }
         with_own.insert(client);
-        // Of two CONNECTs at the same time, the loser gets a CONNACK and is closed, without a session.
+        // The loser of two simultaneous CONNECTs gets a CONNACK and is closed, without a session.
         let is_rival = |other: &Event| {
             matches!(other.what, What::Trespass { client: name, asked: since, .. }
                 if name == client && asked < since && since < event.at)

@@ -1,5 +1,5 @@
 //! A run with the default copies and exactly one fault. Clients move at any moment, and no check of the promise has an
-//! exemption.
+//! exemption, except that new subscriptions are not probed through a node whose clock hides its pause.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

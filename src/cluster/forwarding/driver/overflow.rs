@@ -57,7 +57,7 @@ impl Overflows<'_> {
                 it.spool.excess = match is_needed {
                     true if has_disk_room && it.spool.has_index_room() => Excess::ToDisk,
                     true => Excess::Tolerated,
-                    false => Excess::Refused,
+                    false => Excess::Dropped,
                 };
             });
         }

@@ -62,7 +62,7 @@ impl ForwardingDriver {
         let (queue, spool_store) = (&link.queue, self.context.spool_store());
         queue.with(|entries| {
             // A spool that refuses its publishers keeps the promise to those that came before.
-            let may_drop = entries.spool.excess == Excess::Refused;
+            let may_drop = entries.spool.excess == Excess::Dropped;
             let claim =
                 claim.map(|claim| if may_drop { queue.durable_congestion.grant(claim) } else { claim });
             // Take the time and number under the lock, so both increase along the spool.

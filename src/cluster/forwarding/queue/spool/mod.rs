@@ -166,12 +166,12 @@ pub(crate) struct Gone {
 /// The treatment of a message that exceeds the spool's memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Excess {
-    /// It is refused.
+    /// Dropped, because the peer is gone and no failover is pending.
     #[default]
-    Refused,
-    /// It goes to the disk.
+    Dropped,
+    /// Written to the disk.
     ToDisk,
-    /// It is kept unless its claim is [`Claim::Rest`]. The driver refuses further publishes.
+    /// Kept, unless its claim is [`Claim::Rest`]. The driver refuses further publishes.
     Tolerated,
 }
 
@@ -228,7 +228,7 @@ impl Spool {
         Self {
             incarnation,
             bytes_max,
-            excess: Excess::Refused,
+            excess: Excess::Dropped,
             overflow: Overflow::default(),
             entries: VecDeque::new(),
             bytes: 0,

@@ -1,6 +1,6 @@
 //! The part of a spool that is only on this node's disk. Sans-io.
 //!
-//! It follows the entries in memory, and is read back in order as they leave. Until then a message costs only its place
+//! The overflow follows the entries in memory, and is read back in order as they leave. Until then a message costs only its place
 //! in an index: it is not sent, redispatched or expired.
 
 use std::collections::VecDeque;

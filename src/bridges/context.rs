@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flockmq_runtime::files::read_at_most;
-use flockmq_runtime::net::{TcpStream, names};
 use flockmq_runtime::secret::Secret;
 use flockmq_runtime::tls;
 use rustls::ClientConfig;
@@ -132,16 +131,6 @@ impl BridgeContext {
             .timeout
             .saturating_mul(u32::try_from(self.settings.servers.len() + 1).unwrap_or(u32::MAX))
     }
-}
-
-/// Opens a TCP connection.
-///
-/// # Errors
-/// The name has no address, or none answers.
-pub async fn dial(server: &Server) -> Result<TcpStream, String> {
-    names::connect(&server.to_string(), TcpStream::connect)
-        .await
-        .map_err(|error| format!("cannot connect: {error}"))
 }
 
 /// Puts a time limit on a call to another system.

@@ -32,6 +32,7 @@ mod streams;
 pub mod template;
 #[cfg(test)]
 mod tests;
+mod transport;
 mod webhook;
 pub mod worker;
 

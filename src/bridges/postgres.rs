@@ -7,13 +7,16 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::BytesMut;
+use flockmq_runtime::net::Stream;
 use flockmq_runtime::tasks::spawn_for_library;
 use futures_util::TryStreamExt as _;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
-use tokio_postgres::{Client, Config, Error, NoTls, Socket};
+use tokio_postgres::{Client, Config, Error, NoTls, SimpleQueryMessage};
 use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -24,6 +27,7 @@ use crate::record::Record;
 use crate::rules::Target;
 use crate::server::Server;
 use crate::template::SqlTemplate;
+use crate::transport::{Transport, cannot_connect};
 
 pub(crate) struct Postgres(pub(crate) Arc<BridgeContext>);
 
@@ -41,16 +45,16 @@ impl Postgres {
         if !server.resource.expose().is_empty() {
             config.dbname(server.resource.expose());
         }
-        let connection = match self.0.tls.as_deref().filter(|_| server.is_tls) {
-            Some(tls) => {
-                Connection::open(
-                    config.ssl_mode(SslMode::Require),
-                    MakeRustlsConnect::new(tls.clone()),
-                    settings.timeout,
-                )
-                .await
+        let tls = self.0.tls.as_deref().filter(|_| server.is_tls).cloned().map(MakeRustlsConnect::new);
+        config.ssl_mode(if tls.is_some() { SslMode::Require } else { SslMode::Disable });
+        let timeout = settings.timeout;
+        let connection = match (&server.proxy, tls) {
+            (None, Some(tls)) => config.connect(tls).await.map(|it| Connection::new(it, timeout)),
+            (None, None) => config.connect(NoTls).await.map(|it| Connection::new(it, timeout)),
+            (Some(_), tls) => {
+                let tunnel = Transport::new(&self.0, server).connect().await.map_err(cannot_connect)?;
+                Connection::over(tunnel, &config, &server.host, tls, timeout).await?
             }
-            None => Connection::open(config.ssl_mode(SslMode::Disable), NoTls, settings.timeout).await,
         };
         connection.map_err(|error| match (code(&error), describe(&error)) {
             // The database does not exist.
@@ -94,18 +98,53 @@ struct Connection {
 }
 
 impl Connection {
-    async fn open<T>(config: &Config, tls: T, timeout: Duration) -> Result<Self, Error>
+    fn new<S, T>((client, driver): (Client, tokio_postgres::Connection<S, T>), timeout: Duration) -> Self
     where
-        T: MakeTlsConnect<Socket, Stream: Send + 'static>,
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let (client, driver) = config.connect(tls).await?;
         // The server notices no closed socket while it waits for a lock, and no dead node at all. Without these limits,
         // abandoned transactions would use up its connections, and hold the locks of the rows that are sent again.
         let ms = timeout.as_millis() * 2;
         let begin = format!(
             "BEGIN; SET LOCAL statement_timeout = {ms}; SET LOCAL idle_in_transaction_session_timeout = {ms}"
         );
-        Ok(Self { client, begin, _driver: AbortOnDropHandle::new(spawn_for_library(driver)) })
+        Self { client, begin, _driver: AbortOnDropHandle::new(spawn_for_library(driver)) }
+    }
+
+    /// Logs in on an open connection. The inner error is the library's.
+    fn over<'a, S: Stream + 'static>(
+        stream: S,
+        config: &'a Config,
+        host: &'a str,
+        tls: Option<MakeRustlsConnect>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Result<Self, Error>, ProbeFailure>> {
+        Box::pin(async move {
+            let connection = match tls {
+                Some(mut tls) => {
+                    let tls = MakeTlsConnect::<S>::make_tls_connect(&mut tls, host);
+                    let tls = tls.map_err(|error| ProbeStep::Tls.failure(error))?;
+                    config.connect_raw(stream, tls).await.map(|it| Self::new(it, timeout))
+                }
+                None => config.connect_raw(stream, NoTls).await.map(|it| Self::new(it, timeout)),
+            };
+            // The library applies `target_session_attrs` only to connections that it has dialed.
+            match connection {
+                Ok(connection) => match connection.is_read_only().await {
+                    Ok(true) => Err(ProbeStep::Target.failure("the database does not allow writes")),
+                    outcome => Ok(outcome.map(|_| connection)),
+                },
+                failed => Ok(failed),
+            }
+        })
+    }
+
+    async fn is_read_only(&self) -> Result<bool, Error> {
+        let answer = self.client.simple_query("SHOW transaction_read_only").await?;
+        Ok(answer
+            .iter()
+            .any(|it| matches!(it, SimpleQueryMessage::Row(row) if matches!(row.try_get(0), Ok(Some("on"))))))
     }
 
     async fn execute(&self, statement: &str, values: &[Option<String>]) -> Result<(), Error> {

@@ -1,19 +1,22 @@
 //! `flockmq bridges test`: tries the way to a bridge's target step by step, and sends no message.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use flockmq_mqtt::codec::Qos;
-use flockmq_runtime::net::{clock, dial_tls, names};
+use flockmq_runtime::net::{clock, names};
 use flockmq_runtime::workers::{Content, ContentProperties, Event, EventKind};
 use serde::Serialize;
 
 use crate::OpenedBridge;
 use crate::connector::printable;
-use crate::context::{BridgeContext, dial, within};
+use crate::context::{BridgeContext, within};
 use crate::record::Record;
 use crate::rules::{OutRule, Target, has_message, parse_topic};
 use crate::server::{Server, tokens_in_path};
 use crate::settings::BridgeKind;
 use crate::template::Scope;
+use crate::transport::{Transport, cannot_connect};
 
 const HIDDEN: &str = "(not shown)";
 /// The client, the user, the node and the id of the sample.
@@ -22,12 +25,16 @@ const SAMPLE_NAME: &str = "test";
 /// A step on the way to a target, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeStep {
-    /// The server's name has an address.
+    /// The name of the server, or of its proxy, has an address.
     Dns,
     /// The port accepts a connection.
     Tcp,
+    /// The proxy passes the connection or the request on.
+    Proxy,
     /// Both sides accept the handshake.
     Tls,
+    /// The server accepts the upgrade to WebSocket.
+    WebSocket,
     /// The server accepts the account.
     Login,
     /// The topic, URL, table or database can be used.
@@ -44,7 +51,9 @@ impl ProbeStep {
         match self {
             Self::Dns => "DNS",
             Self::Tcp => "TCP",
+            Self::Proxy => "proxy",
             Self::Tls => "TLS",
+            Self::WebSocket => "WebSocket",
             Self::Login => "login",
             Self::Target => "target",
         }
@@ -92,7 +101,9 @@ pub async fn run(bridge: &OpenedBridge, sample: Option<(String, Bytes)>) -> Prob
         for (step, applies) in [
             (ProbeStep::Dns, is_remote),
             (ProbeStep::Tcp, is_remote),
+            (ProbeStep::Proxy, server.is_some_and(|server| server.proxy.is_some())),
             (ProbeStep::Tls, server.is_some_and(|server| server.is_tls)),
+            (ProbeStep::WebSocket, server.is_some_and(|server| server.is_websocket)),
             (ProbeStep::Login, server.is_some()),
             (ProbeStep::Target, true),
         ] {
@@ -120,17 +131,9 @@ async fn try_server(
     server: Option<&Server>,
     sample: Option<&Record>,
 ) -> Result<(), ProbeFailure> {
-    let BridgeContext { settings, tls, .. } = &*bridge.context;
+    let settings = &bridge.context.settings;
     if let Some(server) = server.filter(|server| !server.is_socket()) {
-        let address = server.to_string();
-        step(ProbeStep::Dns, within(settings.timeout, names::look_up(&address)).await)?;
-        let stream = step(ProbeStep::Tcp, within(settings.timeout, dial(server)).await)?;
-        // PostgreSQL negotiates TLS in its own protocol.
-        if let Some(tls) =
-            tls.clone().filter(|_| server.is_tls && settings.own.kind() != BridgeKind::Postgres)
-        {
-            step(ProbeStep::Tls, within(settings.timeout, dial_tls(tls, &address, stream)).await)?;
-        }
+        try_transport(&Transport::new(&bridge.context, server), settings.timeout).await?;
     }
     let probed = within(settings.timeout * 2, bridge.driver.probe(server, sample)).await;
     // HTTP has no login before the request.
@@ -139,8 +142,23 @@ async fn try_server(
     probed.map_err(|silence| waiting.failure(silence))?
 }
 
-fn step<T>(step: ProbeStep, outcome: Result<Result<T, impl ToString>, String>) -> Result<T, ProbeFailure> {
-    outcome.map_err(|silence| step.failure(silence))?.map_err(|error| step.failure(error))
+/// Takes the steps of [`Transport::connect`], each with its own time limit.
+async fn try_transport(transport: &Transport, timeout: Duration) -> Result<(), ProbeFailure> {
+    let found = within(timeout, names::look_up(&transport.first_hop())).await;
+    found
+        .and_then(|found| found.map_err(|error| error.to_string()))
+        .map_err(|cause| transport.first_hop_failure(ProbeStep::Dns, cause))?;
+    let connection = within(timeout, transport.tcp())
+        .await
+        .map_err(|silence| transport.first_hop_failure(ProbeStep::Tcp, silence))?
+        .map_err(cannot_connect)?;
+    let connection = step(ProbeStep::Proxy, within(timeout, transport.tunnel(connection)).await)?;
+    let connection = step(ProbeStep::Tls, within(timeout, transport.tls(connection)).await)?;
+    step(ProbeStep::WebSocket, within(timeout, transport.websocket(connection)).await).map(drop)
+}
+
+fn step<T>(step: ProbeStep, outcome: Result<Result<T, ProbeFailure>, String>) -> Result<T, ProbeFailure> {
+    outcome.map_err(|silence| step.failure(silence))?
 }
 
 fn render<'a>(

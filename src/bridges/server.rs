@@ -3,6 +3,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use flockmq_runtime::secret::Secret;
 use percent_encoding::percent_decode_str;
 use url::{Position, Url};
@@ -18,8 +20,20 @@ pub struct Server {
     pub port: u16,
     /// Whether the connection has TLS.
     pub is_tls: bool,
-    /// The path and query of an HTTP URL, which may hold a password, or the name of PostgreSQL's database.
+    /// Whether MQTT travels in WebSocket frames.
+    pub is_websocket: bool,
+    /// The path and query of the URL, which may hold a password, or the name of PostgreSQL's database.
     pub resource: Secret,
+    /// The HTTP proxy through which it is reached.
+    pub proxy: Option<Proxy>,
+}
+
+/// An HTTP proxy. It is displayed as `host:port`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proxy {
+    address: String,
+    /// The value of `Proxy-Authorization`.
+    pub(crate) authorization: Option<Secret>,
 }
 
 /// The URLs of a type. The first scheme of each list is the usual one.
@@ -35,7 +49,10 @@ impl Server {
     /// # Errors
     /// A sentence that quotes nothing of the URL, because any part of a mistyped one may be the password.
     pub fn parse(kind: BridgeKind, text: &str, has_tls_keys: bool) -> Result<(Self, Login), String> {
+        let scheme = text.trim().split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
+        let is_websocket = kind == BridgeKind::Mqtt && matches!(scheme.as_deref(), Some("ws" | "wss"));
         let Schemes { plain, tls } = match kind {
+            BridgeKind::Mqtt if is_websocket => Schemes { plain: (&["ws"], 80), tls: (&["wss"], 443) },
             BridgeKind::Mqtt => {
                 Schemes { plain: (&["mqtt", "tcp"], 1883), tls: (&["mqtts", "ssl", "tls"], 8883) }
             }
@@ -62,7 +79,7 @@ impl Server {
         let is_valid = (is_tls || plain.0.contains(&url.scheme()))
             && !(host.is_empty() || host.contains(',') || url.port() == Some(0))
             && url.fragment().is_none()
-            && (is_http || matches!(resource, "" | "/"));
+            && (is_http || is_websocket || matches!(resource, "" | "/"));
         if !is_valid {
             return Err(expected());
         }
@@ -73,7 +90,9 @@ impl Server {
             host: host.trim_matches(['[', ']']).to_owned(),
             port: url.port().unwrap_or(if is_tls { tls.1 } else { plain.1 }),
             is_tls,
+            is_websocket,
             resource: Secret::new(resource),
+            proxy: None,
         };
         Ok((
             server,
@@ -98,6 +117,33 @@ impl fmt::Display for Server {
             false => write!(f, "{}:{}", self.host, self.port),
         }
     }
+}
+
+impl Proxy {
+    /// Reads `http://[user:password@]host:port`.
+    ///
+    /// # Errors
+    /// A sentence that quotes nothing of the URL.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let parsed = Server::parse(BridgeKind::Webhook, text, false).ok();
+        let (server, login) = parsed.filter(|(it, _)| !it.is_tls && it.resource.expose() == "/").ok_or(
+            "expected http://host:port or http://user:password@host:port; in a password, write / ? # as %2F %3F %23",
+        )?;
+        Ok(Self { address: server.to_string(), authorization: basic_authorization(&login).map(Secret::new) })
+    }
+}
+
+impl fmt::Display for Proxy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.address)
+    }
+}
+
+/// An account in HTTP's scheme `Basic`; `None` if it has neither a user nor a password.
+pub(crate) fn basic_authorization(login: &Login) -> Option<String> {
+    let pair = [login.user.as_deref(), login.password.as_ref().map(Secret::expose)];
+    (pair != [None; 2])
+        .then(|| format!("Basic {}", STANDARD.encode(pair.map(Option::unwrap_or_default).join(":"))))
 }
 
 /// The segments of a configured path that are long enough to be a token, as in the URLs of Slack and Telegram.

@@ -7,6 +7,7 @@ use flockmq_mqtt::codec::{ProtocolVersion, Qos};
 use flockmq_runtime::secret::Secret;
 use flockmq_runtime::tls::KeyPairSettings;
 use flockmq_runtime::workers::QueueDrop;
+pub use hyper::Method;
 
 use crate::rules::{InRule, OutRule};
 use crate::server::Server;
@@ -24,6 +25,8 @@ pub struct BridgeSettings {
     pub workers: u16,
     /// The servers in the order in which they are tried. Only a web-hook to a file has none.
     pub servers: Vec<Server>,
+    /// Whether the proxies of the servers come from `http_proxy` and its like.
+    pub takes_proxy_from_environment: bool,
     /// The account at the servers, from the keys or from the URLs.
     pub login: Login,
     /// A file with a token, which is read for each new connection.
@@ -67,6 +70,7 @@ impl BridgeSettings {
             is_enabled: true,
             workers: 1,
             servers: Vec::new(),
+            takes_proxy_from_environment: false,
             login: Login::default(),
             token_file: None,
             tls: TlsSettings::default(),
@@ -278,6 +282,8 @@ pub enum Sasl {
 /// The requests of a web-hook.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WebhookSettings {
+    /// POST, PUT or PATCH.
+    pub method: Method,
     /// Most events in a request. Above 1, every body is a JSON array.
     pub batch: u16,
     /// The secret for signatures.
@@ -288,6 +294,6 @@ pub struct WebhookSettings {
 
 impl Default for WebhookSettings {
     fn default() -> Self {
-        Self { batch: 1, secret: None, file: None }
+        Self { method: Method::POST, batch: 1, secret: None, file: None }
     }
 }

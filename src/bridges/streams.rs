@@ -22,6 +22,9 @@ pub(crate) const POLL_WAIT: Duration = Duration::from_millis(500);
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of topics from which a producer forgets those of earlier batches.
 pub(crate) const TOPICS_MAX: usize = 1_000;
+/// The error of both libraries for a self-signed certificate with `CA:TRUE`. They take no verifier of ours.
+pub(crate) const MARKED_AS_CA: &str = "CaUsedAsEndEntity";
+pub(crate) const MARKED_AS_CA_HINT: &str = "make the server's certificate with basicConstraints=CA:FALSE";
 
 /// The topics of the rules `in`. The first rule of a topic decides its start.
 pub(crate) fn sources(settings: &BridgeSettings) -> BTreeMap<String, StartPosition> {

@@ -91,7 +91,8 @@ fn keep<S: 'static>(level: &str, handle: Handle<EnvFilter, S>) {
 
 /// Builds the filter. No directive turns on a library whose lines can quote a database's rows and messages.
 fn filter(directives: &str) -> EnvFilter {
-    const SILENCED: [&str; 6] = ["krafka", "ldap3", "mysql_async", "pulsar", "redis", "tokio_postgres"];
+    const SILENCED: [&str; 7] =
+        ["krafka", "ldap3", "mysql_async", "pulsar", "redis", "tokio_postgres", "tungstenite"];
     let is_kept = |directive: &&str| !SILENCED.iter().any(|name| directive.trim_start().starts_with(name));
     let kept = directives.split(',').filter(is_kept).map(str::to_owned);
     EnvFilter::new(kept.chain(SILENCED.map(|name| format!("{name}=off"))).collect::<Vec<_>>().join(","))

@@ -262,7 +262,7 @@ fn load_on(
     let environment: Vec<(String, String)> = environment.into_iter().collect();
     let names: Vec<String> = environment.iter().map(|(name, _)| name.clone()).collect();
     let api_server = discovery::api_server_of_pod(&environment);
-    let (root, host_name) = read_sources(file, environment, flags)?;
+    let (root, host_name) = read_sources(file, environment.clone(), flags)?;
     let mut reader = Reader::new(root.clone());
     let draft = Draft::read(&mut reader, Defaults::default())?;
     let keys = reader.finish()?;
@@ -278,6 +278,7 @@ fn load_on(
     warnings.append(&mut reader.take_warnings());
     let mut config = draft.settle(machine, host_name, values)?;
     config.discovery.kubernetes.server = config.discovery.kubernetes.server.or(api_server);
+    bridges::apply_environment(&mut config, &environment)?;
     warnings.append(&mut config.warnings);
     Ok(Config { warnings, ..config })
 }

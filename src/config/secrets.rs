@@ -35,6 +35,7 @@ fn masked_of_bridge(key: &[&str], value: &str) -> Option<String> {
             let tokens = tokens_in_path(value.splitn(4, '/').nth(3).unwrap_or_default());
             Some(tokens.fold(masked_url(value), |url, token| url.replace(token, HIDDEN)))
         }
+        [_, "proxy"] if value.contains('@') => Some(masked_url(value)),
         [_, "servers"] if value.contains(['@', '?']) => Some(match value.strip_prefix('[') {
             Some(list) => {
                 let urls = list.trim_end_matches(']').split_inclusive("\", ");

@@ -17,12 +17,13 @@ use krafka::error::ErrorCode;
 use self::consumer::KafkaSource;
 use self::producer::KafkaSink;
 use crate::connector::{Connector, Sink, Source};
-use crate::context::{BridgeContext, BridgeError, dial, within};
+use crate::context::{BridgeContext, BridgeError, within};
 use crate::probe::{ProbeFailure, ProbeStep};
 use crate::record::Record;
 use crate::server::Server;
 use crate::settings::{Sasl, StreamSettings, TlsSettings};
 use crate::streams;
+use crate::transport::{Transport, cannot_connect};
 
 const KEY_BYTES_MAX: u64 = 1 << 20;
 
@@ -80,6 +81,7 @@ impl Kafka {
             .any(|word| text.to_lowercase().contains(word));
         let hint = match (self.tls.is_some(), self.own.sasl.is_some()) {
             _ if text.contains("IllegalSaslState") => "this port takes no login, so remove sasl",
+            _ if text.contains(streams::MARKED_AS_CA) => streams::MARKED_AS_CA_HINT,
             _ if text.contains("fatal alert") => "check cert and key",
             (false, false) if is_cut => "check that this port is Kafka's, and whether it needs TLS or sasl",
             (false, true) if is_cut => "check that this port is Kafka's, and whether it needs TLS",
@@ -96,7 +98,8 @@ impl Kafka {
         let reader = reader.map_err(describe)?;
         for broker in reader.fetch_metadata(None).await.map_err(describe)?.brokers {
             let (server, _) = Server::parse(settings.own.kind(), broker.address(), false)?;
-            within(settings.timeout, dial(&server)).await.flatten().map_err(|error| {
+            let dialed = within(settings.timeout, Transport::new(&self.context, &server).tcp()).await;
+            dialed.and_then(|it| it.map_err(|failure| cannot_connect(failure).cause)).map_err(|error| {
                 format!("Kafka sends its clients to {server}, as its advertised.listeners says: {error}")
             })?;
         }

@@ -7,23 +7,19 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use flockmq_mqtt::codec::{self, Disconnect, Packet, ProtocolVersion, ReasonCode};
-use flockmq_runtime::net::dial_tls;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
+use tokio::io::{AsyncReadExt as _, AsyncWrite};
 
 use super::packets::{BATCH_BYTES, Failure};
-use crate::context::{BridgeContext, dial};
+use crate::context::BridgeContext;
 use crate::probe::{ProbeFailure, ProbeStep};
 use crate::server::Server;
+use crate::transport::{Connection, Transport, cannot_connect};
 
 /// The time for the other broker to take a DISCONNECT and close.
 const CLOSING_MAX: Duration = Duration::from_millis(200);
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
-
 pub(super) struct Link {
-    stream: Box<dyn Stream>,
+    stream: Connection,
     version: ProtocolVersion,
     /// Encoded packets. The buffer is emptied when all of them are written.
     pub(super) output: Vec<u8>,
@@ -38,15 +34,11 @@ impl Link {
         server: &Server,
         version: ProtocolVersion,
     ) -> Result<Self, ProbeFailure> {
-        let tcp = dial(server).await.map_err(|error| ProbeStep::Tcp.failure(error))?;
-        tcp.set_nodelay(true).map_err(|error| ProbeStep::Tcp.failure(error))?;
-        let stream: Box<dyn Stream> = match context.tls.clone().filter(|_| server.is_tls) {
-            Some(config) => {
-                let tls = dial_tls(config, &server.to_string(), tcp).await;
-                Box::new(tls.map_err(|error| ProbeStep::Tls.failure(Failure::Tls(error.to_string())))?)
-            }
-            None => Box::new(tcp),
-        };
+        let stream =
+            Transport::new(context, server).connect().await.map_err(|failure| match failure.step {
+                ProbeStep::Tls => ProbeStep::Tls.failure(Failure::Tls(failure.cause)),
+                _ => cannot_connect(failure),
+            })?;
         Ok(Self { stream, version, output: Vec::new(), written: 0, input: Vec::new(), decoded: 0 })
     }
 

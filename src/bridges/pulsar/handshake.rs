@@ -2,7 +2,6 @@
 //! server's limit for messages. Pulsar answers a larger message by closing the connection, which looks like an outage.
 
 use bytes::BytesMut;
-use flockmq_runtime::net::dial_tls;
 use pulsar::Authentication;
 use pulsar::message::{Codec, Message};
 use pulsar::proto::base_command::Type;
@@ -10,8 +9,9 @@ use pulsar::proto::{BaseCommand, CommandConnect};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio_util::codec::{Decoder as _, Encoder as _};
 
-use crate::context::{BridgeContext, dial};
+use crate::context::BridgeContext;
 use crate::server::Server;
+use crate::transport::{Transport, cannot_connect};
 
 /// The version that the library speaks.
 const PROTOCOL_VERSION: i32 = 12;
@@ -24,12 +24,11 @@ const NOT_PULSAR: &str =
 /// Returns the size of the largest message that the server takes.
 pub(super) async fn run(context: &BridgeContext, server: &Server) -> Result<usize, String> {
     let login = super::credentials(context).await?;
-    let stream = dial(server).await?;
-    let Some(tls) = context.tls.clone().filter(|_| server.is_tls) else {
-        return exchange(stream, login).await;
-    };
-    let stream = dial_tls(tls, &server.to_string(), stream).await;
-    exchange(stream.map_err(|error| format!("the TLS handshake has failed: {error}"))?, login).await
+    let transport = Transport::new(context, server);
+    let stream = transport.tcp().await.map_err(|failure| cannot_connect(failure).cause)?;
+    let stream = transport.tls(stream).await;
+    exchange(stream.map_err(|failure| format!("the TLS handshake has failed: {}", failure.cause))?, login)
+        .await
 }
 
 async fn exchange(

@@ -67,7 +67,10 @@ impl Pulsar {
         if let Some(pem) = &self.authorities_pem {
             builder = builder.with_certificate_chain(pem.clone());
         }
-        let pulsar = builder.build().await.map_err(|error| error.to_string())?;
+        let pulsar = builder.build().await.map_err(|error| match error.to_string() {
+            text if text.contains(streams::MARKED_AS_CA) => format!("{text}; {}", streams::MARKED_AS_CA_HINT),
+            text => text,
+        })?;
         Ok(Client { pulsar, server: server.clone(), message_bytes_max, _tasks: guard })
     }
 }

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use minijinja::value::ValueKind;
 use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior, Value};
 
+use super::filters;
+use super::json::{LongNumber, members};
 use super::variables::{Scope, VARIABLES, Variable};
 use crate::connector::Rejection;
 
@@ -18,10 +19,7 @@ static ENGINE: LazyLock<Environment<'static>> = LazyLock::new(|| {
     let mut engine = Environment::new();
     engine.set_undefined_behavior(UndefinedBehavior::Strict);
     engine.set_fuel(Some(FUEL));
-    engine.add_filter("base64", |value: Value| {
-        let encoded = value.as_bytes().map(|bytes| STANDARD.encode(bytes));
-        encoded.ok_or_else(|| Error::new(ErrorKind::InvalidOperation, "base64 takes text or bytes"))
-    });
+    filters::add_to(&mut engine);
     engine
 });
 
@@ -79,13 +77,13 @@ impl Expression {
 
     /// Whether the expression is true. One that fails is not.
     pub(crate) fn holds(&self, scope: &Scope<'_>) -> bool {
-        self.evaluate(scope).is_ok_and(|value| value.is_true())
+        self.evaluate(scope, None).is_ok_and(|value| value.is_true())
     }
 
     /// The value, which is never undefined.
     pub(crate) fn value(&self, scope: &Scope<'_>) -> Result<Value, Rejection> {
-        match self.evaluate(scope) {
-            Ok(value) if !value.is_undefined() => Ok(value),
+        match self.evaluate(scope, None) {
+            Ok(value) if !value.is_undefined() => Ok(self.with_all_digits(scope, value)),
             Err(error) if error.kind() != ErrorKind::UndefinedError => Err(self
                 .rejection(&format!("has failed: {}", error.kind()))
                 .with_detail(error.detail().unwrap_or_default())),
@@ -97,8 +95,24 @@ impl Expression {
         Rejection::new(format!("${{{}}} {problem}", self.source))
     }
 
-    fn evaluate(&self, scope: &Scope<'_>) -> Result<Value, Error> {
-        let mut values = self.variables.iter().filter_map(|(name, compute)| Some((*name, compute(scope)?)));
+    /// The engine cannot calculate with a [`LongNumber`], so a result comes from floats. If the expression only passes
+    /// such numbers on, a second evaluation with them gives the same result with all digits.
+    fn with_all_digits(&self, scope: &Scope<'_>, rounded: Value) -> Value {
+        let document = self.variables.iter().find(|(name, _)| *name == "json").and_then(|_| scope.json());
+        let Some(json) = document.and_then(|document| document.exact.as_ref()) else { return rounded };
+        let code: String = outside_strings(&self.source).map(|(_, c)| c).collect();
+        let compares = code.contains(['<', '>', '=']) || code.contains(" is ") || code.contains(" in ");
+        self.evaluate(scope, Some(json))
+            .ok()
+            .filter(|exact| rounds_to(exact, &rounded, compares))
+            .unwrap_or(rounded)
+    }
+
+    /// Evaluates the expression, with another value for the variable `json` if one is given.
+    fn evaluate(&self, scope: &Scope<'_>, json: Option<&Value>) -> Result<Value, Error> {
+        let mut values = self.variables.iter().filter_map(|(name, compute)| {
+            Some((*name, json.filter(|_| *name == "json").cloned().or_else(|| compute(scope))?))
+        });
         match &self.compiled {
             Some(compiled) => compiled.eval(Value::from_pairs(values)),
             None => Ok(values.next().map_or(Value::UNDEFINED, |(_, value)| value)),
@@ -115,6 +129,24 @@ impl PartialEq for Expression {
 impl fmt::Debug for Expression {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.source)
+    }
+}
+
+/// Whether two results differ only in the digits of long numbers. Texts do, unless a comparison may have chosen them.
+fn rounds_to(exact: &Value, rounded: &Value, compares: bool) -> bool {
+    if let Some(number) = LongNumber::of(exact) {
+        return number.text().parse::<f64>().is_ok_and(|float| Value::from(float) == *rounded);
+    }
+    match exact.kind() {
+        kind if kind != rounded.kind() => false,
+        ValueKind::Map | ValueKind::Seq | ValueKind::Iterable => {
+            let mut others = members(rounded);
+            members(exact).all(|(name, value)| {
+                others.next().is_some_and(|other| name == other.0 && rounds_to(&value, &other.1, compares))
+            }) && others.next().is_none()
+        }
+        ValueKind::String if !compares => true,
+        _ => exact == rounded,
     }
 }
 

@@ -3,6 +3,8 @@
 
 mod body;
 mod expression;
+mod filters;
+mod json;
 mod places;
 mod point;
 mod sql;
@@ -15,7 +17,7 @@ pub use body::{BodyTemplate, ValueTemplate};
 pub use expression::Expression;
 use minijinja::Value;
 use minijinja::value::ValueKind;
-pub use point::PointTemplate;
+pub use point::{PointTemplate, PointValues};
 pub use sql::SqlTemplate;
 pub(crate) use variables::{Scope, VARIABLES, topic_of};
 
@@ -74,12 +76,17 @@ impl Template {
         parts.chain([self.tail.as_str()]).collect()
     }
 
+    /// The expression of a template that has nothing else.
+    fn as_expression(&self) -> Option<&Expression> {
+        match &self.parts[..] {
+            [(literal, only)] if literal.is_empty() && self.tail.is_empty() => Some(only),
+            _ => None,
+        }
+    }
+
     /// The value of a template that is one expression, or else the text.
     fn value(&self, scope: &Scope<'_>) -> Result<Value, Rejection> {
-        match &self.parts[..] {
-            [(literal, only)] if literal.is_empty() && self.tail.is_empty() => only.value(scope),
-            _ => self.text(scope).map(Value::from),
-        }
+        self.as_expression().map_or_else(|| self.text(scope).map(Value::from), |only| only.value(scope))
     }
 
     /// The text, for a place in which no character has a meaning.
@@ -124,7 +131,9 @@ fn text_of(value: &Value) -> Result<Cow<'_, str>, &'static str> {
         (ValueKind::None, _) => return Err("has no value"),
         (ValueKind::Bytes, _) => return Err(NOT_TEXT),
         (_, Some(text)) => text.into(),
-        (_, None) => serde_json::to_string(value).map_err(|_| "cannot be written as JSON")?.into(),
+        (_, None) => serde_json::to_string(&json::Exact(value.clone()))
+            .map_err(|_| "cannot be written as JSON")?
+            .into(),
     };
     if OUTPUT_BYTES_MAX < text.len() { Err(TOO_LONG) } else { Ok(text) }
 }

@@ -1,27 +1,44 @@
 //! The template of a point in InfluxDB's line protocol.
 
+use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
 use minijinja::Value;
 use minijinja::value::ValueKind;
 
-use super::{Scope, Template, ValueTemplate, text_of};
+use super::json::{LongNumber, members};
+use super::{Expression, OUTPUT_BYTES_MAX, Scope, TOO_LONG, Template, ValueTemplate, text_of};
 use crate::connector::Rejection;
 
 const SPECIAL_IN_MEASUREMENT: &[char] = &[',', ' '];
 const SPECIAL_IN_NAME: &[char] = &[',', ' ', '='];
+/// The name that InfluxDB keeps for itself.
+const TIME: &str = "time";
+/// Floats have every whole number below this.
+const WHOLE_FLOAT_MAX: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 
-/// The keys `target`, `tags`, `fields` and `time`.
+/// The keys `target`, `tags`, `fields`, `integers` and `time`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PointTemplate {
     /// The measurement.
     pub measurement: Template,
-    /// The tags, sorted by name.
-    pub tags: Vec<(String, ValueTemplate)>,
+    /// The tags.
+    pub tags: PointValues,
     /// The fields.
-    pub fields: Vec<(String, ValueTemplate)>,
+    pub fields: PointValues,
+    /// The names of the fields that are integers. All other numbers are floats.
+    pub integers: Vec<String>,
     /// The time; `None` for that of the event.
     pub time: Option<Template>,
+}
+
+/// The tags or the fields of a point.
+#[derive(Clone, Debug, PartialEq)]
+pub enum PointValues {
+    /// Configured names with their values, sorted by name.
+    Table(Vec<(String, ValueTemplate)>),
+    /// All members of an object.
+    Object(Expression),
 }
 
 impl PointTemplate {
@@ -31,7 +48,7 @@ impl PointTemplate {
     /// The line protocol cannot express it.
     pub fn check_name(name: &str) -> Result<(), String> {
         let escaped =
-            if name == "time" { Err("is reserved by InfluxDB") } else { escape(name, SPECIAL_IN_NAME) };
+            if name == TIME { Err("is reserved by InfluxDB") } else { escape(name, SPECIAL_IN_NAME) };
         escaped.map(drop).map_err(|problem| format!("the name {name:?} {problem}"))
     }
 
@@ -42,10 +59,15 @@ impl PointTemplate {
             text => escape(&text, SPECIAL_IN_MEASUREMENT),
         };
         let mut line = measurement.map_err(|problem| Rejection::new(format!("the measurement {problem}")))?;
-        for tag in pairs("tag", &self.tags, scope, tag_value)? {
+        for tag in self.tags.pairs("tag", scope, |_, value| tag_value(value))? {
             line.extend([",", &tag]);
         }
-        let fields = pairs("field", &self.fields, scope, field_value)?;
+        let fields = self.fields.pairs("field", scope, |name, value| {
+            match self.integers.iter().any(|it| it == name) {
+                true => integer_value(value),
+                false => field_value(value),
+            }
+        })?;
         if fields.is_empty() {
             return Err(Rejection::new("no field has a value"));
         }
@@ -59,23 +81,76 @@ impl PointTemplate {
     }
 }
 
-/// Renders each `name=value`, except those whose value is null or empty.
-fn pairs(
-    subject: &str,
-    templates: &[(String, ValueTemplate)],
-    scope: &Scope<'_>,
-    write: fn(&Value) -> Result<String, &'static str>,
-) -> Result<Vec<String>, Rejection> {
-    let mut pairs = Vec::new();
-    for (name, template) in templates {
-        let rejection = |problem| Rejection::new(format!("the {subject} {name} {problem}"));
-        let value = template.value(scope)?;
-        let text = if value.is_none() { String::new() } else { write(&value).map_err(rejection)? };
-        if !text.is_empty() {
-            pairs.push(format!("{}={text}", escape(name, SPECIAL_IN_NAME).map_err(rejection)?));
+impl PointValues {
+    /// Compiles a text that is one expression.
+    ///
+    /// # Errors
+    /// As for [`Template::parse`], or the text has anything else.
+    pub fn parse_object(text: &str) -> Result<Self, String> {
+        let expression = Template::parse(text.trim())?.as_expression().cloned();
+        expression
+            .map(Self::Object)
+            .ok_or_else(|| "expected a table, or one expression such as \"${json}\"".to_owned())
+    }
+
+    /// Renders each `name=value`, except those whose value is null or empty.
+    fn pairs(
+        &self,
+        subject: &str,
+        scope: &Scope<'_>,
+        write: impl Fn(&str, &Value) -> Result<String, &'static str>,
+    ) -> Result<Vec<String>, Rejection> {
+        let mut pairs = Vec::new();
+        let mut add = |name: &str, value: &Value| {
+            let text = if value.is_none() { String::new() } else { write(name, value)? };
+            if !text.is_empty() {
+                pairs.push(format!("{}={text}", escape(name, SPECIAL_IN_NAME)?));
+            }
+            Ok::<_, &str>(())
+        };
+        match self {
+            Self::Table(templates) => {
+                for (name, template) in templates {
+                    add(name, &template.value(scope)?)
+                        .map_err(|problem| Rejection::new(format!("the {subject} {name} {problem}")))?;
+                }
+            }
+            Self::Object(expression) => {
+                let leaves =
+                    leaves(&expression.value(scope)?).map_err(|problem| expression.rejection(problem))?;
+                for (name, value) in leaves.iter().filter(|(name, _)| *name != TIME) {
+                    // The name is part of the payload, which the log must not have.
+                    add(name, value).map_err(|problem| {
+                        expression.rejection(&format!("has a {subject} that {problem}")).with_detail(name)
+                    })?;
+                }
+            }
+        }
+        Ok(pairs)
+    }
+}
+
+/// The values in an object, each under the names and indexes that lead to it, joined by `_`.
+fn leaves(object: &Value) -> Result<BTreeMap<String, Value>, &'static str> {
+    if !matches!(object.kind(), ValueKind::Map | ValueKind::None) {
+        return Err("is not an object");
+    }
+    let (mut leaves, mut open, mut bytes) = (BTreeMap::new(), vec![(String::new(), object.clone())], 0);
+    while let Some((prefix, parent)) = open.pop() {
+        for (name, value) in members(&parent) {
+            let name = format!("{prefix}{name}");
+            bytes += name.len() + value.as_str().map_or(0, str::len);
+            if OUTPUT_BYTES_MAX < bytes {
+                return Err(TOO_LONG);
+            }
+            if matches!(value.kind(), ValueKind::Map | ValueKind::Seq | ValueKind::Iterable) {
+                open.push((name + "_", value));
+            } else if !value.is_none() && leaves.insert(name, value).is_some() {
+                return Err("has two members whose joined names are equal");
+            }
         }
     }
-    Ok(pairs)
+    Ok(leaves)
 }
 
 fn tag_value(value: &Value) -> Result<String, &'static str> {
@@ -89,9 +164,23 @@ fn field_value(value: &Value) -> Result<String, &'static str> {
     match value.kind() {
         ValueKind::Number if text == "null" => Err("is not a finite number"),
         ValueKind::Number | ValueKind::Bool => Ok(text.into_owned()),
+        _ if LongNumber::of(value).is_some() => Ok(text.into_owned()),
         _ if text.contains('\n') => Err("has a line break"),
         _ => Ok(format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))),
     }
+}
+
+/// Takes a float such as 20.0 too, which is what `round` returns.
+fn integer_value(value: &Value) -> Result<String, &'static str> {
+    let integer = match value.kind() {
+        ValueKind::Number if value.is_integer() => value.as_i64(),
+        ValueKind::Number => {
+            let float = f64::try_from(value.clone()).ok();
+            float.filter(|it| it.fract() == 0.0 && it.abs() < WHOLE_FLOAT_MAX).map(|it| it as i64)
+        }
+        _ => None,
+    };
+    integer.map(|integer| format!("{integer}i")).ok_or("is not an integer of 64 bits")
 }
 
 /// The protocol has no escape for a backslash outside quotes, so one that would escape a separator is refused.

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use flockmq_runtime::workers::{ContentProperties, Event};
 use minijinja::Value;
 
+use super::json::Document;
 use crate::marks;
 
 /// Largest payload that is parsed as JSON. The parsed values take many times its size.
@@ -31,7 +32,7 @@ pub(crate) const VARIABLES: &[Variable] = &[
     ("retain", |it| Some(it.event.message.as_ref()?.retain.into())),
     ("properties", |it| Some(properties(&it.event.message.as_ref()?.properties))),
     ("payload", |it| Some(text_or_bytes(&it.event.message.as_ref()?.payload))),
-    ("json", |it| it.json()),
+    ("json", |it| Some(it.json()?.rounded.clone())),
     ("key", |it| it.key.map(text_or_bytes)),
     ("reason", |it| it.event.reason.as_deref().map(Value::from)),
 ];
@@ -43,7 +44,7 @@ pub(crate) struct Scope<'a> {
     pub(crate) key: Option<&'a [u8]>,
     /// The number of leading levels that `topic` lacks.
     pub(crate) skip_levels: usize,
-    json: OnceCell<Option<Value>>,
+    json: OnceCell<Option<Document>>,
 }
 
 impl<'a> Scope<'a> {
@@ -70,10 +71,9 @@ impl<'a> Scope<'a> {
         self.event.unix_ns / 1_000_000
     }
 
-    fn json(&self) -> Option<Value> {
+    pub(super) fn json(&self) -> Option<&Document> {
         let payload = Some(&self.event.message.as_ref()?.payload).filter(|it| it.len() <= JSON_BYTES_MAX)?;
-        let payload = payload.strip_prefix("\u{feff}".as_bytes()).unwrap_or(payload);
-        self.json.get_or_init(|| serde_json::from_slice(payload).ok()).clone()
+        self.json.get_or_init(|| Document::parse(payload)).as_ref()
     }
 }
 

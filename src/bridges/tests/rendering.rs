@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 use super::{content, published, template};
 use crate::Format;
 use crate::connector::Rejection;
-use crate::template::{BodyTemplate, Expression, PointTemplate, Scope, SqlTemplate, Template, ValueTemplate};
+use crate::template::{
+    BodyTemplate, Expression, PointTemplate, PointValues, Scope, SqlTemplate, Template, ValueTemplate,
+};
 
 /// A template, a payload, and the text or a part of the rejection.
 type Case = (&'static str, &'static str, Result<&'static str, &'static str>);
@@ -116,11 +118,14 @@ fn sql_gets_parameters() {
 fn a_point_stays_one_point() {
     let render = |text: &str, scope: &Scope<'_>| {
         let parts: Vec<Template> = text.split(';').map(template).collect();
-        let one = |name: &str, at: usize| vec![(name.to_owned(), ValueTemplate::Text(parts[at].clone()))];
+        let one = |name: &str, at: usize| {
+            PointValues::Table(vec![(name.to_owned(), ValueTemplate::Text(parts[at].clone()))])
+        };
         PointTemplate {
             measurement: parts[0].clone(),
             tags: one("t", 1),
             fields: one("f", 2),
+            integers: Vec::new(),
             time: parts.get(3).cloned(),
         }
         .line(scope)
@@ -150,11 +155,107 @@ fn a_point_stays_one_point() {
 }
 
 #[test]
+fn the_members_of_an_object_become_tags_and_fields() {
+    let render = |text: &str, scope: &Scope<'_>| {
+        let (tags, fields) = text.split_once(';').unwrap();
+        PointTemplate {
+            measurement: template("m"),
+            tags: PointValues::parse_object(tags).unwrap(),
+            fields: PointValues::parse_object(fields).unwrap(),
+            integers: vec!["n".to_owned(), "a_n".to_owned()],
+            time: Some(template("0")),
+        }
+        .line(scope)
+    };
+    let all = "${none};${json}";
+    check(
+        render,
+        &[
+            (all, r#"{"t":20,"on":true,"s":"","u":NaN,"time":1}"#, Ok("m on=true,s=\"\",t=20 0\n")),
+            (all, r#"{"a":{"n":-2,"b":[1,{"c":2}],"e":{}}}"#, Ok("m a_b_0=1,a_b_1_c=2,a_n=-2i 0\n")),
+            (all, r#"{"a b,c=d":1}"#, Ok("m a\\ b\\,c\\=d=1 0\n")),
+            (all, r#"{"x":0.12345678901234567891}"#, Ok("m x=0.12345678901234567891 0\n")),
+            (all, r#"{"n":9223372036854775807,"a_n":20.0}"#, Ok("m a_n=20i,n=9223372036854775807i 0\n")),
+            (all, r#"{"n":9223372036854775808}"#, Err("not an integer")),
+            (all, r#"{"n":20.5}"#, Err("not an integer")),
+            (all, r#"{"n":"20"}"#, Err("not an integer")),
+            (all, r#"{"n":null}"#, Err("no field")),
+            (all, r#"{"a\nb":1}"#, Err("has a field that has a line break")),
+            (all, r#"{"a_b":1,"a":{"b":2}}"#, Err("names are equal")),
+            (all, "[1]", Err("${json} is not an object")),
+            (
+                "${json.t};${json.f}",
+                r#"{"t":{"z":1,"a":"x y","e":""},"f":{"v":1}}"#,
+                Ok("m,a=x\\ y,z=1 v=1 0\n"),
+            ),
+            ("${json.t};${json}", r#"{"v":1}"#, Err("${json.t} has no value")),
+        ],
+    );
+    let amplifying = format!("{{\"{}\":[{}1]}}", "k".repeat(1 << 20), "1,".repeat(100));
+    let event = published("c", content("a", amplifying));
+    assert!(render(all, &Scope::new(&event)).unwrap_err().cause.contains("64 MiB"));
+}
+
+fn body_text(text: &str, scope: &Scope<'_>) -> Result<String, Rejection> {
+    Ok(String::from_utf8(BodyTemplate::Text(template(text)).render(scope)?.0.into()).unwrap())
+}
+
+#[test]
+fn numbers_pass_unchanged_and_can_be_calculated_with() {
+    const LONG: &str = "-1234567890123456789012345678901234567891";
+    const ALL: &str =
+        r#"{"a":[15.357132911682129,89490200001234567890],"n":-1234567890123456789012345678901234567891}"#;
+    check(
+        body_text,
+        &[
+            ("${json}", ALL, Ok(ALL)),
+            ("${json.a[0]} ${json.a[1] + 1}", ALL, Ok("15.357132911682129 89490200001234567891")),
+            ("${json.n}", ALL, Ok(LONG)),
+            ("${json.n | int}", ALL, Ok(LONG)),
+            ("${json.n | string}", ALL, Ok(LONG)),
+            ("${json.n if json.a[0] > 1 else 0}", ALL, Ok(LONG)),
+            ("${'low' if json.n < 0 else 'high'} ${json.n is number}", ALL, Ok("low true")),
+            ("${(json.n / 1e38) | round(2)}", ALL, Ok("-12.35")),
+        ],
+    );
+    let sql = SqlTemplate::parse("SELECT ${json.n}, ${json}").unwrap();
+    let bound = sql.bind(&Scope::new(&published("c", content("a", ALL)))).unwrap();
+    assert_eq!(bound, [LONG, ALL].map(|text| Some(text.to_owned())));
+}
+
+#[test]
+fn filters_invent_no_number_for_null() {
+    check(
+        body_text,
+        &[
+            (
+                "${[json | float, json | int, json | round(1), json | abs]}",
+                "null",
+                Ok("[null,null,null,null]"),
+            ),
+            ("${[json | sum, json | min, json | max, json | int(none)]}", "NaN", Ok("[null,null,null,null]")),
+            ("${[json | float(-1), json | int(default=7)]}", "null", Ok("[-1,7]")),
+            ("${[json | sum, json | map('float') | list]}", "[1,null]", Ok("[null,[1.0,null]]")),
+            ("${[json | sum(attribute='a'), json | sum('b')]}", r#"[{"a":null,"b":2}]"#, Ok("[null,2]")),
+            ("${[payload | int, payload | float]}", "nan", Ok("[null,null]")),
+            ("${payload | float | round(precision=1)} ${payload | int}", "21.46\0", Ok("21.5 21")),
+            ("${payload | int(base=16)}", "ff", Ok("255")),
+            ("${json.typo | float}", "{}", Err("has no value")),
+            ("${json.typo | int}", "{}", Err("has no value")),
+            ("${json.typo | sum}", "{}", Err("has no value")),
+            ("${json.typo | round}", "{}", Err("has failed")),
+        ],
+    );
+}
+
+#[test]
 fn a_condition_that_fails_is_false() {
     for (when, payload, expected) in [
         ("json.t > 30", r#"{"t":30.5}"#, true),
         ("json.t > 30", r#"{"t":30}"#, false),
         ("json.t < 30", "{}", false),
+        ("json.t > 30", "{\"t\":95,\"h\":NaN}\0", true),
+        ("json.t is number and json.t < 30", r#"{"t":NaN}"#, false),
         ("json.t != 30", "no JSON", false),
         ("json.t is not defined and topic is startingwith('a')", "{}", true),
         ("username", "", false),

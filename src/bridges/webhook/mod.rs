@@ -8,7 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use aws_lc_rs::hmac::Key;
 use bytes::Bytes;
-use flockmq_runtime::net::{clock, dial_tls};
+use flockmq_runtime::net::clock;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, TRANSFER_ENCODING};
 use hyper::{HeaderMap, Method, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -16,7 +16,7 @@ use serde::de::IgnoredAny;
 pub use signature::signing_key;
 
 use crate::connector::{Batching, Connector, Driver, Rejection, SendError, Sink};
-use crate::context::{BridgeContext, BridgeError, dial};
+use crate::context::{BridgeContext, BridgeError};
 use crate::http::{HttpTarget, is_rejection, status_line};
 use crate::marks;
 use crate::probe::{ProbeFailure, ProbeStep};
@@ -56,13 +56,14 @@ pub(crate) fn open(
         context.settings.servers.first().cloned().ok_or_else(|| BridgeError::new("url", "has to be set"))?;
     let key =
         own.secret.as_ref().map(signing_key).transpose().map_err(|it| BridgeError::new("secret_file", it))?;
-    Ok(Box::new(Pumps(Webhook { context, server, key, batch: own.batch.into() })))
+    Ok(Box::new(Pumps(Webhook { context, server, method: own.method.clone(), key, batch: own.batch.into() })))
 }
 
 #[derive(Clone)]
 struct Webhook {
     context: Arc<BridgeContext>,
     server: Server,
+    method: Method,
     key: Option<Key>,
     batch: usize,
 }
@@ -175,7 +176,8 @@ impl Sink for Poster {
             .hook
             .headers(record)
             .map_err(|error| SendError::Rejected(Rejection::new(error.to_string())))?;
-        let response = self.target.send(Method::POST, &record.target, headers, record.body.clone()).await;
+        let response =
+            self.target.send(self.hook.method.clone(), &record.target, headers, record.body.clone()).await;
         let response = response.map_err(|failure| SendError::Failed(failure.cause))?;
         let is_missing = matches!(response.status(), StatusCode::NOT_FOUND | StatusCode::GONE);
         // The body of the answer is not quoted, because it may repeat the URL or the headers.
@@ -189,10 +191,7 @@ impl Sink for Poster {
     }
 
     async fn check(&self) -> Result<(), String> {
-        let stream = dial(&self.hook.server).await?;
-        let Some(tls) = self.hook.context.tls.clone() else { return Ok(()) };
-        let handshake = dial_tls(tls, &self.hook.server.to_string(), stream).await;
-        handshake.map(drop).map_err(|error| format!("cannot connect: {error}"))
+        self.target.check().await
     }
 }
 

@@ -8,7 +8,7 @@ use flockmq_bridges::template::Template;
 use flockmq_identity::stores::{ServerKind, ServerSettings};
 use flockmq_runtime::secret::Secret;
 
-use super::{needed, optional, short_text};
+use super::{needed, optional, proxy, short_text};
 use crate::config::auth_sources::take_secret;
 use crate::config::error::ConfigError;
 use crate::config::kind::{Fit, list, name, parsed, path, text};
@@ -19,7 +19,8 @@ use crate::config::tree::{Node, Value};
 
 const SERVERS_MAX: usize = 256;
 const TLS_KEYS: [&str; 4] = ["cafile", "cert", "key", "alpn"];
-const HTTP_KEYS: [&str; 6] = ["user", "password", "password_file", "token_file", "secret_file", "headers"];
+const HTTP_KEYS: [&str; 8] =
+    ["method", "proxy", "user", "password", "password_file", "token_file", "secret_file", "headers"];
 
 pub(super) fn read_servers(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
     let (kind, place) = (settings.own.kind(), section.place_of("servers"));
@@ -42,6 +43,7 @@ pub(super) fn read_servers(section: &mut Section, settings: &mut BridgeSettings)
     }
     settings.login = login.clone();
     settings.servers = entries.into_iter().map(|(server, _)| server).collect();
+    proxy::read(section, settings)?;
     read_tls(section, settings)?;
     read_login(section, settings)
 }
@@ -59,6 +61,7 @@ pub(super) fn read_url(section: &mut Section, settings: &mut BridgeSettings) -> 
         let (server, login) = Server::parse(BridgeKind::Webhook, origin, false).map_err(wrong)?;
         (settings.servers, settings.login, target) = (vec![server], login, rest);
     }
+    proxy::read(section, settings)?;
     read_tls(section, settings)?;
     read_login(section, settings)?;
     Ok(Target::Url(target))
@@ -80,7 +83,9 @@ fn server(kind: BridgeKind, text: &str, has_tls_keys: bool) -> Result<(Server, L
         is_tls: url.socket.is_none() && url.tls.unwrap_or(has_tls_keys),
         host: url.socket.unwrap_or(url.host),
         port: url.port,
+        is_websocket: false,
         resource: Secret::new(url.database.unwrap_or_default()),
+        proxy: None,
     };
     Ok((server, Login { user: url.user, password: url.password }))
 }

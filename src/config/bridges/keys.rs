@@ -16,13 +16,13 @@ const OF_BRIDGE: Keys = &[
     (&["name", "enabled", "workers", "user", "password", "password_file", "token_file"], ALL),
     (&["cafile", "cert", "key", "alpn", "timeout", "max_retry_delay", "max_inflight"], ALL),
     (&["max_message_rate", "max_queue", "max_queue_bytes", "queue_drop", "queue_qos0"], ALL),
-    (&["dead_letter", "start_delay"], ALL),
+    (&["dead_letter", "start_delay", "proxy"], ALL),
     (&["type", "servers"], BRIDGES),
     (&["client_id", "version", "clean_start", "session_expiry", "keep_alive"], &[Mqtt]),
     (&["try_private", "max_packet_size", "will", "state_topic"], &[Mqtt]),
     (&["group", "compression"], &[Kafka, Pulsar]),
     (&["sasl"], &[Kafka]),
-    (&["url", "batch", "secret_file"], &[Webhook]),
+    (&["url", "method", "batch", "secret_file"], &[Webhook]),
 ];
 
 const OF_OUT: Keys = &[
@@ -32,7 +32,7 @@ const OF_OUT: Keys = &[
     (&["retain"], &[Mqtt]),
     (&["partition_key"], &[Kafka, Pulsar]),
     (&["sql"], &[Postgres]),
-    (&["tags", "fields", "time"], &[InfluxDb]),
+    (&["tags", "fields", "integers", "time"], &[InfluxDb]),
 ];
 
 const OF_IN: Keys = &[

@@ -3,6 +3,7 @@
 mod connection;
 mod keys;
 mod own;
+mod proxy;
 mod rules;
 
 use std::ops::RangeInclusive;
@@ -14,12 +15,12 @@ use flockmq_bridges::settings::{BridgeKind, BridgeSettings};
 use flockmq_runtime::workers::QueueDrop;
 use keys::{BRIDGE, IN, OUT, WEBHOOK};
 
-use super::Values;
 use super::auth_sources::required;
 use super::error::ConfigError;
 use super::kind::{Fit, boolean, bytes, duration, integer, or_auto, parsed, text, word};
 use super::section::{Place, Reader, Section};
 use super::tree::Node;
+use super::{Config, Values};
 
 const BRIDGES_MAX: usize = 1_024;
 const WORKERS_MAX: u16 = 256;
@@ -35,8 +36,8 @@ const TYPES: &[(&str, BridgeKind)] = &[
 const QUEUE_DROPS: &[(&str, QueueDrop)] =
     &[("newest", QueueDrop::Newest), ("oldest", QueueDrop::Oldest), ("never", QueueDrop::Never)];
 /// The keys in which the nodes of a flock may differ, and `workers`, which counts only as it is in force.
-const NOT_IN_DIGEST: [&str; 8] =
-    ["cafile", "cert", "key", "password", "password_file", "secret_file", "token_file", "workers"];
+const NOT_IN_DIGEST: [&str; 9] =
+    ["cafile", "cert", "key", "password", "password_file", "proxy", "secret_file", "token_file", "workers"];
 
 /// One `[[bridge]]` or `[[webhook]]`.
 #[derive(Clone, Debug)]
@@ -172,6 +173,20 @@ impl ConfiguredBridge {
         ];
         values.into_iter().map(|(key, value)| (format!("{}{key}", self.prefix), value))
     }
+}
+
+/// Gives the bridges with `proxy = "env"` their proxies.
+pub(super) fn apply_environment(
+    config: &mut Config,
+    environment: &[(String, String)],
+) -> Result<(), ConfigError> {
+    for ConfiguredBridge { prefix, settings } in &mut config.bridges {
+        if settings.takes_proxy_from_environment {
+            proxy::apply_environment(&mut settings.servers, environment)
+                .map_err(|problem| config.places.error(&format!("{prefix}proxy"), &problem))?;
+        }
+    }
+    Ok(())
 }
 
 /// Takes the new bridges. One that exists keeps its number of workers, on which the order of each client's messages

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use flockmq_bridges::rules::parse_topic;
 use flockmq_bridges::settings::{
-    BridgeKind, BridgeSettings, Login, MqttSettings, Sasl, StreamCompression, StreamSettings, TypeSettings,
-    WebhookSettings, WillSettings,
+    BridgeKind, BridgeSettings, Login, Method, MqttSettings, Sasl, StreamCompression, StreamSettings,
+    TypeSettings, WebhookSettings, WillSettings,
 };
 use flockmq_bridges::{ProtocolVersion, signing_key};
 
@@ -35,6 +35,8 @@ const MECHANISMS: &[(&str, Sasl)] = &[
     ("scram-sha-512", Sasl::ScramSha512),
     ("oauthbearer", Sasl::OAuthBearer),
 ];
+const METHODS: &[(&str, &Method)] =
+    &[("POST", &Method::POST), ("PUT", &Method::PUT), ("PATCH", &Method::PATCH)];
 
 pub(super) fn defaults(kind: BridgeKind) -> TypeSettings {
     match kind {
@@ -76,6 +78,7 @@ pub(super) fn read(section: &mut Section, settings: &mut BridgeSettings) -> Resu
             }
         }
         TypeSettings::Webhook(own) => {
+            section.fill("method", |node| word(METHODS)(node).cloned(), &mut own.method)?;
             section.fill("batch", integer(1..=10_000_u16), &mut own.batch)?;
             own.secret = optional(section, "secret_file", |node| {
                 let secret = token(node)?;

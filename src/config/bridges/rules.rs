@@ -6,7 +6,7 @@ use flockmq_bridges::rules::{
 };
 use flockmq_bridges::settings::{BridgeKind, BridgeSettings, TypeSettings};
 use flockmq_bridges::template::{
-    BodyTemplate, Expression, PointTemplate, SqlTemplate, Template, ValueTemplate,
+    BodyTemplate, Expression, PointTemplate, PointValues, SqlTemplate, Template, ValueTemplate,
 };
 use flockmq_bridges::{Format, ProtocolVersion, Qos, check_header_name};
 use flockmq_runtime::workers::EventKind;
@@ -140,18 +140,28 @@ fn read_mapping(section: &mut Section, source: String) -> Result<Mapping, Config
 fn read_target(section: &mut Section, kind: BridgeKind) -> Result<Target, ConfigError> {
     Ok(match kind {
         BridgeKind::Postgres => Target::Sql(needed(section, "sql", parsed(SqlTemplate::parse))?),
-        BridgeKind::InfluxDb => Target::Point(PointTemplate {
-            measurement: target_template(section, Template::parse)?,
-            tags: optional(section, "tags", point_values)?.unwrap_or_default(),
-            fields: needed(section, "fields", |node| match point_values(node)? {
-                fields if fields.is_empty() => Err("a point needs a field".to_owned().into()),
-                fields => Ok(fields),
-            })?,
-            time: optional(section, "time", parsed(Template::parse))?,
-        }),
+        BridgeKind::InfluxDb => Target::Point(read_point(section)?),
         BridgeKind::Kafka => Target::Topic(target_template(section, parse_kafka_target)?),
         _ => Target::Topic(target_template(section, Template::parse_topic)?),
     })
+}
+
+fn read_point(section: &mut Section) -> Result<PointTemplate, ConfigError> {
+    let measurement = target_template(section, Template::parse)?;
+    let tags = optional(section, "tags", point_values)?.unwrap_or(PointValues::Table(Vec::new()));
+    let fields = needed(section, "fields", |node| match point_values(node)? {
+        PointValues::Table(fields) if fields.is_empty() => Err("a point needs a field".to_owned().into()),
+        fields => Ok(fields),
+    })?;
+    let integer = |node: &Node| match (short_text(node)?, &fields) {
+        (name, PointValues::Table(fields)) if fields.iter().all(|(field, _)| *field != name) => {
+            Err(format!("fields has no {name:?}").into())
+        }
+        (name, _) => Ok(name),
+    };
+    let integers = optional(section, "integers", one_or_list(integer))?.unwrap_or_default();
+    let time = optional(section, "time", parsed(Template::parse))?;
+    Ok(PointTemplate { measurement, tags, fields, integers, time })
 }
 
 fn target_template(
@@ -222,8 +232,14 @@ fn value(node: &Node) -> Fit<ValueTemplate> {
     }
 }
 
-fn point_values(node: &Node) -> Fit<Vec<(String, ValueTemplate)>> {
+fn point_values(node: &Node) -> Fit<PointValues> {
+    match &node.value {
+        // A variable holds a table in TOML syntax.
+        Value::Text(text) if text.trim_start().starts_with('{') => {}
+        Value::Text(text) | Value::String(text) => return Ok(PointValues::parse_object(text)?),
+        _ => {}
+    }
     let values = named_values(node, value)?;
     values.iter().try_for_each(|(name, _)| PointTemplate::check_name(name))?;
-    Ok(values)
+    Ok(PointValues::Table(values))
 }

@@ -1,5 +1,5 @@
-//! An HTTP/1.1 client for other systems that keeps its connections for reuse. It follows no redirect and uses no proxy.
-//! The caller applies the timeout, and bounds the requests in flight.
+//! An HTTP/1.1 client for other systems that keeps its connections for reuse. It follows no redirect. The caller
+//! applies the timeout, and bounds the requests in flight.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,15 +11,17 @@ use std::time::Duration;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::Bytes;
 use hyper::header::{HeaderValue, USER_AGENT};
-use hyper::{Request, Response};
+use hyper::rt::{Read, ReadBufCursor, Write};
+use hyper::{Request, Response, Uri};
 use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
+use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::client::legacy::{self, Client};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::ClientConfig;
+use tower_service::Service;
 
-use super::names;
+use super::{Stream, TcpStream, names};
 
 /// Time after which an unused connection is closed.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
@@ -35,7 +37,11 @@ pub struct HttpClient(Pool);
 enum Pool {
     Plain(Client<HttpConnector<Resolver>, Full<Bytes>>),
     Tls(Client<HttpsConnector<HttpConnector<Resolver>>, Full<Bytes>>),
+    Dialed(Client<Dialer, Full<Bytes>>),
 }
+
+/// The opening of a connection by the caller. Its error is a sentence without secrets.
+pub type Dialing = Pin<Box<dyn Future<Output = Result<Box<dyn Stream>, String>> + Send>>;
 
 /// The reason for which there is no response. It quotes neither the URL nor a header.
 #[derive(Debug, thiserror::Error)]
@@ -55,17 +61,19 @@ impl HttpClient {
     /// Creates a client for `http` URLs, and with `tls` also for `https`. A name's addresses share `connect_timeout`.
     #[must_use]
     pub fn new(tls: Option<Arc<ClientConfig>>, connect_timeout: Duration) -> Self {
-        let mut tcp = HttpConnector::new_with_resolver(Resolver);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(connect_timeout));
+        let (mut tcp, builder) = (tcp_connector(connect_timeout), builder());
         tcp.enforce_http(tls.is_none());
-        let mut builder = Client::builder(TokioExecutor::new());
-        builder.pool_timer(TokioTimer::new());
-        builder.pool_idle_timeout(IDLE_TIME_MAX).pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
         Self(match tls {
             Some(tls) => Pool::Tls(builder.build(HttpsConnector::from((tcp, tls)))),
             None => Pool::Plain(builder.build(tcp)),
         })
+    }
+
+    /// Creates a client for one server, whose connections `dial` opens, with TLS if they need it. With `is_to_proxy`,
+    /// they end at a proxy, and so each request line has the whole URL.
+    #[must_use]
+    pub fn with_dialer(is_to_proxy: bool, dial: impl Fn() -> Dialing + Send + Sync + 'static) -> Self {
+        Self(Pool::Dialed(builder().build(Dialer { dial: Arc::new(dial), is_to_proxy })))
     }
 
     /// Sends a request with an absolute URL, and reads the whole response. A server may close an idle connection just
@@ -99,8 +107,32 @@ impl HttpClient {
         match &self.0 {
             Pool::Plain(client) => client.request(request.map(Full::new)),
             Pool::Tls(client) => client.request(request.map(Full::new)),
+            Pool::Dialed(client) => client.request(request.map(Full::new)),
         }
     }
+}
+
+/// Connects to `host:port` as the client does: the name's addresses share `timeout`, and IPv4 races IPv6 (RFC 8305).
+///
+/// # Errors
+/// The name has no address, or none answers.
+pub async fn dial_tcp(address: &str, timeout: Duration) -> Result<TcpStream, String> {
+    let url = format!("http://{address}").parse::<Uri>().map_err(|_| "the host is not a valid name")?;
+    tcp_connector(timeout).call(url).await.map(TokioIo::into_inner).map_err(|error| root_cause(&error))
+}
+
+fn tcp_connector(timeout: Duration) -> HttpConnector<Resolver> {
+    let mut tcp = HttpConnector::new_with_resolver(Resolver);
+    tcp.set_nodelay(true);
+    tcp.set_connect_timeout(Some(timeout));
+    tcp
+}
+
+fn builder() -> legacy::Builder {
+    let mut builder = Client::builder(TokioExecutor::new());
+    builder.pool_timer(TokioTimer::new());
+    builder.pool_idle_timeout(IDLE_TIME_MAX).pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
+    builder
 }
 
 fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
@@ -111,7 +143,7 @@ fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
 #[derive(Clone, Debug)]
 struct Resolver;
 
-impl tower_service::Service<Name> for Resolver {
+impl Service<Name> for Resolver {
     type Response = std::vec::IntoIter<SocketAddr>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
@@ -123,5 +155,74 @@ impl tower_service::Service<Name> for Resolver {
     fn call(&mut self, name: Name) -> Self::Future {
         // The connector replaces port 0 by the URL's.
         Box::pin(async move { Ok(names::look_up(&format!("{name}:0")).await?.into_iter()) })
+    }
+}
+
+/// Gives the pool the connections of [`HttpClient::with_dialer`].
+#[derive(Clone)]
+struct Dialer {
+    dial: Arc<dyn Fn() -> Dialing + Send + Sync>,
+    is_to_proxy: bool,
+}
+
+impl Service<Uri> for Dialer {
+    type Response = Dialed;
+    type Error = String;
+    type Future = Pin<Box<dyn Future<Output = Result<Dialed, String>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), String>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        let (dialing, is_to_proxy) = ((self.dial)(), self.is_to_proxy);
+        Box::pin(async move { Ok(Dialed { stream: TokioIo::new(dialing.await?), is_to_proxy }) })
+    }
+}
+
+struct Dialed {
+    stream: TokioIo<Box<dyn Stream>>,
+    is_to_proxy: bool,
+}
+
+impl Connection for Dialed {
+    fn connected(&self) -> Connected {
+        Connected::new().proxy(self.is_to_proxy)
+    }
+}
+
+impl Read for Dialed {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, into)
+    }
+}
+
+impl Write for Dialed {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpSocket;
 pub use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio_rustls::TlsConnector;
@@ -27,6 +28,11 @@ pub use tokio_rustls::client::TlsStream;
 /// The listen backlog. When all clients of a failed node reconnect at once, any beyond it wait a second or
 /// more for a SYN retransmission. `net.core.somaxconn` may cap it.
 pub const BACKLOG: u32 = 4_096;
+
+/// A connection with any layers.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// Listens for clients.
 ///
@@ -64,6 +70,18 @@ pub async fn dial_tls(
     address: &str,
     stream: TcpStream,
 ) -> io::Result<TlsStream<TcpStream>> {
+    dial_tls_over(config, address, stream).await
+}
+
+/// Like `dial_tls`, on any stream.
+///
+/// # Errors
+/// As for `dial_tls`.
+pub async fn dial_tls_over<S: Stream>(
+    config: Arc<ClientConfig>,
+    address: &str,
+    stream: S,
+) -> io::Result<TlsStream<S>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     TlsConnector::from(config).connect(name, stream).await

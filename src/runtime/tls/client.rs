@@ -9,13 +9,14 @@ use rustls::{ClientConfig, RootCertStore};
 
 use super::files::{self, FileError};
 use super::settings::KeyPairSettings;
+use super::verifier::ServerVerifier;
 
 /// The system's authorities on Debian and Alpine, on Fedora, and on macOS and the BSDs.
 const SYSTEM_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
-/// Builds a client that trusts the authorities in `ca`, or else those of the system, and shows `own` to a server
-/// that asks for a certificate.
+/// Builds a client that trusts the CAs and the self-signed servers in `ca`, or else the CAs of the system. It shows `own`
+/// to a server that asks for a certificate.
 ///
 /// # Errors
 /// The first file that cannot be used.
@@ -23,11 +24,13 @@ pub fn client_config(
     ca: Option<&Path>,
     own: Option<&KeyPairSettings>,
 ) -> Result<Arc<ClientConfig>, FileError> {
-    let roots = files::roots(ca.unwrap_or(Path::new("")), &authorities(ca)?)?;
     let builder = ClientConfig::builder_with_provider(super::provider())
         .with_safe_default_protocol_versions()
-        .map_err(|error| FileError::new(ca.unwrap_or(Path::new("")), error))?
-        .with_root_certificates(roots);
+        .map_err(|error| FileError::new(ca.unwrap_or(Path::new("")), error))?;
+    let builder = match ca {
+        Some(ca) => builder.dangerous().with_custom_certificate_verifier(Arc::new(ServerVerifier::read(ca)?)),
+        None => builder.with_root_certificates(files::roots(Path::new(""), &authorities(None)?)?),
+    };
     Ok(Arc::new(match own {
         Some(own) => {
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(files::read_key_pair(own)?)))

@@ -81,7 +81,7 @@ fn alternative_names<'a>(certificate: &X509Certificate<'a>) -> Vec<GeneralName<'
 }
 
 /// A subject with several Common Names has none: the authority may have checked another one than the first.
-fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
+pub(super) fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
     let mut names = certificate.subject().iter_common_name();
     text_of(names.next().filter(|_| names.next().is_none())?)
 }

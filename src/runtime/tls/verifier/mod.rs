@@ -1,10 +1,12 @@
-//! Verifies the certificates of a listener's clients: first the chain, then revocation.
+//! Verifies the certificates of a listener's clients: first the chain, then revocation. [`server`] has the
+//! rules for outgoing connections.
 //!
 //! webpki builds and checks every chain, and aws-lc checks every signature.
 
 mod der;
 mod legacy;
 mod revocation;
+mod server;
 mod signature;
 mod strict;
 
@@ -21,6 +23,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use self::legacy::LegacyTrust;
 use self::revocation::RevocationLists;
+pub(super) use self::server::ServerVerifier;
 use self::signature::ALGORITHMS;
 use self::strict::StrictTrust;
 use super::files::{self, FileError};

@@ -1,0 +1,76 @@
+//! The filters that differ from minijinja's: `base64`, and those for numbers, which invent none for null.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use minijinja::value::{Rest, ValueOrKwargs};
+use minijinja::{Environment, Error, ErrorKind, State, Value, filters};
+
+use super::json::{LongNumber, is_not_finite, items};
+
+/// Gets the input and the arguments of a filter. It may change them, or return a result in place of the filter's.
+type Guard = fn(&mut [Value]) -> Option<Value>;
+
+pub(super) fn add_to(engine: &mut Environment<'static>) {
+    engine.add_filter("base64", |value: Value| {
+        let encoded = value.as_bytes().map(|bytes| STANDARD.encode(bytes));
+        encoded.ok_or_else(|| Error::new(ErrorKind::InvalidOperation, "base64 takes text or bytes"))
+    });
+    let guarded: [(&str, Value, Guard); 7] = [
+        ("float", Value::from_function(filters::float), float),
+        ("int", Value::from_function(filters::int), int),
+        ("round", Value::from_function(filters::round), keep_null),
+        ("abs", Value::from_function(filters::abs), keep_null),
+        ("min", Value::from_function(filters::min), keep_null),
+        ("max", Value::from_function(filters::max), keep_null),
+        ("sum", Value::from_function(filters::sum), sum),
+    ];
+    for (name, builtin, guard) in guarded {
+        engine.add_filter(name, move |state: &mut State<'_, '_>, arguments: Rest<ValueOrKwargs>| {
+            let mut arguments = arguments.into_values();
+            guard(&mut arguments).map_or_else(|| builtin.call(state, &arguments), Ok)
+        });
+    }
+}
+
+fn keep_null(arguments: &mut [Value]) -> Option<Value> {
+    arguments.first().filter(|input| input.is_none()).cloned()
+}
+
+fn float(arguments: &mut [Value]) -> Option<Value> {
+    let (input, rest) = arguments.split_first_mut()?;
+    if let Some(text) = input.as_str().filter(|text| text.ends_with('\0')) {
+        *input = text.trim_end_matches('\0').into();
+    }
+    let is_null = input.is_none() || input.as_str().is_some_and(|text| is_not_finite(text.as_bytes()));
+    is_null.then(|| first_argument(rest, "default").unwrap_or(().into()))
+}
+
+/// The builtin would replace a number beyond 128 bits by the largest one that it has.
+fn int(arguments: &mut [Value]) -> Option<Value> {
+    let input = arguments.first()?;
+    let is_long = match LongNumber::of(input) {
+        Some(number) => !number.text().contains(['.', 'e', 'E']),
+        None => {
+            input.is_number() && f64::try_from(input.clone()).is_ok_and(|it| i128::MAX as f64 <= it.abs())
+        }
+    };
+    if is_long { Some(input.clone()) } else { float(arguments) }
+}
+
+fn sum(arguments: &mut [Value]) -> Option<Value> {
+    let (input, rest) = arguments.split_first()?;
+    let attribute = first_argument(rest, "attribute");
+    let path = attribute.as_ref().and_then(Value::as_str).into_iter().flat_map(|path| path.split('.'));
+    let is_null = |item: Value| {
+        path.clone().try_fold(item, |item, name| item.get_attr(name)).is_ok_and(|term| term.is_none())
+    };
+    (input.is_none() || items(input).any(is_null)).then(|| ().into())
+}
+
+/// The first argument, which may be given by its name.
+fn first_argument(arguments: &[Value], name: &str) -> Option<Value> {
+    match arguments.first()? {
+        named if named.is_kwargs() => named.get_attr(name).ok().filter(|value| !value.is_undefined()),
+        first => Some(first.clone()),
+    }
+}

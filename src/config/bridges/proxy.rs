@@ -70,6 +70,19 @@ fn covers(entry: &str, server: &Server) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{Overrides, load};
+
+    #[test]
+    fn nodes_with_different_proxies_agree_on_the_bridge() {
+        let digest = |more: &[(&str, &str)]| {
+            let keys = [("NAME", "h"), ("URL", "http://a")].into_iter().chain(more.iter().copied());
+            let environment =
+                keys.map(|(key, value)| (format!("FLOCKMQ__WEBHOOK__0__{key}"), value.to_owned()));
+            load(None, environment, &Overrides::default()).unwrap().bridges[0].settings.digest
+        };
+        assert_eq!(digest(&[]), digest(&[("PROXY", "http://u:s3cret@p:1")]));
+        assert_ne!(digest(&[]), digest(&[("METHOD", "PUT")]));
+    }
 
     #[test]
     fn the_environment_chooses_a_proxy_for_each_server() {

@@ -9,6 +9,7 @@ const MQTT: &str = "[[bridge]]; name = 'a'; type = 'mqtt'; servers = ['127.0.0.1
 const KAFKA: &str = "[[bridge]]; name = 'a'; type = 'kafka'; servers = ['127.0.0.1:9092']";
 const POSTGRES: &str = "[[bridge]]; name = 'a'; type = 'postgres'; servers = ['postgres://127.0.0.1/d']";
 const INFLUXDB: &str = "[[bridge]]; name = 'a'; type = 'influxdb'";
+const POINTS: &str = "[[bridge]]; name = 'a'; type = 'influxdb'; servers = 'http://127.0.0.1/write?db=a'; [[bridge.out]]; source = 'a'";
 
 /// The start of a file, its further lines with `!` before the wrong one, and words of the error.
 const MISTAKES: &[(&str, &str, &str)] = &[
@@ -28,6 +29,9 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (HOOK, "!cafile = 'missing.crt'", "missing.crt"),
     (HOOK, "!token_file = 'missing.txt'", "cannot read"),
     (HOOK, "!secret_file = 'missing.txt'", "cannot read"),
+    (HOOK, "!method = 'GET'", "\"PUT\""),
+    (HOOK, "!proxy = 'socks5://u:s3cret@127.0.0.1:1'", "expected http://host:port"),
+    (HOOK, "!proxy = 'http://u:12/s3cret@127.0.0.1:1'", "%2F"),
     (HOOK, "!workers = 0", "out of range"),
     (HOOK, "[[webhook]]; !name = 'a'", "too"),
     ("[[webhook]]", "!name = 'a/b'", "not a name"),
@@ -50,11 +54,15 @@ const MISTAKES: &[(&str, &str, &str)] = &[
          [[bridge.in]]; source = 'a/#'; [[bridge.in]]; !source = 'x/+/b'",
         "loop",
     ),
+    ("[[webhook]]", "name = 'a'; url = 'file:a'; !method = 'PUT'", "no meaning for a file"),
+    (KAFKA, "!proxy = 'env'", "cannot use an HTTP proxy"),
     (KAFKA, "!sasl = 'plain'", "needs user"),
     (POSTGRES, "[[bridge.out]]; source = 'a'; !sql = \"SELECT '${topic}'\"", "in quotes"),
     (POSTGRES, "[[bridge.in]]; !source = 'a'", "only sends"),
     (INFLUXDB, "!servers = ['http://127.0.0.1:8086?p=s3cret']", "/write?db="),
     (INFLUXDB, "!servers = ['http://127.0.0.1/write?db=a&precision=ms']", "nanoseconds"),
+    (POINTS, "!fields = 'a=${json}'", "one expression"),
+    (POINTS, "fields = { a = 1 }; !integers = ['b']", "fields has no \"b\""),
     #[cfg(not(feature = "pulsar"))]
     ("[[bridge]]", "!type = 'pulsar'", "--features pulsar"),
 ];

@@ -2,5 +2,7 @@
 
 mod configuration;
 mod databases;
+mod points;
+mod proxies;
 mod site;
 mod webhooks;

@@ -3,8 +3,10 @@
 mod flocks;
 mod imported;
 mod scripted;
+mod self_signed;
 mod set_ups;
 mod to_mosquitto;
+mod websocket;
 
 use std::net::{SocketAddr, TcpStream};
 

@@ -1,0 +1,30 @@
+//! Integer fields, and whole payloads as fields, read back by `influx`.
+
+use serde_json::{Value, json};
+
+use super::site::{client, example, wait_sent};
+use crate::door::Door;
+use crate::support::servers::{Product, SERVER_PASSWORD, Server};
+
+#[test]
+fn the_example_writes_each_member_with_its_type() {
+    let door = Door::new();
+    let mut server = Server::prepare(Product::InfluxDb, &door.path("a"));
+    server.start();
+    server.run(&format!("CREATE USER flockmq WITH PASSWORD '{SERVER_PASSWORD}' WITH ALL PRIVILEGES"));
+    server.run("CREATE DATABASE iot");
+    let address = format!("127.0.0.1:{}", server.port);
+    let login = format!("user = 'flockmq'\npassword = '{SERVER_PASSWORD}'\nservers");
+    let door = door.start(&example("name = \"meters\"", &[("db:8086", &address), ("servers", &login)]));
+    let payload =
+        b"{\"pulses\":9007199254740993,\"power\":{\"max\":2,\"min\":nan},\"time\":1,\"unit\":\"\xb5W\"}\0";
+    client(&door, "meter").publish("meters/hall", payload, 1);
+    wait_sent(&door, 1);
+    let values = |query: &str| {
+        let answer: Value = serde_json::from_str(&server.run(query)).unwrap();
+        answer["results"][0]["series"][0]["values"].clone()
+    };
+    let types = json!([["power_max", "float"], ["pulses", "integer"], ["unit", "string"]]);
+    assert_eq!(values("SHOW FIELD KEYS ON iot"), types);
+    assert_eq!(values("SELECT unit FROM iot..energy WHERE pulses % 2 = 1")[0][1], "µW");
+}

@@ -250,7 +250,7 @@ const BRIDGES: &[&[&str]] = &[
     ],
     &[
         "[[bridge]]\nname = 'a'\ntype = 'influxdb'\nservers = ['http://a.example/write?db=a']",
-        "[[bridge.out]]\nsource = 'a'\nfields = { a = 1 }",
+        "[[bridge.out]]\nsource = 'a'\nfields = { temp = 1 }",
     ],
 ];
 

@@ -160,6 +160,9 @@ fn serve(mut stream: &TcpStream, (state, script_changed): &(Mutex<State>, Condva
         drop(state);
         // The node may have given up.
         _ = stream.write_all(answer.as_bytes());
+        if request.headers.get("connection").is_some_and(|it| it == "close") {
+            return;
+        }
     }
 }
 

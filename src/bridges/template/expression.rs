@@ -6,9 +6,9 @@ use std::sync::{Arc, LazyLock};
 use minijinja::value::ValueKind;
 use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior, Value};
 
-use super::filters;
 use super::json::{LongNumber, members};
 use super::variables::{Scope, VARIABLES, Variable};
+use super::{filters, order};
 use crate::connector::Rejection;
 
 /// The work of one evaluation. A unit pays for an instruction or 64 bytes, so filters can handle a payload of 16 MiB.
@@ -20,6 +20,7 @@ static ENGINE: LazyLock<Environment<'static>> = LazyLock::new(|| {
     engine.set_undefined_behavior(UndefinedBehavior::Strict);
     engine.set_fuel(Some(FUEL));
     filters::add_to(&mut engine);
+    engine.add_filter(order::FILTER, order::null_last);
     engine
 });
 
@@ -46,7 +47,10 @@ impl Expression {
         if code.contains("${") {
             return Err("an expression names its variables without ${ }, as in json.temp > 30".to_owned());
         }
+        // A syntax error has to be about the text as it was written.
         let compiled = ENGINE.compile_expression_owned(source.clone());
+        let compiled =
+            compiled.map(|plain| ENGINE.compile_expression_owned(order::rewrite(&source)).unwrap_or(plain));
         let compiled =
             compiled.map_err(|error| format!("syntax error: {}", error.detail().unwrap_or_default()))?;
         let mut names = compiled.undeclared_variables(false);

@@ -48,6 +48,12 @@ fn float(arguments: &mut [Value]) -> Option<Value> {
 /// The builtin would replace a number beyond 128 bits by the largest one that it has.
 fn int(arguments: &mut [Value]) -> Option<Value> {
     let input = arguments.first()?;
+    if let ([_], Some(Ok(float))) = (&*arguments, input.as_str().map(str::parse::<f64>))
+        && float.is_finite()
+        && (i128::MAX as f64) < float.abs()
+    {
+        return Some(float.into());
+    }
     let is_long = match LongNumber::of(input) {
         Some(number) => !number.text().contains(['.', 'e', 'E']),
         None => {

@@ -127,6 +127,7 @@ impl Parser<'_> {
                 })?;
                 Some(Value::from_object(members))
             }
+            b'0'..=b'9' => self.short_number().or_else(|| self.word()),
             _ => self.word(),
         }
     }
@@ -145,22 +146,46 @@ impl Parser<'_> {
 
     fn string(&mut self) -> Option<Value> {
         self.peek().filter(|first| *first == b'"')?;
-        let (mut end, mut has_escape) = (1, false);
-        loop {
-            end += memchr::memchr2(b'"', b'\\', self.rest.get(end..)?)?;
-            if self.rest[end] == b'"' {
-                break;
-            }
-            (end, has_escape) = (end + 2, true);
+        let mut strict = serde_json::Deserializer::from_slice(self.rest).into_iter();
+        let Ok(string) = strict.next()? else { return self.latin1_string() };
+        self.rest = &self.rest[strict.byte_offset()..];
+        Some(string)
+    }
+
+    fn latin1_string(&mut self) -> Option<Value> {
+        let mut end = 1;
+        while *self.rest.get(end)? != b'"' {
+            end += if self.rest[end] == b'\\' { 2 } else { 1 };
         }
-        let quoted;
-        (quoted, self.rest) = self.rest.split_at(end + 1);
-        let Ok(text) = str::from_utf8(quoted) else {
-            return unescape(&quoted.iter().copied().map(char::from).collect::<String>());
+        let quoted: String = self.rest[..=end].iter().copied().map(char::from).collect();
+        self.rest = &self.rest[end + 1..];
+        serde_json::from_str(&quoted).ok()
+    }
+
+    /// Reads the usual numbers in one pass: those without a sign or an exponent, and with at most 18 bytes.
+    fn short_number(&mut self) -> Option<Value> {
+        let (mut mantissa, mut len, mut point) = (0_u64, 0, None);
+        while let Some(&byte) = self.rest.get(len) {
+            match byte {
+                b'0'..=b'9' if len <= FLOAT_DIGITS_MAX => mantissa = mantissa * 10 + u64::from(byte - b'0'),
+                b'.' if point.is_none() => point = Some(len),
+                b'0'..=b'9' | b'e' | b'E' => return None,
+                _ => break,
+            }
+            len += 1;
+        }
+        let (text, rest) = self.rest.split_at(len);
+        let value = match (text, point.map(|point| len - point - 1)) {
+            ([b'0', b'0'..=b'9', ..], _) | (_, Some(0)) => return None,
+            (_, None) => mantissa.into(),
+            // Both operands are exact, so the quotient is the nearest float.
+            (_, Some(decimals)) if mantissa >> f64::MANTISSA_DIGITS == 0 => {
+                (mantissa as f64 / 10_u64.pow(decimals as u32) as f64).into()
+            }
+            _ => str::from_utf8(text).ok()?.parse::<f64>().ok()?.into(),
         };
-        // Without an early exit, the compiler checks many bytes at once.
-        let has_control = quoted.iter().fold(false, |found, byte| found | (*byte < b' '));
-        if has_escape || has_control { unescape(text) } else { Some(text[1..end].into()) }
+        self.rest = rest;
+        Some(value)
     }
 
     fn word(&mut self) -> Option<Value> {
@@ -190,7 +215,7 @@ impl Parser<'_> {
             return Some(integer);
         }
         let float: f64 = text.parse().ok()?;
-        let is_short = unsigned.len() <= FLOAT_DIGITS_MAX && float.is_normal();
+        let is_short = unsigned.len() <= FLOAT_DIGITS_MAX + 1 && float.is_normal();
         if !is_integer && (is_short || fits(unsigned, float)) {
             return Some(float.into());
         }
@@ -218,10 +243,6 @@ impl Parser<'_> {
 
 fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r')
-}
-
-fn unescape(quoted: &str) -> Option<Value> {
-    serde_json::from_str::<String>(quoted).ok().map(Value::from)
 }
 
 fn integer(text: &str) -> Option<Value> {
@@ -292,6 +313,12 @@ mod tests {
         ) {
             let expected = serde_json::from_str::<Value>(&text).ok().map(|it| serde_json::to_string(&it).unwrap());
             prop_assert_eq!(rewritten(text.as_bytes()), expected);
+        }
+
+        #[test]
+        fn short_numbers_are_the_nearest_floats(text in r"(0|[1-9][0-9]{0,7})\.[0-9]{1,9}") {
+            let expected = Value::from(text.parse::<f64>().unwrap());
+            prop_assert_eq!(Document::parse(text.as_bytes()).unwrap().rounded, expected);
         }
 
         #[test]

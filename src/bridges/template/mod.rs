@@ -5,6 +5,7 @@ mod body;
 mod expression;
 mod filters;
 mod json;
+mod order;
 mod places;
 mod point;
 mod sql;

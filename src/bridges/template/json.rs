@@ -15,6 +15,8 @@ use serde_json::value::RawValue;
 const DEPTH_MAX: usize = 127;
 /// The significant digits that tell all floats apart.
 const FLOAT_DIGITS_MAX: usize = 17;
+/// Longest string that is scanned byte by byte. serde_json takes longer to begin, and then reads faster.
+const SHORT_STRING_BYTES_MAX: usize = 32;
 
 /// A parsed payload.
 pub(super) struct Document {
@@ -146,6 +148,14 @@ impl Parser<'_> {
 
     fn string(&mut self) -> Option<Value> {
         self.peek().filter(|first| *first == b'"')?;
+        let is_plain = |byte: &&u8| b' ' <= **byte && !matches!(byte, b'"' | b'\\');
+        let len = self.rest[1..].iter().take(SHORT_STRING_BYTES_MAX).take_while(is_plain).count();
+        if let (plain, [b'"', rest @ ..]) = self.rest[1..].split_at(len)
+            && let Ok(text) = str::from_utf8(plain)
+        {
+            self.rest = rest;
+            return Some(text.into());
+        }
         let mut strict = serde_json::Deserializer::from_slice(self.rest).into_iter();
         let Ok(string) = strict.next()? else { return self.latin1_string() };
         self.rest = &self.rest[strict.byte_offset()..];

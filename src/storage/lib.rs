@@ -26,6 +26,7 @@ mod moment;
 mod record;
 mod recovery;
 mod redating;
+mod references;
 mod remote;
 mod repair;
 mod reserve;

@@ -25,6 +25,7 @@ use super::record::{
     Malformed, MessageRecord, OUTSTANDING, RetainedRecord, SUBSCRIPTION, SpooledRecord, UNRELEASED, ban_key,
     body_key, delayed_key, retained_key, session_key, session_prefix, spooled_key, taken_key, wanted_key,
 };
+use super::references::References;
 use super::write::Write;
 
 /// Largest message, by size in memory, that is stored inline in a copy. Startup reads all copies, so they
@@ -40,8 +41,7 @@ const IS_ALONE: u64 = u64::MAX - 1;
 /// Encodes writes, and tracks the stored bodies and in-flight deliveries.
 #[derive(Debug, Default)]
 pub(super) struct Scribe {
-    /// Reference count of each body.
-    references: HashMap<u64, u32>,
+    references: References,
     last_body: u64,
     bodies: Bodies,
     pub(super) flights: Flights,
@@ -52,7 +52,7 @@ pub(super) struct Scribe {
 impl Scribe {
     /// Counts a stored copy's reference to a body.
     pub(super) fn count(&mut self, body: u64) {
-        *self.references.entry(body).or_default() += 1;
+        self.references.add(body);
         self.last_body = self.last_body.max(body);
     }
 
@@ -290,9 +290,7 @@ impl Scribe {
         batch: &mut Batch,
     ) -> u64 {
         let body = number.unwrap_or_else(|| self.give_number(message));
-        let references = self.references.entry(body).or_default();
-        *references += 1;
-        if *references == 1 {
+        if self.references.add(body) {
             batch.put_new(body_key(body), record::encode_with(message, &MessageRecord::of(message, moment)));
         }
         self.bodies.add(body, message);
@@ -317,11 +315,7 @@ impl Scribe {
     }
 
     fn give_up(&mut self, body: Option<u64>, batch: &mut Batch) {
-        let Some(body) = body else { return };
-        let Some(references) = self.references.get_mut(&body) else { return };
-        *references -= 1;
-        if *references == 0 {
-            self.references.remove(&body);
+        if let Some(body) = body.filter(|body| self.references.remove(*body)) {
             batch.remove(body_key(body));
         }
     }

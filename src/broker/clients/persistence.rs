@@ -30,6 +30,10 @@ const READ_AHEAD_MIN: usize = 256 << 10;
 
 /// One session may use the memory limit for all queues divided by this number.
 const SHARE: usize = 16;
+/// The largest share of a bridge's queue. It rides out a burst; a longer backlog waits for a target that is down.
+const BRIDGE_SHARE_MAX: usize = 64 << 20;
+/// The same while such a backlog is on the disk. Memory then serves only to read ahead.
+const BRIDGE_SPILLED_SHARE_MAX: usize = 8 << 20;
 
 /// The persistence state of one client's session.
 pub(crate) struct Kept {
@@ -486,7 +490,11 @@ impl Client {
             return;
         }
         let is_short = kept.queue_memory_max < queue_metrics.bytes_here_in_all();
-        let share = if is_short { 0 } else { kept.queue_memory_max / SHARE };
+        let mut share = if is_short { 0 } else { kept.queue_memory_max / SHARE };
+        if self.is_worker() && !self.is_stream() {
+            share =
+                share.min(if session.has_spilled() { BRIDGE_SPILLED_SHARE_MAX } else { BRIDGE_SHARE_MAX });
+        }
         // The next read starts when half of the read-ahead is left, and a single message may exceed it.
         kept.holdings.read_ahead = kept.holdings.read_ahead.min(share / 2).max(READ_AHEAD_MIN);
         session.spill(share.max(if wire.is_some() { 2 * kept.holdings.read_ahead } else { 0 }));

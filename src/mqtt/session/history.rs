@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use super::varint::{put, take, unzigzag, zigzag};
 use crate::message::{MessageId, Tag};
 
 /// Maximum number of node incarnations tracked at once.
@@ -29,6 +30,14 @@ const _: () = assert!(ORIGINS_MAX < 1 << (u64::BITS - SEQ_BITS));
 pub(super) struct Name(u64);
 
 impl Name {
+    pub(super) fn from_bits(bits: u64) -> Self {
+        Self(bits)
+    }
+
+    pub(super) fn bits(self) -> u64 {
+        self.0
+    }
+
     /// Returns this name or, if it has no id, one that keeps the tag while the message is only on disk.
     pub(super) fn or_tag(self, tag: Tag) -> Self {
         if self == Self::default() { Self(tag.bits()) } else { self }
@@ -208,35 +217,6 @@ fn forget_oldest(origins: &mut [Origin], log: &mut VecDeque<u8>) {
     {
         origin.first = origin.first.wrapping_add(unzigzag(step).cast_unsigned());
     }
-}
-
-fn put(log: &mut VecDeque<u8>, mut number: u64) {
-    while 0x7f < number {
-        log.push_back(number as u8 | 0x80);
-        number >>= 7;
-    }
-    log.push_back(number as u8);
-}
-
-fn take(bytes: &mut impl Iterator<Item = u8>) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let byte = bytes.next()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(number);
-        }
-    }
-    None
-}
-
-/// Zigzag encoding: maps small signed deltas to small unsigned numbers.
-fn zigzag(step: i64) -> u64 {
-    (step << 1 ^ step >> (i64::BITS - 1)).cast_unsigned()
-}
-
-fn unzigzag(number: u64) -> i64 {
-    (number >> 1).cast_signed() ^ -(number & 1).cast_signed()
 }
 
 #[cfg(test)]

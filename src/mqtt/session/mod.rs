@@ -30,6 +30,7 @@ mod staging;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
+mod varint;
 mod will;
 
 use std::sync::Arc;

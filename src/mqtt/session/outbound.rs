@@ -9,6 +9,7 @@ mod pending;
 mod prospects;
 mod spilled;
 mod spilling;
+mod stub_block;
 mod window;
 mod withholding;
 
@@ -21,8 +22,7 @@ pub use log::QueueLog;
 use observing::Extras;
 pub use observing::Observation;
 use pending::Pending;
-use spilled::Rest;
-pub(super) use spilled::Spilled;
+pub(super) use spilled::{Rest, Spilled};
 
 pub(super) use self::window::{Window, fits};
 use super::aliases::Aliases;

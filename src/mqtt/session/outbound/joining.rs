@@ -61,7 +61,7 @@ impl Outbound {
                 id: history.id(it.name),
                 message: Waiting::Staged(staged.number(), it),
             };
-            theirs.extend(spilled.into_iter().map(incoming));
+            theirs.extend(spilled.into_stubs().map(incoming));
         }
         joined.came = theirs.len();
         for tag in lost {

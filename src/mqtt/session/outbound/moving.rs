@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
-use super::{Inflight, Outbound, Pending, Spilled, Stage};
+use super::{Inflight, Outbound, Pending, Rest, Stage};
 use crate::codec::Qos;
 use crate::message::{MessageId, Step};
 use crate::session::changes::Change;
@@ -60,7 +60,7 @@ impl Outbound {
         last_id: u16,
         inflight: VecDeque<Unacknowledged>,
         queue: VecDeque<Queued>,
-        spilled: VecDeque<Spilled>,
+        spilled: Rest,
         history: History,
     ) -> Self {
         let mut outbound = Self {
@@ -68,7 +68,7 @@ impl Outbound {
             // The order of the identifiers is not known, so all are compared until the window is empty.
             lapped: true,
             keeps_names: true,
-            spilled: spilled.into(),
+            spilled,
             history,
             ..Self::default()
         };
@@ -150,7 +150,7 @@ impl Outbound {
 
     /// Returns the newest `count` messages, which must have been queued since [`Outbound::collect`].
     pub(in crate::session) fn newest(&self, count: usize) -> Vec<Queued> {
-        let spilled = self.spilled.iter().rev().take(count).filter_map(Spilled::copy).cloned();
+        let spilled = self.spilled.iter().rev().take(count).filter_map(|it| it.copy().cloned());
         let left = count.saturating_sub(self.spilled.len());
         let here = self.queue.iter().rev().take(left).map(|pending| self.copy_of(pending));
         let mut newest: Vec<Queued> = spilled.chain(here).collect();

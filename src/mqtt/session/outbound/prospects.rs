@@ -1,6 +1,5 @@
 //! Predicts the outcome of delivering one more message. Changes nothing.
 
-use super::spilled::Spilled;
 use super::{Outbound, Pending, QueueMax, Window};
 use crate::codec::Qos;
 use crate::message::Room;
@@ -69,7 +68,7 @@ impl Outbound {
         drops_oldest: bool,
         max: &QueueMax,
     ) -> Outlook {
-        let own = self.queue.iter().map(Pending::bytes).chain(self.spilled.iter().map(Spilled::bytes));
+        let own = self.queue.iter().map(Pending::bytes).chain(self.spilled.iter().map(|it| it.bytes()));
         let mut waiting = own.chain(ahead.queued.iter().copied());
         let gone: usize = waiting.by_ref().take(ahead.displaced).sum();
         let (queued, queued_bytes) = self.queued();

@@ -27,7 +27,7 @@ impl Outbound {
 
     /// Returns the position of the newest spilled message; 0 if there is none.
     pub(in crate::session) fn spilled_through(&self) -> u64 {
-        self.spilled.iter().next_back().map_or(0, |spilled| spilled.place)
+        self.spilled.last_place().unwrap_or(0)
     }
 
     /// Spills messages until at most `bytes_max` are in memory, but keeps at least `len_min` messages.
@@ -148,7 +148,7 @@ impl Outbound {
     pub(in crate::session) fn take_read(&mut self, copies: Vec<ReadCopy>, out: &mut Outbox) -> Vec<Returned> {
         let mut taken = Vec::new();
         for (place, copy) in copies {
-            let Some(mut spilled) = self.spilled.take_shared(place) else { continue };
+            let Some(mut spilled) = self.spilled.take_if(place, |it| it.share().is_some()) else { continue };
             let tag = self.history.tag(spilled.name);
             match (copy, spilled.share().cloned()) {
                 (Ok(Queued { message, .. }), Some(share)) => {
@@ -180,7 +180,8 @@ impl Outbound {
         self.queue.clear();
         self.recount();
         (self.released, self.queue_bytes) = (0, 0);
-        self.spilled.keep_shared()
+        self.spilled.retain(|spilled| spilled.share().is_some());
+        self.spilled.len()
     }
 
     pub(in crate::session) fn unacknowledged_bytes(&self) -> usize {

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use super::changes::Change;
 use super::connect::Expiry;
 use super::history::{History, Name};
-use super::outbound::{Spilled, queued_bytes};
+use super::outbound::{Rest, Spilled, queued_bytes};
 use super::outbox::Outbox;
 use super::settings::Settings;
 use super::staging::StagedQueue;
@@ -59,7 +59,7 @@ pub struct Snapshot {
     /// The unsent messages, oldest first.
     pub queue: VecDeque<Queued>,
     /// The rest of the queue, to be read from the disk of the node that has the session.
-    pub(super) spilled: VecDeque<Spilled>,
+    pub(super) spilled: Rest,
     /// The number under which that node's disk has the session.
     stored_as: u64,
     /// The queue in this node's store that has the spilled messages, while they belong to no session.
@@ -206,7 +206,8 @@ impl Snapshot {
     /// The ids of the messages in memory, sent or not, and of the staged ones.
     pub fn message_ids(&self) -> impl Iterator<Item = MessageId> {
         let sent = self.inflight.iter().filter_map(|entry| entry.copy.as_ref());
-        let staged = self.staged.iter().flat_map(|_| &self.spilled).filter_map(|it| self.history.id(it.name));
+        let staged =
+            self.staged.iter().flat_map(|_| self.spilled.iter()).filter_map(|it| self.history.id(it.name));
         sent.chain(&self.queue).filter_map(|copy| copy.id).chain(staged)
     }
 
@@ -295,14 +296,13 @@ impl Snapshot {
     /// Removes a spilled message that turns out to have been sent. Returns false if there is none at this
     /// position.
     pub fn remove_spilled(&mut self, place: u64) -> bool {
-        let at = self.spilled.binary_search_by_key(&place, |spilled| spilled.place);
-        at.ok().and_then(|at| self.spilled.remove(at)).is_some()
+        self.spilled.take_if(place, |_| true).is_some()
     }
 
     /// Removes the newest `count` messages of the queue.
     pub fn leave_out_newest(&mut self, count: usize) {
         let left = count.saturating_sub(self.spilled.len());
-        self.spilled.truncate(self.spilled.len().saturating_sub(count));
+        (left..count).for_each(|_| drop(self.spilled.pop_back()));
         self.queue.truncate(self.queue.len().saturating_sub(left));
     }
 

@@ -42,7 +42,7 @@ impl Snapshot {
         while bytes < bytes_max
             && let Some(copy) = self.queue.pop_front()
         {
-            let place = self.spilled.back().map_or(StagedQueue::FIRST_PLACE, |last| last.place + 1);
+            let place = self.spilled.last_place().map_or(StagedQueue::FIRST_PLACE, |last| last + 1);
             bytes += copy.bytes();
             self.add_spilled(place, copy.bytes(), copy.id, copy.share.clone());
             changes.push(Change::Kept { place, copy, id: None });

@@ -449,6 +449,12 @@ impl Broker {
         Some(format!("the data directory cannot be written: {problem}"))
     }
 
+    /// Whether the store has lost data, so that the node takes no message that it must keep until it is restarted.
+    #[must_use]
+    pub fn has_lost_commits(&self) -> bool {
+        self.context.store.as_ref().is_some_and(|store| store.has_lost_commits())
+    }
+
     /// Whether [`Broker::on_turn`] may have anything to do, so that its caller has to read the clock.
     #[doc(hidden)]
     #[inline]

@@ -102,11 +102,15 @@ pub(super) fn refuse(status: StatusCode, error: &str) -> Response {
     (status, Json(json!({ "error": error }))).into_response()
 }
 
-/// Check that the process runs and answers.
-#[utoipa::path(get, path = "/health/live",
-    responses((status = 200, description = "The word `live`.", content_type = "text/plain", body = String)))]
-async fn live() -> &'static str {
-    "live"
+/// Check that the process answers, and can go on without a restart.
+#[utoipa::path(get, path = "/health/live", responses(
+    (status = 200, description = "The word `live`.", content_type = "text/plain", body = String),
+    (status = 503, description = "The reason for a restart.", content_type = "text/plain", body = String)))]
+async fn live(Shared(state): Shared<State>) -> (StatusCode, &'static str) {
+    match state.broker.has_lost_commits() {
+        true => (StatusCode::SERVICE_UNAVAILABLE, "Redis has lost commits that the node cannot restore"),
+        false => (StatusCode::OK, "live"),
+    }
 }
 
 /// The readiness of a node, and problems of the cluster, which do not affect it.
@@ -132,7 +136,7 @@ pub(super) async fn while_starting(path: &str, obstacle: &str) -> Response {
     let status = StatusCode::SERVICE_UNAVAILABLE;
     let report = ReadinessReport { reasons: vec![obstacle.to_owned()], ..ReadinessReport::default() };
     let response = match path {
-        "/health/live" => live().await.into_response(),
+        "/health/live" => "live".into_response(),
         "/health/ready" => (status, Json(report)).into_response(),
         _ => refuse(status, obstacle),
     };

@@ -1,14 +1,16 @@
-//! The caller of store.lua: holds the owner token and the commit numbers, and reconnects.
+//! The caller of store.lua: holds the owner token and the commit numbers, reconnects, and restores lost commits.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use flockmq_storage::Room;
+use flockmq_runtime::{error, warn};
+use flockmq_storage::{RollbackCounters, Room};
 use redis::{Cmd, FromRedisValue};
 
 use super::connection::{Connection, RedisError};
 use super::requirements;
 use super::settings::Settings;
+use super::tail::Tail;
 
 const SCRIPT: &str = include_str!("store.lua");
 /// Time after its last write for which a connected owner keeps other processes out.
@@ -57,6 +59,9 @@ impl Change<'_> {
 /// The fields of the hash `meta`.
 pub(crate) type Meta = BTreeMap<String, String>;
 
+/// The answer to `open`: `meta`, the holder of the lease, and any damage.
+type Opened = (Meta, Option<u64>, Option<String>);
+
 pub(crate) struct Client {
     pub(crate) settings: Settings,
     /// Whether the store is only read, so that neither damage nor an unfit server is an obstacle.
@@ -65,10 +70,12 @@ pub(crate) struct Client {
     /// The number that Redis has for the connection, or 0 if it does not tell.
     connection_id: u64,
     token: String,
-    /// The last commit that Redis has confirmed. A store that ends before it is damaged.
+    /// The last commit that Redis has confirmed. A store that ends before it has lost commits.
     confirmed: u64,
     /// The last commit that was sent. Each attempt has a new number, so that a delayed one cannot undo its successor.
     attempted: u64,
+    tail: Tail,
+    pub(crate) rollbacks: RollbackCounters,
     unmeasured_bytes: usize,
     shortage: Option<Room>,
 }
@@ -83,6 +90,8 @@ impl Client {
             token: String::new(),
             confirmed: 0,
             attempted: 0,
+            tail: Tail::default(),
+            rollbacks: RollbackCounters::default(),
             unmeasured_bytes: UNMEASURED_BYTES_MAX,
             shortage: None,
         }
@@ -90,14 +99,14 @@ impl Client {
 
     /// Continues from the last owner, unless that is still running. Returns `meta` and any damage.
     pub(crate) fn open(&mut self) -> Result<(Meta, Option<String>), RedisError> {
-        let (meta, lease, damage): (Meta, Option<u64>, Option<String>) = self.read("open", |_| {})?;
+        let (meta, lease, damage): Opened = self.read("open", |_| {})?;
         if let Some(holder) = lease
             && !self.is_disconnected(holder)?
         {
             return Err(RedisError::Fenced);
         }
         self.token = meta.get("owner").cloned().unwrap_or_default();
-        self.confirmed = meta.get("commit").and_then(|it| it.parse().ok()).unwrap_or_default();
+        self.confirmed = last_commit(&meta);
         self.attempted = self.confirmed;
         Ok((meta, damage))
     }
@@ -118,7 +127,7 @@ impl Client {
         self.commit(
             probe.into_iter().chain([Change::Meta("layout", layout), Change::Meta("owner", &token)]),
         )?;
-        self.token = token;
+        (self.token, self.tail) = (token, Tail::behind(self.confirmed));
         Ok(())
     }
 
@@ -128,7 +137,7 @@ impl Client {
         arguments: impl Fn(&mut Cmd),
     ) -> Result<T, RedisError> {
         self.request(|client, connection| {
-            let mut command = client.script(verb, None);
+            let mut command = client.script(verb, client.confirmed, None);
             arguments(&mut command);
             connection.ask(&command)
         })
@@ -152,9 +161,15 @@ impl Client {
         self.unmeasured_bytes = self.unmeasured_bytes.saturating_add(chunks.iter().map(Vec::len).sum());
         self.request(|client, connection| {
             client.attempted += 1;
-            connection.ask::<()>(client.writing_script("commit", aside).arg(client.attempted).arg(&chunks))
+            let mut command = client.writing_script("commit", client.confirmed, aside);
+            connection.ask::<()>(command.arg(client.attempted).arg(&chunks))
         })?;
         self.confirmed = self.attempted;
+        match aside {
+            // A repetition would also move the entries of later commits aside.
+            Some(_) => self.tail = Tail::behind(self.confirmed),
+            None => self.tail.push(self.confirmed, chunks),
+        }
         Ok(())
     }
 
@@ -162,8 +177,10 @@ impl Client {
         // Other programs use memory too, so the next commit measures it.
         self.unmeasured_bytes = UNMEASURED_BYTES_MAX;
         self.request(|client, connection| {
-            connection.ask(client.writing_script("heartbeat", None).arg(unix_ms))
-        })
+            connection.ask::<()>(client.writing_script("heartbeat", client.confirmed, None).arg(unix_ms))
+        })?;
+        self.rollbacks.missing.set(0);
+        Ok(())
     }
 
     /// The free memory of Redis, if it is too little for new messages.
@@ -181,23 +198,25 @@ impl Client {
         self.shortage
     }
 
-    fn script(&self, verb: &str, further_key: Option<&str>) -> Cmd {
+    /// Begins a request that fails unless the store has reached the commit `confirmed`.
+    fn script(&self, verb: &str, confirmed: u64, further_key: Option<&str>) -> Cmd {
         let mut keys =
             ["meta", "values", "keys", "access", "lease"].map(|part| self.settings.key(part)).to_vec();
         keys.extend(further_key.map(str::to_owned));
         let mut command = redis::cmd("EVAL");
         command.arg(SCRIPT).arg(keys.len()).arg(keys);
-        command.arg(verb).arg(&self.token).arg(self.confirmed).arg(!self.is_reader);
+        command.arg(verb).arg(&self.token).arg(confirmed).arg(!self.is_reader);
         command
     }
 
-    fn writing_script(&self, verb: &str, further_key: Option<&str>) -> Cmd {
-        let mut command = self.script(verb, further_key);
+    fn writing_script(&self, verb: &str, confirmed: u64, further_key: Option<&str>) -> Cmd {
+        let mut command = self.script(verb, confirmed, further_key);
         command.arg(self.connection_id).arg(LEASE.as_millis() as u64);
         command
     }
 
-    /// Runs a request. If an old connection turns out to be broken, it is run once more on a new one.
+    /// Runs a request. If an old connection turns out to be broken, it is run once more on a new one. It is also
+    /// run once more after the commits that Redis has lost are restored.
     fn request<T>(
         &mut self,
         run: impl Fn(&mut Self, &mut Connection) -> Result<T, RedisError>,
@@ -205,7 +224,13 @@ impl Client {
         loop {
             let is_old = self.connection.is_some();
             let mut connection = self.connection.take().map_or_else(|| self.connect(), Ok)?;
-            match run(self, &mut connection) {
+            let outcome = match run(self, &mut connection) {
+                Err(behind @ RedisError::Behind(_)) if !self.is_reader => {
+                    self.restore(&mut connection, behind).and_then(|()| run(self, &mut connection))
+                }
+                outcome => outcome,
+            };
+            match outcome {
                 Ok(answer) => {
                     self.connection = Some(connection);
                     return Ok(answer);
@@ -217,6 +242,30 @@ impl Client {
         }
     }
 
+    /// Writes the commits that Redis has lost again, as one commit. The script checks in the same step that the store is
+    /// still this process's, so a second owner is never overwritten.
+    fn restore(&mut self, connection: &mut Connection, behind: RedisError) -> Result<(), RedisError> {
+        let (meta, ..): Opened = connection.ask(&self.script("open", 0, None))?;
+        let (last, owner) = (last_commit(&meta), meta.get("owner"));
+        if owner.is_some_and(|it| *it != self.token) {
+            return Err(RedisError::Fenced);
+        }
+        let Some((commits, changes)) = owner.and_then(|_| self.tail.after(last)) else {
+            let commits = self.confirmed.saturating_sub(last);
+            if self.rollbacks.missing.set(i64::try_from(commits).unwrap_or(i64::MAX)) == 0 {
+                error!(commits, "Redis has lost commits that this node cannot restore: /health/live fails");
+            }
+            return Err(behind);
+        };
+        self.attempted += 1;
+        connection.ask::<()>(self.writing_script("commit", last, None).arg(self.attempted).arg(changes))?;
+        self.confirmed = self.attempted;
+        self.rollbacks.restored.inc_by(commits as u64);
+        self.rollbacks.missing.set(0);
+        warn!(commits, "Redis had lost commits, as after a failover: this node has restored them");
+        Ok(())
+    }
+
     fn connect(&mut self) -> Result<Connection, RedisError> {
         let mut connection = Connection::open(&self.settings.server)?;
         if !self.is_reader {
@@ -225,4 +274,8 @@ impl Client {
         self.connection_id = connection.ask_if_allowed(redis::cmd("CLIENT").arg("ID"))?.unwrap_or_default();
         Ok(connection)
     }
+}
+
+fn last_commit(meta: &Meta) -> u64 {
+    meta.get("commit").and_then(|it| it.parse().ok()).unwrap_or_default()
 }

@@ -28,6 +28,9 @@ pub enum RedisError {
     /// The server has refused the request, or is unfit for a store.
     #[error("{0}")]
     Refused(String),
+    /// The store lacks commits that the server had confirmed.
+    #[error("the store is damaged: {0}. Restore its data, or restart the node to go on with what is left")]
+    Behind(String),
     /// The TLS handshake has failed.
     #[error("TLS: {0}")]
     Tls(io::Error),
@@ -163,8 +166,9 @@ fn dial(server: &ServerSettings) -> io::Result<TcpStream> {
 
 fn refusal(code: &str, details: &str) -> RedisError {
     RedisError::Refused(match code {
-        // These two codes are those of store.lua.
+        // These three codes are those of store.lua.
         "FENCED" => return RedisError::Fenced,
+        "BEHIND" => return RedisError::Behind(details.to_owned()),
         "DAMAGED" => format!("the store is damaged: {details}"),
         "LOADING" | "BUSY" | "MASTERDOWN" => {
             return RedisError::Unavailable(format!("the server is not ready ({code})"));

@@ -9,6 +9,7 @@ mod requirements;
 mod server_tests;
 mod settings;
 mod store;
+mod tail;
 #[doc(hidden)]
 pub mod test_server;
 

@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 
-use flockmq_storage::{Batch, Engine, EngineError, Memory, RemoteStore as _};
+use flockmq_storage::{Batch, Engine, EngineError, Memory, RemoteStore as _, RollbackCounters};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use redis::{Cmd, Parser};
@@ -84,9 +84,10 @@ fn an_owner_whose_lease_has_ended_is_fenced_by_the_next() {
 fn lost_commits_and_deleted_keys_are_damage() {
     let (_directory, redis, mut store) = start();
     put(&mut store, b"1").unwrap();
-    redis.run("HINCRBY flockmq:{n}:meta commit -1");
-    check_error(put(&mut store, b"2"), "ends with commit 1 and had confirmed commit 2");
-    redis.run("HINCRBY flockmq:{n}:meta commit 1");
+    // The first commit has taken the store over, and is never repeated.
+    redis.run("HINCRBY flockmq:{n}:meta commit -2");
+    check_error(put(&mut store, b"2"), "ends with commit 0 and had confirmed commit 2");
+    redis.run("HINCRBY flockmq:{n}:meta commit 2");
     put(&mut store, b"2").unwrap();
     redis.run("DEL flockmq:{n}:values");
     check_error(store.get(b"k"), "damaged");
@@ -94,6 +95,33 @@ fn lost_commits_and_deleted_keys_are_damage() {
     assert!(RedisStore::inspect(redis.settings("n")).unwrap().header().damage.is_some());
     redis.run("FLUSHALL");
     check_error(store.get(b"k"), "ends with commit 0");
+}
+
+#[test]
+fn commits_that_a_failover_has_lost_are_restored_unless_the_store_has_a_new_owner() {
+    let (_directory, redis, mut store) = start();
+    let counters = RollbackCounters::default();
+    store.count_rollbacks(counters.clone());
+    put(&mut store, b"1").unwrap();
+    store.write_access(0, b"a").unwrap();
+    redis.replicate();
+    let mut batch = Batch::default();
+    batch.remove(b"k".to_vec());
+    batch.put(b"l".to_vec(), b"2".to_vec());
+    store.commit(&batch, true).unwrap();
+    store.write_access(1, b"b").unwrap();
+    for restored in [2, 4] {
+        redis.fail_over();
+        assert!(store.heartbeat(1).unwrap());
+        assert_eq!(entries(&mut store, &[]), [(b"l".to_vec(), b"2".to_vec())]);
+        assert_eq!((store.access().unwrap(), counters.restored.get()), (b"ab".to_vec(), restored));
+    }
+
+    redis.fail_over();
+    let mut second = RedisStore::open(redis.settings("n")).unwrap();
+    check_error(put(&mut store, b"late"), "another process");
+    assert!(!store.heartbeat(1).unwrap());
+    assert_eq!(entries(&mut second, &[]), [(b"k".to_vec(), b"1".to_vec())]);
 }
 
 /// Relays one connection, and cuts it at a request that ends with `mark`. Returns that request.

@@ -14,8 +14,7 @@ local damage = sizes() ~= (head[3] or '0 0 0') and 'another program has deleted 
 if verb == 'open' then
   return {call('HGETALL', meta), call('GET', lease), damage}
 elseif commit < confirmed then
-  return {err = 'DAMAGED Redis ends with commit ' .. commit .. ' and had confirmed commit ' .. confirmed ..
-    '. Restore its data, or restart the node to go on with what is left'}
+  return {err = 'BEHIND Redis ends with commit ' .. commit .. ' and had confirmed commit ' .. confirmed}
 elseif (head[1] or '') ~= token then
   return {err = 'FENCED the store has another owner'}
 elseif damage and strict then

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flockmq_runtime::net::clock;
-use flockmq_storage::{Batch, Condition, Engine, EngineError, Incarnation, RemoteHeader, RemoteStore};
+use flockmq_storage::{
+    Batch, Condition, Engine, EngineError, Incarnation, RemoteHeader, RemoteStore, RollbackCounters,
+};
 use parking_lot::Mutex;
 
 use super::client::{Change, Client, LEASE, Meta};
@@ -154,6 +156,10 @@ impl Engine for RedisStore {
 
     fn has_transient_read_errors(&self) -> bool {
         true
+    }
+
+    fn count_rollbacks(&mut self, counters: RollbackCounters) {
+        self.client.lock().rollbacks = counters;
     }
 }
 

@@ -56,6 +56,28 @@ impl TestServer {
         connection.ask::<()>(redis::Cmd::new().arg(line.split(' ').collect::<Vec<_>>())).expect(line);
     }
 
+    /// Copies all keys as a replica that then falls behind would have them.
+    pub fn replicate(&self) {
+        self.copy_database(0, 1);
+    }
+
+    /// Returns to the keys of [`TestServer::replicate`] in one step, and closes all connections.
+    pub fn fail_over(&self) {
+        self.copy_database(1, 2);
+        self.run("SWAPDB 0 2");
+        self.run("CLIENT KILL TYPE normal");
+    }
+
+    fn copy_database(&self, from: u8, to: u8) {
+        const SCRIPT: &str =
+            "redis.call('SELECT', ARGV[2]) redis.call('FLUSHDB') redis.call('SELECT', ARGV[1])
+            for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('COPY', key, key, 'DB', ARGV[2]) end";
+        let mut connection = Connection::open(&self.settings("").server).expect("Redis runs");
+        connection
+            .ask::<()>(redis::cmd("EVAL").arg(SCRIPT).arg(0).arg(from).arg(to))
+            .expect("the keys are copied");
+    }
+
     /// Sends SIGKILL.
     pub fn kill(&mut self) {
         _ = self.child.kill();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use flockmq_runtime::metrics::{Counter, Gauge};
 use parking_lot::Mutex;
 
 use super::batch::Batch;
@@ -20,6 +21,15 @@ pub struct Condition {
     pub shortage: Option<Room>,
     /// Whether more work to reclaim space can be done immediately.
     pub is_busy: bool,
+}
+
+/// The counts of commits that a store on a server has confirmed and then lost.
+#[derive(Clone, Debug, Default)]
+pub struct RollbackCounters {
+    /// The commits that the engine has written again.
+    pub restored: Counter,
+    /// The commits that the store lacks now, and that the engine cannot write again.
+    pub missing: Gauge,
 }
 
 /// An ordered, durable key-value map.
@@ -74,6 +84,9 @@ pub trait Engine: Send {
     fn has_transient_read_errors(&self) -> bool {
         false
     }
+
+    /// Gives an engine whose store can lose commits while it is open the counters for them.
+    fn count_rollbacks(&mut self, _counters: RollbackCounters) {}
 }
 
 /// An in-memory store, shared between its clones.

@@ -50,7 +50,7 @@ pub use access_file::AccessFile;
 pub use batch::Batch;
 pub use counters::StorageMetrics;
 pub use disk::{Disk, unreadable};
-pub use engine::{Condition, Engine, EngineError, Memory};
+pub use engine::{Condition, Engine, EngineError, Memory, RollbackCounters};
 pub use examine::Findings;
 pub use export::{check, check_remote, export, export_remote, import, import_remote};
 pub use flockmq_mqtt::session_log::{Away, Head, Later, Spooled, Stamp};

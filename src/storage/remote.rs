@@ -20,7 +20,7 @@ pub struct RemoteHeader {
 
 /// One node's entries, identity and managed access on a server. `Display` names the place, without secrets.
 ///
-/// The methods block. Each fails if the server cannot be reached, has lost commits or serves another process.
+/// The methods block. Each fails if the server cannot be reached, has lost commits beyond repair, or serves another process.
 pub trait RemoteStore: fmt::Display + Send + Sync {
     /// The state in which the store was found.
     fn header(&self) -> &RemoteHeader;

@@ -19,7 +19,7 @@ use flockmq_runtime::{info, warn};
 use parking_lot::{Condvar, Mutex, RwLock, RwLockReadGuard};
 
 use super::backlog::{Backlog, Load};
-use super::engine::{Engine, EngineError};
+use super::engine::{Engine, EngineError, RollbackCounters};
 use super::log::Uncopied;
 use super::moment::Moment;
 use super::recovery::{self, Recovered};
@@ -190,6 +190,10 @@ impl Store {
         headless
             .into_iter()
             .for_each(|session| store.queue(&mut store.open.lock(), Write::Ended { session }));
+        engine.count_rollbacks(RollbackCounters {
+            restored: store.counters.storage_restored_commits.clone(),
+            missing: store.counters.storage_missing_commits.clone(),
+        });
         let writer = Writer::new(Arc::clone(&store), engine, scribe, clock);
         Ok((store, writer, recovered))
     }
@@ -462,6 +466,12 @@ impl Store {
         let open = self.open.lock();
         let shortage = || open.shortage.map(|room| format!("the disk is nearly full: {room}"));
         open.obstacle.clone().or_else(shortage)
+    }
+
+    /// Whether the store has lost commits that cannot be written again. Only a restart goes on with what is left.
+    #[must_use]
+    pub fn has_lost_commits(&self) -> bool {
+        0 < self.counters.storage_missing_commits.get()
     }
 
     /// Lets the writer end when it has written everything.

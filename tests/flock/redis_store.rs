@@ -105,6 +105,25 @@ fn an_outage_refuses_new_messages_and_loses_no_spilled_one() {
     redis.run("FLUSHALL");
     assert_eq!(publish().status, 507);
     assert!(health(503).body.contains("damaged"));
+    assert_eq!(http::get(node.http(), "/health/live").unwrap().status, 503);
+    assert!(0.0 < node.metric("flockmq_storage_missing_commits"));
+}
+
+#[test]
+fn a_node_restores_the_messages_that_a_failover_of_redis_has_lost() {
+    let (flock, redis) = start("");
+    let mut node = ready(&flock, on(&redis, alone("a")));
+    redis.replicate();
+    leave_queue(&node, 20);
+    redis.fail_over();
+    let restored = || Some(()).filter(|()| 0.0 < node.metric("flockmq_storage_restored_commits_total"));
+    wait_for("the idle node restores its commits", PATIENCE, restored);
+    Client::connect(node.mqtt(), &Options::new(Version::V5, "publisher")).publish("q/last", b"", 1);
+    assert_eq!(http::get(node.http(), "/health/live").unwrap().status, 200);
+    node.kill();
+    node.restart();
+    node.wait_ready();
+    assert_eq!(sleeper(&node).messages_before("q/last").len(), 21);
 }
 
 #[test]

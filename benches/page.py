@@ -45,7 +45,8 @@ SECTIONS = {
     "transports": "scripts/benchmarks transports PROGRAM --idle 2000",
     "logins": "scripts/benchmarks logins PROGRAM --seconds 2",
     "identity": "scripts/benchmarks identity PROGRAM",
-    "bridges": "scripts/benchmarks bridges PROGRAM --only mqtt --only backlog --messages 200000 --backlog-mb 500",
+    "bridges": "scripts/benchmarks bridges PROGRAM --only mqtt --messages 200000",
+    "bridge-backlog": "scripts/benchmarks bridges PROGRAM --only backlog",
     "streams": "scripts/benchmarks streams PROGRAM --only replay --only large --size-mb 1000",
 }
 

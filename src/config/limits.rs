@@ -233,7 +233,7 @@ mod tests {
         }
     }
 
-    /// Memory used by a message that is spilled to disk.
+    /// The most memory that a message uses while it is spilled to disk.
     const SPILLED_BYTES: usize = 90;
 
     #[test]

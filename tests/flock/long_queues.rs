@@ -246,3 +246,20 @@ fn long_queue_is_handed_back_to_a_paused_node_and_copied_again() {
     wait_metric(&flock.nodes[1], "flockmq_adopted_sessions_total", |count| count == 2.0);
     check_queue(&flock.nodes[1], "archive", 0..2 * LONG);
 }
+
+#[test]
+fn the_backlog_of_a_bridge_takes_little_memory_however_large_the_machine_is() {
+    let target = format!("http://127.0.0.1:{}/", crate::support::ports::free_port());
+    let lines =
+        format!("[sessions]\nmax_queue_memory = '4GiB'\n[[webhook]]\nname = 'down'\nurl = '{target}'\n");
+    let flock = Flock::start_with(1, |_, spec| {
+        (spec.in_cluster, spec.in_memory, spec.auth_lines) =
+            (false, false, format!("{lines}max_inflight = 1"));
+    });
+    let node = &flock.nodes[0];
+    let mut publisher = Client::connect(node.mqtt(), &Options::new(Version::V5, "publisher"));
+    (0..140).for_each(|_| publisher.publish("t", &vec![b'x'; 500_000], 1));
+    let memory =
+        || ["bridge_queued_bytes", "queued_memory_bytes"].map(|it| node.metric(&format!("flockmq_{it}")));
+    wait_until("the backlog is on the disk", PATIENCE, memory, |[all, here]| 70e6 <= *all && *here < 9e6);
+}

@@ -77,7 +77,7 @@ impl Broker {
             Arc::new(Workers::new(context, clients, retained, topics, &fan_out.capture, &sessions.lifecycle));
         Self {
             standby: Standby::new(context, clients, delayed, &sessions.takeover, &delivery.dispatcher),
-            streams: Arc::new(Streams::new(context, clients, topics, &fan_out.capture, &workers)),
+            streams: Arc::new(Streams::new(context, clients, topics, subscribe, &fan_out.capture, &workers)),
             workers,
             claims: Claims::new(context, clients, access),
             gatekeeper: Gatekeeper::new(context, clients, bans, topics, access, &sessions.wills),
@@ -286,13 +286,14 @@ impl SessionKeeping {
 }
 
 fn connector(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping) -> Connector {
-    let Tables { context, clients, bans, access, .. } = tables;
+    let Tables { context, clients, bans, topics, access, .. } = tables;
     let Delivery { dispatcher, replayer, subscribe, auto_subscriber, .. } = delivery;
     let SessionKeeping { wills, lifecycle, dedup_window, .. } = sessions;
     Connector::new(
         context,
         clients,
         bans,
+        topics,
         access,
         dispatcher,
         replayer,

@@ -113,7 +113,7 @@ impl WorkerAddress {
 }
 
 impl ExactTopic {
-    pub(super) fn of_bridge(bridge: &str, rest: &str) -> Option<Self> {
+    pub(crate) fn of_bridge(bridge: &str, rest: &str) -> Option<Self> {
         let text = (!bridge.contains('/')).then(|| format!("{WORKER_PREFIX}{bridge}/{rest}"))?;
         let filter = SubscriptionFilter::new(None, TopicFilter::parse(&text).ok()?);
         Some(Self { name: TopicName::parse(&text).ok()?, filter })

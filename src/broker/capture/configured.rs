@@ -118,6 +118,7 @@ impl ConfiguredBridge {
 
     /// Whether messages for the worker with this session are to be refused.
     pub(crate) fn is_refusing(&self, session: &Session) -> bool {
-        self.never_drops() && REFUSING_PERCENT <= self.fill_percent(session)
+        self.never_drops()
+            && (REFUSING_PERCENT <= self.fill_percent(session) || self.bridge.is_behind(session.queued()))
     }
 }

@@ -50,8 +50,11 @@ pub(super) use timers::Due;
 use timers::Timers;
 
 use super::context::Context;
-use super::events::is_of_worker;
+use super::events::{is_of_worker, stream_of};
 use super::settings::SessionsSettings;
+
+/// The limit on the messages and the bytes of a stream's queue, which is never reached. Only its keeper may cut it.
+pub(crate) const STREAM_QUEUE_MAX: usize = usize::MAX >> 2;
 
 /// The table of this node's clients, connected or away, with their timers.
 pub struct Clients {
@@ -250,8 +253,10 @@ impl Clients {
             return self.away_limits();
         }
         self.worker_limits.load().get(id).cloned().unwrap_or_else(|| {
-            let SessionsSettings { queued_max: queue_len_max, queued_bytes_max: queue_bytes_max, .. } =
-                *self.settings();
+            let (queue_len_max, queue_bytes_max) = match stream_of(id.as_str()) {
+                Some(_) => (STREAM_QUEUE_MAX, STREAM_QUEUE_MAX),
+                None => (self.settings().queued_max, self.settings().queued_bytes_max),
+            };
             Arc::new(session::Settings { queue_len_max, queue_bytes_max, ..session::Settings::default() })
         })
     }

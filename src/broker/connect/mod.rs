@@ -22,6 +22,7 @@ use super::sessions::Lifecycle;
 use super::shared::Dispatcher;
 use super::subscribe::{AutoSubscriber, Replayer, SubscribeHandler};
 use super::takeover::{Claim, DedupWindow};
+use super::topics::TopicRules;
 use super::wills::Wills;
 
 /// Why a client does not get its session at once.
@@ -59,6 +60,7 @@ pub struct Connector {
     context: Context,
     clients: Arc<Clients>,
     bans: Arc<Bans>,
+    topics: Arc<TopicRules>,
     access: Arc<Access>,
     dispatcher: Arc<Dispatcher>,
     replayer: Arc<Replayer>,
@@ -75,6 +77,7 @@ impl Connector {
         context: &Context,
         clients: &Arc<Clients>,
         bans: &Arc<Bans>,
+        topics: &Arc<TopicRules>,
         access: &Arc<Access>,
         dispatcher: &Arc<Dispatcher>,
         replayer: &Arc<Replayer>,
@@ -88,6 +91,7 @@ impl Connector {
             context: context.clone(),
             clients: Arc::clone(clients),
             bans: Arc::clone(bans),
+            topics: Arc::clone(topics),
             access: Arc::clone(access),
             dispatcher: Arc::clone(dispatcher),
             replayer: Arc::clone(replayer),
@@ -210,6 +214,8 @@ impl Connector {
                 self.dispatcher.on_member_back(now, &attached.client, burst);
                 let is_client = !attached.client.is_worker();
                 if is_client {
+                    let early = self.topics.streams.early_readers(&attached.client);
+                    self.subscribe.make_readers(now, &attached, early);
                     self.auto_subscriber.subscribe(now, &attached, burst);
                 }
                 // After the automatic subscriptions, which may start or restart replays.

@@ -1,12 +1,13 @@
 //! The configured streams. Each is a bridge with one worker, so it is placed, copied, adopted and drained like one.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use async_trait::async_trait;
-use flockmq_cluster::{Answer, QueryHandler, QueryMethod, RemoteQuery};
+use flockmq_cluster::{Answer, PeerState, QueryHandler, QueryMethod, RemoteQuery};
 use flockmq_mqtt::topic::TopicRef;
+use flockmq_runtime::net::clock;
 use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::workers::{
     Bridge, Event, EventKind, QueueDrop, Selection, WorkerSession, WorkerSettings, WorkerStatus,
@@ -15,26 +16,18 @@ use flockmq_runtime::workers::{
 use super::feed::{Feed, spawn};
 use super::keeper::Keeper;
 use super::settings::{Retention, StreamSettings};
-use super::stream::{StreamRequest, bridge_name};
-use crate::clients::Attached;
+use super::stream::{Stream, StreamRequest, bridge_name};
+use super::table::StreamTable;
 use crate::clients::readers::digest;
+use crate::clients::{Attached, STREAM_QUEUE_MAX};
 
-/// The room for messages that wait for their positions, beyond which publishers are refused.
-const UNSEALED_BYTES_MAX: usize = 64 << 20;
-const UNSEALED_MAX: usize = 1 << 20;
 /// The time that a worker waits after another node's has taken its session.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-
-/// The streams of this node's configuration, in its order.
-#[derive(Default)]
-pub(super) struct StreamTable {
-    pub(super) all: ArcSwap<Vec<Arc<ConfiguredStream>>>,
-    pub(super) tasks: OnceLock<Tasks>,
-}
 
 /// One stream under one configuration. Its feed outlasts a reload.
 pub(super) struct ConfiguredStream {
     pub(super) settings: StreamSettings,
+    /// The limits by this node's configuration. The stream may have higher ones.
     pub(super) retention: Retention,
     pub(super) feed: Arc<Feed>,
     worker: WorkerSettings,
@@ -43,26 +36,18 @@ pub(super) struct ConfiguredStream {
 /// The answerer of peers' requests. The cluster keeps it, so it must not keep the cluster.
 pub(super) struct PeerRequests(pub(super) std::sync::Weak<StreamTable>);
 
-impl StreamTable {
-    pub(super) fn get(&self, name: &str) -> Option<Arc<ConfiguredStream>> {
-        self.all.load().iter().find(|it| it.settings.name == name).cloned()
-    }
-}
-
 impl ConfiguredStream {
     pub(super) fn new(settings: StreamSettings, retention: Retention, feed: Arc<Feed>) -> Self {
         let StreamSettings { name, source, bytes_max, on_subscribe, .. } = &settings;
         let text =
             format!("{} {} {on_subscribe} {}", retention.age_max_us, bytes_max.unwrap_or(0), source.as_str());
-        // Merged sessions have every segment several times, until the keeper has indexed them.
-        let merged_bytes = retention.bytes_max.saturating_mul(3);
         let worker = WorkerSettings {
             name: bridge_name(name),
             kind: "stream",
             workers: 1,
             inflight_max: 0,
-            queue_len_max: Some(UNSEALED_MAX + merged_bytes / retention.segment_bytes() * 2),
-            queue_bytes_max: Some(merged_bytes.saturating_add(UNSEALED_BYTES_MAX)),
+            queue_len_max: Some(STREAM_QUEUE_MAX),
+            queue_bytes_max: Some(STREAM_QUEUE_MAX),
             queue_drop: QueueDrop::Never,
             queue_qos0: true,
             retry_delay_max: RETRY_DELAY,
@@ -70,6 +55,30 @@ impl ConfiguredStream {
             digest: digest(text.bytes()),
         };
         Self { settings, retention, feed, worker }
+    }
+
+    /// The age at which readers skip the messages of a segment that begins at this time. It applies once all members
+    /// have it, as the keeper's does.
+    pub(super) fn age_max_us(&self, first_us: u64) -> u64 {
+        let own = self.retention.age_max_us;
+        let applies = clock::unix_us() < first_us.saturating_add(own) || self.is_agreed();
+        if applies { own } else { u64::MAX }
+    }
+
+    /// Whether every member is known to have this configuration. One that is unreachable counts with its last word.
+    pub(super) fn is_agreed(&self) -> bool {
+        let Stream { context, capture, .. } = &self.feed.stream;
+        let Some(cluster) = &context.cluster else { return true };
+        let bridges = capture.bridges();
+        let Some(bridge) = bridges.iter().find(|it| *it.bridge.settings() == self.worker) else {
+            return false;
+        };
+        let alike = capture.queues.holders(&bridge.version);
+        cluster
+            .membership()
+            .standings()
+            .iter()
+            .all(|it| it.state == PeerState::Left || alike.contains(&it.id))
     }
 }
 
@@ -88,12 +97,18 @@ impl Bridge for ConfiguredStream {
         Selection::AtLeastOnce
     }
 
+    fn is_behind(&self, queued: (usize, usize)) -> bool {
+        let size = &self.feed.stream.size;
+        // A queue that arrives may be larger than this node's limit, and only the keeper learns the stream's own.
+        _ = size.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |known| (known == 0).then_some(queued.1));
+        let bytes_max = size.load(Ordering::Relaxed).max(self.retention.bytes_max);
+        Retention { bytes_max, ..self.retention }.is_overrun(queued)
+    }
+
     async fn run(&self, _: u16, _: Arc<dyn WorkerSession>) {
         let stream = &self.feed.stream;
         if let Some(client) = stream.clients.find(stream.address.client_id()) {
-            Keeper::new(stream, Attached { generation: client.generation(), client }, self.retention)
-                .run()
-                .await;
+            Keeper::new(self, Attached { generation: client.generation(), client }).run().await;
         }
     }
 

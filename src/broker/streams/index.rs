@@ -12,7 +12,7 @@ use crate::clients::readers::{Cursor, digest};
 #[derive(Default)]
 pub(super) struct Index {
     runs: BTreeMap<u64, VecDeque<Indexed>>,
-    /// The empty segment that keeps the next position when all messages have ended.
+    /// The empty segment that has the stream's limits, and keeps the next position when all messages have ended.
     marker: Option<Indexed>,
     /// The highest run, end and time of all segments so far.
     pub(super) highest: Extent,
@@ -120,6 +120,10 @@ impl Index {
             .take_while(fits)
             .copied()
             .collect()
+    }
+
+    pub(super) fn marker_place(&self) -> Option<u64> {
+        self.marker.map(|it| it.place)
     }
 
     pub(super) fn outline(&self) -> Outline {

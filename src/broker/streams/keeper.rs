@@ -11,10 +11,13 @@ use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::Absent;
 use flockmq_runtime::metrics::DropReason;
 use flockmq_runtime::net::clock;
+use flockmq_runtime::{info, warn};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
+use super::configured::ConfiguredStream;
 use super::index::Indexed;
+use super::limits::StoredLimits;
 use super::log::{Entry, StreamLog};
 use super::offset::micros;
 use super::segment::{Extent, Record, RecordHead, Segment, SegmentBuilder, payload_of};
@@ -44,9 +47,14 @@ const CLOCK_LEAD_MAX_US: u64 = 60_000_000;
 
 /// The writer of a stream. Its methods return `None` once the worker's connection has ended.
 pub(super) struct Keeper<'a> {
+    configured: &'a ConfiguredStream,
     stream: &'a Stream,
     log: Arc<StreamLog>,
+    /// The limits in the stream's marker, and those that apply on this node.
+    limits: StoredLimits,
     retention: Retention,
+    /// The size of the stream when it was last indexed. This node holds that much, however small it is.
+    arrived_bytes: usize,
     /// Up to this place the queue has only indexed segments.
     after: u64,
     /// The places of the indexed segments beyond it.
@@ -70,7 +78,8 @@ struct Batch {
 }
 
 impl<'a> Keeper<'a> {
-    pub(super) fn new(stream: &'a Stream, attached: Attached, retention: Retention) -> Self {
+    pub(super) fn new(configured: &'a ConfiguredStream, attached: Attached) -> Self {
+        let stream = &configured.feed.stream;
         if stream.context.store.is_none() {
             // Only a session with a journal gives its entries places.
             attached.client.with_state(|state| state.session.start_changes());
@@ -78,9 +87,12 @@ impl<'a> Keeper<'a> {
         let log = Arc::new(StreamLog::new(&stream.context, attached));
         stream.log.store(Some(Arc::clone(&log)));
         Self {
+            configured,
             stream,
             log,
-            retention,
+            limits: StoredLimits::default(),
+            retention: configured.retention,
+            arrived_bytes: 0,
             after: 0,
             indexed: BTreeSet::new(),
             last: None,
@@ -102,6 +114,7 @@ impl<'a> Keeper<'a> {
             let may_seal = !self.awaits_merge() && !is_held;
             let is_settled = may_seal && self.seal_next().await?;
             let purges = std::mem::take(self.log.purges.lock().as_mut()?);
+            self.settle_limits(if purges.is_empty() { self.limits } else { StoredLimits::default() })?;
             let removed = self.trim(if purges.is_empty() { self.retention.bytes_max } else { 0 }).await?;
             let outline = Some(Arc::new(self.log.index.lock().outline()));
             if *self.log.outline.borrow() != outline {
@@ -150,22 +163,79 @@ impl<'a> Keeper<'a> {
     async fn index_rest(&mut self) -> Option<()> {
         self.log.outline.send_replace(None);
         (self.last, self.tail) = (None, Vec::new());
-        let mut after = self.after;
+        self.stream.size.fetch_max(self.log.look(|session| session.queued().1)?, Ordering::Relaxed);
+        let (mut after, mut markers) = (self.after, Vec::new());
         loop {
             let Batch { entries, through, is_last } = self.batch(after).await?;
             let segments =
                 entries.into_iter().filter_map(|(place, it)| Some((place, Segment::of(&it.ok()?)?)));
-            self.index(&segments.collect::<Vec<_>>())?;
+            let (empty, segments): (Vec<_>, Vec<_>) = segments.partition(|(_, it)| it.note().is_some());
+            markers.extend(empty);
+            self.index(&segments)?;
             if is_last {
-                let twins = twins::find(&self.log).await;
-                self.log.index.lock().twins = twins;
-                self.stored().await;
-                self.looked_at = clock::now();
-                return Some(());
+                break;
             }
             after = through;
             tokio::task::yield_now().await;
         }
+        self.index_markers(&markers)?;
+        let twins = twins::find(&self.log).await;
+        self.log.index.lock().twins = twins;
+        self.stored().await;
+        self.looked_at = clock::now();
+        Some(())
+    }
+
+    /// Replaces the markers that have come with one that has the highest of their limits.
+    fn index_markers(&mut self, markers: &[(u64, Segment)]) -> Option<()> {
+        let _transaction = self.stream.context.transaction();
+        let (own_place, bytes) = {
+            let index = self.log.index.lock();
+            (index.marker_place(), index.bytes)
+        };
+        let found: Vec<StoredLimits> = markers.iter().filter_map(|(_, it)| StoredLimits::of(it)).collect();
+        // A merge may have moved this keeper's own marker, which says nothing about the segments that came.
+        let has_moved = self.log.edit(|queue| own_place.is_some_and(|it| !queue.has(it)))?;
+        let is_unmarked = found.len() <= usize::from(has_moved) && 0 < bytes;
+        let unmarked = is_unmarked.then(|| StoredLimits::fitting(bytes));
+        self.index(markers)?;
+        self.limits = found.into_iter().chain(unmarked).fold(self.limits, StoredLimits::merge);
+        self.arrived_bytes = bytes;
+        self.mark()?;
+        self.settle_limits(self.limits)
+    }
+
+    /// Applies this node's configuration to the stream's limits, and stores the result.
+    fn settle_limits(&mut self, before: StoredLimits) -> Option<()> {
+        let (own, is_auto) = (self.configured.retention, self.configured.settings.bytes_max.is_none());
+        let limits = before.under(own, is_auto, || self.configured.is_agreed());
+        if std::mem::replace(&mut self.limits, limits) != limits {
+            self.mark()?;
+        }
+        // A stream from a larger node must leave room for this node's other queues.
+        let room =
+            own.bytes_max.max(self.arrived_bytes).max(self.stream.clients.settings().queued_bytes_max / 2);
+        let (retention, stream) = (limits.within(room), &self.stream.name);
+        self.stream.size.store(retention.bytes_max, Ordering::Relaxed);
+        if std::mem::replace(&mut self.retention, retention) == retention {
+            return Some(());
+        }
+        let max_bytes = retention.bytes_max;
+        if retention != limits.within(usize::MAX) {
+            warn!(
+                stream,
+                max_bytes, "a stream cannot grow to its limit on this node: raise sessions.max_queued_bytes"
+            );
+        } else if retention != own {
+            info!(stream, max_bytes, "a stream keeps higher limits than this node's configuration gives it");
+        }
+        Some(())
+    }
+
+    /// Stores the limits and the next position.
+    fn mark(&mut self) -> Option<()> {
+        let highest = self.log.index.lock().highest;
+        self.append(self.limits.marker_behind(highest))
     }
 
     /// Makes segments readable, and removes those that they replace.
@@ -308,7 +378,7 @@ impl<'a> Keeper<'a> {
                 return Some(removed);
             }
             if ended.iter().any(|it| it.extent.end == highest.end) {
-                self.append(SegmentBuilder::behind(highest).finish())?;
+                self.mark()?;
             }
             self.tail.retain(|kept| ended.iter().all(|it| it.extent != kept.extent));
             self.remove(ended.iter().map(|it| it.place).collect())?;
@@ -346,6 +416,7 @@ impl<'a> Keeper<'a> {
 impl Drop for Keeper<'_> {
     fn drop(&mut self) {
         self.stream.log.store(None);
+        self.stream.size.store(0, Ordering::Relaxed);
         self.log.outline.send_replace(None);
         self.log.fulfilled.send_replace(u64::MAX);
         *self.log.purges.lock() = None;

@@ -9,6 +9,7 @@ mod feed;
 mod history;
 mod index;
 mod keeper;
+mod limits;
 mod log;
 mod offset;
 mod reading;
@@ -18,15 +19,16 @@ mod sending;
 mod settings;
 mod stream;
 mod subscriber;
+mod table;
 mod twins;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use configured::{ConfiguredStream, PeerRequests, StreamTable};
-use feed::Feed;
+use configured::{ConfiguredStream, PeerRequests};
 use flockmq_mqtt::topic::{TopicFilter, TopicRef};
 use flockmq_runtime::error;
+use flockmq_runtime::net::clock;
 use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::workers::Bridge;
 pub use history::{StreamHistory, StreamMessage};
@@ -36,13 +38,15 @@ use parking_lot::Mutex;
 pub use report::StreamReport;
 use settings::Retention;
 pub use settings::StreamSettings;
-use stream::{Stream, bridge_name};
+use stream::bridge_name;
 use subscriber::StreamSubscriber;
+use table::StreamTable;
 
 use super::capture::Capture;
-use super::clients::Clients;
+use super::clients::{Attached, Clients};
 use super::context::Context;
 use super::events::stream_of;
+use super::subscribe::SubscribeHandler;
 use super::topics::TopicRules;
 use super::workers::Workers;
 
@@ -54,11 +58,10 @@ pub struct Streams {
     context: Context,
     clients: Arc<Clients>,
     topics: Arc<TopicRules>,
+    subscribe: Arc<SubscribeHandler>,
     capture: Arc<Capture>,
     workers: Arc<Workers>,
     table: Arc<StreamTable>,
-    /// The feed of every stream that has been configured, so that its readers go on if a reload brings it back.
-    feeds: Mutex<BTreeMap<String, Arc<Feed>>>,
     /// The streams that have gauges of their contents.
     gauged: Mutex<Vec<String>>,
     pub(crate) subscriber: StreamSubscriber,
@@ -69,19 +72,20 @@ impl Streams {
         context: &Context,
         clients: &Arc<Clients>,
         topics: &Arc<TopicRules>,
+        subscribe: &Arc<SubscribeHandler>,
         capture: &Arc<Capture>,
         workers: &Arc<Workers>,
     ) -> Self {
-        let table = Arc::default();
+        let table = Arc::new(StreamTable::new(context, clients, capture));
         Self {
             context: context.clone(),
             clients: Arc::clone(clients),
             topics: Arc::clone(topics),
+            subscribe: Arc::clone(subscribe),
             capture: Arc::clone(capture),
             workers: Arc::clone(workers),
             subscriber: StreamSubscriber::new(context, topics, &table),
             table,
-            feeds: Mutex::default(),
             gauged: Mutex::default(),
         }
     }
@@ -95,12 +99,21 @@ impl Streams {
 
     /// Sets the streams, before recovery and at each reload. The messages of one that is left out stay until it is purged.
     pub fn configure(&self, streams: Vec<StreamSettings>) {
+        let has_new = streams.iter().any(|it| self.table.get(&it.name).is_none());
         let all: Vec<Arc<ConfiguredStream>> =
             streams.into_iter().filter_map(|it| self.configured(it)).collect();
         let sources = all.iter().map(|it| (it.settings.name.clone(), it.settings.source.clone())).collect();
         self.workers.configure_streams(all.iter().map(|it| Arc::clone(it) as Arc<dyn Bridge>).collect());
         self.table.all.store(Arc::new(all));
         self.topics.streams.set(sources);
+        self.table.reloads.send_replace(());
+        for client in if has_new { self.clients.connected() } else { Vec::new() } {
+            let early = self.topics.streams.early_readers(&client);
+            if !early.is_empty() {
+                let (_transaction, generation) = (self.context.transaction(), client.generation());
+                self.subscribe.make_readers(clock::now(), &Attached { client, generation }, early);
+            }
+        }
     }
 
     fn configured(&self, settings: StreamSettings) -> Option<Arc<ConfiguredStream>> {
@@ -110,15 +123,14 @@ impl Streams {
         {
             return Some(known);
         }
-        let Some(stream) = Stream::new(&name, &self.context, &self.clients, &self.capture) else {
+        let Some(feed) = self.table.feed(&name) else {
             error!(stream = name, "a stream cannot run: its name is not one level of a topic");
             return None;
         };
-        let feed = Arc::clone(self.feeds.lock().entry(name).or_insert_with(|| Arc::new(Feed::new(stream))));
         Some(Arc::new(ConfiguredStream::new(settings, retention, feed)))
     }
 
-    /// The size of a stream with `max_bytes = "auto"`. A node that takes the stream over may hold all of it in memory.
+    /// This node's size for a stream with `max_bytes = "auto"`. A node that takes the stream over may hold all of it in memory.
     fn auto_bytes(&self) -> usize {
         let totals = self.clients.settings();
         let own = totals.queue_memory_max / if self.context.disk().is_some() { 1 } else { 4 };
@@ -154,6 +166,12 @@ impl Streams {
             }
         }
         reports.into_values().collect()
+    }
+
+    /// Whether this node has messages of the stream, and no known configuration names it.
+    #[must_use]
+    pub fn is_orphaned(&self, report: &StreamReport) -> bool {
+        report.node.is_some() && !self.table.is_configured_anywhere(&report.name)
     }
 
     /// Brings the gauges `flockmq_stream_*` up to date.

@@ -4,14 +4,15 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use flockmq_runtime::metrics::Gauge;
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_runtime::metrics::{Gauge, ReasonLabel};
 use flockmq_runtime::net::clock;
 use tokio::time::{sleep, timeout};
 
-use super::configured::{ConfiguredStream, StreamTable};
 use super::feed::{Feed, RETRY_PAUSE};
 use super::index::{Outline, Seek};
 use super::sending::{Sending, Stop};
+use super::table::StreamTable;
 use crate::clients::readers::{self, Reader, ReaderHandle, ReaderKind};
 use crate::clients::{Attached, ClientState};
 use crate::context::Context;
@@ -20,6 +21,8 @@ use crate::context::Context;
 const ROOM_POLL: Duration = Duration::from_millis(100);
 /// The interval at which a reader looks for a stream that this node's configuration lacks.
 const CONFIGURATION_POLL: Duration = Duration::from_secs(1);
+/// The number of such looks in a row at which no node has the stream, after which its reader is refused.
+const GONE_POLLS: u32 = 3;
 /// The longest time for which live messages wait for a stream that does not answer.
 const AWAY_MAX: Duration = Duration::from_secs(3);
 /// The longest time for which a reader from the other side of a partition waits for the merge.
@@ -44,20 +47,56 @@ impl Reading {
     pub(super) async fn run(self) {
         let ended = &self.handle.ended;
         match self.handle.name.kind {
-            ReaderKind::Follow => ended.run_until_cancelled(self.follow()).await,
+            ReaderKind::Follow => {
+                let following = async {
+                    tokio::select! {
+                        ended = self.follow() => ended,
+                        ended = self.refuse_once_gone() => ended,
+                    }
+                };
+                ended.run_until_cancelled(following).await
+            }
             ReaderKind::OnSubscribe | ReaderKind::Since => ended.run_until_cancelled(self.catch_up()).await,
         };
     }
 
-    fn configured(&self) -> Option<Arc<ConfiguredStream>> {
-        self.table.get(&self.handle.name.stream)
+    /// Whether any node has the stream. A session that has moved reads it even at a node whose configuration lacks it.
+    fn has_stream(&self) -> bool {
+        self.table.is_configured_anywhere(&self.handle.name.stream)
+    }
+
+    fn feed(&self) -> Option<Arc<Feed>> {
+        self.has_stream().then(|| self.table.feed(&self.handle.name.stream))?
+    }
+
+    /// Disconnects the client when no node has the stream any more. The reader keeps its position for the stream's
+    /// return, so this happens only once: a client with other subscriptions must be able to stay.
+    async fn refuse_once_gone(&self) -> Option<()> {
+        let (stream, mut reloads, mut polls) = (&self.handle.name.stream, self.table.reloads.subscribe(), 0);
+        loop {
+            polls = if self.has_stream() { 0 } else { GONE_POLLS.min(polls + 1) };
+            if polls == 0 {
+                self.look(|it| it.was_refused = false)?;
+            } else if polls == GONE_POLLS && !self.look(|it| std::mem::replace(&mut it.was_refused, true))? {
+                break;
+            }
+            match self.table.get(stream) {
+                Some(_) => reloads.changed().await.ok()?,
+                None => sleep(CONFIGURATION_POLL).await,
+            }
+        }
+        self.context.counters.filters_refused.get_or_create(&ReasonLabel { reason: "stream" }).inc();
+        let (Attached { client, generation }, detail) =
+            (&self.attached, format!("there is no stream {stream:?}"));
+        client.close_because(*generation, ReasonCode::TopicFilterInvalid, &detail);
+        None
     }
 
     /// Sends the stored messages, and each later one when it is stored.
     async fn follow(&self) -> Option<()> {
         let feed = loop {
-            match self.configured() {
-                Some(configured) => break Arc::clone(&configured.feed),
+            match self.feed() {
+                Some(feed) => break feed,
                 None => sleep(CONFIGURATION_POLL).await,
             }
         };
@@ -86,8 +125,8 @@ impl Reading {
     /// Sends the past of an ordinary subscription, and then lets its live messages pass.
     async fn catch_up(&self) -> Option<()> {
         if self.look(|it| it.seam.finished_us())?.is_none() {
-            if let Some(configured) = self.configured() {
-                self.send_past(&configured.feed).await?;
+            if let Some(feed) = self.feed() {
+                self.send_past(&feed).await?;
             }
             self.change(|it| {
                 it.goes_first = false;
@@ -124,8 +163,7 @@ impl Reading {
             .map(|it| it.settings.source.clone())
             .collect();
         let mut read_at = clock::now();
-        while let Some(seek) = self.look(|it| past.next(&it.cursor))?.filter(|_| self.configured().is_some())
-        {
+        while let Some(seek) = self.look(|it| past.next(&it.cursor))?.filter(|_| self.has_stream()) {
             if self.send_next(feed, &past, seek, &mut sending).await? {
                 read_at = clock::now();
                 continue;
@@ -154,16 +192,16 @@ impl Reading {
     ) -> Option<bool> {
         (sending.end, sending.repeats) =
             (outline.end_of(seek.run), self.look(|it| outline.repeats(seek, &it.cursor))?);
-        let Some((mut segment, configured)) = self.patiently(feed.read(seek)).await?.zip(self.configured())
-        else {
+        let Some(mut segment) = self.patiently(feed.read(seek)).await? else {
             sleep(RETRY_PAUSE).await;
             return Some(false);
         };
+        let configured = self.table.get(&self.handle.name.stream);
+        let age_max_us = configured.map_or(u64::MAX, |it| it.age_max_us(segment.extent.first_us));
         loop {
             self.context.thawed().await;
-            let sent = self.with_state(|state| {
-                sending.send(state, &mut segment, configured.retention, clock::both_us())
-            })?;
+            let sent =
+                self.with_state(|state| sending.send(state, &mut segment, age_max_us, clock::both_us()))?;
             feed.stream.counters.replayed.inc_by(sent.messages);
             feed.on_missed(&self.attached.client, sent.missed);
             self.attached.client.flush();

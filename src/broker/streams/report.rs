@@ -1,5 +1,7 @@
 //! The state of a stream, for listings and gauges.
 
+use std::sync::atomic::Ordering;
+
 use flockmq_runtime::net::clock;
 use flockmq_runtime::workers::Bridge as _;
 use serde::{Deserialize, Serialize};
@@ -16,7 +18,7 @@ pub struct StreamReport {
     pub source: Option<String>,
     /// The age at which a message ends.
     pub max_age_seconds: u64,
-    /// The size beyond which the oldest messages end.
+    /// The size beyond which the oldest messages end. It may be above the configured one.
     pub max_bytes: u64,
     /// Whether a new ordinary subscription first gets the stored messages.
     pub on_subscribe: bool,
@@ -48,17 +50,19 @@ impl StreamReport {
             (index.outline(), index.messages, index.bytes as u64)
         });
         let (outline, messages, bytes) = contents.unwrap_or_default();
+        let ready = configured.status(0).is_connected;
+        let bytes_max = if ready { feed.stream.size.load(Ordering::Relaxed) } else { 0 };
         let oldest_us = outline.runs.iter().map(|it| it.first_us).min();
         Self {
             name: settings.name.clone(),
             source: Some(settings.source.as_str().to_owned()),
             max_age_seconds: settings.age_max.as_secs(),
-            max_bytes: retention.bytes_max as u64,
+            max_bytes: bytes_max.max(retention.bytes_max) as u64,
             on_subscribe: settings.on_subscribe,
             readers: u64::try_from(feed.stream.counters.readers.get()).unwrap_or(0),
             differs,
             node: None,
-            ready: configured.status(0).is_connected,
+            ready,
             messages,
             bytes,
             first_position: outline.runs.iter().map(|it| it.first).min().unwrap_or(outline.end),

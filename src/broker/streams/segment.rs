@@ -109,6 +109,16 @@ impl Segment {
         message.payload().starts_with(&[VERSION]).then(|| Self::take(&mut payload_of(message)))?
     }
 
+    /// Makes a marker: the segment without messages that follows this extent. It has a note in place of records.
+    pub(super) fn marker_behind(last: Extent, note: Vec<u8>) -> Self {
+        Self { extent: Extent { first: last.end, ..last }, records: note.into() }
+    }
+
+    /// Returns `None` unless this is a marker.
+    pub(super) fn note(&self) -> Option<&[u8]> {
+        (self.extent.count() == 0).then_some(&self.records)
+    }
+
     /// Joins consecutive segments; `None` if there are none.
     pub(super) fn join(parts: &[Self]) -> Option<Self> {
         let records: Vec<&[u8]> = parts.iter().map(|it| &it.records[..]).collect();

@@ -10,7 +10,6 @@ use flockmq_mqtt::session::{Copies, Delivery, Subscription};
 use flockmq_mqtt::topic::TopicFilter;
 
 use super::segment::{Record, Segment};
-use super::settings::Retention;
 use crate::clients::readers::{Reader, ReaderKind, ReaderName, digest};
 use crate::clients::{ClientState, is_withheld};
 
@@ -75,7 +74,7 @@ impl<'a> Sending<'a> {
         &mut self,
         state: &mut ClientState,
         segment: &mut Segment,
-        retention: Retention,
+        age_max_us: u64,
         (now, now_us): (Instant, u64),
     ) -> Option<Sent> {
         let ClientState { replays: Some(replays), session, outbox, rights, .. } = state else { return None };
@@ -119,7 +118,7 @@ impl<'a> Sending<'a> {
                 }
                 return true;
             }
-            let ends_us = record.ends_us(retention.age_max_us);
+            let ends_us = record.ends_us(age_max_us);
             if ends_us <= now_us {
                 sent.missed += u64::from(began_us < ends_us);
                 return true;

@@ -10,6 +10,9 @@ use super::offset::micros;
 const SEGMENT_BYTES_MAX: usize = 64 << 10;
 /// A segment ends as a whole, so it covers at most about one of this many parts of each limit.
 const PARTS: usize = 32;
+/// The room for messages that wait for their positions, beyond which publishers are refused.
+const UNSEALED_BYTES_MAX: usize = 64 << 20;
+const UNSEALED_MAX: usize = 1 << 20;
 
 /// One `[[stream]]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +29,7 @@ pub struct StreamSettings {
     pub on_subscribe: bool,
 }
 
-/// The limits of a stream on this node.
+/// The limits of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Retention {
     pub(super) age_max_us: u64,
@@ -41,6 +44,14 @@ impl Retention {
     /// The size of a full segment.
     pub(super) fn segment_bytes(self) -> usize {
         (self.bytes_max / PARTS).clamp(1, SEGMENT_BYTES_MAX)
+    }
+
+    /// Whether a queue with so many entries and bytes shows that the keeper has fallen too far behind.
+    pub(super) fn is_overrun(self, (len, bytes): (usize, usize)) -> bool {
+        // Merged sessions have every segment several times, until the keeper has indexed them.
+        let merged_bytes = self.bytes_max.saturating_mul(3);
+        UNSEALED_MAX + merged_bytes / self.segment_bytes() * 2 <= len
+            || merged_bytes.saturating_add(UNSEALED_BYTES_MAX) <= bytes
     }
 
     /// The longest time between the segments that are joined.

@@ -1,7 +1,7 @@
 //! A stream as any node sees it: its requests go to the log here, or to the peer that has the session.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -30,10 +30,12 @@ pub(super) struct Stream {
     pub(super) name: String,
     pub(super) context: Context,
     pub(super) clients: Arc<Clients>,
-    capture: Arc<Capture>,
+    pub(super) capture: Arc<Capture>,
     pub(super) address: WorkerAddress,
     /// Set while the stream's worker runs on this node.
     pub(super) log: ArcSwapOption<StreamLog>,
+    /// The keeper's limit on the stream's bytes, or the size of a queue that it has yet to index; 0 if unknown.
+    pub(super) size: AtomicUsize,
     pub(super) counters: StreamCounters,
     /// The peer that has answered last. Readers stay with it while two sessions of the stream have yet to merge.
     answerer: Mutex<Option<NodeId>>,
@@ -86,6 +88,7 @@ impl Stream {
             capture: Arc::clone(capture),
             address: WorkerAddress::new(&bridge_name(name), 0)?,
             log: ArcSwapOption::empty(),
+            size: AtomicUsize::new(0),
             answerer: Mutex::default(),
             is_slow: AtomicBool::new(false),
             counters: StreamCounters {

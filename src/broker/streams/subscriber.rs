@@ -12,11 +12,11 @@ use flockmq_runtime::net::clock;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::configured::StreamTable;
 use super::feed::spawn;
 use super::index::Seek;
 use super::offset::StreamOffset;
 use super::reading::Reading;
+use super::table::StreamTable;
 use crate::clients::readers::{self, Cursor, ReaderKind, ReaderName};
 use crate::clients::{Attached, Client, Generation};
 use crate::context::Context;
@@ -101,6 +101,15 @@ impl StreamSubscriber {
             let can_choose = client.state.lock().session.version() == Some(ProtocolVersion::V5);
             let default = if can_choose { StreamOffset::Latest } else { StreamOffset::Earliest };
             return Ok((vec![name], parse(offset)?.unwrap_or(default)));
+        }
+        // On a node without streams the filter is an ordinary one, unless it names a stream that exists in the cluster.
+        let exists =
+            |name: &&str| self.table.is_configured_anywhere(name) || self.table.is_stored_anywhere(name);
+        if let Some(name) = self.topics.streams.name_in(client, filter).filter(exists) {
+            return Err((
+                ReasonCode::TopicFilterInvalid,
+                format!("this node's configuration lacks the stream {name:?}"),
+            ));
         }
         let streams = self.table.all.load();
         if streams.is_empty() || filter.kind != SubscriptionKind::Plain || plain_offset == Some("latest") {

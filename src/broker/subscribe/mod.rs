@@ -1,6 +1,7 @@
 //! SUBSCRIBE and UNSUBSCRIBE: the client's session, this node's index and the cluster's route table in step.
 
 mod automatic;
+mod early_readers;
 mod editor;
 mod fetches;
 mod replay;

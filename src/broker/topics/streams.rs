@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use flockmq_mqtt::session::Mountpoint;
+use flockmq_mqtt::session::{Mountpoint, Subscription};
 use flockmq_mqtt::topic::{SubscriptionFilter, SubscriptionKind, TopicFilter};
 
 use crate::clients::Client;
@@ -54,6 +54,31 @@ impl StreamFilters {
         if let Some(name) = name.filter(|it| client.state.lock().session.has_subscription(&it.key)) {
             *filter = name.key;
         }
+    }
+
+    /// The stream that a filter names, whether or not it is configured.
+    pub(crate) fn name_in<'a>(&self, client: &Client, filter: &'a SubscriptionFilter) -> Option<&'a str> {
+        self.split(client, filter).map(|(stream, _)| stream)
+    }
+
+    /// The ordinary subscriptions of a client that name a configured stream, each with the stored form of its filter.
+    pub(crate) fn early_readers(&self, client: &Client) -> Vec<(Subscription, SubscriptionFilter)> {
+        if self.0.load().is_empty() {
+            return Vec::new();
+        }
+        let resolved = |subscription: Subscription| {
+            let mut filter = subscription.filter.clone();
+            self.resolve(client, &mut filter).ok()?;
+            (filter != subscription.filter).then_some((subscription, filter))
+        };
+        let named: Vec<Subscription> = client
+            .state
+            .lock()
+            .session
+            .subscriptions()
+            .filter(|it| it.filter.filter.as_str().contains(PREFIX))
+            .collect();
+        named.into_iter().filter_map(resolved).collect()
     }
 
     /// Returns the stream's name and the filter of the wanted topics, to which the client's mountpoint moves.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use flockmq_broker::{BridgeReport, WorkerState};
+use flockmq_broker::{BridgeReport, Streams, WorkerState};
 use flockmq_cluster::{NodeId, NodeStatus, SeedStatus, Status};
 use flockmq_runtime::incidents::remedy;
 use flockmq_runtime::metrics::{Fullness, ReasonLabel};
@@ -140,6 +140,7 @@ impl Conditions {
             of_node(state, status, own, &mut found);
             found.extend(state.cluster.iter().flat_map(|it| it.seeds()).filter_map(|it| of_seed(own, it)));
             state.broker.workers().report().iter().for_each(|bridge| of_bridge(bridge, own, &mut found));
+            of_streams(state.broker.streams(), own, &mut found);
             self.of_limits(now, state, own, &mut found);
             found.extend(losses.iter().filter_map(|(reason, count)| of_loss(own, reason, *count)));
         }
@@ -401,6 +402,25 @@ fn of_bridge(
         let remedy =
             "A node bridges its clients' messages by its own configuration. Give all the same, and reload.";
         found.push(Condition::warning("bridge_differs", own, text, remedy).about(name).after(SETTLING));
+    }
+}
+
+fn of_streams(streams: &Streams, own: &NodeStatus, found: &mut Vec<Condition>) {
+    for stream in streams.report() {
+        let (name, lead) = (&stream.name, format!("{}: the stream {}", own.name, stream.name));
+        if !stream.differs.is_empty() {
+            let text = format!("{lead} is missing or configured otherwise at {}.", stream.differs.join(", "));
+            let remedy = "A node stores its clients' messages by its own configuration, and lower limits wait for all \
+                          nodes. Give all the same `[[stream]]`, and reload.";
+            found.push(Condition::warning("stream_differs", own, text, remedy).about(name).after(SETTLING));
+        }
+        if streams.is_orphaned(&stream) {
+            let text =
+                format!("{lead} is in no configuration, and still takes {}.", several(stream.bytes, "byte"));
+            let remedy =
+                format!("Configure it again and reload, or delete it with `flockmq streams purge {name}`.");
+            found.push(Condition::warning("stream_orphaned", own, text, remedy).about(name).after(SETTLING));
+        }
     }
 }
 

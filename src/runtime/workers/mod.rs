@@ -30,6 +30,12 @@ pub trait Bridge: Send + Sync + 'static {
     /// Decides whether the event is queued for this bridge. Called on the node where it happened; never waits.
     fn selects(&self, event: &Event) -> Selection;
 
+    /// Whether a worker's queue with so many messages and bytes refuses more, although it is within its limits. Applies
+    /// with [`QueueDrop::Never`].
+    fn is_behind(&self, _queued: (usize, usize)) -> bool {
+        false
+    }
+
     /// Runs worker `number` until its session is closed. The broker may also drop the future at any time.
     async fn run(&self, number: u16, session: Arc<dyn WorkerSession>);
 

@@ -1,5 +1,6 @@
 //! Streams: a subscriber that comes late gets what it missed.
 
+mod differences;
 mod faults;
 mod limits;
 mod on_subscribe;

@@ -47,6 +47,8 @@ pub(crate) struct Reader {
     pub(crate) goes_first: bool,
     /// Whether the SUBACK has been sent.
     pub(crate) is_open: bool,
+    /// Whether the client has been disconnected because the stream is gone.
+    pub(crate) was_refused: bool,
     /// The task for the present connection: its wake-up, and the guard that ends it.
     task: Option<(Arc<Notify>, DropGuard)>,
 }
@@ -104,6 +106,7 @@ impl Readers {
             cursor,
             seam,
             is_open: false,
+            was_refused: false,
             task: None,
         })
     }

@@ -157,7 +157,7 @@ groups:
       - alert: FlockmqMessagesLost
         expr: |
           increase(
-            flockmq_messages_dropped_total{reason!~"offline|expired|session_ended|doubled|not_authorized|topic_refused|out_of_date"}[2m]
+            flockmq_messages_dropped_total{reason!~"offline|expired|session_ended|doubled|not_authorized|topic_refused|out_of_date|bridge_rejected"}[2m]
           ) > 0
         labels:
           severity: warning
@@ -167,6 +167,17 @@ groups:
           remedy: >-
             Look up the drop reason. For queue_full, `flockmq sessions` shows the full queues; raise mqtt.max_queue or
             speed up the client.
+
+      - alert: FlockmqDeadLetters
+        expr: flockmq_bridge_dead_letters > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The bridge {{ $labels.bridge }} has set messages aside at {{ $labels.instance }}.
+          remedy: >-
+            `flockmq bridges failed NAME` shows their errors. Retry or purge them.
 
       - alert: FlockmqPublishersThrottled
         expr: rate(flockmq_throttled_seconds_total[2m]) > 0.5

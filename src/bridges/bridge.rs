@@ -7,40 +7,21 @@ use async_trait::async_trait;
 use flockmq_mqtt::codec::Qos;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::workers::{
-    Bridge, Event, EventKind, Selection, WorkerSession, WorkerSettings, WorkerStatus,
+    Bridge, Content, DeadLetter, Event, EventKind, Selection, WorkerSession, WorkerSettings, WorkerStatus,
 };
 use parking_lot::Mutex;
 
 use crate::connector::Driver;
 use crate::context::{BridgeContext, BridgeError};
-use crate::pump::Pumps;
-use crate::settings::{BridgeKind, BridgeSettings, TypeSettings};
+use crate::counters::Skip;
+use crate::health::Direction;
+use crate::kinds::Form;
+use crate::marks::Passage;
+use crate::rules::OutRule;
+use crate::settings::BridgeSettings;
 use crate::template::{Scope, topic_of};
 use crate::worker::{Host, Worker};
-use crate::{BridgeCounters, BridgeMetrics, marks, rules};
-
-/// Builds the driver of a bridge's type. It opens no connection, and needs no runtime.
-fn driver(context: &Arc<BridgeContext>) -> Result<Box<dyn Driver>, BridgeError> {
-    let shared = Arc::clone(context);
-    Ok(match &context.settings.own {
-        TypeSettings::Mqtt(own) => Box::new(crate::mqtt::MqttBridge { context: shared, own: own.clone() }),
-        TypeSettings::Webhook(own) => crate::webhook::open(shared, own)?,
-        TypeSettings::InfluxDb => Box::new(Pumps(crate::influxdb::InfluxDb(shared))),
-        #[cfg(feature = "postgres")]
-        TypeSettings::Postgres => Box::new(Pumps(crate::postgres::Postgres(shared))),
-        #[cfg(feature = "kafka")]
-        TypeSettings::Kafka(own) => Box::new(Pumps(crate::kafka::Kafka::open(shared, own)?)),
-        #[cfg(feature = "pulsar")]
-        TypeSettings::Pulsar(own) => Box::new(Pumps(crate::pulsar::Pulsar::open(shared, own)?)),
-        #[allow(unreachable_patterns, reason = "a build may have every type")]
-        other => {
-            return Err(BridgeError::new(
-                "type",
-                format!("this program has no client for {}", other.kind().name()),
-            ));
-        }
-    })
-}
+use crate::{BridgeCounters, BridgeMetrics, intake, marks, rules};
 
 /// A bridge whose files have been read, and which is not yet in force.
 pub struct OpenedBridge {
@@ -54,8 +35,11 @@ impl OpenedBridge {
     /// # Errors
     /// The first file or setting that cannot be used.
     pub fn open(settings: BridgeSettings) -> Result<Self, BridgeError> {
-        let context = Arc::new(BridgeContext::open(settings)?);
-        Ok(Self { driver: driver(&context)?, context })
+        let kind = settings.own.kind();
+        let lacking = || BridgeError::new("type", format!("this program has no client for {}", kind.name()));
+        let (open, context) =
+            (kind.traits().open.ok_or_else(lacking)?, Arc::new(BridgeContext::open(settings)?));
+        Ok(Self { driver: open(Arc::clone(&context))?, context })
     }
 }
 
@@ -123,25 +107,36 @@ impl Bridge for ActiveBridge {
         self.opened.context.settings.outgoing.iter().any(|rule| rule.covers(kind, topic))
     }
 
-    fn selects(&self, event: &Event) -> Selection {
-        let BridgeContext { settings, via, .. } = &*self.opened.context;
-        let mut covering =
-            settings.outgoing.iter().filter(|rule| rule.covers(event.kind, topic_of(event))).peekable();
+    fn selects(&self, event: &Event) -> (Selection, Option<u64>) {
+        let context = &*self.opened.context;
+        let BridgeContext { settings, rule_ids, .. } = context;
         // A bridge for both directions meets its own messages all the time, so these are not counted as a loop.
-        if covering.peek().is_none() || marks::publishing_bridge(event) == Some(&settings.name) {
-            return Selection::Skip;
+        if marks::publishing_bridge(event) == Some(&settings.name) {
+            return (Selection::Skip, None);
         }
-        let mut scope = Scope::new(event);
-        let Some(rule) = covering.find(|rule| rule.mapping.accepts(&mut scope)) else {
-            self.counters.skipped.inc();
-            return Selection::Skip;
-        };
-        let relays_qos2 = settings.own.kind() == BridgeKind::Mqtt && rule.mapping.qos == Qos::ExactlyOnce;
-        match event.message.as_ref().filter(|_| event.kind == EventKind::MessagePublish) {
-            Some(_) if marks::has_passed(event, via) => Selection::Loop,
-            Some(message) if relays_qos2 && message.qos == Qos::ExactlyOnce => Selection::ExactlyOnce,
-            _ => Selection::AtLeastOnce,
+        let (mut scope, mut skip) = (Scope::new(event), None);
+        let rules = settings.outgoing.iter().zip(rule_ids);
+        for (rule, id) in rules.filter(|(rule, _)| rule.covers(event.kind, topic_of(event))) {
+            match rule.mapping.condition(&mut scope) {
+                Some(true) => return (selection(context, rule, event), Some(*id)),
+                Some(false) => skip = skip.or(Some(Skip::ConditionFalse)),
+                None => skip = Some(Skip::ConditionFailed),
+            }
         }
+        skip.into_iter().for_each(|reason| self.counters.skip(Direction::Out, reason));
+        (if skip == Some(Skip::ConditionFailed) { Selection::Undecided } else { Selection::Skip }, None)
+    }
+
+    fn rules(&self) -> Vec<u64> {
+        self.opened.context.rule_ids.clone()
+    }
+
+    fn readmit(&self, letter: &DeadLetter) -> Option<Content> {
+        intake::readmit(&self.opened.context, letter)
+    }
+
+    fn skip(&self, number: u16) {
+        self.workers.get(usize::from(number)).inspect(|worker| worker.skips.notify_waiters());
     }
 
     async fn run(&self, number: u16, session: Arc<dyn WorkerSession>) {
@@ -156,13 +151,22 @@ impl Bridge for ActiveBridge {
     }
 }
 
+/// The way in which an event of this rule is queued.
+fn selection(context: &BridgeContext, rule: &OutRule, event: &Event) -> Selection {
+    let relays_qos2 = context.settings.form() == Form::Mqtt && rule.mapping.qos == Qos::ExactlyOnce;
+    match event.message.as_ref().filter(|_| event.kind == EventKind::MessagePublish) {
+        Some(_) if context.passage(event) == Passage::Loop => Selection::Loop,
+        Some(message) if relays_qos2 && message.qos == Qos::ExactlyOnce => Selection::ExactlyOnce,
+        _ => Selection::AtLeastOnce,
+    }
+}
+
 fn worker_settings(settings: &BridgeSettings) -> WorkerSettings {
-    let batch = if let TypeSettings::Webhook(own) = &settings.own { own.batch } else { 1 };
     WorkerSettings {
         name: settings.name.clone(),
         kind: settings.own.kind().name(),
         workers: settings.workers,
-        inflight_max: settings.inflight_max.saturating_mul(batch),
+        inflight_max: settings.window(),
         queue_len_max: settings.queue_len_max,
         queue_bytes_max: settings.queue_bytes_max,
         queue_drop: settings.queue_drop,

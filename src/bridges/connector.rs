@@ -2,6 +2,7 @@
 //! or payloads.
 
 use std::fmt;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -11,7 +12,11 @@ use flockmq_runtime::workers::{Content, WorkerSession};
 use crate::probe::ProbeFailure;
 use crate::record::Record;
 use crate::server::Server;
+use crate::transport::Progress;
 use crate::worker::Worker;
+
+/// The error of a source whose library hides the reason for which nothing arrives.
+pub(crate) const STALLED: &str = "the server has records, but delivers none; check the right to read the topics, and the speed of the link";
 
 /// Longest text from another system that is passed on.
 const TEXT_CHARS_MAX: usize = 500;
@@ -41,11 +46,11 @@ pub trait Connector: Send + Sync + 'static {
         true
     }
 
-    /// Makes a client for the rules `out` of the worker with this number.
-    async fn sink(&self, worker: u16) -> Result<Box<dyn Sink>, String>;
+    /// Makes a client for the rules `out`. `timeout` is the configured one, or more on a slow link.
+    async fn sink(&self, timeout: Duration) -> Result<Box<dyn Sink>, String>;
 
-    /// Makes a client for the rules `in`, which begins behind the last commit.
-    async fn source(&self, _worker: u16) -> Result<Box<dyn Source>, String> {
+    /// Makes a client for the rules `in` of the worker with this number. It begins behind the last commit.
+    async fn source(&self, _worker: u16, _timeout: Duration) -> Result<Box<dyn Source>, String> {
         Err("this type of bridge only sends".to_owned())
     }
 
@@ -79,15 +84,24 @@ pub trait Sink: Send + Sync {
 
     /// Checks that the target is there. Called now and then while nothing is to be sent.
     async fn check(&self) -> Result<(), String>;
+
+    /// The progress of its uploads, unless a library hides that.
+    fn progress(&self) -> Option<&Progress> {
+        None
+    }
 }
 
 /// The failure of a whole batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SendError {
-    /// Some record is at fault. The batch is split until it is found.
+    /// The target has refused it, perhaps because of one record. The batch is split, and the outcomes are compared.
     Rejected(Rejection),
-    /// No record is at fault. The batch is sent again by a new client.
+    /// The same, but the next attempt needs a new client, which logs in anew.
+    Denied(Rejection),
+    /// The target is away or out of service. No record is blamed, and a new client sends the batch again.
     Failed(String),
+    /// The target asks for fewer messages, and perhaps for a pause of this length. No record is blamed.
+    Overloaded(String, Option<Duration>),
 }
 
 /// A client that receives.
@@ -114,18 +128,25 @@ pub struct Received {
     pub content: Content,
 }
 
-/// The fault of one message.
+/// The refusal of a message, by the target or a template. Whether the message is at fault follows from how others fare.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejection {
     /// The cause, which is logged and so quotes nothing of the payload.
     pub(crate) cause: String,
     detail: String,
+    /// Whether such an error is usually about a message. That decides only if there is no other to compare it with.
+    pub(crate) blames_message: bool,
 }
 
 impl Rejection {
-    /// Takes a sentence that quotes nothing of the payload.
+    /// An error that is usually about a message. The sentence quotes nothing of the payload.
     pub fn new(cause: impl AsRef<str>) -> Self {
-        Self { cause: printable(cause.as_ref()), detail: String::new() }
+        Self { cause: printable(cause.as_ref()), detail: String::new(), blames_message: true }
+    }
+
+    /// An error that is as likely to be about the target or the account, such as a missing right.
+    pub fn unspecific(cause: impl AsRef<str>) -> Self {
+        Self { blames_message: false, ..Self::new(cause) }
     }
 
     /// Adds text that may quote the payload. Only the dead letter has it.

@@ -6,12 +6,15 @@ use std::time::Duration;
 use flockmq_runtime::files::read_at_most;
 use flockmq_runtime::secret::Secret;
 use flockmq_runtime::tls;
+use flockmq_runtime::workers::{Event, EventKind};
 use rustls::ClientConfig;
 use tokio::io::AsyncReadExt as _;
 
-use crate::marks;
+use crate::marks::{self, Passage};
+use crate::rules::OutRule;
 use crate::server::Server;
-use crate::settings::{BridgeSettings, TypeSettings};
+use crate::settings::BridgeSettings;
+use crate::template::topic_of;
 
 const TOKEN_BYTES_MAX: u64 = 64 << 10;
 const TLS_FILE_BYTES_MAX: u64 = 16 << 20;
@@ -25,6 +28,8 @@ pub struct BridgeContext {
     pub tls: Option<Arc<ClientConfig>>,
     /// The bridge's hash in `flockmq-via`.
     pub(crate) via: String,
+    /// The id of each rule `out`.
+    pub(crate) rule_ids: Vec<u64>,
     /// A hash of the TLS files, by which a reload notices new certificates.
     pub(crate) tls_digest: u64,
 }
@@ -72,17 +77,30 @@ impl BridgeContext {
                 settings.tls.alpn.iter().map(|it| it.clone().into()).collect();
             tls = Some(config);
         }
-        let remote_name = match &settings.own {
-            TypeSettings::Mqtt(own) => own.client_id.as_str(),
-            TypeSettings::Kafka(own) | TypeSettings::Pulsar(own) => own.group.as_deref().unwrap_or_default(),
-            TypeSettings::Postgres | TypeSettings::InfluxDb | TypeSettings::Webhook(_) => "",
-        };
+        let remote_name = settings.own.remote_name();
         let servers: std::collections::BTreeSet<String> =
             settings.servers.iter().map(Server::to_string).collect();
         let via = marks::digest(
             [&settings.name, remote_name].into_iter().chain(servers.iter().map(String::as_str)),
         );
-        Ok(Self { settings, tls, via: format!("{via:016x}"), tls_digest })
+        let rule_ids = settings.outgoing.iter().map(OutRule::id).collect();
+        Ok(Self { settings, rule_ids, tls, via: format!("{via:016x}"), tls_digest })
+    }
+
+    /// Whether this configuration has the rule that has selected an event.
+    pub(crate) fn has_rule_of(&self, event: &Event) -> bool {
+        match event.rule {
+            Some(id) => self.rule_ids.contains(&id),
+            None => self.settings.outgoing.iter().any(|rule| rule.covers(event.kind, topic_of(event))),
+        }
+    }
+
+    /// Reads the marks of an outgoing event. Nothing comes back from a file or a database, so these take every message.
+    pub(crate) fn passage(&self, event: &Event) -> Passage {
+        match event.kind == EventKind::MessagePublish && self.settings.can_loop() {
+            true => marks::passage(event, &self.via),
+            false => Passage::Free,
+        }
     }
 
     /// Reads `token_file` anew, because tokens expire.
@@ -138,7 +156,12 @@ impl BridgeContext {
 /// # Errors
 /// The time has passed.
 pub async fn within<T>(limit: Duration, call: impl Future<Output = T>) -> Result<T, String> {
-    tokio::time::timeout(limit, call)
-        .await
-        .map_err(|_| format!("no answer within {}", humantime::format_duration(limit)))
+    tokio::time::timeout(limit, call).await.map_err(|_| silence(limit))
+}
+
+pub(crate) fn silence(limit: Duration) -> String {
+    format!(
+        "no answer within {}",
+        humantime::format_duration(Duration::from_millis(limit.as_millis() as u64))
+    )
 }

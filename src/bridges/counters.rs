@@ -1,7 +1,11 @@
 //! The counters of the bridges. The broker has the gauges of their queues.
 
+use std::sync::{Arc, OnceLock};
+
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+
+use crate::health::Direction;
 
 type ByBridge = Family<Vec<(&'static str, String)>, Counter>;
 
@@ -13,8 +17,29 @@ flockmq_runtime::metrics! {
         retries: ByBridge = "bridge_retries", "Attempts of a bridge that have failed and are repeated";
         skipped: ByBridge = "bridge_skipped",
             "Messages for which a condition was false, and incoming ones that a bridge has not published";
+        skip_reasons: ByBridge = "bridge_skip_reasons", "The messages that a bridge has skipped, by direction and reason";
     }
 }
+
+/// The reason for which a bridge does not pass a message on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Skip {
+    /// No `source` matches.
+    NoRule,
+    ConditionFalse,
+    /// A `when` cannot be evaluated, and no other rule takes the message.
+    ConditionFailed,
+    Loop,
+    /// It has QoS 0, and too many incoming messages are waiting.
+    Overflow,
+    /// It is the other broker's retained value, and the local one is as new or newer.
+    RetainedOutdated,
+    /// It is among the dead letters.
+    Rejected,
+}
+
+const SKIP_NAMES: [&str; 7] =
+    ["no_rule", "condition_false", "condition_failed", "loop", "overflow", "retained_outdated", "rejected"];
 
 /// The counters of one bridge.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +52,15 @@ pub struct BridgeCounters {
     pub retries: Counter,
     /// Events for which `when` was false, and incoming messages that were not published.
     pub skipped: Counter,
+    reasons: Arc<Reasons>,
+}
+
+/// The parts of `skipped`. Each appears when it is first counted.
+#[derive(Debug, Default)]
+struct Reasons {
+    bridge: String,
+    family: ByBridge,
+    counters: [[OnceLock<Counter>; SKIP_NAMES.len()]; 2],
 }
 
 impl BridgeCounters {
@@ -37,6 +71,22 @@ impl BridgeCounters {
             received: of(&all.received),
             retries: of(&all.retries),
             skipped: of(&all.skipped),
+            reasons: Arc::new(Reasons {
+                bridge: name.to_owned(),
+                family: all.skip_reasons.clone(),
+                ..Reasons::default()
+            }),
         }
+    }
+
+    pub(crate) fn skip(&self, direction: Direction, reason: Skip) {
+        let Reasons { bridge, family, counters } = &*self.reasons;
+        let create = || {
+            let way = if direction == Direction::In { "in" } else { "out" };
+            let labels = [("bridge", &**bridge), ("direction", way), ("reason", SKIP_NAMES[reason as usize])];
+            family.get_or_create_owned(&labels.map(|(name, value)| (name, value.to_owned())).into())
+        };
+        counters[direction as usize][reason as usize].get_or_init(create).inc();
+        self.skipped.inc();
     }
 }

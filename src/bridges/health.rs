@@ -33,6 +33,8 @@ pub struct Health {
 struct State {
     /// Whether the last attempt in each direction has succeeded.
     outcomes: [Option<bool>; 2],
+    /// Whether messages keep failing in each direction, whatever the connection does.
+    stalls: [bool; 2],
     last_error: Option<String>,
     /// Whether the log's last word is that the worker is connected.
     is_announced: bool,
@@ -42,7 +44,9 @@ struct State {
 
 impl State {
     fn is_connected(&self) -> bool {
-        self.outcomes.contains(&Some(true)) && !self.outcomes.contains(&Some(false))
+        self.outcomes.contains(&Some(true))
+            && !self.outcomes.contains(&Some(false))
+            && self.stalls == [false; 2]
     }
 }
 
@@ -71,8 +75,21 @@ impl Health {
 
     /// Notes that the other system has answered.
     pub fn on_success(&self, direction: Direction) {
+        self.change(|state| state.outcomes[direction as usize] = Some(true));
+    }
+
+    /// Notes a refusal, which shows that the other system is there but is no reason to announce that.
+    pub(crate) fn on_answer(&self, direction: Direction) {
+        self.state.lock().outcomes[direction as usize] = Some(true);
+    }
+
+    pub(crate) fn set_stalled(&self, direction: Direction, is_stalled: bool) {
+        self.change(|state| state.stalls[direction as usize] = is_stalled);
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
-        state.outcomes[direction as usize] = Some(true);
+        change(&mut state);
         if state.is_connected() && !std::mem::replace(&mut state.is_announced, true) {
             drop(state);
             info!(bridge = self.bridge, worker = self.worker, "bridge connected");
@@ -85,9 +102,14 @@ impl Health {
     }
 
     pub(crate) fn on_failure(&self, direction: Direction, error: &str) {
+        self.state.lock().outcomes[direction as usize] = Some(false);
+        self.on_error(error);
+    }
+
+    /// Shows and logs an error that says nothing about the connection.
+    pub(crate) fn on_error(&self, error: &str) {
         let error = printable(error);
         let mut state = self.state.lock();
-        state.outcomes[direction as usize] = Some(false);
         state.last_error = Some(error.clone());
         if let Some(failures) = state.failures.count(clock::now()) {
             state.is_announced = false;
@@ -116,7 +138,8 @@ impl Health {
 
     /// Forgets the connections of an earlier run.
     pub(crate) fn on_start(&self) {
-        self.state.lock().outcomes = [None; 2];
+        let mut state = self.state.lock();
+        (state.outcomes, state.stalls) = ([None; 2], [false; 2]);
     }
 
     /// Whether the last attempt in this direction has succeeded; `None` before the first.

@@ -1,14 +1,18 @@
 //! The requests of web-hooks and of InfluxDB, and the meaning of their answers.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use bytes::Bytes;
+use flockmq_runtime::net::clock;
 use flockmq_runtime::net::http_client::{HttpClient, HttpError};
-use hyper::header::{AUTHORIZATION, HeaderValue, PROXY_AUTHORIZATION};
+use hyper::header::{AUTHORIZATION, DATE, HeaderValue, PROXY_AUTHORIZATION, RETRY_AFTER};
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 
+use crate::connector::{Rejection, SendError};
 use crate::context::BridgeContext;
 use crate::probe::{ProbeFailure, ProbeStep};
 use crate::server::{Proxy, Server, basic_authorization};
-use crate::transport::{Transport, cannot_connect};
+use crate::transport::{Progress, Transport, cannot_connect};
 
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// The words of Go, nginx and Apache in the status 400 with which a port with TLS answers a client that lacks it.
@@ -56,30 +60,54 @@ impl HttpTarget {
         &self,
         method: Method,
         path: &str,
-        mut headers: HeaderMap,
+        headers: HeaderMap,
         body: Bytes,
     ) -> Result<Response<Bytes>, ProbeFailure> {
-        if let Some(authorization) = &self.authorization {
-            headers.entry(AUTHORIZATION).or_insert_with(|| authorization.clone());
-        }
-        let response = self.exchange(method, path, headers, body).await?;
-        let status = status_line(&response);
-        let complaint =
-            || TLS_COMPLAINTS.iter().find(|it| String::from_utf8_lossy(response.body()).contains(**it));
-        match response.status().as_u16() {
-            300..400 => Err(ProbeStep::Target.failure(format!("{status}: redirects are not followed"))),
-            401 | 403 | 407 => Err(ProbeStep::Login.failure(status)),
-            400 => match complaint() {
-                Some(complaint) => Err(ProbeStep::Tls.failure(format!("{status}: {complaint}"))),
-                None => Ok(response),
-            },
-            _ => Ok(response),
+        let response = self.exchange(method, path, self.authorize(headers), body).await?;
+        refusal(&response).map_or(Ok(response), Err)
+    }
+
+    /// Sends records. `describe` gives the rejection for a status that may be about them.
+    pub(crate) async fn deliver(
+        &self,
+        (method, path): (Method, &str),
+        headers: HeaderMap,
+        body: Bytes,
+        describe: impl FnOnce(&Response<Bytes>) -> Rejection,
+    ) -> Result<(), SendError> {
+        let response = self.exchange(method, path, self.authorize(headers), body).await;
+        let response = response.map_err(|failure| SendError::Failed(failure.cause))?;
+        match (response.status().as_u16(), refusal(&response)) {
+            (200..300, _) => Ok(()),
+            (429 | 529, _) => Err(SendError::Overloaded(status_line(&response), retry_after(&response))),
+            // These include the timeouts and outages of Cloudflare and other proxies.
+            (408 | 425 | 502..=504 | 507..=509 | 520..=530 | 598 | 599, _) => {
+                Err(match retry_after(&response) {
+                    Some(pause) => SendError::Overloaded(status_line(&response), Some(pause)),
+                    None => SendError::Failed(status_line(&response)),
+                })
+            }
+            (_, Some(ProbeFailure { step: ProbeStep::Tls, cause })) => Err(SendError::Failed(cause)),
+            (_, Some(failure)) => Err(SendError::Denied(Rejection::unspecific(failure.cause))),
+            (_, None) => Err(SendError::Rejected(describe(&response))),
         }
     }
 
-    /// Checks that the server can be reached. Only a request shows that behind a proxy that forwards requests.
-    pub(crate) async fn check(&self) -> Result<(), String> {
-        if self.transport.forwarding_proxy().is_none() {
+    pub(crate) fn progress(&self) -> &Progress {
+        &self.transport.progress
+    }
+
+    fn authorize(&self, mut headers: HeaderMap) -> HeaderMap {
+        if let Some(authorization) = &self.authorization {
+            headers.entry(AUTHORIZATION).or_insert_with(|| authorization.clone());
+        }
+        headers
+    }
+
+    /// Checks that the server can be reached. Only a request shows that behind a proxy that forwards requests, or
+    /// if the server `is_silent`: it has accepted connections and not answered.
+    pub(crate) async fn check(&self, is_silent: bool) -> Result<(), String> {
+        if !is_silent && self.transport.forwarding_proxy().is_none() {
             return self.transport.connect().await.map(drop).map_err(|failure| cannot_connect(failure).cause);
         }
         let response = self.exchange(Method::HEAD, "/", HeaderMap::new(), Bytes::new()).await;
@@ -126,6 +154,32 @@ impl HttpTarget {
     }
 }
 
+/// The failure for an answer that is about the way to the service, or the account there.
+fn refusal(response: &Response<Bytes>) -> Option<ProbeFailure> {
+    let complaint =
+        || TLS_COMPLAINTS.iter().find(|it| String::from_utf8_lossy(response.body()).contains(**it));
+    match response.status().as_u16() {
+        300..400 => {
+            Some(ProbeStep::Target.failure(format!("{}: redirects are not followed", status_line(response))))
+        }
+        401 | 403 | 407 => Some(ProbeStep::Login.failure(status_line(response))),
+        400 => complaint().map(|it| ProbeStep::Tls.failure(format!("{}: {it}", status_line(response)))),
+        _ => None,
+    }
+}
+
+/// Reads `Retry-After`, which has seconds or a date. A date is compared with the server's own clock if it names that.
+fn retry_after(response: &Response<Bytes>) -> Option<Duration> {
+    let header = |name| response.headers().get(name)?.to_str().ok().map(str::trim);
+    let text = header(RETRY_AFTER)?;
+    if let Ok(seconds) = text.parse() {
+        return Duration::try_from_secs_f64(seconds).ok();
+    }
+    let now = header(DATE).and_then(|date| httpdate::parse_http_date(date).ok());
+    let now = now.unwrap_or_else(|| UNIX_EPOCH + Duration::from_millis(clock::unix_ms()));
+    httpdate::parse_http_date(text).ok()?.duration_since(now).ok()
+}
+
 /// Whether the status blames the request's content or its size.
 pub(crate) fn is_rejection(response: &Response<Bytes>) -> bool {
     matches!(response.status().as_u16(), 400 | 413 | 414 | 422 | 431)
@@ -136,5 +190,30 @@ pub(crate) fn status_line(response: &Response<Bytes>) -> String {
     match response.extensions().get::<Proxy>() {
         Some(proxy) => format!("HTTP {} from the server or the proxy {proxy}", response.status()),
         None => format!("HTTP {}", response.status()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_has_seconds_or_a_date() {
+        for (text, seconds) in [
+            ("120", Some(120)),
+            (" 0 ", Some(0)),
+            ("Sun, 06 Nov 1994 08:50:07 GMT", Some(30)),
+            ("Sun, 06 Nov 1994 08:00:00 GMT", None),
+            ("-1", None),
+            ("soon", None),
+        ] {
+            let response =
+                Response::builder().header(DATE, "Sun, 06 Nov 1994 08:49:37 GMT").header(RETRY_AFTER, text);
+            assert_eq!(
+                retry_after(&response.body(Bytes::new()).unwrap()),
+                seconds.map(Duration::from_secs),
+                "{text}"
+            );
+        }
     }
 }

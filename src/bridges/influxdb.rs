@@ -1,6 +1,7 @@
 //! Writes points to InfluxDB. A point that is written again replaces itself, so repeats and split batches do no harm.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use crate::http::{HttpTarget, is_rejection, status_line};
 use crate::probe::{ProbeFailure, ProbeStep};
 use crate::record::Record;
 use crate::server::Server;
+use crate::transport::Progress;
 
 /// Checks that a URL of InfluxDB is one for writing points with nanoseconds.
 ///
@@ -47,7 +49,7 @@ impl InfluxDb {
 
 #[async_trait]
 impl Connector for InfluxDb {
-    async fn sink(&self, _: u16) -> Result<Box<dyn Sink>, String> {
+    async fn sink(&self, _: Duration) -> Result<Box<dyn Sink>, String> {
         Ok(Box::new(
             self.0.first_server(|server| async { self.connect(server).await.map_err(|it| it.cause) }).await?,
         ))
@@ -62,16 +64,10 @@ impl Connector for InfluxDb {
 struct Writer(HttpTarget);
 
 impl Writer {
-    async fn write(&self, lines: Vec<u8>) -> Result<Response<Bytes>, ProbeFailure> {
-        let content_type = HeaderValue::from_static("text/plain; charset=utf-8");
-        let headers =
-            HeaderMap::from_iter([(CONTENT_TYPE, content_type), (CONTENT_LENGTH, lines.len().into())]);
-        self.0.send(Method::POST, self.0.server.resource.expose(), headers, lines.into()).await
-    }
-
     /// Finds a wrong URL before a point is blamed for it. Some versions refuse an empty write as such, which is fine.
     async fn write_nothing(&self) -> Result<(), ProbeFailure> {
-        let response = self.write(Vec::new()).await?;
+        let response =
+            self.0.send(Method::POST, self.0.server.resource.expose(), headers(0), Bytes::new()).await?;
         let blames_url =
             ["org", "bucket", "database", "consistency"].iter().any(|it| explanation(&response).contains(it));
         match response.status().is_success() || (is_rejection(&response) && !blames_url) {
@@ -85,18 +81,31 @@ impl Writer {
 impl Sink for Writer {
     async fn send(&self, batch: &[&Record]) -> Result<Vec<(usize, Rejection)>, SendError> {
         let lines: Vec<&[u8]> = batch.iter().map(|record| &record.body[..]).collect();
-        match self.write(lines.concat()).await.map_err(|failure| SendError::Failed(failure.cause))? {
-            response if response.status().is_success() => Ok(Vec::new()),
-            response if is_rejection(&response) => Err(SendError::Rejected(
-                Rejection::new(status_line(&response)).with_detail(&explanation(&response)),
-            )),
-            response => Err(SendError::Failed(failure(&response))),
+        let (body, request) = (Bytes::from(lines.concat()), (Method::POST, self.0.server.resource.expose()));
+        let describe = |response: &Response<Bytes>| match is_rejection(response) {
+            true => Rejection::new(status_line(response)).with_detail(&explanation(response)),
+            false => Rejection::unspecific(failure(response)),
+        };
+        // Version 1 says with the status 500 that it is too slow or has too much to do.
+        let is_busy = |cause: &str| ["timeout", "cache-max-memory-size"].iter().any(|it| cause.contains(it));
+        match self.0.deliver(request, headers(body.len()), body, describe).await {
+            Err(SendError::Rejected(it)) if is_busy(&it.cause) => Err(SendError::Overloaded(it.cause, None)),
+            outcome => outcome.map(|()| Vec::new()),
         }
+    }
+
+    fn progress(&self) -> Option<&Progress> {
+        Some(self.0.progress())
     }
 
     async fn check(&self) -> Result<(), String> {
         self.write_nothing().await.map_err(|failure| failure.cause)
     }
+}
+
+fn headers(len: usize) -> HeaderMap {
+    let content_type = HeaderValue::from_static("text/plain; charset=utf-8");
+    HeaderMap::from_iter([(CONTENT_TYPE, content_type), (CONTENT_LENGTH, len.into())])
 }
 
 fn failure(response: &Response<Bytes>) -> String {

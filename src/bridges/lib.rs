@@ -1,22 +1,27 @@
 //! Bridges and web-hooks: the clients of other systems. This crate knows nothing of the broker or the cluster.
 //!
 //! The [`rules`] select events and turn them into [`record`]s by [`template`]s. Each type of bridge is a folder and one
-//! arm of `bridge::driver`. Most types implement [`connector::Connector`], and leave batches, retries and dead letters
-//! to the [`pump`]s. A type with a loop of its own implements [`connector::Driver`].
+//! row of [`types`]. Most types implement [`connector::Connector`], and are driven by the [`pump`]s. A type
+//! with a loop of its own implements [`connector::Driver`]. Both leave batches, retries and dead letters to `delivery`
+//! and `intake`, and so to one failure `policy`.
 
 mod bridge;
 pub mod connector;
 pub mod context;
 mod counters;
+mod delivery;
 mod formats;
 pub mod health;
 mod http;
 mod influxdb;
+mod intake;
 #[cfg(feature = "kafka")]
 mod kafka;
+pub mod kinds;
 pub mod marks;
 mod mqtt;
 pub mod pacer;
+mod policy;
 #[cfg(feature = "postgres")]
 mod postgres;
 pub mod probe;
@@ -32,7 +37,7 @@ mod streams;
 pub mod template;
 #[cfg(test)]
 mod tests;
-mod transport;
+pub mod transport;
 mod webhook;
 pub mod worker;
 

@@ -43,6 +43,11 @@ impl Pacer {
         start
     }
 
+    /// Books one message, and returns the time from which the next may be sent.
+    pub(crate) fn end_of_next(&self, now: Instant) -> Instant {
+        if self.interval.is_zero() { now } else { self.reserve(now, 1) + self.interval }
+    }
+
     /// Waits until `count` messages may be sent.
     pub async fn admit(&self, count: usize) {
         let now = clock::now();

@@ -32,7 +32,7 @@ use crate::transport::{Transport, cannot_connect};
 pub(crate) struct Postgres(pub(crate) Arc<BridgeContext>);
 
 impl Postgres {
-    async fn connect(&self, server: &Server) -> Result<Connection, ProbeFailure> {
+    async fn connect(&self, server: &Server, timeout: Duration) -> Result<Connection, ProbeFailure> {
         let (settings, mut config) = (&self.0.settings, Config::new());
         config.host(&server.host).port(server.port).application_name("flockmq");
         config.target_session_attrs(TargetSessionAttrs::ReadWrite);
@@ -47,7 +47,6 @@ impl Postgres {
         }
         let tls = self.0.tls.as_deref().filter(|_| server.is_tls).cloned().map(MakeRustlsConnect::new);
         config.ssl_mode(if tls.is_some() { SslMode::Require } else { SslMode::Disable });
-        let timeout = settings.timeout;
         let connection = match (&server.proxy, tls) {
             (None, Some(tls)) => config.connect(tls).await.map(|it| Connection::new(it, timeout)),
             (None, None) => config.connect(NoTls).await.map(|it| Connection::new(it, timeout)),
@@ -68,15 +67,19 @@ impl Postgres {
 
 #[async_trait]
 impl Connector for Postgres {
-    async fn sink(&self, _: u16) -> Result<Box<dyn Sink>, String> {
+    async fn sink(&self, timeout: Duration) -> Result<Box<dyn Sink>, String> {
         Ok(Box::new(
-            self.0.first_server(|server| async { self.connect(server).await.map_err(|it| it.cause) }).await?,
+            self.0
+                .first_server(
+                    |server| async move { self.connect(server, timeout).await.map_err(|it| it.cause) },
+                )
+                .await?,
         ))
     }
 
     async fn probe(&self, server: Option<&Server>, sample: Option<&Record>) -> Result<(), ProbeFailure> {
         let Some(server) = server else { return Ok(()) };
-        let connection = self.connect(server).await?;
+        let connection = self.connect(server, self.0.settings.timeout).await?;
         for rule in &self.0.settings.outgoing {
             if let Target::Sql(sql) = &rule.target {
                 let sample = sample.filter(|record| record.target == sql.statement());
@@ -184,13 +187,18 @@ impl Connection {
 impl Sink for Connection {
     async fn send(&self, batch: &[&Record]) -> Result<Vec<(usize, Rejection)>, SendError> {
         let Err(error) = self.commit(batch).await else { return Ok(Vec::new()) };
-        let Some(refusal) = error.as_db_error().filter(|_| is_rejection(&error)) else {
+        let Some(refusal) = error.as_db_error().filter(|_| !is_outage(&error)) else {
             return Err(SendError::Failed(describe(&error)));
         };
         self.client.batch_execute("ROLLBACK").await.map_err(|error| SendError::Failed(describe(&error)))?;
-        Err(SendError::Rejected(
-            Rejection::new(format!("SQLSTATE {}", code(&error))).with_detail(refusal.message()),
-        ))
+        let constraint = refusal.constraint().map(|name| format!(" by the constraint {name}"));
+        let cause = format!("SQLSTATE {}{}", code(&error), constraint.unwrap_or_default());
+        Err(SendError::Rejected(match code(&error).get(..2) {
+            _ if is_rejection(&error) => Rejection::new(cause).with_detail(refusal.message()),
+            // A trigger's own message may quote the row.
+            Some("P0") => Rejection::unspecific(cause).with_detail(refusal.message()),
+            _ => Rejection::unspecific(describe(&error)),
+        }))
     }
 
     async fn check(&self) -> Result<(), String> {
@@ -202,7 +210,14 @@ fn code(error: &Error) -> &str {
     error.code().map_or("", |state| state.code())
 }
 
-/// Whether a row is at fault: by a data exception, a violated constraint, or its size or depth. An error with a position
+/// Whether the server is busy, short of something or going away, by the classes of errors: connection, transaction
+/// state, login, database, rollback, resources, locks, operator, system, snapshot, and internal errors.
+fn is_outage(error: &Error) -> bool {
+    let classes = ["08", "25", "28", "3D", "40", "53", "54", "55", "57", "58", "72", "XX"];
+    !is_rejection(error) && code(error).get(..2).is_none_or(|class| classes.contains(&class))
+}
+
+/// Whether a row is usually at fault: by a data exception, a violated constraint, or its size or depth. An error with a position
 /// is about the statement's own text. The code for sizes is also that of a database which waits for a vacuum.
 fn is_rejection(error: &Error) -> bool {
     let Some(refusal) = error.as_db_error().filter(|it| it.position().is_none()) else { return false };

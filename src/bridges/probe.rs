@@ -11,10 +11,10 @@ use serde::Serialize;
 use crate::OpenedBridge;
 use crate::connector::printable;
 use crate::context::{BridgeContext, within};
+use crate::kinds::Wire;
 use crate::record::Record;
 use crate::rules::{OutRule, Target, has_message, parse_topic};
 use crate::server::{Server, tokens_in_path};
-use crate::settings::BridgeKind;
 use crate::template::Scope;
 use crate::transport::{Transport, cannot_connect};
 
@@ -137,7 +137,7 @@ async fn try_server(
     }
     let probed = within(settings.timeout * 2, bridge.driver.probe(server, sample)).await;
     // HTTP has no login before the request.
-    let is_http = matches!(settings.own.kind(), BridgeKind::Webhook | BridgeKind::InfluxDb);
+    let is_http = settings.own.kind().traits().wire == Wire::Http;
     let waiting = if is_http { ProbeStep::Target } else { ProbeStep::Login };
     probed.map_err(|silence| waiting.failure(silence))?
 }

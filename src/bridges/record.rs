@@ -7,8 +7,10 @@ use serde::de::IgnoredAny;
 
 use crate::connector::Rejection;
 use crate::context::BridgeContext;
+use crate::kinds::Form;
+use crate::marks::Passage;
 use crate::rules::{InRule, OutRule, Target};
-use crate::settings::{BridgeKind, TypeSettings};
+use crate::settings::BridgeSettings;
 use crate::template::{Scope, topic_of};
 use crate::{Format, marks};
 
@@ -39,15 +41,42 @@ pub struct Record {
     pub unix_ns: u64,
 }
 
+/// The reason for which an event has no record.
+pub(crate) struct Unrendered {
+    /// The index of the rule whose template has failed; `None` if no template is at fault.
+    pub(crate) rule: Option<usize>,
+    pub(crate) rejection: Rejection,
+}
+
 impl Record {
     /// Renders a queued event by the first rule that matches it.
     ///
     /// # Errors
-    /// A template has failed, or a reload has removed the event's rule.
+    /// A template has failed, a reload has removed the event's rule, or the message has passed too many bridges.
     pub fn render(context: &BridgeContext, event: &Event) -> Result<Self, Rejection> {
+        Self::render_with_rule(context, event).map(|(_, record)| record).map_err(|it| it.rejection)
+    }
+
+    /// Like [`Record::render`], with the index of the rule.
+    pub(crate) fn render_with_rule(
+        context: &BridgeContext,
+        event: &Event,
+    ) -> Result<(usize, Self), Unrendered> {
+        let hopeless = |rejection| Unrendered { rule: None, rejection };
+        if context.passage(event) == Passage::TooLong {
+            return Err(hopeless(marks::too_long()));
+        }
         let mut scope = Scope::new(event);
-        let rule = rule_of_queued(&context.settings.outgoing, &mut scope);
-        let rule = rule.ok_or_else(|| Rejection::new("no rule matches it any more"))?;
+        let index = rule_of_queued(context, &mut scope);
+        let index = index.ok_or_else(|| hopeless(Rejection::new("no rule matches it any more")))?;
+        match Self::render_by(context, &context.settings.outgoing[index], scope) {
+            Ok(record) => Ok((index, record)),
+            Err(rejection) => Err(Unrendered { rule: Some(index), rejection }),
+        }
+    }
+
+    fn render_by(context: &BridgeContext, rule: &OutRule, mut scope: Scope<'_>) -> Result<Self, Rejection> {
+        let event = scope.event;
         scope.skip_levels = rule.mapping.skip_levels;
         let empty = Self { unix_ns: event.unix_ns, ..Self::default() };
         let (target, is_fixed) = match &rule.target {
@@ -65,18 +94,18 @@ impl Record {
             }
         };
         let message = event.message.as_ref().filter(|_| event.kind == EventKind::MessagePublish);
-        let key = match (&rule.partition_key, context.settings.own.kind()) {
+        let key = match (&rule.partition_key, context.settings.form()) {
             (Some(key), _) => key.key(&scope)?,
-            (None, BridgeKind::Kafka | BridgeKind::Pulsar) => event.client_id.clone().map(Bytes::from),
+            (None, Form::Log) => event.client_id.clone().map(Bytes::from),
             (None, _) => None,
         };
-        let (body, is_json) = body(&context.settings.own, rule, &scope)?;
+        let (body, is_json) = body(&context.settings, rule, &scope)?;
         let is_original = !is_json && rule.mapping.body.is_none();
         Ok(Self {
             target,
             is_target_templated: !is_fixed,
             key,
-            headers: headers(context, rule, &scope)?,
+            headers: headers(context, rule, &scope, &body)?,
             body,
             is_json,
             qos: message.map_or(Qos::AtLeastOnce, |it| it.qos).min(rule.mapping.qos),
@@ -92,6 +121,23 @@ impl Record {
         self.headers.iter().rfind(|(name, _)| name == wanted).map(|(_, value)| value.as_str())
     }
 
+    /// The topic of the record, or the measurement of a point.
+    pub(crate) fn destination(&self) -> &[u8] {
+        let ends_name = |pair: &[u8]| pair[0] != b'\\' && matches!(pair[1], b',' | b' ');
+        match self.target.is_empty() {
+            true => self.body.windows(2).position(ends_name).map_or(&[], |at| &self.body[..=at]),
+            false => self.target.as_bytes(),
+        }
+    }
+
+    /// A hash of everything that templates decide. It is never 0.
+    pub(crate) fn digest(&self) -> u64 {
+        let headers = self.headers.iter().filter(|(name, _)| !marks::is_mark(name));
+        let texts = headers.flat_map(|(name, value)| [name, value]).chain(self.parameters.iter().flatten());
+        let parts = [self.target.as_bytes(), &self.body, self.key.as_deref().unwrap_or_default()];
+        marks::digest_bytes(parts.into_iter().chain(texts.map(String::as_bytes))).max(1)
+    }
+
     /// The approximate number of bytes on the wire.
     #[must_use]
     pub fn size(&self) -> usize {
@@ -101,24 +147,28 @@ impl Record {
     }
 }
 
-/// The event was selected when it was queued, perhaps by rules that a reload has changed since. So that it is not lost,
-/// it falls back on a rule with its source, and a bridge's only rule takes everything.
-fn rule_of_queued<'a>(rules: &'a [OutRule], scope: &mut Scope<'_>) -> Option<&'a OutRule> {
-    if let [only] = rules {
-        return Some(only);
+/// The event was selected when it was queued, perhaps by other rules. The first rule that matches now takes it, or else
+/// the one that selected it. No other does, so that nothing reaches a target that was never meant for it.
+fn rule_of_queued(context: &BridgeContext, scope: &mut Scope<'_>) -> Option<usize> {
+    let (rules, event) = (&context.settings.outgoing, scope.event);
+    let own = context.rule_ids.iter().position(|id| Some(*id) == event.rule);
+    // A webhook has one rule, whatever its `source` is changed to.
+    if own == Some(0) || context.settings.form() == Form::Request {
+        return (!rules.is_empty()).then_some(0);
     }
-    let event = scope.event;
-    let mut covering = rules.iter().filter(|rule| rule.covers(event.kind, topic_of(event)));
-    covering.clone().find(|rule| rule.mapping.accepts(scope)).or_else(|| covering.next())
+    let mut covering = (0..rules.len()).filter(|index| rules[*index].covers(event.kind, topic_of(event)));
+    let matching = covering.clone().find(|index| rules[*index].mapping.accepts(scope));
+    // Release 0.3.0 names no rule.
+    matching.or(own).or_else(|| covering.next().filter(|_| event.rule.is_none()))
 }
 
-fn body(own: &TypeSettings, rule: &OutRule, scope: &Scope<'_>) -> Result<(Bytes, bool), Rejection> {
-    let is_raw = scope.event.kind == EventKind::MessagePublish && own.kind() != BridgeKind::Webhook;
+fn body(settings: &BridgeSettings, rule: &OutRule, scope: &Scope<'_>) -> Result<(Bytes, bool), Rejection> {
+    let is_raw = scope.event.kind == EventKind::MessagePublish && settings.form() != Form::Request;
     let (body, is_json) = match &rule.mapping.body {
         Some(body) => body.render(scope)?,
         None => rule.format.unwrap_or(if is_raw { Format::Raw } else { Format::FlockMq }).render(scope),
     };
-    let needs_json = matches!(own, TypeSettings::Webhook(hook) if 1 < hook.batch || hook.file.is_some());
+    let needs_json = settings.own.webhook().is_some_and(|hook| 1 < hook.batch || hook.file.is_some());
     if is_json || !needs_json {
         return Ok((body, is_json));
     }
@@ -136,12 +186,13 @@ fn headers(
     context: &BridgeContext,
     rule: &OutRule,
     scope: &Scope<'_>,
+    body: &Bytes,
 ) -> Result<Vec<(String, String)>, Rejection> {
-    let (event, kind) = (scope.event, context.settings.own.kind());
-    let topic = topic_of(event).filter(|_| kind != BridgeKind::Mqtt);
+    let (event, form) = (scope.event, context.settings.form());
+    let topic = topic_of(event).filter(|_| form != Form::Mqtt);
     let mut headers = Vec::new();
     // A client chooses no header of an HTTP request, and none that the bridge sets.
-    if kind != BridgeKind::Webhook {
+    if form != Form::Request {
         let is_set = |name: &str| {
             rule.headers.iter().any(|(own, _)| own == name) || (topic.is_some() && name == marks::TOPIC)
         };
@@ -151,7 +202,7 @@ fn headers(
         headers.push((name.clone(), value.header(scope)?));
     }
     headers.push((marks::ID.to_owned(), marks::id(event).to_owned()));
-    headers.push((marks::VIA.to_owned(), marks::via(event, &context.via)));
+    headers.extend(marks::stamp(event, &context.via, body));
     headers.extend(topic.map(|topic| (marks::TOPIC.to_owned(), topic.to_owned())));
     Ok(headers)
 }
@@ -187,7 +238,7 @@ pub(crate) fn local_message(
     properties.user.extend(marks::unmarked(scope.event));
     let id = Some(marks::id(scope.event)).filter(|id| !id.is_empty());
     properties.user.extend(id.map(|id| (marks::ID.to_owned(), id.to_owned())));
-    properties.user.push((marks::VIA.to_owned(), marks::via(scope.event, &context.via)));
+    properties.user.extend(marks::stamp(scope.event, &context.via, &payload));
     let retain = rule.mapping.retain.unwrap_or(message.retain);
     Ok(Content { topic, payload, qos: message.qos.min(rule.mapping.qos), retain, properties })
 }
@@ -197,7 +248,7 @@ pub(crate) fn dead_letter(context: &BridgeContext, event: &Event, rejection: &Re
     let topic = context.settings.dead_letter.clone()?;
     let message = event.message.as_ref().filter(|_| event.kind == EventKind::MessagePublish);
     let is_from_client = message.is_some() && marks::publishing_bridge(event).is_none();
-    if !is_from_client && marks::values(event, marks::ERROR).next().is_some() {
+    if !is_from_client && marks::is_dead_letter(event) {
         return None;
     }
     let own = [

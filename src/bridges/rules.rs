@@ -4,8 +4,8 @@ use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::topic::{TopicFilter, TopicRef};
 use flockmq_runtime::workers::{EventKind, WORKER_PREFIX};
 
-use crate::Format;
 use crate::template::{BodyTemplate, Expression, PointTemplate, Scope, SqlTemplate, Template};
+use crate::{Format, marks};
 
 /// The keys that `out` and `in` share.
 #[derive(Clone, Debug, PartialEq)]
@@ -89,10 +89,14 @@ impl Mapping {
         shared.map(|(_, filter)| filter).or(self.source.strip_prefix("$queue/")).unwrap_or(&self.source)
     }
 
-    /// Evaluates `when`, and leaves the scope as this rule's templates see it.
-    pub(crate) fn accepts(&self, scope: &mut Scope<'_>) -> bool {
+    /// Evaluates `when`, and leaves the scope as this rule's templates see it. Returns `None` if the evaluation fails.
+    pub(crate) fn condition(&self, scope: &mut Scope<'_>) -> Option<bool> {
         scope.skip_levels = self.skip_levels;
-        self.when.as_ref().is_none_or(|when| when.holds(scope))
+        self.when.as_ref().map_or(Some(true), |when| when.holds(scope))
+    }
+
+    pub(crate) fn accepts(&self, scope: &mut Scope<'_>) -> bool {
+        self.condition(scope) == Some(true)
     }
 
     /// A pattern for [`overlap`] that covers the topics which `target` makes of the source.
@@ -118,6 +122,13 @@ impl OutRule {
     #[must_use]
     pub fn feeds(&self, incoming: &InRule) -> bool {
         matches!(&self.target, Target::Topic(target) if overlap(&self.mapping.image(target), incoming.mapping.filter()))
+    }
+
+    /// A hash of the keys that decide which events the rule takes. It is the same on all nodes.
+    pub(crate) fn id(&self) -> u64 {
+        let Mapping { source, when, .. } = &self.mapping;
+        let keys = [source.as_str(), when.as_ref().map_or("", Expression::source)];
+        marks::digest(keys.into_iter().chain(self.events.iter().map(|kind| kind.name())))
     }
 
     /// Whether the kind and the source fit. An event without a topic fits every source.

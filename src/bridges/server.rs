@@ -9,6 +9,7 @@ use flockmq_runtime::secret::Secret;
 use percent_encoding::percent_decode_str;
 use url::{Position, Url};
 
+use crate::kinds::{Scheme, Traits, Wire};
 use crate::settings::{BridgeKind, Login};
 
 /// One entry of `servers`. It is displayed as `host:port`.
@@ -36,12 +37,6 @@ pub struct Proxy {
     pub(crate) authorization: Option<Secret>,
 }
 
-/// The URLs of a type. The first scheme of each list is the usual one.
-struct Schemes {
-    plain: (&'static [&'static str], u16),
-    tls: (&'static [&'static str], u16),
-}
-
 impl Server {
     /// Reads a URL and the account in it. A bare `host:port` of a broker has TLS if `has_tls_keys`. PostgreSQL's URLs
     /// are read by the parser of the identity sources instead.
@@ -49,37 +44,26 @@ impl Server {
     /// # Errors
     /// A sentence that quotes nothing of the URL, because any part of a mistyped one may be the password.
     pub fn parse(kind: BridgeKind, text: &str, has_tls_keys: bool) -> Result<(Self, Login), String> {
-        let scheme = text.trim().split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
-        let is_websocket = kind == BridgeKind::Mqtt && matches!(scheme.as_deref(), Some("ws" | "wss"));
-        let Schemes { plain, tls } = match kind {
-            BridgeKind::Mqtt if is_websocket => Schemes { plain: (&["ws"], 80), tls: (&["wss"], 443) },
-            BridgeKind::Mqtt => {
-                Schemes { plain: (&["mqtt", "tcp"], 1883), tls: (&["mqtts", "ssl", "tls"], 8883) }
-            }
-            BridgeKind::Kafka => {
-                Schemes { plain: (&["kafka"], 9092), tls: (&["kafka+ssl", "ssl", "tls"], 9093) }
-            }
-            BridgeKind::Pulsar => Schemes { plain: (&["pulsar"], 6650), tls: (&["pulsar+ssl"], 6651) },
-            _ => Schemes { plain: (&["http"], 80), tls: (&["https"], 443) },
-        };
-        let is_http = plain.0[0] == "http";
+        let Traits { schemes, wire, .. } = kind.traits();
+        let usual = |is_tls| schemes.iter().find(|it| it.is_tls == is_tls).map_or("", |it| it.name);
         let expected = || {
             format!(
                 "expected a URL with {}:// or {}:// and one host; in a password, write / ? # as %2F %3F %23",
-                plain.0[0], tls.0[0]
+                usual(false),
+                usual(true)
             )
         };
         let url = match text.trim() {
-            text if is_http || text.contains("://") => Url::parse(text),
-            text => Url::parse(&format!("{}://{text}", if has_tls_keys { tls.0[0] } else { plain.0[0] })),
+            text if *wire == Wire::Http || text.contains("://") => Url::parse(text),
+            text => Url::parse(&format!("{}://{text}", usual(has_tls_keys))),
         };
         let url = url.map_err(|_| expected())?;
         let (host, resource) = (url.host_str().unwrap_or_default(), &url[Position::BeforePath..]);
-        let is_tls = tls.0.contains(&url.scheme());
-        let is_valid = (is_tls || plain.0.contains(&url.scheme()))
-            && !(host.is_empty() || host.contains(',') || url.port() == Some(0))
+        let Scheme { port, is_tls, is_websocket, .. } =
+            *schemes.iter().find(|it| it.name == url.scheme()).ok_or_else(expected)?;
+        let is_valid = !(host.is_empty() || host.contains(',') || url.port() == Some(0))
             && url.fragment().is_none()
-            && (is_http || is_websocket || matches!(resource, "" | "/"));
+            && (*wire == Wire::Http || is_websocket || matches!(resource, "" | "/"));
         if !is_valid {
             return Err(expected());
         }
@@ -88,7 +72,7 @@ impl Server {
         };
         let server = Self {
             host: host.trim_matches(['[', ']']).to_owned(),
-            port: url.port().unwrap_or(if is_tls { tls.1 } else { plain.1 }),
+            port: url.port().unwrap_or(port),
             is_tls,
             is_websocket,
             resource: Secret::new(resource),

@@ -9,6 +9,8 @@ use flockmq_runtime::tls::KeyPairSettings;
 use flockmq_runtime::workers::QueueDrop;
 pub use hyper::Method;
 
+pub use crate::kinds::BridgeKind;
+use crate::kinds::Form;
 use crate::rules::{InRule, OutRule};
 use crate::server::Server;
 
@@ -76,7 +78,7 @@ impl BridgeSettings {
             tls: TlsSettings::default(),
             timeout: Duration::from_secs(10),
             retry_delay_max: Duration::from_secs(30),
-            inflight_max: if own.kind() == BridgeKind::Webhook { 32 } else { 1_000 },
+            inflight_max: own.kind().traits().inflight_max,
             message_rate_max: 0,
             queue_len_max: None,
             queue_bytes_max: None,
@@ -90,48 +92,21 @@ impl BridgeSettings {
             own,
         }
     }
-}
 
-/// The type of a bridge.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BridgeKind {
-    /// Another MQTT broker.
-    Mqtt,
-    /// Apache Kafka.
-    Kafka,
-    /// Apache Pulsar.
-    Pulsar,
-    /// PostgreSQL or TimescaleDB.
-    Postgres,
-    /// InfluxDB.
-    InfluxDb,
-    /// An HTTP service or a file.
-    Webhook,
-}
-
-impl BridgeKind {
-    /// The name in the configuration and in listings, which is also that of the cargo feature if the type has one.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Mqtt => "mqtt",
-            Self::Kafka => "kafka",
-            Self::Pulsar => "pulsar",
-            Self::Postgres => "postgres",
-            Self::InfluxDb => "influxdb",
-            Self::Webhook => "webhook",
-        }
+    /// Most events that a worker's session delivers before one is acknowledged.
+    pub(crate) fn window(&self) -> u16 {
+        self.inflight_max.saturating_mul(self.own.webhook().map_or(1, |own| own.batch))
     }
 
-    /// Whether this program has the type's client.
+    /// Whether the target can send a message back.
+    pub(crate) fn can_loop(&self) -> bool {
+        self.form() != Form::Row && self.own.webhook().is_none_or(|own| own.file.is_none())
+    }
+
+    /// The form of its messages.
     #[must_use]
-    pub fn is_built_in(self) -> bool {
-        let features = [
-            (Self::Kafka, cfg!(feature = "kafka")),
-            (Self::Pulsar, cfg!(feature = "pulsar")),
-            (Self::Postgres, cfg!(feature = "postgres")),
-        ];
-        !features.contains(&(self, false))
+    pub fn form(&self) -> Form {
+        self.own.kind().traits().form
     }
 }
 
@@ -164,6 +139,28 @@ impl TypeSettings {
             Self::InfluxDb => BridgeKind::InfluxDb,
             Self::Webhook(_) => BridgeKind::Webhook,
         }
+    }
+
+    /// The settings of an MQTT bridge.
+    #[must_use]
+    pub fn mqtt(&self) -> Option<&MqttSettings> {
+        if let Self::Mqtt(own) = self { Some(own) } else { None }
+    }
+
+    /// The settings of a bridge to Kafka or Pulsar.
+    #[must_use]
+    pub fn stream(&self) -> Option<&StreamSettings> {
+        if let Self::Kafka(own) | Self::Pulsar(own) = self { Some(own) } else { None }
+    }
+
+    pub(crate) fn webhook(&self) -> Option<&WebhookSettings> {
+        if let Self::Webhook(own) = self { Some(own) } else { None }
+    }
+
+    /// The name of the bridge's session or group at the other system; empty if it has none.
+    pub(crate) fn remote_name(&self) -> &str {
+        let group = || self.stream()?.group.as_deref();
+        self.mqtt().map(|own| own.client_id.as_str()).or_else(group).unwrap_or_default()
     }
 }
 

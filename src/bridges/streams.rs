@@ -52,8 +52,8 @@ pub(crate) fn probed_topics(settings: &BridgeSettings, sample: Option<&Record>) 
 }
 
 /// The time limit for a library. It ends before `timeout`, so that the library's own error is the one reported.
-pub(crate) fn request_timeout(settings: &BridgeSettings) -> Duration {
-    settings.timeout / 4 * 3
+pub(crate) fn request_timeout(timeout: Duration) -> Duration {
+    timeout / 4 * 3
 }
 
 /// The message that a record stands for.

@@ -5,18 +5,16 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::codec::Qos;
 use flockmq_runtime::net::backoff::Backoff;
-use flockmq_runtime::workers::{Content, Event, EventKind, WORKER_PREFIX};
-use tokio::sync::SetOnce;
+use flockmq_runtime::net::clock;
+use flockmq_runtime::workers::{DeadLetter, Event, EventKind, SetAside, WORKER_PREFIX};
+use tokio::sync::{Notify, SetOnce};
 
 use crate::connector::{Received, Rejection};
 use crate::context::BridgeContext;
 use crate::health::{Direction, Health};
-use crate::rules::{InRule, overlap};
-use crate::settings::BridgeKind;
-use crate::template::Scope;
+use crate::intake::Incoming;
+use crate::policy::RETRY_DELAY_MIN;
 use crate::{BridgeCounters, marks, record};
-
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
 
 /// The node on which the workers run.
 #[derive(Debug, Default)]
@@ -33,20 +31,13 @@ pub struct Worker {
     pub number: u16,
     /// The bridge's settings and files.
     pub context: Arc<BridgeContext>,
-    /// The bridge's counters. A driver counts `sent` and `received`, and the methods here count the others.
+    /// The bridge's counters.
     pub counters: BridgeCounters,
     /// The state that listings show.
     pub health: Health,
+    /// An operator's order to set aside the messages that are failing.
+    pub(crate) skips: Notify,
     host: Arc<Host>,
-}
-
-/// The decision of the rules `in` on a message.
-#[derive(Debug)]
-pub struct Admission {
-    /// The message as it came, for [`Worker::reject`].
-    pub event: Event,
-    /// The message to publish; `None` if no rule wants it, or if it has passed this bridge before.
-    pub local: Result<Option<Content>, Rejection>,
 }
 
 impl Worker {
@@ -56,7 +47,14 @@ impl Worker {
         counters: BridgeCounters,
         host: Arc<Host>,
     ) -> Self {
-        Self { number, health: Health::new(context.settings.name.clone(), number), context, counters, host }
+        Self {
+            number,
+            health: Health::new(context.settings.name.clone(), number),
+            context,
+            counters,
+            skips: Notify::new(),
+            host,
+        }
     }
 
     /// The pauses between attempts, which grow to `max_retry_delay`.
@@ -72,11 +70,29 @@ impl Worker {
         self.health.on_failure(direction, error);
     }
 
-    /// Shows and logs a rejection. Returns the dead letter, which has to be stored before the original is acknowledged.
-    #[must_use]
-    pub fn reject(&self, event: &Event, rejection: &Rejection) -> Option<Content> {
-        self.health.on_rejection(rejection);
-        record::dead_letter(&self.context, event, rejection)
+    /// Counts, shows and logs the refusal of a message that will be tried again.
+    pub(crate) fn on_refusal(&self, error: &str) {
+        self.counters.retries.inc();
+        self.health.on_error(error);
+    }
+
+    /// The name of the worker's node.
+    pub(crate) fn node(&self) -> &str {
+        &self.host.name
+    }
+
+    /// The time for which clients have been able to connect to this node.
+    pub(crate) fn uptime(&self, now: Instant) -> Duration {
+        self.host.started.get().map_or(Duration::ZERO, |started| now.saturating_duration_since(*started))
+    }
+
+    /// Makes the dead letter of an event, which has to be stored before the original is acknowledged.
+    pub(crate) fn letter(&self, event: &Event, rejection: &Rejection, digest: u64) -> SetAside {
+        let (error, failed_ns) = (rejection.to_string(), clock::unix_us().saturating_mul(1_000));
+        SetAside {
+            notice: record::dead_letter(&self.context, event, rejection),
+            letter: DeadLetter { event: event.clone(), error, failed_ns, digest, ..DeadLetter::default() },
+        }
     }
 
     /// Whether the event is dropped while the target is away.
@@ -92,14 +108,12 @@ impl Worker {
         tokio::time::sleep_until((started + self.context.settings.start_delay).into()).await;
     }
 
-    /// Applies the rules `in`, and counts a message that is not to be published.
-    #[must_use]
-    pub fn admit(&self, received: Received) -> Admission {
-        let Received { id, unix_ns, key, mut content } = received;
+    /// Makes an event of a message from the other system.
+    pub(crate) fn incoming(&self, Received { id, unix_ns, key, mut content }: Received) -> Incoming {
         // The headers of other systems may hold more than a User Property can.
         let fits = |text: &str| u16::try_from(text.len()).is_ok() && !text.contains('\0');
         content.properties.user.retain(|(name, value)| fits(name) && fits(value));
-        let event = Event {
+        let mut event = Event {
             id,
             unix_ns,
             node: self.host.name.clone(),
@@ -107,23 +121,10 @@ impl Worker {
             message: Some(content),
             ..Event::default()
         };
-        let local = self.local_message(&event, key.as_deref()).transpose();
-        if !matches!(local, Ok(Some(_))) {
-            self.counters.skipped.inc();
+        // An answer that has inherited the id of its request is no repeat of that.
+        if marks::is_changed(&event) {
+            event.message.iter_mut().for_each(|it| it.properties.user.retain(|(name, _)| name != marks::ID));
         }
-        Admission { event, local }
-    }
-
-    fn local_message(&self, event: &Event, key: Option<&[u8]>) -> Option<Result<Content, Rejection>> {
-        let settings = &self.context.settings;
-        let message = event.message.as_ref().filter(|_| !marks::has_passed(event, &self.context.via))?;
-        let covers = |rule: &InRule| match settings.own.kind() {
-            BridgeKind::Mqtt => overlap(rule.mapping.filter(), &message.topic),
-            _ => rule.mapping.source == message.topic,
-        };
-        let mut scope = Scope::new(event);
-        scope.key = key;
-        let rule = settings.incoming.iter().find(|rule| covers(rule) && rule.mapping.accepts(&mut scope))?;
-        Some(record::local_message(&self.context, rule, &scope, message))
+        Incoming { event, key }
     }
 }

@@ -37,6 +37,7 @@ flockmq_runtime::metrics! {
         bridge_queued_bytes: BridgeGauge = "bridge_queued_bytes", "Bytes in the queues of a bridge on this node";
         bridge_oldest_seconds: BridgeGauge = "bridge_oldest_seconds",
             "Age of the oldest message or event in the queues of a bridge on this node";
+        bridge_dead_letters: BridgeGauge = "bridge_dead_letters", "Messages in the dead-letter queues of a bridge on this node";
         stream_messages: OfStream<Gauge> = "stream_messages", "Messages of a stream that this node keeps";
         stream_bytes: OfStream<Gauge> = "stream_bytes", "Bytes of a stream that this node keeps";
         stream_oldest_seconds: OfStream<Gauge> = "stream_oldest_seconds",

@@ -103,7 +103,7 @@ use takeover::{DedupWindow, LateMessages};
 use topics::TopicRules;
 use wills::Wills;
 use workers::WorkerHost;
-pub use workers::{BridgeReport, WorkerReport, WorkerState, Workers};
+pub use workers::{BridgeReport, FailedMessage, WorkerReport, WorkerState, Workers};
 
 /// One node's broker.
 pub struct Broker {

@@ -71,10 +71,12 @@ impl Broker {
         let delivery = Delivery::new(&tables, &settings);
         let sessions = SessionKeeping::new(&tables, &delivery);
         let Tables { context, retained, clients, bans, topics, access, .. } = &tables;
-        let Delivery { subscribe, auto_subscriber, fan_out, delayed, .. } = &delivery;
+        let Delivery { subscribe, auto_subscriber, fan_out, delayed, publish, .. } = &delivery;
         let grants = Arc::new(Grants::new(clients, topics, access, subscribe, auto_subscriber));
+        let publisher = AdminPublisher::new(context, retained, topics, fan_out, delayed, publish);
+        let (capture, lifecycle) = (&fan_out.capture, &sessions.lifecycle);
         let workers =
-            Arc::new(Workers::new(context, clients, retained, topics, &fan_out.capture, &sessions.lifecycle));
+            Arc::new(Workers::new(context, clients, retained, topics, capture, lifecycle, publisher));
         Self {
             standby: Standby::new(context, clients, delayed, &sessions.takeover, &delivery.dispatcher),
             streams: Arc::new(Streams::new(context, clients, topics, subscribe, &fan_out.capture, &workers)),

@@ -7,7 +7,7 @@ use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State as Shared};
 use axum::http::{HeaderMap, StatusCode};
-use flockmq_broker::BridgeReport;
+use flockmq_broker::{BridgeReport, FailedMessage};
 use flockmq_cluster::NodeId;
 use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::ask::{Method, encode_segment};
@@ -17,8 +17,9 @@ use serde_json::json;
 use utoipa::ToSchema;
 
 use super::changes::{Body, Refusal, permit};
-use super::flock::{Audience, Unreachable, names, parse_replies};
+use super::flock::{Audience, NODE, SCOPE, Unreachable, names, parse_replies};
 use super::openapi::{Routes, Scope, serve};
+use super::query::Query;
 use super::state::State;
 
 const PATH: &str = "/api/v1/bridges";
@@ -27,9 +28,12 @@ const ABILITY: &str = "run bridges";
 /// The time for which an order waits for sessions that are between two nodes, and the pause between its looks.
 const ORDER_TIME_MAX: Duration = Duration::from_secs(3);
 const ORDER_PAUSE: Duration = Duration::from_millis(100);
+/// The dead letters in a listing.
+const FAILED_DEFAULT: usize = 100;
+const FAILED_MAX: usize = 1_000;
 
 pub(super) fn register(routes: &mut Routes) {
-    serve!(routes, list, show, order);
+    serve!(routes, list, show, failed, order);
 }
 
 /// The bridges and web-hooks.
@@ -49,6 +53,9 @@ enum BridgeAction {
     Resume,
     Purge,
     Move,
+    Retry,
+    Skip,
+    PurgeFailed,
 }
 
 impl BridgeAction {
@@ -58,6 +65,9 @@ impl BridgeAction {
             Self::Resume => "resume",
             Self::Purge => "purge",
             Self::Move => "move",
+            Self::Retry => "retry",
+            Self::Skip => "skip",
+            Self::PurgeFailed => "purge_failed",
         }
     }
 }
@@ -69,6 +79,20 @@ struct BridgeOrder {
     /// For `move`: the name, id or short id of the node that is to run the workers.
     #[serde(default)]
     node: Option<String>,
+    /// For `retry` and `purge_failed`: the id of one message. Without it, they apply to all dead letters.
+    #[serde(default)]
+    id: Option<String>,
+}
+
+/// The dead letters of a bridge.
+#[derive(Serialize, Deserialize, ToSchema)]
+struct FailedList {
+    /// The oldest ones.
+    messages: Vec<FailedMessage>,
+    /// The number of all.
+    total: u64,
+    /// The nodes whose dead letters are missing.
+    unreachable: Vec<Unreachable>,
 }
 
 /// The result of an order.
@@ -78,8 +102,11 @@ struct BridgeOutcome {
     done: bool,
     /// The numbers of the workers that it has reached.
     workers: BTreeSet<u16>,
-    /// The messages and events that `purge` has dropped.
+    /// The messages and events that `purge` or `purge_failed` has dropped.
     purged: u64,
+    /// The dead letters that `retry` has queued again.
+    #[serde(default)]
+    retried: u64,
     /// The nodes that have not confirmed the order.
     unreachable: Vec<Unreachable>,
 }
@@ -107,7 +134,47 @@ async fn show(
     Ok(Json(BridgeList { bridges: vec![bridge], unreachable }))
 }
 
-/// Pause, resume, purge or move the workers of a bridge.
+/// List the messages that a bridge has set aside, with their errors.
+#[utoipa::path(get, path = "/api/v1/bridges/{name}/failed",
+    params(("name" = String, Path, description = "The bridge's name.", example = "cloud"),
+        ("limit" = Option<u16>, Query, description = "Most messages; 100 by default.", minimum = 1, maximum = 1000), Scope),
+    responses(
+        (status = 200, description = "The oldest dead letters.", body = FailedList),
+        (status = 404, description = "No node that answers has the bridge or its queue.")))]
+async fn failed(
+    Shared(state): Shared<State>,
+    name: Result<Path<String>, PathRejection>,
+    RawQuery(query): RawQuery,
+) -> Result<Json<FailedList>, Refusal> {
+    let (Path(name), query) = (name?, query.unwrap_or_default());
+    let query = Query::parse(&query, &["limit", NODE, SCOPE]).map_err(Refusal::wrong)?;
+    let limit = query.limit(FAILED_DEFAULT, FAILED_MAX).map_err(Refusal::wrong)?;
+    let mut audience = Audience::of(&state, &query)?;
+    let (bridge, mut unreachable) = match find(&state, &audience, &name).await {
+        Err(_) if !audience.is_flock => Default::default(),
+        found => found?,
+    };
+    audience.leave_out(&unreachable);
+    let mut messages = Vec::new();
+    if 0 < bridge.failed {
+        let path = format!("{PATH}/{}/failed?limit={limit}", encode_segment(&name));
+        let (lists, silent) =
+            parse_replies::<FailedList>(audience.ask(&Method::GET, &path).await, "keep dead letters");
+        messages.extend(lists.into_iter().flat_map(|list| list.messages));
+        unreachable.extend(silent);
+        if audience.is_here {
+            messages.extend(state.broker.workers().dead_letters(&name, limit).await);
+        }
+    }
+    messages.sort_cold_by_key(|it| it.failed_ms);
+    messages.truncate(limit);
+    Ok(Json(FailedList { messages, total: bridge.failed, unreachable }))
+}
+
+/// Give an order to the workers of a bridge.
+///
+/// `pause`, `resume`, `move` and `purge` apply to the workers and their queues. `skip` sets aside the messages that are
+/// failing now, `retry` sends the dead letters again, and `purge_failed` drops them.
 #[utoipa::path(post, path = "/api/v1/bridges/{name}/{action}", request_body = BridgeOrder,
     params(("name" = String, Path, description = "The bridge's name.", example = "cloud"),
         ("action" = inline(BridgeAction), Path, description = "The order."), Scope),
@@ -122,14 +189,17 @@ async fn order(
     query: RawQuery,
     body: Body<BridgeOrder>,
 ) -> Result<Json<BridgeOutcome>, Refusal> {
-    let BridgeOrder { node } = permit(&state, &headers, body)?;
+    let BridgeOrder { node, id } = permit(&state, &headers, body)?;
     let (Path((name, action)), mut audience) = (path?, Audience::of_raw(&state, &query)?);
     if node.is_some() != (action == BridgeAction::Move) {
         return Err(Refusal::wrong("node: move needs it, and no other order takes it"));
     }
+    if id.is_some() && !matches!(action, BridgeAction::Retry | BridgeAction::PurgeFailed) {
+        return Err(Refusal::wrong("id: only retry and purge_failed take it"));
+    }
     let (to, to_name) = node.map(|node| live_node(&state, &node)).transpose()?.unzip();
     if !audience.is_flock {
-        return Ok(Json(BridgeOutcome { done: true, ..carry_out(&state, &name, action, to).await? }));
+        return Ok(Json(BridgeOutcome { done: true, ..carry_out(&state, &name, action, to, id).await? }));
     }
     let (bridge, unreachable) = find(&state, &audience, &name).await?;
     audience.leave_out(&unreachable);
@@ -143,24 +213,35 @@ async fn order(
     let path = format!("{PATH}/{}/{}", encode_segment(&name), action.name());
     let wanted: BTreeSet<u16> =
         bridge.workers.iter().map(|it| it.number).chain(0..bridge.configured_workers).collect();
+    // Release 0.3.0 refuses a field that it does not know.
+    let body = if id.is_some() { json!({ "id": id }) } else { json!({ "node": to }) };
     loop {
-        if !wanted.is_subset(&outcome.workers) {
-            let (mut parts, unreachable) =
-                parse_replies::<BridgeOutcome>(audience.post(&path, &json!({ "node": to })).await, ABILITY);
+        if !wanted.is_subset(&outcome.workers) || action == BridgeAction::PurgeFailed {
+            let (mut parts, mut unreachable) =
+                parse_replies::<BridgeOutcome>(audience.post(&path, &body).await, ABILITY);
             if audience.is_here {
-                parts.push(carry_out(&state, &name, action, to).await?);
+                parts.push(carry_out(&state, &name, action, to, id.clone()).await?);
             }
             outcome.purged += parts.iter().map(|it| it.purged).sum::<u64>();
+            outcome.retried += parts.iter().map(|it| it.retried).sum::<u64>();
             outcome.workers.extend(parts.into_iter().flat_map(|it| it.workers));
+            for node in unreachable.iter_mut().filter(|it| it.reason.contains("unknown variant")) {
+                node.reason = "its version keeps no dead letters: upgrade it, or move the worker".to_owned();
+            }
             outcome.unreachable = unreachable;
         }
-        outcome.done = wanted.is_subset(&outcome.workers);
+        outcome.done = match action {
+            BridgeAction::PurgeFailed => unreachable.is_empty() && outcome.unreachable.is_empty(),
+            _ => wanted.is_subset(&outcome.workers),
+        };
         if let Some(node) = &to_name {
             let workers = find(&state, &audience, &name).await?.0.workers;
             outcome.done &= wanted.len() <= workers.len() && workers.iter().all(|it| it.node == *node);
         }
-        // A second purge would drop messages that have come since the order.
-        if outcome.done || action == BridgeAction::Purge || until <= clock::now() {
+        // A second purge or retry would meet messages that have come since the order.
+        let is_single =
+            matches!(action, BridgeAction::Purge | BridgeAction::PurgeFailed) || 0 < outcome.retried;
+        if outcome.done || is_single || until <= clock::now() {
             return Ok(Json(outcome));
         }
         tokio::time::sleep(ORDER_PAUSE).await;
@@ -173,20 +254,25 @@ async fn carry_out(
     name: &str,
     action: BridgeAction,
     to: Option<NodeId>,
+    id: Option<String>,
 ) -> Result<BridgeOutcome, Refusal> {
     let (broker, name, (tell, told)) =
         (state.broker.clone(), name.to_owned(), tokio::sync::oneshot::channel());
     state.tasks.spawn("bridge-order", async move {
-        let (numbers, purged) = match (action, to) {
-            (_, Some(to)) => (broker.workers().move_to(&name, to), 0),
-            (BridgeAction::Purge, None) => broker.workers().purge(&name).await,
-            (_, None) => (broker.workers().set_paused(&name, action == BridgeAction::Pause).await, 0),
+        let (workers, mut outcome) = (broker.workers(), BridgeOutcome::default());
+        let (numbers, count) = match (action, to) {
+            (_, Some(to)) => (workers.move_to(&name, to), 0),
+            (BridgeAction::Purge, None) => workers.purge(&name).await,
+            (BridgeAction::PurgeFailed, None) => {
+                (Vec::new(), workers.purge_dead_letters(&name, id.as_deref()).await)
+            }
+            (BridgeAction::Retry, None) => workers.retry(&name, id.as_deref()).await,
+            (BridgeAction::Skip, None) => (workers.skip(&name), 0),
+            (_, None) => (workers.set_paused(&name, action == BridgeAction::Pause).await, 0),
         };
-        _ = tell.send(BridgeOutcome {
-            workers: numbers.into_iter().collect(),
-            purged: purged as u64,
-            ..BridgeOutcome::default()
-        });
+        *(if action == BridgeAction::Retry { &mut outcome.retried } else { &mut outcome.purged }) =
+            count as u64;
+        _ = tell.send(BridgeOutcome { workers: numbers.into_iter().collect(), ..outcome });
     });
     told.await
         .map_err(|_| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the order was broken off".to_owned()))
@@ -230,7 +316,9 @@ async fn gather(state: &State, audience: &Audience) -> BridgeList {
     let mut bridges = BTreeMap::new();
     for mut report in reports {
         let (nodes, workers) = (std::mem::take(&mut report.nodes), std::mem::take(&mut report.workers));
+        let failed = std::mem::take(&mut report.failed);
         let bridge = bridges.entry(report.name.clone()).or_insert(report);
+        bridge.failed += failed;
         bridge.nodes.extend(nodes);
         bridge.workers.extend(workers);
         bridge.workers.sort_cold_by_key(|it| it.number);

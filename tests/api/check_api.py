@@ -243,6 +243,7 @@ def use_the_flock(api: Api) -> None:
     api.ask("DELETE /api/v1/clients/away?session=true")
     api.ask("DELETE /api/v1/bans?who=client:intruder")
     assert api.ask("GET /api/v1/bridges/cloud")["bridges"][0]["workers"]
+    assert api.ask("GET /api/v1/bridges/cloud/failed")["messages"] == []
     assert api.ask("POST /api/v1/bridges/cloud/pause", {})["done"]
     api.ask("POST /api/v1/bridges/cloud/move", {"node": "node2"})
     api.ask("POST /api/v1/publish", {"topic": "sensors/hall", "payload": "21", "qos": 1})

@@ -11,11 +11,13 @@ import { until } from "./nodes.js";
 
 /** @param {import("./drive.js").Stage} stage */
 export async function checkBridges({ all, page, nodes, photograph }) {
-  const service = { status: 503, taken: new Set() };
+  const service = { status: 503, taken: new Set(), refused: new Set() };
   const server = createServer(async (request, answer) => {
     const body = await text(request).catch(() => "");
-    if (body && service.status === 200) service.taken.add(JSON.parse(body).payload);
-    answer.writeHead(service.status).end();
+    const { payload } = JSON.parse(body || "{}");
+    const status = service.refused.has(payload) ? 422 : service.status;
+    if (body && status === 200) service.taken.add(payload);
+    answer.writeHead(status).end();
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   const { port } = /** @type {import("node:net").AddressInfo} */ (server.address());
@@ -67,6 +69,29 @@ export async function checkBridges({ all, page, nodes, photograph }) {
   await until("the backlog arrives", () => service.taken.has("pots"));
   assert.deepEqual([...service.taken], ["pots"]);
   await sees(page, "h1", "1 bridge is connected.");
+
+  service.refused = new Set(["<b>weeds</b>", "moss"]);
+  const setAside = async (/** @type {string} */ payload) => {
+    await publish(payload);
+    await sees(page, "h1", "shop is not connected. 1 message waits.");
+    await confirm(page, "Skip…");
+  };
+  await setAside("<b>weeds</b>");
+  await sees(page, "h1", "1 bridge is connected. 1 message is set aside.");
+  await sees(page, ".bridge td", "<b>weeds</b>");
+  await sees(page, ".bridge td", "HTTP 422");
+  await photograph("bridges-dead-letters");
+  await page.setViewportSize(PHONE);
+  await audit(page);
+  await page.setViewportSize(DESKTOP);
+  service.refused.delete("<b>weeds</b>");
+  await confirm(page, "Retry…");
+  await sees(page, ".toast p", "1 message is queued again");
+  await until("the dead letter arrives", () => service.taken.has("<b>weeds</b>"));
+  await setAside("moss");
+  await confirm(page, "Discard…");
+  await sees(page, ".toast p", "1 message was dropped");
+  assert.equal((await bridge()).failed, 0);
 
   service.status = 503;
   await publish("twine");

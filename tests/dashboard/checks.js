@@ -91,7 +91,7 @@ export const CHECKS = {
     await sees(page, "h1", /^logger-b is connected/);
   },
 
-  "a bridge shows its backlog and error, and is paused, purged, moved and resumed": checkBridges,
+  "a bridge shows its backlog, error and dead letters, and takes orders": checkBridges,
 
   async "hostile names and payloads stay text"({ page }) {
     /** @type {[string, Record<string, string>, string, string][]} */

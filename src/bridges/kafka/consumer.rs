@@ -15,7 +15,7 @@ use krafka::consumer::{
 };
 
 use super::{Client, describe};
-use crate::connector::{Received, Source};
+use crate::connector::{Received, STALLED, Source};
 use crate::marks;
 use crate::pacer::Pacer;
 use crate::rules::StartPosition;
@@ -26,6 +26,8 @@ use crate::streams::{self, CHECK_INTERVAL, POLL_WAIT};
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const FETCH_BYTES_MAX: i32 = 8 << 20;
+/// The same after a failure that may be due to a slow link. Kafka still sends a batch that is larger.
+const SLOW_FETCH_BYTES_MAX: i32 = 256 << 10;
 /// The library discards the part of a fetch that exceeds this number, and fetches it again.
 const BUFFERED_RECORDS_MAX: i32 = 10_000;
 /// The timestamp that asks Kafka for the end of a partition.
@@ -51,6 +53,7 @@ impl KafkaSource {
         settings: &BridgeSettings,
         group: &str,
         worker: u16,
+        timeout: Duration,
     ) -> Result<Self, String> {
         let sources = streams::sources(settings);
         let topics: Vec<String> = sources.keys().cloned().collect();
@@ -72,7 +75,7 @@ impl KafkaSource {
             // Neither a new partition nor an offset that retention has passed is a reason to skip records.
             .auto_offset_reset(AutoOffsetReset::Earliest)
             .fetch_max_wait(POLL_WAIT.min(settings.timeout / 4))
-            .fetch_max_bytes(FETCH_BYTES_MAX)
+            .fetch_max_bytes(if settings.timeout < timeout { SLOW_FETCH_BYTES_MAX } else { FETCH_BYTES_MAX })
             .idle_poll_backoff(POLL_WAIT / 5)
             .max_buffered_records(BUFFERED_RECORDS_MAX)
             .max_poll_records(i32::try_from(count_max).unwrap_or(i32::MAX));
@@ -83,7 +86,7 @@ impl KafkaSource {
             first.extend(consumer.poll(POLL_WAIT / 10).await.map_err(describe)?);
         }
         commit_starts(&client, &consumer, group, starts).await?;
-        let (now, stall_max) = (clock::now(), settings.timeout + SESSION_TIMEOUT + CHECK_INTERVAL);
+        let (now, stall_max) = (clock::now(), timeout + SESSION_TIMEOUT + CHECK_INTERVAL);
         Ok(Self { client, consumer, partition_counts, first, next_check: now, progressed: now, stall_max })
     }
 
@@ -106,7 +109,7 @@ impl KafkaSource {
         if !is_behind {
             self.progressed = clock::now();
         } else if self.progressed + self.stall_max < clock::now() {
-            return Err("Kafka has records, but delivers none; check the right to read the topics".to_owned());
+            return Err(STALLED.to_owned());
         }
         Ok(())
     }

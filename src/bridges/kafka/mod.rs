@@ -6,6 +6,7 @@ mod producer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use flockmq_runtime::files::read_at_most;
@@ -35,14 +36,14 @@ pub(crate) struct Kafka {
 
 impl Kafka {
     /// Reads the TLS files, so it blocks.
-    pub(crate) fn open(context: Arc<BridgeContext>, own: &StreamSettings) -> Result<Self, BridgeError> {
+    pub(crate) fn open(context: Arc<BridgeContext>) -> Result<Self, BridgeError> {
         let tls = context.tls.as_ref().map(|_| read_tls(&context.settings.tls)).transpose()?;
-        Ok(Self { context, own: own.clone(), tls })
+        Ok(Self { own: context.settings.own.stream().cloned().unwrap_or_default(), context, tls })
     }
 
-    async fn connect(&self, servers: &[Server]) -> Result<Client, String> {
+    async fn connect(&self, servers: &[Server], timeout: Duration) -> Result<Client, String> {
         let settings = &self.context.settings;
-        let timeout = streams::request_timeout(settings);
+        let timeout = streams::request_timeout(timeout);
         let security = self.security().await?;
         let addresses: Vec<String> = servers.iter().map(Server::to_string).collect();
         let builder = krafka::Kafka::builder(addresses.join(","))
@@ -114,25 +115,28 @@ impl Kafka {
 
 #[async_trait]
 impl Connector for Kafka {
-    async fn sink(&self, _: u16) -> Result<Box<dyn Sink>, String> {
+    async fn sink(&self, timeout: Duration) -> Result<Box<dyn Sink>, String> {
         let settings = &self.context.settings;
-        let client = self.connect(&settings.servers).await?;
-        Ok(Box::new(KafkaSink::open(client, settings, self.own.compression).await?))
+        let client = self.connect(&settings.servers, timeout).await?;
+        Ok(Box::new(KafkaSink::open(client, settings, self.own.compression, timeout).await?))
     }
 
-    async fn source(&self, worker: u16) -> Result<Box<dyn Source>, String> {
+    async fn source(&self, worker: u16, timeout: Duration) -> Result<Box<dyn Source>, String> {
         let (settings, group) = (&self.context.settings, self.own.group.as_deref().unwrap_or_default());
-        let client = self.connect(&settings.servers).await?;
-        Ok(Box::new(KafkaSource::open(client, settings, group, worker).await?))
+        let client = self.connect(&settings.servers, timeout).await?;
+        Ok(Box::new(KafkaSource::open(client, settings, group, worker, timeout).await?))
     }
 
     async fn probe(&self, server: Option<&Server>, sample: Option<&Record>) -> Result<(), ProbeFailure> {
         let Some(server) = server else { return Ok(()) };
-        let client = self.connect(std::slice::from_ref(server)).await.map_err(|cause| {
-            // In TLS 1.3 the refusal of a client's certificate comes after the handshake.
-            let step = if cause.contains("fatal alert") { ProbeStep::Tls } else { ProbeStep::Login };
-            step.failure(cause)
-        })?;
+        let client = self
+            .connect(std::slice::from_ref(server), self.context.settings.timeout)
+            .await
+            .map_err(|cause| {
+                // In TLS 1.3 the refusal of a client's certificate comes after the handshake.
+                let step = if cause.contains("fatal alert") { ProbeStep::Tls } else { ProbeStep::Login };
+                step.failure(cause)
+            })?;
         self.probe_targets(&client, sample).await.map_err(|cause| ProbeStep::Target.failure(cause))
     }
 }
@@ -144,17 +148,22 @@ struct Client {
 }
 
 impl Client {
-    /// Asks a broker, and not the library's cache, for the number of partitions of each topic. A missing topic has 0.
-    async fn look_up(&self, topics: Vec<String>) -> Result<BTreeMap<String, usize>, String> {
+    /// Asks a broker, and not the library's cache, for the number of partitions of each topic.
+    async fn look_up(
+        &self,
+        topics: Vec<String>,
+    ) -> Result<BTreeMap<String, Result<usize, Unusable>>, String> {
         let answers = self.admin.describe_topics(topics, DescribeTopicsOptions::default()).await;
         let mut counts = BTreeMap::new();
         for (topic, answer) in answers.map_err(describe)? {
             let count = match answer {
-                Ok(description) => description.partitions.len(),
+                Ok(description) if description.partitions.is_empty() => Err(Unusable::Missing),
+                Ok(description) => Ok(description.partitions.len()),
                 Err(KrafkaError::Broker {
                     code: ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopic,
                     ..
-                }) => 0,
+                }) => Err(Unusable::Missing),
+                Err(KrafkaError::Broker { code, .. }) if is_about_topic(code) => Err(Unusable::Refused(code)),
                 Err(error) => return Err(format!("cannot use the topic {topic}: {error}")),
             };
             counts.insert(topic, count);
@@ -162,14 +171,46 @@ impl Client {
         Ok(counts)
     }
 
-    /// Like [`Client::look_up`], but a missing topic is an error.
+    /// Like [`Client::look_up`], but a topic that cannot be used is an error.
     async fn partition_counts(&self, topics: Vec<String>) -> Result<BTreeMap<String, usize>, String> {
-        let counts = self.look_up(topics).await?;
-        match counts.iter().find(|(_, count)| **count == 0) {
-            Some((topic, _)) => Err(missing(topic)),
-            None => Ok(counts),
+        let counted = |(topic, count): (String, Result<usize, Unusable>)| match count {
+            Ok(count) => Ok((topic, count)),
+            Err(unusable) => Err(unusable.describe(&topic)),
+        };
+        self.look_up(topics).await?.into_iter().map(counted).collect()
+    }
+}
+
+/// The reason for which one topic takes no records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Unusable {
+    Missing,
+    Refused(ErrorCode),
+}
+
+impl Unusable {
+    fn describe(self, topic: &str) -> String {
+        match self {
+            Self::Missing => format!("the topic {topic} does not exist"),
+            Self::Refused(code) => format!("cannot use the topic {topic}: {code:?}"),
         }
     }
+}
+
+/// Whether a topic's rights or settings stand in the way, while other topics may work.
+fn is_about_topic(code: ErrorCode) -> bool {
+    use ErrorCode::{
+        InvalidTopic, PolicyViolation, TopicAuthorizationFailed, UnsupportedCompressionType,
+        UnsupportedForMessageFormat,
+    };
+    matches!(
+        code,
+        TopicAuthorizationFailed
+            | InvalidTopic
+            | PolicyViolation
+            | UnsupportedForMessageFormat
+            | UnsupportedCompressionType
+    )
 }
 
 fn read_tls(settings: &TlsSettings) -> Result<TlsConfig, BridgeError> {
@@ -182,10 +223,6 @@ fn read_tls(settings: &TlsSettings) -> Result<TlsConfig, BridgeError> {
     let key = key.ok_or_else(|| BridgeError::new("key", "the client of Kafka takes a key only as PEM"))?;
     let chain = streams::certificates_pem("cert", Some(pair.cert.as_path()))?;
     Ok(config.with_client_cert_pem(chain, key.replace('\u{feff}', "").into_bytes()))
-}
-
-fn missing(topic: &str) -> String {
-    format!("the topic {topic} does not exist")
 }
 
 fn describe(error: KrafkaError) -> String {

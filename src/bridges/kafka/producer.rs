@@ -4,6 +4,7 @@
 //! written in rounds, each with at most one batch for a partition, and a round begins when the one before is answered.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use krafka::producer::{Acks, Producer};
 use krafka::{Compression, KrafkaError};
 use parking_lot::Mutex;
 
-use super::{Client, describe, missing};
+use super::{Client, Unusable, describe, is_about_topic};
 use crate::connector::{Rejection, SendError, Sink};
 use crate::record::Record;
 use crate::rules::check_kafka_topic;
@@ -35,9 +36,11 @@ pub(super) struct KafkaSink {
     client: Client,
     producer: Producer,
     fixed_targets: BTreeSet<String>,
-    /// The largest batch that each topic takes; `None` for a topic that was missing.
-    limits: Mutex<BTreeMap<String, Option<usize>>>,
+    limits: Mutex<Limits>,
 }
+
+/// The largest batch that each topic takes. A topic that was unusable is looked up again for each batch.
+type Limits = BTreeMap<String, Result<usize, Unusable>>;
 
 /// The records of a batch that are written together.
 struct Round {
@@ -51,6 +54,7 @@ impl KafkaSink {
         client: Client,
         settings: &BridgeSettings,
         compression: StreamCompression,
+        timeout: Duration,
     ) -> Result<Self, String> {
         // A flush ends each round, so neither the time nor the size should close a batch earlier.
         let linger = settings.timeout / 8;
@@ -65,7 +69,7 @@ impl KafkaSink {
             .batch_size(2 * ROUND_BYTES_MAX)
             .buffer_memory(BUFFER_BYTES)
             .max_block(settings.timeout / 2)
-            .delivery_timeout(streams::request_timeout(settings) + linger);
+            .delivery_timeout(streams::request_timeout(timeout) + linger);
         let producer = builder.build().await.map_err(describe)?;
         Ok(Self {
             client,
@@ -85,8 +89,8 @@ impl KafkaSink {
             }
             for topic in topics.into_iter().filter(|topic| check_kafka_topic(topic).is_ok()) {
                 match limits.get(topic) {
-                    Some(Some(_)) => continue,
-                    Some(None) => {}
+                    Some(Ok(_)) => continue,
+                    Some(Err(_)) => {}
                     None => creations.push(self.producer.partitions_for(topic)),
                 }
                 unknown.push(topic.to_owned());
@@ -102,7 +106,7 @@ impl KafkaSink {
         for topic in unknown {
             let count = *counts.get(&topic).ok_or("Kafka's answer lacks a topic")?;
             let limit = configured.get(&topic).copied().unwrap_or(ROUND_BYTES_MAX);
-            self.limits.lock().insert(topic, (0 < count).then_some(limit));
+            self.limits.lock().insert(topic, count.map(|_| limit));
         }
         Ok(())
     }
@@ -132,7 +136,9 @@ impl KafkaSink {
             match delivery.await {
                 Ok(receipt) if receipt.is_persisted() => {}
                 Ok(_) => return Err(KrafkaError::illegal_state("Kafka has not acknowledged a record")),
-                Err(KrafkaError::Broker { code, .. }) if is_about_record(code, round.has_event_times) => {
+                Err(KrafkaError::Broker { code, .. })
+                    if is_about_record(code, round.has_event_times) || is_about_topic(code) =>
+                {
                     refused.push((index, code));
                 }
                 Err(error) => return Err(error),
@@ -148,11 +154,21 @@ impl Sink for KafkaSink {
         let topics: BTreeSet<&str> = batch.iter().map(|record| record.target.as_str()).collect();
         self.resolve(topics).await.map_err(SendError::Failed)?;
         let mut rejected = Vec::new();
-        let mut rounds = plan(batch, &self.limits.lock(), &mut rejected).map_err(SendError::Failed)?;
+        let (mut rounds, mut stopped) = (plan(batch, &self.limits.lock(), &mut rejected), BTreeMap::new());
         rounds.reverse();
-        while let Some(round) = rounds.pop() {
-            let refused =
+        while let Some(mut round) = rounds.pop() {
+            // No record may overtake one that its topic has refused.
+            round.indexes.retain(|index| {
+                let unusable = stopped.get(&batch[*index].target).copied();
+                rejected.extend(unusable.map(|it| (*index, rejection(batch[*index], it))));
+                unusable.is_none()
+            });
+            let mut refused =
                 self.write(batch, &round).await.map_err(|error| SendError::Failed(describe(error)))?;
+            for (index, code) in refused.extract_if(.., |(_, code)| is_about_topic(*code)) {
+                stopped.insert(&batch[index].target, Unusable::Refused(code));
+                rejected.push((index, rejection(batch[index], Unusable::Refused(code))));
+            }
             let (mut indexes, codes): (Vec<usize>, Vec<ErrorCode>) = refused.into_iter().unzip();
             match codes.as_slice() {
                 [] => {}
@@ -190,20 +206,15 @@ impl Sink for KafkaSink {
 }
 
 /// Divides a batch into rounds that fit the limits of their topics, and rejects the records that cannot be written.
-fn plan(
-    batch: &[&Record],
-    limits: &BTreeMap<String, Option<usize>>,
-    rejected: &mut Vec<(usize, Rejection)>,
-) -> Result<Vec<Round>, String> {
+fn plan(batch: &[&Record], limits: &Limits, rejected: &mut Vec<(usize, Rejection)>) -> Vec<Round> {
     let (mut rounds, mut bytes) = (Vec::<Round>::new(), 0);
     for (index, record) in batch.iter().enumerate() {
-        let Some(limit) = limits.get(&record.target).copied().flatten() else {
-            if !record.is_target_templated {
-                return Err(missing(&record.target));
+        let limit = match limits.get(&record.target).copied().unwrap_or(Err(Unusable::Missing)) {
+            Ok(limit) => limit,
+            Err(unusable) => {
+                rejected.push((index, rejection(record, unusable)));
+                continue;
             }
-            let cause = check_kafka_topic(&record.target).err().unwrap_or("its topic does not exist");
-            rejected.push((index, Rejection::new(cause).with_detail(&record.target)));
-            continue;
         };
         let size = record.size() + RECORD_FRAMING_BYTES + record.headers.len() * HEADER_FRAMING_BYTES;
         if BUFFER_BYTES < size || HEADERS_MAX < record.headers.len() {
@@ -220,7 +231,19 @@ fn plan(
             }
         }
     }
-    Ok(rounds)
+    rounds
+}
+
+/// The name of a topic that a template has made may quote the payload, and so is only a detail.
+fn rejection(record: &Record, unusable: Unusable) -> Rejection {
+    let rejection = match unusable {
+        _ if !record.is_target_templated => return Rejection::unspecific(unusable.describe(&record.target)),
+        Unusable::Missing => {
+            Rejection::new(check_kafka_topic(&record.target).err().unwrap_or("its topic does not exist"))
+        }
+        Unusable::Refused(code) => Rejection::unspecific(format!("Kafka refuses its topic: {code:?}")),
+    };
+    rejection.with_detail(&record.target)
 }
 
 fn encode(record: &Record, has_event_time: bool) -> krafka::Record {
@@ -262,9 +285,10 @@ mod tests {
     }
 
     fn check_plan(records: &[Record], rounds: &[&[usize]], rejected: &[usize]) {
-        let limits = BTreeMap::from([("small".to_owned(), Some(1_000)), ("gone".to_owned(), None)]);
+        let limits =
+            BTreeMap::from([("small".to_owned(), Ok(1_000)), ("gone".to_owned(), Err(Unusable::Missing))]);
         let mut rejections = Vec::new();
-        let planned = plan(&Vec::from_iter(records), &limits, &mut rejections).unwrap();
+        let planned = plan(&Vec::from_iter(records), &limits, &mut rejections);
         assert_eq!(planned.iter().map(|round| round.indexes.as_slice()).collect::<Vec<_>>(), rounds);
         assert_eq!(rejections.iter().map(|(index, _)| *index).collect::<Vec<_>>(), rejected);
     }
@@ -276,10 +300,14 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_topic_rejects_only_a_message_that_has_named_it() {
+    fn a_missing_topic_is_blamed_only_on_a_message_that_has_named_it() {
         check_plan(&["small", "gone", "a/b", "small"].map(|topic| record(topic, 1)), &[&[0, 3]], &[1, 2]);
         let fixed = Record { is_target_templated: false, ..record("gone", 1) };
-        assert_eq!(plan(&[&fixed], &BTreeMap::new(), &mut Vec::new()).err(), Some(missing("gone")));
+        assert_eq!(
+            rejection(&fixed, Unusable::Missing),
+            Rejection::unspecific("the topic gone does not exist")
+        );
+        assert!(rejection(&record("gone", 1), Unusable::Missing).blames_message);
     }
 
     #[test]

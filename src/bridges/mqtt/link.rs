@@ -13,13 +13,14 @@ use super::packets::{BATCH_BYTES, Failure};
 use crate::context::BridgeContext;
 use crate::probe::{ProbeFailure, ProbeStep};
 use crate::server::Server;
-use crate::transport::{Connection, Transport, cannot_connect};
+use crate::transport::{Connection, Progress, Transport, cannot_connect};
 
 /// The time for the other broker to take a DISCONNECT and close.
 const CLOSING_MAX: Duration = Duration::from_millis(200);
 
 pub(super) struct Link {
     stream: Connection,
+    pub(super) progress: Progress,
     version: ProtocolVersion,
     /// Encoded packets. The buffer is emptied when all of them are written.
     pub(super) output: Vec<u8>,
@@ -34,12 +35,20 @@ impl Link {
         server: &Server,
         version: ProtocolVersion,
     ) -> Result<Self, ProbeFailure> {
-        let stream =
-            Transport::new(context, server).connect().await.map_err(|failure| match failure.step {
-                ProbeStep::Tls => ProbeStep::Tls.failure(Failure::Tls(failure.cause)),
-                _ => cannot_connect(failure),
-            })?;
-        Ok(Self { stream, version, output: Vec::new(), written: 0, input: Vec::new(), decoded: 0 })
+        let transport = Transport::new(context, server);
+        let stream = transport.connect().await.map_err(|failure| match failure.step {
+            ProbeStep::Tls => ProbeStep::Tls.failure(Failure::Tls(failure.cause)),
+            _ => cannot_connect(failure),
+        })?;
+        Ok(Self {
+            stream,
+            progress: transport.progress,
+            version,
+            output: Vec::new(),
+            written: 0,
+            input: Vec::new(),
+            decoded: 0,
+        })
     }
 
     /// Waits until the output is written or there is new input, and returns whether there is. Cancelling the call loses
@@ -100,7 +109,7 @@ impl Link {
         _ = tokio::time::timeout(CLOSING_MAX, self.ask(disconnect, |_| None::<()>)).await;
     }
 
-    fn has_packet(&self) -> bool {
+    pub(super) fn has_packet(&self) -> bool {
         let rest = &self.input[self.decoded..];
         matches!(codec::peek_in(self.version, rest, u32::MAX), Ok(Some(header)) if header.total_len <= rest.len())
     }

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
 use flockmq_mqtt::codec::{PacketId, Qos, ReasonCode};
-use flockmq_runtime::workers::{Content, ContentProperties, Event, Settlement, ToBroker};
+use flockmq_runtime::workers::{Content, ContentProperties, SetAside, ToBroker};
 
 use super::throttle::SlowStart;
 use crate::connector::Rejection;
 use crate::health::Direction;
+use crate::intake::{Incoming, Intake};
 use crate::pump::is_temporary;
 use crate::worker::Worker;
 
@@ -20,8 +21,6 @@ pub(super) const INFLIGHT_MAX: usize = 2_048;
 pub(super) enum Origin {
     /// A message of the other broker, with the number of the acknowledgement that it is owed.
     Remote(Option<u64>),
-    /// A rejected event of the worker's queue.
-    Queue(PacketId),
     /// The message for `state_topic`.
     State,
 }
@@ -40,11 +39,14 @@ pub(super) struct LocalMessage {
     pub(super) origin: Origin,
     pub(super) relayed: Option<RelayedId>,
     /// The message as it came in; `None` for those that the bridge has made.
-    pub(super) original: Option<Event>,
+    pub(super) original: Option<Incoming>,
 }
 
 pub(super) struct Local<'a> {
     worker: &'a Worker,
+    pub(super) intake: &'a Intake<'a>,
+    /// The dead letters that the driver has yet to store, each with the number of its message's acknowledgement.
+    pub(super) letters: Vec<(Option<u64>, SetAside)>,
     /// The steps that never wait behind a message.
     pub(super) acknowledgements: Vec<ToBroker>,
     /// The numbers of the acknowledgements that the other broker may now get.
@@ -58,9 +60,11 @@ pub(super) struct Local<'a> {
 }
 
 impl<'a> Local<'a> {
-    pub(super) fn new(worker: &'a Worker) -> Self {
+    pub(super) fn new(worker: &'a Worker, intake: &'a Intake<'a>) -> Self {
         Self {
             worker,
+            intake,
+            letters: Vec::new(),
             acknowledgements: Vec::new(),
             stored: Vec::new(),
             slow_start: SlowStart::new(worker.backoff()),
@@ -71,9 +75,9 @@ impl<'a> Local<'a> {
         }
     }
 
-    /// Whether all messages have been handed to the session.
+    /// Whether all messages have been handed to the session, and the dead letters keep up.
     pub(super) fn is_drained(&self) -> bool {
-        self.waiting.is_empty()
+        self.waiting.is_empty() && self.letters.len() < INFLIGHT_MAX
     }
 
     pub(super) fn publish(&mut self, message: LocalMessage) {
@@ -89,19 +93,6 @@ impl<'a> Local<'a> {
         self.publish(LocalMessage { content, origin: Origin::State, relayed: None, original: None });
     }
 
-    /// Stores the dead letter of an event, and then acknowledges the event.
-    pub(super) fn reject(&mut self, origin: Origin, event: &Event, rejection: &Rejection) {
-        match self.worker.reject(event, rejection) {
-            Some(content) => self.publish(LocalMessage { content, origin, relayed: None, original: None }),
-            None => self.finish(origin),
-        }
-    }
-
-    /// Removes an event from the worker's queue.
-    pub(super) fn settle(&mut self, id: PacketId, settlement: Settlement) {
-        self.acknowledgements.push(ToBroker::Acknowledge(id, settlement));
-    }
-
     /// Appends the messages that may be published now.
     pub(super) fn transmit(&mut self, now: Instant, steps: &mut Vec<ToBroker>) {
         while self.unanswered.len() < INFLIGHT_MAX
@@ -109,7 +100,7 @@ impl<'a> Local<'a> {
             && let Some((number, message)) = self.waiting.pop_front()
         {
             if message.content.qos == Qos::AtMostOnce {
-                self.worker.counters.received.inc();
+                self.intake.on_published(1);
                 self.finish(message.origin);
                 steps.push(ToBroker::Publish(None, Box::new(message.content)));
                 continue;
@@ -139,22 +130,24 @@ impl<'a> Local<'a> {
             self.worker.health.on_recovery(Direction::In);
         }
         let rejection = |what| Rejection::new(format!("this broker has refused {what}: {}", code.name()));
-        match (&message.original, code.is_error()) {
-            (Some(event), true) => {
-                self.worker.counters.skipped.inc();
-                return self.reject(message.origin, event, &rejection("it"));
+        let LocalMessage { content, origin, original, .. } = *message;
+        match (original, code.is_error()) {
+            (Some(original), true) => {
+                let number = if let Origin::Remote(number) = origin { number } else { None };
+                return self
+                    .letters
+                    .push((number, self.intake.reject(original, &rejection("it"), Some(&content))));
             }
-            (Some(_), false) => _ = self.worker.counters.received.inc(),
-            (None, true) => self.worker.health.on_rejection(&rejection(&message.content.topic)),
+            (Some(_), false) => self.intake.on_published(1),
+            (None, true) => self.worker.health.on_rejection(&rejection(&content.topic)),
             (None, false) => {}
         }
-        self.finish(message.origin);
+        self.finish(origin);
     }
 
     fn finish(&mut self, origin: Origin) {
         match origin {
             Origin::Remote(number) => self.stored.extend(number),
-            Origin::Queue(id) => self.settle(id, Settlement::Rejected),
             Origin::State => {}
         }
     }

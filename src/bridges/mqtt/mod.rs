@@ -10,6 +10,7 @@ mod packets;
 mod probe;
 mod relay;
 mod requests;
+mod retained;
 mod throttle;
 
 use std::convert::Infallible;
@@ -28,7 +29,9 @@ use packets::{Failure, Terms};
 use relay::Relay;
 
 use crate::connector::Driver;
-use crate::context::BridgeContext;
+use crate::context::{BridgeContext, BridgeError};
+use crate::delivery::Errands;
+use crate::intake::Intake;
 use crate::probe::ProbeFailure;
 use crate::record::Record;
 use crate::server::Server;
@@ -36,15 +39,20 @@ use crate::settings::MqttSettings;
 use crate::worker::Worker;
 
 /// The driver of `type = "mqtt"`.
-pub(crate) struct MqttBridge {
-    pub(crate) context: Arc<BridgeContext>,
-    pub(crate) own: MqttSettings,
+struct MqttBridge {
+    context: Arc<BridgeContext>,
+    own: MqttSettings,
+}
+
+pub(crate) fn open(context: Arc<BridgeContext>) -> Result<Box<dyn Driver>, BridgeError> {
+    Ok(Box::new(MqttBridge { own: context.settings.own.mqtt().cloned().unwrap_or_default(), context }))
 }
 
 #[async_trait]
 impl Driver for MqttBridge {
     async fn run(&self, worker: &Worker, session: &dyn WorkerSession) {
-        let (mut relay, mut link) = (Relay::new(worker, &self.own, session.may_have_twin()), None);
+        let intake = Intake::new(worker, session);
+        let (mut relay, mut link) = (Relay::new(worker, &self.own, session, &intake), None);
         let Err(SessionClosed) = self.drive(worker, session, &mut relay, &mut link).await;
         if let Some(mut link) = link {
             relay.on_stop(&mut link.output);
@@ -68,13 +76,16 @@ impl MqttBridge {
         link: &mut Option<Link>,
     ) -> Result<Infallible, SessionClosed> {
         let mut connecting = pin!(self.connect_after(Duration::ZERO).fuse());
-        let mut start_delay = pin!(worker.start_delay().fuse());
+        let intake = relay.local.intake;
+        let (mut starting, mut errands) = (pin!(intake.start().fuse()), Errands::new(worker, session));
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         let (mut publishing, mut replaying) = (Fuse::terminated(), Fuse::terminated());
+        let (mut scanning, mut storing) = (pin!(Fuse::terminated()), pin!(Fuse::terminated()));
         let (mut steps, mut failure) = (Vec::new(), None);
         loop {
             let now = clock::now();
             if let Some(open) = link.as_mut().filter(|_| failure.is_none()) {
+                open.progress.last().into_iter().for_each(|at| relay.on_progress(at));
                 failure = relay.transmit(now, &mut open.output).err();
             }
             if let Some(failure) = failure.take() {
@@ -87,8 +98,19 @@ impl MqttBridge {
                     publishing = session.send(messages).fuse();
                 }
             }
-            if !relay.local.acknowledgements.is_empty() {
-                session.send(take(&mut relay.local.acknowledgements)).await?;
+            if storing.is_terminated() && !relay.local.letters.is_empty() {
+                let (numbers, letters): (Vec<_>, _) = take(&mut relay.local.letters).into_iter().unzip();
+                storing.set(intake.store(letters).map(|stored| stored.map(|()| numbers)).fuse());
+            }
+            if replaying.is_terminated()
+                && let Some(replay) = relay.due_replay(now)
+            {
+                replaying = session.queue_retained(replay.topics()).fuse();
+            }
+            errands.start(relay.outbound.delivery.errands(now));
+            let acknowledgements = relay.acknowledgements();
+            if !acknowledgements.is_empty() {
+                session.send(acknowledgements).await?;
             }
             let deadline = relay.deadline(now, link.as_ref().is_some_and(|it| it.output.is_empty()));
             if let Some(deadline) = deadline {
@@ -102,17 +124,22 @@ impl MqttBridge {
                 }
                 exchanged = exchange(link, relay) => failure = exchanged.err(),
                 published = &mut publishing => published?,
+                report = errands.next() => relay.outbound.delivery.on_report(clock::now(), report?),
+                stored = &mut storing => relay.local.stored.extend(stored?.into_iter().flatten()),
+                scanned = &mut scanning => relay.retained.on_scanned(scanned?),
                 replayed = &mut replaying => replayed?,
                 connected = &mut connecting => match connected {
                     Ok((open, terms)) => {
                         *link = Some(open);
-                        if relay.on_connected(clock::now(), terms) {
-                            replaying = session.queue_retained().fuse();
+                        let (now, unix_us) = clock::both_us();
+                        let unix_ns = unix_us.saturating_mul(1_000);
+                        if relay.on_connected(now, unix_ns, terms) {
+                            scanning.set(retained::scan(&self.context, session, unix_ns).fuse());
                         }
                     }
                     Err(cause) => failure = Some(Failure::Other(cause)),
                 },
-                () = &mut start_delay => relay.on_start_delay_passed(),
+                started = &mut starting => started.map(|()| relay.on_start_delay_passed())?,
                 () = &mut timer, if deadline.is_some() => {}
             }
         }
@@ -133,6 +160,10 @@ async fn exchange(link: &mut Option<Link>, relay: &mut Relay<'_>) -> Result<(), 
     if link.exchange(relay.has_room()).await? {
         let (now, unix_us) = clock::both_us();
         relay.on_bytes(now);
+        if !link.has_packet() {
+            // Answers wait behind the large packet that is coming in.
+            relay.on_progress(now);
+        }
         while let Some(packet) = link.next_packet()? {
             relay.on_packet(now, unix_us.saturating_mul(1_000), packet)?;
         }

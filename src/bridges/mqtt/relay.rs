@@ -7,14 +7,17 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::codec::{Packet, PacketId, PubAck, PubRec, Qos};
 use flockmq_runtime::net::backoff::Backoff;
-use flockmq_runtime::workers::{FromBroker, ToBroker};
+use flockmq_runtime::workers::{FromBroker, ToBroker, WorkerSession};
 
 use super::inbound::Inbound;
 use super::local::Local;
 use super::outbound::Outbound;
 use super::packets::{Failure, Terms};
 use super::requests::{self, Requests};
+use super::retained::{Replay, RetainedSync};
+use crate::delivery::Arrival;
 use crate::health::Direction;
+use crate::intake::Intake;
 use crate::settings::MqttSettings;
 use crate::worker::Worker;
 
@@ -28,8 +31,9 @@ pub(super) struct Relay<'a> {
     state_topic: Option<&'a str>,
     qos_max: Qos,
     pub(super) local: Local<'a>,
-    outbound: Outbound<'a>,
+    pub(super) outbound: Outbound<'a>,
     inbound: Inbound<'a>,
+    pub(super) retained: RetainedSync,
     connection: Option<Connection<'a>>,
     /// The server of the last connection, and whether it had granted all subscriptions.
     previous: Option<(String, bool)>,
@@ -48,16 +52,22 @@ struct Connection<'a> {
 }
 
 impl<'a> Relay<'a> {
-    pub(super) fn new(worker: &'a Worker, own: &'a MqttSettings, may_have_twin: bool) -> Self {
+    pub(super) fn new(
+        worker: &'a Worker,
+        own: &'a MqttSettings,
+        session: &'a dyn WorkerSession,
+        intake: &'a Intake<'a>,
+    ) -> Self {
         // Twins would use one Packet Identifier for two messages, of which QoS 2 would drop the second.
-        let qos_max = if may_have_twin { Qos::AtLeastOnce } else { Qos::ExactlyOnce };
+        let qos_max = if session.may_have_twin() { Qos::AtLeastOnce } else { Qos::ExactlyOnce };
         let state_topic = own.state_topic.as_deref();
         let mut relay = Self {
             worker,
             state_topic,
             qos_max,
-            local: Local::new(worker),
-            outbound: Outbound::new(worker),
+            local: Local::new(worker, intake),
+            outbound: Outbound::new(worker, session),
+            retained: RetainedSync::new(&worker.context),
             inbound: Inbound::new(worker, state_topic, qos_max),
             connection: None,
             previous: None,
@@ -73,8 +83,8 @@ impl<'a> Relay<'a> {
         self.is_taking_in = true;
     }
 
-    /// Returns whether the retained messages are to be queued, because the remote session is new.
-    pub(super) fn on_connected(&mut self, now: Instant, mut terms: Terms) -> bool {
+    /// Returns whether the driver is to scan the queue for retained messages.
+    pub(super) fn on_connected(&mut self, now: Instant, unix_ns: u64, mut terms: Terms) -> bool {
         let settings = &self.worker.context.settings;
         let was_subscribed = self.previous.take().filter(|it| it.0 == terms.server).map(|it| it.1);
         let is_same_server = was_subscribed.is_some();
@@ -83,13 +93,31 @@ impl<'a> Relay<'a> {
             was_subscribed == Some(true) && terms.is_resumed == Some(true) && !terms.version.has_properties();
         let rules = if is_subscribed { &[] } else { &settings.incoming[..] };
         let needs_retained = !terms.is_resumed.unwrap_or(is_same_server) && !settings.outgoing.is_empty();
+        // MQTT 5 sends retained messages only for a new subscription.
+        let is_renewal = terms.is_resumed == Some(true) && terms.version.has_properties();
+        let has_snapshot = !rules.is_empty() && !is_renewal;
+        let needs_scan = self.retained.on_connected((now, unix_ns), has_snapshot, needs_retained);
+        self.outbound.delivery.waiting().for_each(|item| self.retained.on_queued(&item.event, &item.record));
         terms.qos_max = terms.qos_max.min(self.qos_max);
         self.outbound.on_connected(&terms, is_same_server);
         self.inbound.on_connected(terms.is_resumed == Some(false));
         let requests = Requests::new(now, self.worker, self.state_topic, rules);
         self.connection =
             Some(Connection { terms, requests, since: now, is_working: false, has_moved_messages: false });
-        needs_retained
+        needs_scan
+    }
+
+    /// The retained messages that are to be queued now.
+    pub(super) fn due_replay(&mut self, now: Instant) -> Option<Replay> {
+        let connection = self.connection.as_ref()?;
+        self.retained.on_tick(now, !connection.requests.are_answered() || self.inbound.has_snapshot())
+    }
+
+    /// Takes the acknowledgements for the worker's session, which never wait behind a message.
+    pub(super) fn acknowledgements(&mut self) -> Vec<ToBroker> {
+        let mut steps = std::mem::take(&mut self.outbound.delivery.steps);
+        steps.append(&mut self.local.acknowledgements);
+        steps
     }
 
     /// Ends a connection or an attempt. Returns the pause before the next one.
@@ -97,7 +125,7 @@ impl<'a> Relay<'a> {
         if matches!(failure, Failure::Silent(_)) && self.outbound.unanswered_since.is_some() {
             self.timeout_factor = TIMEOUT_FACTOR_MAX.min(self.timeout_factor * 2);
         }
-        let has_rejected = self.outbound.on_failure(failure, &mut self.local);
+        let has_rejected = self.outbound.on_failure(now, failure);
         let Some(ended) = self.connection.take() else {
             self.worker.on_failure(Direction::Out, &failure.to_string());
             return self.backoff.next_pause();
@@ -129,9 +157,13 @@ impl<'a> Relay<'a> {
     pub(super) fn on_step(&mut self, now: Instant, step: FromBroker) {
         match step {
             FromBroker::Deliver { id, is_exactly_once, is_repeat, event } => {
-                self.outbound.on_deliver(now, id, is_exactly_once, is_repeat, event, &mut self.local);
+                self.outbound.on_deliver(
+                    now,
+                    Arrival { id, is_exactly_once, is_repeat, event },
+                    &mut self.retained,
+                );
             }
-            FromBroker::Release(id) => self.outbound.on_release(id, &mut self.local),
+            FromBroker::Release(id) => self.outbound.on_release(id),
             FromBroker::Published(id, code) => self.local.on_published(now, id, code),
             FromBroker::Completed(id) => self.inbound.on_completed(id),
         }
@@ -149,6 +181,14 @@ impl<'a> Relay<'a> {
         }
     }
 
+    /// Notes that the link was busy at this time, so that a missing answer was not late yet.
+    pub(super) fn on_progress(&mut self, at: Instant) {
+        self.outbound.unanswered_since = self.outbound.unanswered_since.map(|since| since.max(at));
+        if let Some(Connection { requests, .. }) = &mut self.connection {
+            requests.quiet_since = requests.quiet_since.max(at);
+        }
+    }
+
     pub(super) fn on_packet(
         &mut self,
         now: Instant,
@@ -159,17 +199,25 @@ impl<'a> Relay<'a> {
         match packet {
             Packet::Publish(publish) => {
                 connection.has_moved_messages |= !publish.dup && !publish.retain;
-                self.inbound.on_publish(unix_ns, &publish)?;
+                // A resumed session sends its backlog at once, and the snapshot after the SUBACK.
+                let is_backlog = connection.terms.is_resumed == Some(true) && !connection.is_working;
+                self.inbound.on_publish(
+                    (now, unix_ns),
+                    &publish,
+                    is_backlog,
+                    &mut self.retained,
+                    self.local.intake,
+                )?;
             }
             Packet::PubAck(PubAck { packet_id, reason, reason_string, .. })
             | Packet::PubRec(PubRec { packet_id, reason, reason_string, .. }) => {
                 if !connection.requests.on_puback(packet_id, reason) {
                     (connection.has_moved_messages, self.timeout_factor) = (true, 1);
-                    self.outbound.on_answer(now, packet_id, reason, reason_string, &mut self.local);
+                    self.outbound.on_answer(now, packet_id, (reason, reason_string), &mut self.retained);
                 }
             }
             Packet::PubRel(it) => self.inbound.on_pubrel(it.packet_id, &mut self.local)?,
-            Packet::PubComp(it) => self.outbound.on_pubcomp(now, it.packet_id, &mut self.local),
+            Packet::PubComp(it) => self.outbound.on_pubcomp(now, it.packet_id),
             Packet::SubAck(it) => connection.requests.on_suback(now, it.packet_id, &it.codes),
             Packet::PingResp => connection.requests.on_pingresp(),
             Packet::Disconnect(disconnect) => return Err(disconnect.into()),
@@ -192,8 +240,7 @@ impl<'a> Relay<'a> {
     pub(super) fn transmit(&mut self, now: Instant, out: &mut Vec<u8>) -> Result<(), Failure> {
         if !self.has_room() {
             // Answers that are not read are not late.
-            self.on_bytes(now);
-            self.outbound.unanswered_since = self.outbound.unanswered_since.and(Some(now));
+            self.on_progress(now);
         }
         if self.answer_deadline().is_some_and(|deadline| deadline <= now) {
             return Err(Failure::Silent(self.timeout()));
@@ -202,7 +249,7 @@ impl<'a> Relay<'a> {
         if out.is_empty() {
             self.inbound.transmit(terms.version, &mut self.local, out)?;
             if requests.are_answered() {
-                self.outbound.transmit(now, terms, &mut self.local, out)?;
+                self.outbound.transmit(now, terms, &mut self.retained, out)?;
             }
         }
         requests.transmit(now, terms, || self.outbound.ids_in_use(), out)
@@ -214,7 +261,7 @@ impl<'a> Relay<'a> {
         loop {
             self.local.transmit(now, &mut steps);
             let wants_more = self.is_taking_in && steps.is_empty() && self.local.is_drained();
-            if !(wants_more && self.inbound.admit(now, &mut self.local)) {
+            if !(wants_more && self.inbound.admit(now, &mut self.retained, &mut self.local)) {
                 return steps;
             }
         }
@@ -228,7 +275,8 @@ impl<'a> Relay<'a> {
         let requests = self.connection.iter().flat_map(|it| [it.requests.ping_at, it.requests.subscribe_at]);
         let pauses = [
             self.outbound.rate.booked,
-            self.outbound.slow_start.paused_until,
+            self.outbound.delivery.deadline(now),
+            self.retained.deadline(),
             self.inbound.rate.booked,
             self.local.slow_start.paused_until,
         ];

@@ -23,13 +23,9 @@ impl SlowStart {
         inflight < self.window && !self.is_paused(now)
     }
 
-    pub(super) fn restart(&mut self) {
-        self.window = 1;
-    }
-
     /// Notes that the broker is full. Returns whether a new pause begins.
     pub(super) fn on_refused(&mut self, now: Instant) -> bool {
-        self.restart();
+        self.window = 1;
         let is_new = !self.is_paused(now);
         if is_new {
             self.paused_until = Some(now + self.backoff.next_pause());
@@ -55,7 +51,7 @@ impl SlowStart {
 /// `max_message_rate` for one message at a time.
 pub(super) struct RateLimit {
     pacer: Pacer,
-    /// The time that is booked for the next message.
+    /// The time from which the next message may pass.
     pub(super) booked: Option<Instant>,
 }
 
@@ -64,10 +60,11 @@ impl RateLimit {
         Self { pacer, booked: None }
     }
 
-    /// Whether one more message may pass now, which is then counted.
-    pub(super) fn admit(&mut self, now: Instant) -> bool {
-        let start = self.booked.unwrap_or_else(|| self.pacer.reserve(now, 1));
-        self.booked = (now < start).then_some(start);
-        self.booked.is_none()
+    pub(super) fn is_ready(&self, now: Instant) -> bool {
+        self.booked.is_none_or(|start| start <= now)
+    }
+
+    pub(super) fn on_passed(&mut self, now: Instant) {
+        self.booked = Some(self.pacer.end_of_next(now)).filter(|end| now < *end);
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::task::{Context, Poll};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -25,6 +25,8 @@ use crate::streams::{self, CHECK_INTERVAL, POLL_WAIT};
 
 /// Most messages that wait in the library for each partition. As many again may be on their way.
 const PREFETCH_MAX: u16 = 250;
+/// The same after a failure that may be due to a slow link, on which other answers wait behind these messages.
+const SLOW_PREFETCH_MAX: u16 = 20;
 /// The start of 2025, from which priorities count down for 68 years.
 const PRIORITY_EPOCH_S: u64 = 1_735_689_600;
 
@@ -50,8 +52,10 @@ impl PulsarSource {
         settings: &BridgeSettings,
         group: &str,
         worker: u16,
+        timeout: Duration,
     ) -> Result<Self, String> {
-        let prefetch = u32::from(settings.inflight_max.min(PREFETCH_MAX));
+        let prefetch = if settings.timeout < timeout { SLOW_PREFETCH_MAX } else { PREFETCH_MAX };
+        let prefetch = u32::from(settings.inflight_max.min(prefetch));
         let (mut subscribing, mut partition_counts) = (Vec::new(), BTreeMap::new());
         for (rank, (source, start)) in streams::sources(settings).into_iter().enumerate() {
             let names = client.partitions(&source).await?;

@@ -36,23 +36,23 @@ pub(crate) struct Pulsar {
 
 impl Pulsar {
     /// Reads the authorities, so it blocks.
-    pub(crate) fn open(context: Arc<BridgeContext>, own: &StreamSettings) -> Result<Self, BridgeError> {
+    pub(crate) fn open(context: Arc<BridgeContext>) -> Result<Self, BridgeError> {
         let cafile = context.settings.tls.cafile.as_deref();
         let authorities_pem =
             context.tls.as_ref().map(|_| streams::certificates_pem("cafile", cafile)).transpose()?;
-        Ok(Self { context, own: own.clone(), authorities_pem })
+        Ok(Self { own: context.settings.own.stream().cloned().unwrap_or_default(), context, authorities_pem })
     }
 
-    async fn connect(&self, server: &Server) -> Result<Client, String> {
+    async fn connect(&self, server: &Server, timeout: Duration) -> Result<Client, String> {
         let message_bytes_max = handshake::run(&self.context, server).await?;
-        let timeout = streams::request_timeout(&self.context.settings);
+        let (keep_alive, timeout) = (timeout, streams::request_timeout(timeout));
         let (tasks, guard) = ClientTasks::new();
         let scheme = if server.is_tls { "pulsar+ssl" } else { "pulsar" };
         let mut builder = pulsar::Pulsar::builder(format!("{scheme}://{server}"), tasks)
             .with_connection_retry_options(ConnectionRetryOptions {
                 max_retries: 0,
                 connection_timeout: timeout,
-                keep_alive: self.context.settings.timeout,
+                keep_alive,
                 ..ConnectionRetryOptions::default()
             })
             .with_operation_retry_options(OperationRetryOptions {
@@ -82,20 +82,23 @@ impl Connector for Pulsar {
         self.own.compression == StreamCompression::None || first.body.is_empty() == next.body.is_empty()
     }
 
-    async fn sink(&self, _: u16) -> Result<Box<dyn Sink>, String> {
-        let client = self.context.first_server(|server| self.connect(server)).await?;
+    async fn sink(&self, timeout: Duration) -> Result<Box<dyn Sink>, String> {
+        let client = self.context.first_server(|server| self.connect(server, timeout)).await?;
         Ok(Box::new(PulsarSink::new(client, Arc::clone(&self.context), self.own.compression)?))
     }
 
-    async fn source(&self, worker: u16) -> Result<Box<dyn Source>, String> {
-        let client = self.context.first_server(|server| self.connect(server)).await?;
+    async fn source(&self, worker: u16, timeout: Duration) -> Result<Box<dyn Source>, String> {
+        let client = self.context.first_server(|server| self.connect(server, timeout)).await?;
         let group = self.own.group.as_deref().unwrap_or_default();
-        Ok(Box::new(PulsarSource::open(client, &self.context.settings, group, worker).await?))
+        Ok(Box::new(PulsarSource::open(client, &self.context.settings, group, worker, timeout).await?))
     }
 
     async fn probe(&self, server: Option<&Server>, sample: Option<&Record>) -> Result<(), ProbeFailure> {
         let Some(server) = server else { return Ok(()) };
-        let client = self.connect(server).await.map_err(|cause| ProbeStep::Login.failure(cause))?;
+        let client = self
+            .connect(server, self.context.settings.timeout)
+            .await
+            .map_err(|cause| ProbeStep::Login.failure(cause))?;
         for topic in streams::probed_topics(&self.context.settings, sample) {
             client.partitions(&topic).await.map_err(|cause| ProbeStep::Target.failure(cause))?;
         }

@@ -26,8 +26,8 @@ const PROPERTY_FRAMING_BYTES: usize = 12;
 /// Pulsar's words for a message above its topic's own limit. The code beside them has other meanings too.
 const TOO_LARGE: &str = "Exceed maximum message size";
 
-/// The producer of each topic; `None` for a topic that is missing during one batch.
-type Producers = BTreeMap<String, Option<Producer<ClientTasks>>>;
+/// The producer of each topic, or the refusal of the topic during one batch.
+type Producers = BTreeMap<String, Result<Producer<ClientTasks>, Rejection>>;
 
 pub(super) struct PulsarSink {
     client: Client,
@@ -72,16 +72,15 @@ impl PulsarSink {
     async fn open(&self, producers: &mut Producers, batch: &[&Record]) -> Result<(), String> {
         for record in batch {
             let topic = &record.target;
-            if producers.get(topic).is_some_and(|known| known.is_some() || record.is_target_templated) {
+            if producers.contains_key(topic) {
                 continue;
             }
             let mut options = self.options.clone();
             options.compression = options.compression.filter(|_| self.compresses(record));
             let builder = self.client.pulsar.producer().with_topic(topic).with_options(options);
             let producer = match builder.build().await {
-                Ok(producer) => Some(producer),
-                Err(error) if record.is_target_templated && is_missing(&error) => None,
-                Err(error) => return Err(unusable(topic, &error)),
+                Ok(producer) => Ok(producer),
+                Err(error) => Err(refusal(record, &error).ok_or_else(|| unusable(topic, &error))?),
             };
             producers.insert(topic.clone(), producer);
         }
@@ -96,13 +95,12 @@ impl PulsarSink {
         let (mut receipts, mut rejected) = (Vec::new(), Vec::new());
         let limit = self.client.message_bytes_max;
         for (index, record) in batch.iter().enumerate() {
-            match producers.get_mut(&record.target).and_then(Option::as_mut) {
-                None => rejected
-                    .push((index, Rejection::new("its topic does not exist").with_detail(&record.target))),
-                Some(_) if limit < size_max(record, self.compresses(record)) => {
+            match producers.get_mut(&record.target).expect("each topic of the batch has been opened") {
+                Err(refusal) => rejected.push((index, refusal.clone())),
+                Ok(_) if limit < size_max(record, self.compresses(record)) => {
                     rejected.push((index, Rejection::new(format!("Pulsar takes at most {limit} bytes"))));
                 }
-                Some(producer) => receipts.push((index, producer.send_non_blocking(encode(record)).await?)),
+                Ok(producer) => receipts.push((index, producer.send_non_blocking(encode(record)).await?)),
             }
         }
         for (index, receipt) in receipts {
@@ -128,7 +126,7 @@ impl Sink for PulsarSink {
             self.write(&mut producers, batch).await.map_err(|it| SendError::Failed(it.to_string()))?;
         let has_room = producers.len() <= TOPICS_MAX;
         producers
-            .retain(|topic, it| it.is_some() && (has_room || batch.iter().any(|last| last.target == *topic)));
+            .retain(|topic, it| it.is_ok() && (has_room || batch.iter().any(|last| last.target == *topic)));
         *kept.lock() = producers;
         Ok(rejected)
     }
@@ -169,16 +167,41 @@ fn size_max(record: &Record, is_compressed: bool) -> usize {
     record.size() + record.headers.len() * PROPERTY_FRAMING_BYTES + base64 + growth
 }
 
-pub(super) fn is_missing(error: &Error) -> bool {
-    let (Error::Connection(ConnectionError::PulsarError(code, _))
-    | Error::ServiceDiscovery(
-        ServiceDiscoveryError::Query(code, _)
-        | ServiceDiscoveryError::Connection(ConnectionError::PulsarError(code, _)),
-    )) = error
-    else {
-        return false;
+/// The rejection of a record whose topic refuses producers; `None` if the failure is not about one topic. The name of a
+/// topic that a template has made may quote the payload, and so is only a detail.
+fn refusal(record: &Record, error: &Error) -> Option<Rejection> {
+    use ServerError::{
+        AuthorizationError, IncompatibleSchema, NotAllowedError, ProducerFenced, TopicTerminatedError,
     };
-    matches!(code, Some(ServerError::TopicNotFound | ServerError::InvalidTopicName))
+    let code = code_of(error)?;
+    let is_refused = matches!(
+        code,
+        AuthorizationError | IncompatibleSchema | NotAllowedError | ProducerFenced | TopicTerminatedError
+    );
+    let rejection = match is_missing(error) {
+        false if !is_refused => return None,
+        _ if !record.is_target_templated => {
+            return Some(Rejection::unspecific(unusable(&record.target, error)));
+        }
+        true => Rejection::new("its topic does not exist"),
+        false => Rejection::unspecific(format!("Pulsar refuses its topic: {code:?}")),
+    };
+    Some(rejection.with_detail(&record.target))
+}
+
+pub(super) fn is_missing(error: &Error) -> bool {
+    matches!(code_of(error), Some(ServerError::TopicNotFound | ServerError::InvalidTopicName))
+}
+
+fn code_of(error: &Error) -> Option<ServerError> {
+    match error {
+        Error::Connection(ConnectionError::PulsarError(code, _))
+        | Error::ServiceDiscovery(
+            ServiceDiscoveryError::Query(code, _)
+            | ServiceDiscoveryError::Connection(ConnectionError::PulsarError(code, _)),
+        ) => *code,
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -4,18 +4,23 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use flockmq_runtime::net::backoff::Backoff;
+use flockmq_runtime::net::clock;
 use flockmq_runtime::workers::SessionClosed;
 
 use super::Ended;
 use super::publisher::Publisher;
-use crate::connector::{Connector, Received};
+use crate::connector::{Connector, Received, STALLED};
 use crate::context::within;
 use crate::health::Direction;
+use crate::intake::{Admission, Intake};
 use crate::pacer::Pacer;
-use crate::worker::{Admission, Worker};
+use crate::worker::Worker;
 
 /// The time that a source may wait for messages, in addition to `timeout`.
 const POLL_MAX: Duration = Duration::from_secs(2);
+/// The growth of the time limit after a download has run out of time, and its largest factor.
+const SLOWNESS_STEP: u32 = 8;
+const SLOWNESS_MAX: u32 = 64;
 
 /// The reason for which a client is dropped.
 enum Interruption {
@@ -23,15 +28,27 @@ enum Interruption {
     Session(SessionClosed),
 }
 
-pub(super) async fn run(connector: &dyn Connector, worker: &Worker, publisher: &Publisher<'_>) -> Ended {
-    let mut backoff = worker.backoff();
+/// What the earlier clients have shown.
+struct History {
+    backoff: Backoff,
+    /// The factor of `timeout`. The libraries hide the progress of a download, so it grows until the link is fast enough.
+    slowness: u32,
+}
+
+pub(super) async fn run(
+    connector: &dyn Connector,
+    worker: &Worker,
+    intake: &Intake<'_>,
+    publisher: &Publisher<'_>,
+) -> Ended {
+    let mut history = History { backoff: worker.backoff(), slowness: 1 };
     loop {
-        let Err(interruption) = consume(connector, worker, publisher, &mut backoff).await;
+        let Err(interruption) = consume(connector, worker, intake, publisher, &mut history).await;
         match interruption {
             Interruption::Source(error) => worker.on_failure(Direction::In, &error),
             Interruption::Session(closed) => return Err(closed),
         }
-        tokio::time::sleep(backoff.next_pause()).await;
+        tokio::time::sleep(history.backoff.next_pause()).await;
     }
 }
 
@@ -39,56 +56,65 @@ pub(super) async fn run(connector: &dyn Connector, worker: &Worker, publisher: &
 async fn consume(
     connector: &dyn Connector,
     worker: &Worker,
+    intake: &Intake<'_>,
     publisher: &Publisher<'_>,
-    backoff: &mut Backoff,
+    history: &mut History,
 ) -> Result<Infallible, Interruption> {
     let settings = &worker.context.settings;
-    let pacer = Pacer::new(settings);
-    let count_max = pacer.burst_max().min(settings.inflight_max.into());
+    let (pacer, slowness) = (Pacer::new(settings), std::mem::replace(&mut history.slowness, 1));
+    let (count_max, timeout) =
+        (pacer.burst_max().min(settings.inflight_max.into()), settings.timeout * slowness);
     // The client is made before the delay, so that a new group does not miss the messages of that time.
-    let source = within(worker.context.connect_timeout(), connector.source(worker.number)).await;
+    let source =
+        within(worker.context.connect_timeout() * slowness, connector.source(worker.number, timeout)).await;
     let mut source = source.flatten().map_err(Interruption::Source)?;
     if worker.health.outcome(Direction::In).is_none() {
         worker.health.on_success(Direction::In);
     }
-    worker.start_delay().await;
+    intake.start().await.map_err(Interruption::Session)?;
     loop {
-        let batch = within(settings.timeout + POLL_MAX, source.receive(count_max)).await;
-        let batch = batch.flatten().map_err(Interruption::Source)?;
+        let began = clock::now();
+        let batch =
+            within(timeout + POLL_MAX, source.receive(count_max)).await.flatten().map_err(|error| {
+                // A server that accepts a client and then delivers nothing may be behind a slow link.
+                if error == STALLED || began + timeout / 2 <= clock::now() {
+                    history.slowness = SLOWNESS_MAX.min(slowness * SLOWNESS_STEP);
+                }
+                Interruption::Source(error)
+            })?;
         if !batch.is_empty() {
             pacer.admit(batch.len()).await;
-            publish(worker, publisher, batch).await.map_err(Interruption::Session)?;
-            within(settings.timeout, source.commit()).await.flatten().map_err(Interruption::Source)?;
+            publish(intake, publisher, batch).await.map_err(Interruption::Session)?;
+            within(timeout, source.commit()).await.flatten().map_err(Interruption::Source)?;
         }
         worker.health.on_success(Direction::In);
-        backoff.reset();
+        history.backoff.reset();
         tokio::task::yield_now().await;
     }
 }
 
 /// Stores each message or its dead letter.
 async fn publish(
-    worker: &Worker,
+    intake: &Intake<'_>,
     publisher: &Publisher<'_>,
     batch: Vec<Received>,
 ) -> Result<(), SessionClosed> {
     let (mut originals, mut messages, mut letters) = (Vec::new(), Vec::new(), Vec::new());
     for received in batch {
-        let Admission { event, local } = worker.admit(received);
-        match local {
-            Ok(Some(message)) => {
-                originals.push(event);
+        match intake.admit(received) {
+            Admission::Publish(message, original) => {
+                originals.push(Some(original));
                 messages.push(message);
             }
-            Ok(None) => {}
-            Err(rejection) => letters.extend(worker.reject(&event, &rejection)),
+            Admission::Skipped => {}
+            Admission::Rejected(letter) => letters.push(letter),
         }
     }
-    let rejected = publisher.store(Direction::In, &messages).await?;
-    worker.counters.received.inc_by((messages.len() - rejected.len()) as u64);
-    worker.counters.skipped.inc_by(rejected.len() as u64);
-    letters.extend(
-        rejected.iter().filter_map(|(index, rejection)| worker.reject(&originals[*index], rejection)),
-    );
-    publisher.store_dead_letters(Direction::In, &letters).await
+    let refused = publisher.store(&messages).await?;
+    intake.on_published(messages.len() - refused.len());
+    for (index, rejection) in refused {
+        letters
+            .extend(originals[index].take().map(|it| intake.reject(it, &rejection, Some(&messages[index]))));
+    }
+    intake.store(letters).await
 }

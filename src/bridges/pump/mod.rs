@@ -3,19 +3,19 @@
 mod incoming;
 mod outgoing;
 mod publisher;
-mod window;
 
 use std::convert::Infallible;
 
 use async_trait::async_trait;
 use flockmq_runtime::workers::{FromBroker, SessionClosed, ToBroker, WorkerSession};
-pub(crate) use outgoing::expiry_of;
-use outgoing::{Deliveries, Outgoing};
+use outgoing::Outgoing;
 use publisher::Publisher;
 pub(crate) use publisher::is_temporary;
 use tokio::sync::mpsc;
 
 use crate::connector::{Connector, Driver};
+use crate::delivery::Arrival;
+use crate::intake::Intake;
 use crate::probe::ProbeFailure;
 use crate::record::Record;
 use crate::server::Server;
@@ -40,14 +40,15 @@ impl<C: Connector> Driver for Pumps<C> {
 
 async fn run(connector: &dyn Connector, worker: &Worker, session: &dyn WorkerSession) {
     let publisher = Publisher::new(worker, session);
-    let outgoing = Outgoing::new(connector, worker, session, &publisher);
+    let outgoing = Outgoing::new(connector, worker, session);
+    let intake = Intake::new(worker, session);
     // There is room for every Packet Identifier, so the answers to the publisher never wait behind events.
     let (sender, deliveries) = mpsc::channel(u16::MAX.into());
     let has_incoming = !worker.context.settings.incoming.is_empty();
     tokio::select! {
         _ = dispatch(session, &publisher, sender) => {}
         _ = outgoing.run(deliveries) => {}
-        _ = incoming::run(connector, worker, &publisher), if has_incoming => {}
+        _ = incoming::run(connector, worker, &intake, &publisher), if has_incoming => {}
     }
 }
 
@@ -55,7 +56,7 @@ async fn run(connector: &dyn Connector, worker: &Worker, session: &dyn WorkerSes
 async fn dispatch(
     session: &dyn WorkerSession,
     publisher: &Publisher<'_>,
-    outgoing: mpsc::Sender<Deliveries>,
+    outgoing: mpsc::Sender<Vec<Arrival>>,
 ) -> Ended {
     let mut steps = Vec::new();
     loop {
@@ -63,7 +64,9 @@ async fn dispatch(
         let mut deliveries = Vec::new();
         for step in steps.drain(..) {
             match step {
-                FromBroker::Deliver { id, event, .. } => deliveries.push((id, event)),
+                FromBroker::Deliver { id, is_repeat, event, .. } => {
+                    deliveries.push(Arrival { id, is_exactly_once: false, is_repeat, event });
+                }
                 FromBroker::Published(id, code) => publisher.on_answer(id, code),
                 // An MQTT bridge of the same name may have left events of QoS 2.
                 FromBroker::Release(id) => session.send(vec![ToBroker::Complete(id)]).await?,

@@ -1,57 +1,47 @@
-//! Sends a worker's events to a sink. An event is acknowledged only when the target has it, or its dead letter is stored.
+//! Sends the batches of a [`Delivery`] to a sink, with a time limit on each call.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use flockmq_mqtt::codec::PacketId;
 use flockmq_runtime::net::clock;
-use flockmq_runtime::workers::{Event, EventKind, SessionClosed, Settlement, ToBroker, WorkerSession};
+use flockmq_runtime::workers::{SessionClosed, WorkerSession};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, mpsc};
 
 use super::Ended;
-use super::publisher::Publisher;
-use super::window::{Job, Lane, Window};
 use crate::connector::{Connector, Rejection, SendError, Sink};
-use crate::context::within;
+use crate::context::{silence, within};
+use crate::delivery::{Arrival, Attempt, Batch, Delivery, Errands};
 use crate::health::Direction;
 use crate::pacer::Pacer;
+use crate::policy::slowest;
 use crate::record::Record;
 use crate::worker::Worker;
 
 /// Time between the checks of a target that gets nothing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
-pub(super) type Deliveries = Vec<(PacketId, Box<Event>)>;
-
 pub(super) struct Outgoing<'a> {
     connector: &'a dyn Connector,
     worker: &'a Worker,
     session: &'a dyn WorkerSession,
-    publisher: &'a Publisher<'a>,
     pacer: Pacer,
-    /// The client that all open batches share. A failure replaces the cell by an empty one.
-    client: Mutex<Arc<OnceCell<Box<dyn Sink>>>>,
+    client: Mutex<Arc<Client>>,
 }
 
-/// The outcome of sending a batch once.
-enum Attempt {
-    /// The target has stored all records but these.
-    Answered(Vec<(usize, Rejection)>),
-    /// The target has rejected one of several records, and does not say which.
-    Rejected,
-    Failed,
-    TimedOut,
+/// The client that all open batches share. A failure replaces it by one that is not made yet.
+struct Client {
+    sink: OnceCell<Box<dyn Sink>>,
+    /// The time limit that it is made for.
+    timeout: Duration,
 }
 
-/// Events that leave the queue.
-#[derive(Default)]
-struct Settled {
-    acknowledgements: Vec<ToBroker>,
-    rejected: Vec<(PacketId, Box<Event>, Rejection)>,
+impl Client {
+    fn new(timeout: Duration) -> Arc<Self> {
+        Arc::new(Self { sink: OnceCell::new(), timeout })
+    }
 }
 
 impl<'a> Outgoing<'a> {
@@ -59,85 +49,56 @@ impl<'a> Outgoing<'a> {
         connector: &'a dyn Connector,
         worker: &'a Worker,
         session: &'a dyn WorkerSession,
-        publisher: &'a Publisher<'a>,
     ) -> Self {
         let pacer = Pacer::new(&worker.context.settings);
-        Self { connector, worker, session, publisher, pacer, client: Mutex::default() }
+        Self {
+            connector,
+            worker,
+            session,
+            pacer,
+            client: Mutex::new(Client::new(worker.context.settings.timeout)),
+        }
     }
 
-    pub(super) async fn run(&self, mut deliveries: mpsc::Receiver<Deliveries>) -> Ended {
+    pub(super) async fn run(&self, mut arrivals: mpsc::Receiver<Vec<Arrival>>) -> Ended {
         let mut limits = self.connector.batching();
         limits.records_max = limits.records_max.min(self.pacer.burst_max());
-        let mut window = Window::new(limits);
-        let (mut sending, mut settling) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let mut delivery = Delivery::new(self.worker, self.session, limits, false);
+        let (mut sending, mut errands) = (FuturesUnordered::new(), Errands::new(self.worker, self.session));
         let has_rules = !self.worker.context.settings.outgoing.is_empty();
         loop {
-            while let Some((batch, lanes)) = window.open(|first, next| self.connector.can_batch(first, next))
-            {
-                sending.push(self.deliver(batch, lanes));
+            let now = clock::now();
+            while let Some(batch) = delivery.next(now, |first, next| self.connector.can_batch(first, next)) {
+                let limit = delivery.time_limit(&batch);
+                sending.push(self.send(batch, limit));
             }
-            let is_idle = sending.is_empty();
+            errands.start(delivery.errands(now));
+            let deadline = delivery.deadline(now);
+            if !delivery.steps.is_empty() {
+                self.session.send(std::mem::take(&mut delivery.steps)).await?;
+            }
+            let due = async { tokio::time::sleep_until(deadline.unwrap_or(now).into()).await };
             tokio::select! {
                 biased;
-                Some(settled) = settling.next() => settled?,
-                arrived = deliveries.recv() => {
-                    // An idle worker tries whatever arrives, since the target may be back.
-                    let is_away = !is_idle && self.worker.health.outcome(Direction::Out) == Some(false);
-                    settling.push(self.settle(self.render(arrived.ok_or(SessionClosed)?, is_away, &mut window)));
+                report = errands.next() => delivery.on_report(clock::now(), report?),
+                arrived = arrivals.recv() => {
+                    let now = clock::now();
+                    for arrival in arrived.ok_or(SessionClosed)? {
+                        delivery.on_arrival(now, arrival, false, |_, _| Ok(()));
+                    }
                 }
-                Some(lanes) = sending.next() => window.close(lanes?),
-                () = self.watch(), if is_idle && has_rules => {}
+                Some((batch, attempt)) = sending.next() => delivery.on_attempt(clock::now(), batch, attempt, |_| ()),
+                () = due, if deadline.is_some() => {}
+                () = self.watch(), if delivery.is_empty() && has_rules => {}
             }
         }
     }
 
-    /// Puts events into the window, and returns those that will not be sent.
-    fn render(&self, deliveries: Deliveries, is_away: bool, window: &mut Window) -> Settled {
-        let (mut settled, now) = (Settled::default(), clock::now());
-        for (id, event) in deliveries {
-            if is_away && self.worker.is_volatile(&event) {
-                settled.acknowledgements.push(ToBroker::Acknowledge(id, Settlement::Offline));
-                continue;
-            }
-            let expires = expiry_of(now, &event);
-            match Record::render(&self.worker.context, &event) {
-                Ok(record) => window.push(Job { id, event, record, expires }),
-                Err(rejection) => settled.rejected.push((id, event, rejection)),
-            }
-        }
-        settled
-    }
-
-    /// Sends a batch until each of its events is settled, however long that takes. Hands back the lanes.
-    async fn deliver(&self, batch: Vec<Job>, lanes: Vec<Lane>) -> Result<Vec<Lane>, SessionClosed> {
-        let mut backoff = self.worker.backoff();
-        // The parts that remain, with the next one last.
-        let mut parts = vec![batch];
-        while let Some(mut part) = parts.pop() {
-            let now = clock::now();
-            self.discard(&mut part, Settlement::Expired, |job| job.expires.is_some_and(|at| at <= now))
-                .await?;
-            if part.is_empty() {
-                continue;
-            }
-            self.pacer.admit(part.len()).await;
-            let attempt = self.attempt(&part).await;
-            if matches!(attempt, Attempt::Failed | Attempt::TimedOut) {
-                self.discard(&mut part, Settlement::Offline, |job| self.worker.is_volatile(&job.event))
-                    .await?;
-                tokio::time::sleep(backoff.next_pause()).await;
-            }
-            match attempt {
-                Attempt::Answered(rejected) => {
-                    backoff.reset();
-                    self.settle(self.sort(part, rejected)).await?;
-                }
-                Attempt::Failed => parts.push(part),
-                // A slow target may never finish the whole batch in time.
-                Attempt::Rejected | Attempt::TimedOut => parts.extend([part.split_off(part.len() / 2), part]),
-            }
-        }
-        Ok(lanes)
+    async fn send(&self, batch: Batch, limit: Duration) -> (Batch, Attempt) {
+        self.pacer.admit(batch.jobs.len()).await;
+        let records: Vec<&Record> = batch.jobs.iter().map(|job| &job.item.record).collect();
+        let attempt = self.attempt(&records, limit).await;
+        (batch, attempt)
     }
 
     /// Checks an idle target, so that its state is known before a message needs it.
@@ -152,86 +113,78 @@ impl<'a> Outgoing<'a> {
                 Some(false) => tokio::time::sleep(backoff.next_pause()).await,
                 None => {}
             }
-            self.attempt(&[]).await;
+            self.attempt(&[], self.worker.context.settings.timeout).await;
         }
     }
 
-    /// Sends the jobs once, or checks the target if there are none. Makes a client if needed.
-    async fn attempt(&self, jobs: &[Job]) -> Attempt {
-        let (cell, context) = (Arc::clone(&self.client.lock()), &self.worker.context);
-        let connecting = cell.get_or_try_init(|| self.connector.sink(self.worker.number));
-        let records: Vec<&Record> = jobs.iter().map(|job| &job.record).collect();
-        let outcome = match within(context.connect_timeout(), connecting).await.flatten() {
-            Ok(sink) if records.is_empty() => {
-                let checked = within(context.settings.timeout, sink.check()).await;
-                checked.map(|it| it.map(|()| Vec::new()).map_err(SendError::Failed))
+    /// Sends the records once, or checks the target if there are none. Makes a client if needed.
+    async fn attempt(&self, records: &[&Record], limit: Duration) -> Attempt {
+        let (used, context) = (self.client_for(limit), &self.worker.context);
+        let connecting = used.sink.get_or_try_init(|| self.connector.sink(used.timeout));
+        let attempt = match within(context.connect_timeout(), connecting).await.flatten() {
+            Ok(sink) => call(&**sink, records, limit).await,
+            Err(error) => Attempt::Failed(SendError::Failed(error)),
+        };
+        match &attempt {
+            Attempt::Failed(SendError::Failed(error) | SendError::Overloaded(error, _))
+            | Attempt::TimedOut(error) => {
+                self.worker.on_failure(Direction::Out, error);
             }
-            Ok(sink) => within(context.settings.timeout, sink.send(&records)).await,
-            Err(error) => Ok(Err(SendError::Failed(error))),
-        };
-        let (attempt, error) = match outcome {
-            Ok(Ok(rejected)) => (Attempt::Answered(rejected), None),
-            Ok(Err(SendError::Rejected(only))) if jobs.len() == 1 => {
-                (Attempt::Answered(vec![(0, only)]), None)
+            Attempt::Answered(..) => self.worker.health.on_success(Direction::Out),
+            _ => self.worker.health.on_answer(Direction::Out),
+        }
+        if matches!(
+            attempt,
+            Attempt::Failed(SendError::Failed(_) | SendError::Denied(_)) | Attempt::TimedOut(_)
+        ) {
+            let mut client = self.client.lock();
+            if Arc::ptr_eq(&client, &used) {
+                *client = Client::new(context.settings.timeout);
             }
-            Ok(Err(SendError::Rejected(_))) => (Attempt::Rejected, None),
-            Ok(Err(SendError::Failed(error))) => (Attempt::Failed, Some(error)),
-            Err(error) => (Attempt::TimedOut, Some(error)),
-        };
-        let Some(error) = error else {
-            self.worker.health.on_success(Direction::Out);
-            return attempt;
-        };
-        self.worker.on_failure(Direction::Out, &error);
-        let mut client = self.client.lock();
-        if Arc::ptr_eq(&client, &cell) {
-            *client = Arc::default();
         }
         attempt
     }
 
-    /// Separates the delivered jobs of an answered batch from the rejected ones, and counts them.
-    fn sort(&self, jobs: Vec<Job>, rejected: Vec<(usize, Rejection)>) -> Settled {
-        let (mut settled, mut rejected) = (Settled::default(), BTreeMap::from_iter(rejected));
-        for (index, job) in jobs.into_iter().enumerate() {
-            match rejected.remove(&index) {
-                Some(rejection) => settled.rejected.push((job.id, job.event, rejection)),
-                None => settled.acknowledgements.push(ToBroker::Acknowledge(job.id, Settlement::Delivered)),
-            }
+    /// Replaces a client whose own time limits would end before this one.
+    fn client_for(&self, limit: Duration) -> Arc<Client> {
+        let mut client = self.client.lock();
+        if client.timeout < limit {
+            *client = Client::new(limit.saturating_mul(2));
         }
-        self.worker.counters.sent.inc_by(settled.acknowledgements.len() as u64);
-        settled
-    }
-
-    async fn discard(
-        &self,
-        jobs: &mut Vec<Job>,
-        reason: Settlement,
-        is_due: impl Fn(&Job) -> bool,
-    ) -> Result<(), SessionClosed> {
-        let steps =
-            jobs.extract_if(.., |job| is_due(job)).map(|job| ToBroker::Acknowledge(job.id, reason)).collect();
-        self.acknowledge(steps).await
-    }
-
-    async fn settle(&self, settled: Settled) -> Result<(), SessionClosed> {
-        self.acknowledge(settled.acknowledgements).await?;
-        let (mut letters, mut steps) = (Vec::new(), Vec::new());
-        for (id, event, rejection) in settled.rejected {
-            letters.extend(self.worker.reject(&event, &rejection));
-            steps.push(ToBroker::Acknowledge(id, Settlement::Rejected));
-        }
-        self.publisher.store_dead_letters(Direction::Out, &letters).await?;
-        self.acknowledge(steps).await
-    }
-
-    async fn acknowledge(&self, steps: Vec<ToBroker>) -> Result<(), SessionClosed> {
-        if steps.is_empty() { Ok(()) } else { self.session.send(steps).await }
+        Arc::clone(&client)
     }
 }
 
-/// The end of the Message Expiry Interval of an event that has just left the queue.
-pub(crate) fn expiry_of(now: Instant, event: &Event) -> Option<Instant> {
-    let message = event.message.as_ref().filter(|_| event.kind == EventKind::MessagePublish)?;
-    now.checked_add(Duration::from_secs(message.properties.expiry_s?.max(1).into()))
+async fn call(sink: &dyn Sink, records: &[&Record], limit: Duration) -> Attempt {
+    let began = clock::now();
+    let outcome = match records {
+        [] => within(limit, sink.check()).await.map(|it| it.map(|()| Vec::new()).map_err(SendError::Failed)),
+        _ => send(sink, records, limit).await,
+    };
+    let took = clock::now() - began;
+    match outcome {
+        Ok(Ok(rejected)) => Attempt::Answered(rejected, took),
+        // The libraries have time limits of their own, which end a little earlier.
+        Ok(Err(SendError::Failed(error))) if limit / 2 <= took => Attempt::TimedOut(error),
+        Ok(Err(error)) => Attempt::Failed(error),
+        Err(silence) => Attempt::TimedOut(silence),
+    }
+}
+
+/// Gives up when the link has shown no progress for `limit`. The progress may be another request's, so there is an end.
+async fn send(
+    sink: &dyn Sink,
+    records: &[&Record],
+    limit: Duration,
+) -> Result<Result<Vec<(usize, Rejection)>, SendError>, String> {
+    let (began, mut sending) = (clock::now(), sink.send(records));
+    let mut since = began;
+    loop {
+        if let Ok(outcome) = tokio::time::timeout_at((since + limit).into(), &mut sending).await {
+            return Ok(outcome);
+        }
+        let latest = began + slowest(records.iter().map(|record| record.size()).sum());
+        let progress = sink.progress().and_then(|it| it.last()).map(|at| at.min(latest));
+        since = progress.filter(|at| since < *at).ok_or_else(|| silence(limit))?;
+    }
 }

@@ -5,21 +5,18 @@ use std::collections::BTreeMap;
 use flockmq_mqtt::codec::{PacketId, Qos, ReasonCode};
 use flockmq_runtime::workers::{Content, SessionClosed, ToBroker, WorkerSession};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use crate::connector::Rejection;
 use crate::health::Direction;
 use crate::worker::Worker;
 
-/// Most messages that one caller hands over at once.
+/// Most messages that are handed over at once, which leaves most Packet Identifiers free.
 const CHUNK_MAX: usize = 2_048;
-const CALLERS_MAX: usize = 16;
-const _: () = assert!(CHUNK_MAX * CALLERS_MAX < u16::MAX as usize, "a Packet Identifier is always free");
 
 pub(super) struct Publisher<'a> {
     worker: &'a Worker,
     session: &'a dyn WorkerSession,
-    callers: Semaphore,
     unanswered: Mutex<Unanswered>,
 }
 
@@ -31,7 +28,7 @@ struct Unanswered {
 impl<'a> Publisher<'a> {
     pub(super) fn new(worker: &'a Worker, session: &'a dyn WorkerSession) -> Self {
         let unanswered = Mutex::new(Unanswered { last_id: PacketId::MAX, waiters: BTreeMap::new() });
-        Self { worker, session, callers: Semaphore::new(CALLERS_MAX), unanswered }
+        Self { worker, session, unanswered }
     }
 
     pub(super) fn on_answer(&self, id: PacketId, code: ReasonCode) {
@@ -41,11 +38,7 @@ impl<'a> Publisher<'a> {
     }
 
     /// Publishes until each message is stored or rejected. Returns the indexes of the rejected ones.
-    pub(super) async fn store(
-        &self,
-        direction: Direction,
-        messages: &[Content],
-    ) -> Result<Vec<(usize, Rejection)>, SessionClosed> {
+    pub(super) async fn store(&self, messages: &[Content]) -> Result<Vec<(usize, Rejection)>, SessionClosed> {
         let (mut open, mut rejected): (Vec<usize>, _) = ((0..messages.len()).collect(), Vec::new());
         let (mut backoff, mut count) = (self.worker.backoff(), CHUNK_MAX);
         while !open.is_empty() {
@@ -68,7 +61,7 @@ impl<'a> Publisher<'a> {
             match refusal {
                 Some(code) => {
                     self.worker.on_failure(
-                        direction,
+                        Direction::In,
                         &format!("this broker cannot store a message: {}", code.name()),
                     );
                     tokio::time::sleep(backoff.next_pause()).await;
@@ -79,27 +72,12 @@ impl<'a> Publisher<'a> {
         Ok(rejected)
     }
 
-    /// Like [`Publisher::store`]. A dead letter that is rejected itself has nowhere to go, and is logged.
-    pub(super) async fn store_dead_letters(
-        &self,
-        direction: Direction,
-        letters: &[Content],
-    ) -> Result<(), SessionClosed> {
-        for (_, rejection) in self.store(direction, letters).await? {
-            self.worker
-                .health
-                .on_rejection(&Rejection::new(format!("its dead letter is lost, because {rejection}")));
-        }
-        Ok(())
-    }
-
     /// Publishes the messages with these indexes once. Returns the answers, which those of QoS 0 do not get.
     async fn publish(
         &self,
         messages: &[Content],
         indexes: &[usize],
     ) -> Result<Vec<(usize, ReasonCode)>, SessionClosed> {
-        let _turn = self.callers.acquire().await.map_err(|_| SessionClosed)?;
         let (mut steps, mut answers) = (Vec::new(), Vec::new());
         for &index in indexes {
             let message =

@@ -79,9 +79,9 @@ impl Expression {
         &self.source
     }
 
-    /// Whether the expression is true. One that fails is not.
-    pub(crate) fn holds(&self, scope: &Scope<'_>) -> bool {
-        self.evaluate(scope, None).is_ok_and(|value| value.is_true())
+    /// Whether the expression is true; `None` if it fails or has no value.
+    pub(crate) fn holds(&self, scope: &Scope<'_>) -> Option<bool> {
+        self.evaluate(scope, None).ok().filter(|value| !value.is_undefined()).map(|value| value.is_true())
     }
 
     /// The value, which is never undefined.

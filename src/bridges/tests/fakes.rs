@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use flockmq_mqtt::codec::{PacketId, ReasonCode};
+use flockmq_runtime::metrics::DropReason;
 use flockmq_runtime::tasks::spawn_for_library;
-use flockmq_runtime::workers::{Event, FromBroker, SessionClosed, ToBroker, WorkerSession};
+use flockmq_runtime::workers::{
+    Content, DeadLetter, Event, FromBroker, Preview, SessionClosed, SetAside, Stored, ToBroker, WorkerSession,
+};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use crate::connector::{Batching, Connector, Driver as _, Received, Rejection, SendError, Sink, Source};
 use crate::probe::ProbeFailure;
@@ -34,6 +37,9 @@ pub(super) struct State {
     pub(super) faults: VecDeque<Fault>,
     /// The messages of the source that are not committed.
     pub(super) backlog: Vec<Received>,
+    /// Whether a peer has another configuration.
+    pub(super) has_other_rules: bool,
+    storing: Vec<oneshot::Sender<ReasonCode>>,
     journal: Vec<String>,
     steps: Vec<FromBroker>,
     unanswered: Vec<PacketId>,
@@ -79,6 +85,7 @@ impl Rig {
     pub(super) fn answer(&self, code: ReasonCode) {
         let state = &mut *self.state.lock();
         state.steps.extend(state.unanswered.drain(..).map(|id| FromBroker::Published(id, code)));
+        state.storing.drain(..).for_each(|tell| _ = tell.send(code));
         self.has_steps.notify_one();
     }
 
@@ -99,6 +106,10 @@ impl Rig {
     }
 }
 
+fn publication(message: &Content) -> String {
+    format!("publish {} {}", message.topic, message.payload.escape_ascii())
+}
+
 #[async_trait]
 impl WorkerSession for Rig {
     async fn receive(&self, steps: &mut Vec<FromBroker>) -> Result<(), SessionClosed> {
@@ -113,19 +124,59 @@ impl WorkerSession for Rig {
             ToBroker::Acknowledge(id, settlement) => format!("{settlement:?} {id}"),
             ToBroker::Publish(id, message) => {
                 state.unanswered.extend(id);
-                format!("publish {} {}", message.topic, message.payload.escape_ascii())
+                publication(&message)
             }
             other => format!("{other:?}"),
         }));
         Ok(())
     }
 
-    async fn queue_retained(&self) -> Result<(), SessionClosed> {
+    async fn queue_retained(&self, _: Option<Vec<String>>) -> Result<(), SessionClosed> {
         Ok(())
     }
 
     fn may_have_twin(&self) -> bool {
         false
+    }
+
+    fn has_backlog(&self) -> bool {
+        false
+    }
+
+    async fn preview(&self, after: u64) -> Result<Preview, SessionClosed> {
+        Ok(Preview { events: Vec::new(), through: after, is_last: true })
+    }
+
+    async fn fetch(&self, _: Vec<u64>) -> Result<bool, SessionClosed> {
+        Ok(true)
+    }
+
+    /// Waits for the next [`Rig::answer`], which has no room if it is an error.
+    async fn set_aside(&self, letters: Vec<SetAside>) -> Result<Stored, SessionClosed> {
+        let (tell, told) = oneshot::channel();
+        {
+            let state = &mut *self.state.lock();
+            state.journal.extend(letters.iter().filter_map(|it| it.notice.as_ref()).map(publication));
+            state.storing.push(tell);
+        }
+        let is_full = told.await.map_err(|_| SessionClosed)?.is_error();
+        Ok(Stored { count: if is_full { 0 } else { letters.len() }, obstacle: "no room".to_owned() })
+    }
+
+    async fn retry(&self, _: &(dyn for<'a> Fn(&'a DeadLetter) -> bool + Sync)) -> Result<(), SessionClosed> {
+        Ok(())
+    }
+
+    fn is_rule_elsewhere(&self, _: Option<u64>, _: &str) -> bool {
+        self.state.lock().has_other_rules
+    }
+
+    fn is_member(&self, _: &str) -> bool {
+        true
+    }
+
+    fn count_drop(&self, reason: DropReason) {
+        self.state.lock().journal.push(format!("{reason:?}"));
     }
 }
 
@@ -135,12 +186,12 @@ impl Connector for Rig {
         self.batching
     }
 
-    async fn sink(&self, _: u16) -> Result<Box<dyn Sink>, String> {
+    async fn sink(&self, _: Duration) -> Result<Box<dyn Sink>, String> {
         self.state.lock().journal.push("connect".to_owned());
         Ok(Box::new(self.clone()))
     }
 
-    async fn source(&self, _: u16) -> Result<Box<dyn Source>, String> {
+    async fn source(&self, _: u16, _: Duration) -> Result<Box<dyn Source>, String> {
         self.state.lock().journal.push("subscribe".to_owned());
         Ok(Box::new(self.clone()))
     }

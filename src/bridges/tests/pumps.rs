@@ -52,7 +52,7 @@ async fn a_batch_is_split_and_the_dead_letter_is_stored_before_the_acknowledgeme
     let splitting = "connect, send a bad c odd, send a bad, send a, Delivered 1, send bad, publish dead bad";
     assert_eq!(rig.after(60).await, splitting);
     rig.answer(ReasonCode::QuotaExceeded);
-    assert_eq!(rig.after(60).await, "publish dead bad");
+    assert_eq!(rig.after(60).await, "send bad, publish dead bad");
     rig.answer(ReasonCode::Success);
     assert_eq!(rig.after(60).await, "Rejected 2, send c odd, Delivered 3, publish dead odd");
     rig.answer(ReasonCode::NoMatchingSubscribers);
@@ -144,4 +144,34 @@ async fn a_source_that_hangs_is_replaced() {
         assert_eq!(rig.after(60).await, steps);
         rig.answer(ReasonCode::Success);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_of_an_unknown_rule_waits_while_a_peer_may_have_it_and_is_never_guessed() {
+    let rig = rig(BridgeSettings { outgoing: vec![rule_out("t", "public")], ..settings() }, &[]);
+    rig.state.lock().has_other_rules = true;
+    let foreign = |topic, payload| Event { rule: Some(7), ..published(payload, content(topic, payload)) };
+    rig.deliver([
+        foreign("billing", "private"),
+        foreign("t", "narrow"),
+        published("c", content("t", "known")),
+    ]);
+    assert_eq!(rig.after(3_600).await, "connect, send known, Delivered 3");
+    assert!(!rig.worker.health.status().is_connected);
+    rig.state.lock().has_other_rules = false;
+    let steps = rig.after(60).await;
+    assert!(steps.contains("publish dead private") && steps.contains("send narrow"), "{steps}");
+    assert!(!steps.contains("send private"), "{steps}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_template_that_fails_for_everything_keeps_the_queue() {
+    let rig = rig(BridgeSettings { outgoing: vec![rule_out("#", "${json.tmep}")], ..settings() }, &[]);
+    rig.deliver([events("x", "{} {}"), events("y", "{} {}")].concat());
+    assert_eq!(rig.after(300).await, "");
+    let status = rig.worker.health.status();
+    assert!(!status.is_connected && status.last_error.unwrap().contains("json.tmep"));
+    // One that works shows the others to be at fault.
+    rig.deliver(events("z", r#"{"tmep":"t"}"#));
+    assert_eq!(rig.after(1).await.matches("publish dead {}").count(), 2);
 }

@@ -250,18 +250,22 @@ fn filters_invent_no_number_for_null() {
 }
 
 #[test]
-fn a_condition_that_fails_is_false() {
+fn a_condition_that_fails_has_no_value() {
     for (when, payload, expected) in [
-        ("json.t > 30", r#"{"t":30.5}"#, true),
-        ("json.t > 30", r#"{"t":30}"#, false),
-        ("json.t < 30", "{}", false),
-        ("json.t > 30", "{\"t\":95,\"h\":NaN}\0", true),
-        ("json.t < 30 or json.t | float <= 30 or 30 > json.t or json.t >= json.t", r#"{"t":NaN}"#, false),
-        ("json.t < 30 or json.t > 30 or json.t is none", r#"{"t":null}"#, true),
-        ("0 < json.t < 30 and 30 >= json.t + 1 and json.s > 30", r#"{"t":29,"s":"1"}"#, true),
-        ("json.t != 30", "no JSON", false),
-        ("json.t is not defined and topic is startingwith('a')", "{}", true),
-        ("username", "", false),
+        ("json.t > 30", r#"{"t":30.5}"#, Some(true)),
+        ("json.t > 30", r#"{"t":30}"#, Some(false)),
+        ("json.t < 30", "{}", None),
+        ("json.t > 30", "{\"t\":95,\"h\":NaN}\0", Some(true)),
+        (
+            "json.t < 30 or json.t | float <= 30 or 30 > json.t or json.t >= json.t",
+            r#"{"t":NaN}"#,
+            Some(false),
+        ),
+        ("json.t < 30 or json.t > 30 or json.t is none", r#"{"t":null}"#, Some(true)),
+        ("0 < json.t < 30 and 30 >= json.t + 1 and json.s > 30", r#"{"t":29,"s":"1"}"#, Some(true)),
+        ("json.t != 30", "no JSON", None),
+        ("json.t is not defined and topic is startingwith('a')", "{}", Some(true)),
+        ("username", "", None),
     ] {
         let event = published("c", content("a", payload));
         assert_eq!(

@@ -1,6 +1,7 @@
 //! Dials a server: DNS, TCP, the proxy's tunnel, TLS and WebSocket, in this order. The clients of Kafka and Pulsar dial
 //! by themselves, and so does that of PostgreSQL without a proxy.
 
+mod progress;
 mod tunnel;
 mod websocket;
 
@@ -9,12 +10,13 @@ use std::time::Duration;
 
 use flockmq_runtime::net::http_client::{HttpClient, dial_tcp};
 use flockmq_runtime::net::{Stream, dial_tls_over};
+pub use progress::Progress;
 use rustls::ClientConfig;
 
 use crate::context::BridgeContext;
+use crate::kinds::Wire;
 use crate::probe::{ProbeFailure, ProbeStep};
 use crate::server::{Proxy, Server};
-use crate::settings::BridgeKind;
 
 /// A connection with the layers that have been added so far.
 pub(crate) type Connection = Box<dyn Stream>;
@@ -23,7 +25,9 @@ pub(crate) type Connection = Box<dyn Stream>;
 #[derive(Clone)]
 pub(crate) struct Transport {
     server: Server,
-    kind: BridgeKind,
+    wire: Wire,
+    /// The progress of the writes on all its connections.
+    pub(crate) progress: Progress,
     tls: Option<Arc<ClientConfig>>,
     /// The time that the addresses of a name share.
     timeout: Duration,
@@ -31,12 +35,12 @@ pub(crate) struct Transport {
 
 impl Transport {
     pub(crate) fn new(context: &BridgeContext, server: &Server) -> Self {
-        let kind = context.settings.own.kind();
+        let wire = context.settings.own.kind().traits().wire;
         Self {
             server: server.clone(),
-            kind,
-            // PostgreSQL negotiates TLS in its own protocol.
-            tls: context.tls.clone().filter(|_| server.is_tls && kind != BridgeKind::Postgres),
+            wire,
+            progress: Progress::default(),
+            tls: context.tls.clone().filter(|_| server.is_tls && wire != Wire::NegotiatedTls),
             timeout: context.settings.timeout,
         }
     }
@@ -60,8 +64,7 @@ impl Transport {
 
     /// The proxy if it gets the requests themselves. Plain HTTP has no tunnel, because Squid refuses one to port 80.
     pub(crate) fn forwarding_proxy(&self) -> Option<&Proxy> {
-        let is_http = matches!(self.kind, BridgeKind::Webhook | BridgeKind::InfluxDb);
-        self.server.proxy.as_ref().filter(|_| is_http && !self.server.is_tls)
+        self.server.proxy.as_ref().filter(|_| self.wire == Wire::Http && !self.server.is_tls)
     }
 
     /// The `host:port` of the proxy, or else of the server. Only this name is resolved.
@@ -79,7 +82,7 @@ impl Transport {
 
     pub(crate) async fn tcp(&self) -> Result<Connection, ProbeFailure> {
         match dial_tcp(&self.first_hop(), self.timeout).await {
-            Ok(stream) => Ok(Box::new(stream)),
+            Ok(stream) => Ok(Box::new(self.progress.meter(stream))),
             Err(cause) => Err(self.first_hop_failure(ProbeStep::Tcp, cause)),
         }
     }

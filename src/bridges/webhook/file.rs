@@ -4,6 +4,7 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use flockmq_runtime::files::sync_directory;
@@ -42,7 +43,7 @@ impl LineFile {
 
 #[async_trait]
 impl Connector for LineFile {
-    async fn sink(&self, _: u16) -> Result<Box<dyn Sink>, String> {
+    async fn sink(&self, _: Duration) -> Result<Box<dyn Sink>, String> {
         Ok(Box::new(self.clone()))
     }
 

@@ -4,13 +4,15 @@ mod file;
 mod signature;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use aws_lc_rs::hmac::Key;
 use bytes::Bytes;
 use flockmq_runtime::net::clock;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, TRANSFER_ENCODING};
-use hyper::{HeaderMap, Method, StatusCode};
+use hyper::{HeaderMap, Method, Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde::de::IgnoredAny;
 pub use signature::signing_key;
@@ -24,10 +26,12 @@ use crate::pump::Pumps;
 use crate::record::Record;
 use crate::rules::Target;
 use crate::server::Server;
-use crate::settings::WebhookSettings;
+use crate::transport::Progress;
 
 /// Most bytes of a batch, which is a little less than nginx takes by default.
 const BATCH_BYTES_MAX: usize = 1_000_000;
+/// The time after which an idle webhook asks a service that has only accepted connections so far.
+const UNPROVEN_MAX: Duration = Duration::from_secs(14);
 /// The ASCII characters that are percent-encoded in `flockmq-topic`.
 const ENCODED_IN_TOPIC: &AsciiSet = &CONTROLS.add(b'%');
 
@@ -45,10 +49,8 @@ pub fn check_header_name(name: &str) -> Result<(), String> {
     }
 }
 
-pub(crate) fn open(
-    context: Arc<BridgeContext>,
-    own: &WebhookSettings,
-) -> Result<Box<dyn Driver>, BridgeError> {
+pub(crate) fn open(context: Arc<BridgeContext>) -> Result<Box<dyn Driver>, BridgeError> {
+    let own = context.settings.own.webhook().cloned().unwrap_or_default();
     if let Some(path) = &own.file {
         return Ok(Box::new(Pumps(file::LineFile::new(path.clone()))));
     }
@@ -56,7 +58,16 @@ pub(crate) fn open(
         context.settings.servers.first().cloned().ok_or_else(|| BridgeError::new("url", "has to be set"))?;
     let key =
         own.secret.as_ref().map(signing_key).transpose().map_err(|it| BridgeError::new("secret_file", it))?;
-    Ok(Box::new(Pumps(Webhook { context, server, method: own.method.clone(), key, batch: own.batch.into() })))
+    Ok(Box::new(Pumps(Webhook {
+        context,
+        server,
+        method: own.method,
+        key,
+        batch: own.batch.into(),
+        is_silent: Arc::default(),
+        has_answered: Arc::default(),
+        opened: clock::now(),
+    })))
 }
 
 #[derive(Clone)]
@@ -66,6 +77,11 @@ struct Webhook {
     method: Method,
     key: Option<Key>,
     batch: usize,
+    /// Whether the last request has got no answer from the service.
+    is_silent: Arc<AtomicBool>,
+    /// Whether any request has got one.
+    has_answered: Arc<AtomicBool>,
+    opened: Instant,
 }
 
 impl Webhook {
@@ -136,7 +152,7 @@ impl Connector for Webhook {
         first.target == next.target && configured_headers(first).eq(configured_headers(next))
     }
 
-    async fn sink(&self, _: u16) -> Result<Box<dyn Sink>, String> {
+    async fn sink(&self, _: Duration) -> Result<Box<dyn Sink>, String> {
         Ok(Box::new(Poster {
             hook: self.clone(),
             target: self.target().await.map_err(|failure| failure.cause)?,
@@ -176,30 +192,44 @@ impl Sink for Poster {
             .hook
             .headers(record)
             .map_err(|error| SendError::Rejected(Rejection::new(error.to_string())))?;
-        let response =
-            self.target.send(self.hook.method.clone(), &record.target, headers, record.body.clone()).await;
-        let response = response.map_err(|failure| SendError::Failed(failure.cause))?;
-        let is_missing = matches!(response.status(), StatusCode::NOT_FOUND | StatusCode::GONE);
         // The body of the answer is not quoted, because it may repeat the URL or the headers.
-        if response.status().is_success() {
-            Ok(Vec::new())
-        } else if is_rejection(&response) || (is_missing && record.is_target_templated) {
-            Err(SendError::Rejected(Rejection::new(status_line(&response))))
-        } else {
-            Err(SendError::Failed(status_line(&response)))
-        }
+        let describe = |response: &Response<Bytes>| {
+            let is_missing = matches!(response.status(), StatusCode::NOT_FOUND | StatusCode::GONE);
+            match is_rejection(response) || (is_missing && record.is_target_templated) {
+                true => Rejection::new(status_line(response)),
+                false => Rejection::unspecific(status_line(response)),
+            }
+        };
+        // A request that is given up leaves the flag set.
+        self.hook.is_silent.store(true, Ordering::Relaxed);
+        let request = (self.hook.method.clone(), record.target.as_str());
+        let outcome = self.target.deliver(request, headers, record.body.clone(), describe).await;
+        let is_silent = matches!(outcome, Err(SendError::Failed(_)));
+        self.hook.is_silent.store(is_silent, Ordering::Relaxed);
+        self.hook.has_answered.fetch_or(!is_silent, Ordering::Relaxed);
+        outcome.map(|()| Vec::new())
     }
 
     async fn check(&self) -> Result<(), String> {
-        self.target.check().await
+        let Webhook { is_silent, has_answered, opened, .. } = &self.hook;
+        let is_unproven = !has_answered.load(Ordering::Relaxed) && *opened + UNPROVEN_MAX <= clock::now();
+        let asks = is_unproven || is_silent.load(Ordering::Relaxed);
+        self.target.check(asks).await?;
+        has_answered.fetch_or(asks, Ordering::Relaxed);
+        is_silent.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn progress(&self) -> Option<&Progress> {
+        Some(self.target.progress())
     }
 }
 
 fn configured_headers(record: &Record) -> impl Iterator<Item = &(String, String)> {
-    record.headers.iter().filter(|(name, _)| ![marks::ID, marks::VIA, marks::TOPIC].contains(&name.as_str()))
+    record.headers.iter().filter(|(name, _)| !marks::is_mark(name))
 }
 
-/// Follows from the body alone. A client's Content Type could draw a status 415, which is retried for ever.
+/// Follows from the body alone. A client's Content Type could draw a status 415.
 fn content_type(record: &Record) -> HeaderValue {
     HeaderValue::from_static(match str::from_utf8(&record.body) {
         Ok(text) if record.is_json || serde_json::from_str::<IgnoredAny>(text).is_ok() => "application/json",

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_cluster::Cluster;
 use flockmq_mqtt::codec::{PayloadFormat, PublishProperties, Qos, ReasonCode, UserProperties};
 use flockmq_mqtt::message::{DurabilityWait, Publication, Tag};
 use flockmq_mqtt::topic::{NameError, TopicName, TopicRef};
@@ -149,6 +150,25 @@ impl Announcement {
         let message_expiry = properties.message_expiry;
         Ok(Self { message_expiry, properties: on_wire.forwarded().into_owned(), ..self })
     }
+
+    fn publication<'a>(
+        &'a self,
+        now: Instant,
+        topic: TopicRef<'a>,
+        publisher: Option<&'a str>,
+    ) -> Publication<'a> {
+        let expiry = self.message_expiry.map(|seconds| Duration::from_secs(u64::from(seconds)));
+        Publication {
+            topic,
+            payload: &self.payload,
+            qos: self.qos,
+            retain: self.retain,
+            properties: &self.properties,
+            expires_at: expiry.and_then(|expiry| now.checked_add(expiry)),
+            publisher,
+            tag: Tag::NONE,
+        }
+    }
 }
 
 /// Publishes the messages of operators.
@@ -207,22 +227,43 @@ impl AdminPublisher {
             .topics
             .look_up_rewrite(None, asked)
             .map_err(|error| Refused::Topic(format!("a rewrite rule applies and makes no topic: {error}")))?;
-        let topic = rewritten.as_ref().map_or(asked, TopicName::as_ref);
+        self.publish_as(now, rewritten.as_ref().map_or(asked, TopicName::as_ref), announcement, None)
+    }
+
+    /// Publishes for the worker of a bridge, to which no rewrite applies.
+    pub(crate) fn publish_for(
+        &self,
+        now: Instant,
+        worker: &str,
+        announcement: &Announcement,
+    ) -> Result<Announced, Refused> {
+        let _transaction = self.context.transaction();
+        self.publish_as(now, announcement.topic.as_ref(), announcement, Some(worker))
+    }
+
+    /// Whether a persistent session, a bridge or a stream would store this message of a worker.
+    pub(crate) fn has_keeper(&self, now: Instant, worker: &str, announcement: &Announcement) -> bool {
+        let publication = announcement.publication(now, announcement.topic.as_ref(), Some(worker));
+        // At QoS 2, every persistent session of a peer needs the disk.
+        let is_at_peer =
+            |cluster: &Arc<Cluster>| cluster.forwarding().needs_disk(publication.topic, Qos::ExactlyOnce);
+        self.publish.has_persistent_subscriber(&publication)
+            || self.context.cluster.as_ref().is_some_and(is_at_peer)
+            || self.fan_out.capture.would_queue(now, &publication)
+    }
+
+    fn publish_as(
+        &self,
+        now: Instant,
+        topic: TopicRef<'_>,
+        announcement: &Announcement,
+        publisher: Option<&str>,
+    ) -> Result<Announced, Refused> {
         let destination = self
             .topics
             .look_up_destination(topic)
             .map_err(|reason| Refused::Topic(self.topics.refusal(reason, topic)))?;
-        let expiry = announcement.message_expiry.map(|seconds| Duration::from_secs(u64::from(seconds)));
-        let publication = Publication {
-            topic,
-            payload: &announcement.payload,
-            qos: announcement.qos,
-            retain: announcement.retain,
-            properties: &announcement.properties,
-            expires_at: expiry.and_then(|expiry| now.checked_add(expiry)),
-            publisher: None,
-            tag: Tag::NONE,
-        };
+        let publication = announcement.publication(now, topic, publisher);
         let is_delayed = matches!(destination, Destination::Later(_));
         self.check_disk(&publication, is_delayed)?;
         if self.publish.lacks_room(now, &destination, &publication, Publisher::Absent(None)) {

@@ -11,6 +11,9 @@ use flockmq_runtime::workers::{Event, WORKER_PREFIX};
 use super::envelope;
 use crate::events::content_of;
 
+/// The last level in the Client Identifier of a dead-letter queue.
+const DEAD_LETTERS: &str = "/failed";
+
 /// The names of one worker of a bridge.
 #[derive(Clone, Debug)]
 pub struct WorkerAddress {
@@ -37,7 +40,16 @@ impl WorkerAddress {
     /// Returns `None` if the bridge's name is not one level of a topic.
     #[must_use]
     pub fn new(bridge: &str, number: u16) -> Option<Self> {
-        let topic = |suffix: &str| ExactTopic::of_bridge(bridge, &format!("{number}{suffix}"));
+        Self::below(bridge, number, "")
+    }
+
+    /// The names of the session that holds a worker's dead letters. Only its Client Identifier and `queue` are used.
+    pub(crate) fn of_dead_letters(bridge: &str, number: u16) -> Option<Self> {
+        Self::below(bridge, number, DEAD_LETTERS)
+    }
+
+    fn below(bridge: &str, number: u16, level: &str) -> Option<Self> {
+        let topic = |suffix: &str| ExactTopic::of_bridge(bridge, &format!("{number}{level}{suffix}"));
         let queue = topic("")?;
         Some(Self {
             id: ClientId::parse(queue.name.as_str(), usize::MAX).ok()?,
@@ -52,6 +64,11 @@ impl WorkerAddress {
     /// Reads a worker's Client Identifier.
     pub(crate) fn parse(id: &str) -> Option<Self> {
         Self::new(bridge_of(id)?, id.rsplit_once('/')?.1.parse().ok()?)
+    }
+
+    /// Reads the Client Identifier of a dead-letter queue.
+    pub(crate) fn parse_dead_letters(id: &str) -> Option<Self> {
+        Self::of_dead_letters(bridge_of(id)?, Self::parse(id.strip_suffix(DEAD_LETTERS)?)?.number)
     }
 
     /// The Client Identifier of the worker's session, which never expires.
@@ -93,7 +110,7 @@ impl WorkerAddress {
     }
 
     /// Addresses an envelope to the worker.
-    pub(super) fn copy<'a>(&'a self, envelope: &'a [u8], is_exactly_once: bool) -> Publication<'a> {
+    pub(crate) fn copy<'a>(&'a self, envelope: &'a [u8], is_exactly_once: bool) -> Publication<'a> {
         let (topic, qos) = if is_exactly_once {
             (&self.exactly_once, Qos::ExactlyOnce)
         } else {
@@ -113,6 +130,11 @@ impl WorkerAddress {
 }
 
 impl ExactTopic {
+    /// The topic that each node with this rule has a route for.
+    pub(crate) fn of_rule(bridge: &str, rule: u64) -> Option<Self> {
+        Self::of_bridge(bridge, &format!("rule/{rule:016x}"))
+    }
+
     pub(crate) fn of_bridge(bridge: &str, rest: &str) -> Option<Self> {
         let text = (!bridge.contains('/')).then(|| format!("{WORKER_PREFIX}{bridge}/{rest}"))?;
         let filter = SubscriptionFilter::new(None, TopicFilter::parse(&text).ok()?);

@@ -16,6 +16,11 @@ pub(super) const OVERHEAD_BYTES_MAX: usize = 1 << 20;
 const QUEUE_LEN_MIN: usize = 100_000;
 /// The fill, in percent, from which `queue_drop = "never"` refuses messages.
 const REFUSING_PERCENT: u64 = 90;
+/// The fill, in percent, up to which dead letters return to a queue.
+const RETRYING_PERCENT: u64 = 80;
+
+/// A limit that no queue reaches, and to which others can be added.
+const UNLIMITED: usize = usize::MAX / 4;
 
 /// A bridge of this node's configuration.
 pub(crate) struct ConfiguredBridge {
@@ -26,8 +31,12 @@ pub(crate) struct ConfiguredBridge {
     pub(crate) presence: ExactTopic,
     /// Each node with the same configuration of the bridge has a route for this topic.
     pub(crate) version: ExactTopic,
+    /// Each node has a route for each of its rules.
+    pub(crate) rules: Vec<ExactTopic>,
     /// The limits of each worker's session.
     pub(crate) limits: Arc<session::Settings>,
+    /// The limits of the sessions that hold dead letters. They drop nothing: see [`Self::takes_dead_letter`].
+    pub(crate) dead_letter_limits: Arc<session::Settings>,
     queue_len_max: usize,
     queue_bytes_max: usize,
 }
@@ -35,6 +44,8 @@ pub(crate) struct ConfiguredBridge {
 /// One worker of a configured bridge, on whichever node it runs.
 pub(crate) struct ConfiguredWorker {
     pub(crate) address: WorkerAddress,
+    /// The session that holds its dead letters. It begins with the first one.
+    pub(crate) dead_letters: WorkerAddress,
     /// Whether the worker's node has last said that messages are to be refused.
     pub(crate) is_full: AtomicBool,
 }
@@ -47,6 +58,7 @@ impl ConfiguredBridge {
         let worker = |number| {
             Some(ConfiguredWorker {
                 address: WorkerAddress::new(name, number)?,
+                dead_letters: WorkerAddress::of_dead_letters(name, number)?,
                 is_full: AtomicBool::new(false),
             })
         };
@@ -75,7 +87,16 @@ impl ConfiguredBridge {
             client_id_len_max: usize::MAX,
             ..session::Settings::default()
         });
+        let dead_letter_limits = Arc::new(session::Settings {
+            queue_len_max: UNLIMITED,
+            queue_bytes_max: UNLIMITED,
+            queue_drops_oldest: false,
+            inflight_max: 0,
+            ..session::Settings::clone(&limits)
+        });
         Some(Self {
+            rules: bridge.rules().into_iter().filter_map(|rule| ExactTopic::of_rule(name, rule)).collect(),
+            dead_letter_limits,
             workers: (0..count).map(worker).collect::<Option<_>>()?,
             presence: ExactTopic::of_bridge(name, "node")?,
             version: ExactTopic::of_bridge(name, &format!("node/{:016x}", settings.digest))?,
@@ -88,6 +109,11 @@ impl ConfiguredBridge {
 
     pub(crate) fn name(&self) -> &str {
         &self.bridge.settings().name
+    }
+
+    /// The topics whose routes tell the peers how this node has configured the bridge.
+    pub(crate) fn signals(&self) -> impl Iterator<Item = &ExactTopic> {
+        [&self.presence, &self.version].into_iter().chain(&self.rules)
     }
 
     pub(crate) fn is_stream(&self) -> bool {
@@ -114,6 +140,20 @@ impl ConfiguredBridge {
     pub(crate) fn fill_percent(&self, session: &Session) -> u64 {
         let percent = |used: usize, max: usize| used as u64 * 100 / max.max(1) as u64;
         percent(session.pending(), self.queue_len_max).max(percent(session.queued().1, self.queue_bytes_max))
+    }
+
+    /// Whether a dead-letter queue has room for one more entry. It has the limits of the worker's queue, but only a
+    /// quarter of the automatic bytes.
+    pub(crate) fn takes_dead_letter(&self, session: &Session) -> bool {
+        let bytes_max = self.bridge.settings().queue_bytes_max.unwrap_or(self.queue_bytes_max / 4);
+        session.pending() < self.queue_len_max && session.queued().1 < bytes_max
+    }
+
+    /// Whether a dead letter of this size can return to the worker's queue, and neither displaces nor refuses a message.
+    pub(crate) fn takes_retry(&self, session: &Session, bytes: usize) -> bool {
+        let (len, queued_bytes) = session.queued();
+        len == 0
+            || (self.fill_percent(session) < RETRYING_PERCENT && queued_bytes + bytes < self.queue_bytes_max)
     }
 
     /// Whether messages for the worker with this session are to be refused.

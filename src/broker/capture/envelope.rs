@@ -47,6 +47,13 @@ struct MessageHead<'a> {
     user: Vec<(&'a str, &'a str)>,
 }
 
+/// The fields that follow the [`Head`]. Release 0.3.0 skips them, and they are left out while they have their defaults.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct Appendix {
+    rule: Option<u64>,
+    is_retried: bool,
+}
+
 pub(crate) fn encode(event: &Event) -> Vec<u8> {
     let head = Head {
         unix_ns: event.unix_ns,
@@ -68,7 +75,12 @@ pub(crate) fn encode(event: &Event) -> Vec<u8> {
     let payload = event.message.as_ref().map_or(&[][..], |message| &message.payload);
     let mut bytes = Vec::with_capacity(HEAD_BYTES + payload.len());
     bytes.resize(PREFIX_BYTES, VERSION);
-    let mut bytes = postcard::to_extend(&head, bytes).expect("texts and numbers can be appended to a vector");
+    let appendix = Appendix { rule: event.rule, is_retried: event.is_retried };
+    let bytes = match appendix == Appendix::default() {
+        true => postcard::to_extend(&head, bytes),
+        false => postcard::to_extend(&(head, appendix), bytes),
+    };
+    let mut bytes = bytes.expect("texts and numbers can be appended to a vector");
     // No head is much longer than an MQTT packet.
     let head_len = (bytes.len() - PREFIX_BYTES) as u32;
     bytes[1..PREFIX_BYTES].copy_from_slice(&head_len.to_be_bytes());
@@ -78,8 +90,11 @@ pub(crate) fn encode(event: &Event) -> Vec<u8> {
 
 /// Returns `None` for bytes that are no envelope of a known version and kind. The payload is not copied.
 pub(crate) fn decode(bytes: &Bytes) -> Option<Event> {
-    let (head, payload) = split(bytes)?;
+    let (head, appendix, payload) = split(bytes)?;
+    let Appendix { rule, is_retried } = postcard::from_bytes(appendix).unwrap_or_default();
     Some(Event {
+        rule,
+        is_retried,
         kind: *EventKind::ALL.get(usize::from(head.kind))?,
         id: head.id.to_owned(),
         unix_ns: head.unix_ns,
@@ -109,10 +124,11 @@ pub(crate) fn time_of(bytes: &[u8]) -> Option<u64> {
     Some(split(bytes)?.0.unix_ns)
 }
 
-fn split(bytes: &[u8]) -> Option<(Head<'_>, &[u8])> {
+fn split(bytes: &[u8]) -> Option<(Head<'_>, &[u8], &[u8])> {
     let (head_len, rest) = bytes.strip_prefix(&[VERSION])?.split_first_chunk()?;
     let (head, payload) = rest.split_at_checked(u32::from_be_bytes(*head_len) as usize)?;
-    Some((postcard::from_bytes(head).ok()?, payload))
+    let (head, appendix) = postcard::take_from_bytes(head).ok()?;
+    Some((head, appendix, payload))
 }
 
 impl<'a> MessageHead<'a> {
@@ -188,6 +204,8 @@ mod tests {
             session_present: Some(false),
             subscription: Some(("a/#".into(), Qos::ExactlyOnce)),
             reason: Some("r".into()),
+            rule: Some(u64::MAX),
+            is_retried: true,
             ..event(ContentProperties {
                 is_utf8: Some(true),
                 expiry_s: Some(9),

@@ -23,7 +23,8 @@ use flockmq_mqtt::topic::TopicRef;
 use flockmq_runtime::metrics::DropReason;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::workers::{Event, EventKind, Selection};
-use queues::{Captured, WorkerQueues};
+pub(super) use queues::Captured;
+use queues::WorkerQueues;
 
 use super::clients::{Burst, Client, Clients};
 use super::context::Context;
@@ -76,7 +77,7 @@ struct Offer<'a> {
     /// The message of `message_publish`.
     original: Option<&'a Publication<'a>>,
     tag: Tag,
-    /// Made for the first bridge that selects the event.
+    /// Made for the first bridge that selects the event, and again for another rule.
     envelope: Option<Vec<u8>>,
     captured: Captured,
 }
@@ -229,12 +230,24 @@ impl Capture {
     }
 
     fn queue(&self, now: Instant, bridge: &ConfiguredBridge, offer: &mut Offer<'_>, burst: &mut Burst) {
-        let selection = bridge.bridge.selects(&offer.event);
+        let (selection, rule) = bridge.bridge.selects(&offer.event);
         if selection == Selection::Skip {
             return;
         }
         let worker = bridge.worker_for(offer.event.client_id.as_deref());
+        if selection == Selection::Undecided {
+            let steps = std::iter::once((offer.tag, Step::BridgeCondition));
+            let known = steps.filter(|_| offer.original.is_some_and(|it| !it.tag.is_none())).collect();
+            return self
+                .context
+                .metrics
+                .black_box
+                .record_for_client(worker.address.client_id().as_str(), &known);
+        }
         let is_first = offer.envelope.is_none();
+        if std::mem::replace(&mut offer.event.rule, rule) != rule {
+            offer.envelope = None;
+        }
         let envelope = offer.envelope.get_or_insert_with(|| envelope::encode(&offer.event));
         let mut copy = worker.address.copy(envelope, selection == Selection::ExactlyOnce);
         if is_first && offer.original.is_none_or(|it| it.tag.is_none()) {
@@ -286,14 +299,30 @@ impl Capture {
         let is_too_large = MESSAGE_BYTES_MAX < due.payload.len() + due.properties.len();
         let is_refused = interested(&self.bridges.load(), topic, due.publisher)
             .filter(|bridge| is_too_large || self.is_refusing(bridge, bridge.worker_for(due.publisher)))
-            .map(|bridge| bridge.bridge.selects(&self.offer_of(now, &due, publisher).event))
-            .any(|selection| matches!(selection, Selection::AtLeastOnce | Selection::ExactlyOnce));
+            .any(|bridge| self.wants(now, bridge, &due, publisher));
         if is_refused {
             let reason = if is_too_large { DropReason::PacketTooLarge } else { DropReason::QueueFull };
             self.context.metrics.dropped(reason).inc();
             self.context.record(now, None, reason.step(), publication);
         }
         is_refused
+    }
+
+    fn wants(
+        &self,
+        now: Instant,
+        bridge: &ConfiguredBridge,
+        publication: &Publication<'_>,
+        publisher: Publisher<'_>,
+    ) -> bool {
+        let (selection, _) = bridge.bridge.selects(&self.offer_of(now, publication, publisher).event);
+        matches!(selection, Selection::AtLeastOnce | Selection::ExactlyOnce)
+    }
+
+    /// Whether a bridge or a stream would queue this message.
+    pub(crate) fn would_queue(&self, now: Instant, publication: &Publication<'_>) -> bool {
+        interested(&self.bridges.load(), publication.topic, publication.publisher)
+            .any(|bridge| self.wants(now, bridge, publication, Publisher::Absent(None)))
     }
 
     fn is_refusing(&self, bridge: &ConfiguredBridge, worker: &ConfiguredWorker) -> bool {

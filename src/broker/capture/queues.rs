@@ -61,7 +61,7 @@ impl WorkerQueues {
 
     /// Queues a copy, which has the tag of its original, in every session of the worker. If no node has one, this node
     /// begins one, so that no acknowledged message is without a queue.
-    pub(super) fn send(
+    pub(crate) fn send(
         &self,
         now: Instant,
         worker: &WorkerAddress,

@@ -350,6 +350,9 @@ impl Client {
                 }
             }
             self.balance(state);
+        } else {
+            // A worker's journal is on for the sake of its positions.
+            drop(state.session.take_changes());
         }
         state.rest_replays();
         self.has_replays.store(state.replays.is_some(), Ordering::Relaxed);

@@ -41,6 +41,18 @@ impl PublishDurability {
         }
     }
 
+    /// Waits until the status is no longer [`Safety::Waiting`], which it stays only if the node stops.
+    pub(crate) async fn outcome(&self) -> Safety {
+        while self.safety() == Safety::Waiting {
+            let (tell, told) = tokio::sync::oneshot::channel();
+            self.on_news(Box::new(move || _ = tell.send(())));
+            if told.await.is_err() {
+                break;
+            }
+        }
+        self.safety()
+    }
+
     /// Runs `call` when the status may have changed and should be polled again. `call` must not block.
     pub fn on_news(&self, call: Box<dyn FnOnce() + Send>) {
         match &self.store {

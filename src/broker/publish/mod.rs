@@ -19,7 +19,7 @@ use flockmq_auth::Rights;
 use flockmq_cluster::forwarding::driver::ForwardingDriver;
 use flockmq_mqtt::codec::{ProtocolVersion, ReasonCode, Run, Sequel};
 use flockmq_mqtt::message::{Publication, Qos, Step};
-use flockmq_mqtt::session::Incoming;
+use flockmq_mqtt::session::{Incoming, Room};
 use flockmq_runtime::incidents::Kind;
 use flockmq_runtime::metrics::DropReason;
 pub(super) use full_queues::FullQueues;
@@ -30,11 +30,13 @@ use super::capture::Publisher;
 use super::clients::{Burst, Client, Clients, Generation};
 use super::context::Context;
 use super::retained::Retained;
-use super::subscriptions::{Sharing, Subscriptions, Targets};
+use super::subscriptions::{Sharing, Subscriptions, Target, Targets};
 use super::topics::{Destination, TopicRules};
 
 /// Payload size above which an incident is logged: clients built for other brokers may fail on such messages.
 const LARGE_BYTES: usize = 2 << 20;
+/// Room for the lengths, the identifiers and the expiry in a PUBLISH.
+const PACKET_FRAMING_BYTES: usize = 64;
 
 /// The connection that a PUBLISH came from.
 #[derive(Clone, Copy)]
@@ -327,6 +329,28 @@ impl PublishHandler {
         publication.qos != Qos::AtMostOnce
             && self.context.store.as_ref().is_some_and(|store| !store.takes_messages())
             && self.needs_disk(client, publication, is_delayed)
+    }
+
+    /// Whether a persistent session of this node has room for the message, and would get it at QoS 1 or 2.
+    pub(crate) fn has_persistent_subscriber(&self, publication: &Publication<'_>) -> bool {
+        let targets = self.subscriptions.targets(publication, Sharing::Named);
+        let bytes =
+            publication.topic.as_str().len() + publication.properties.len() + publication.payload.len();
+        let keeps = |target: &Target| {
+            target.options.qos != Qos::AtMostOnce
+                && target.client.with_state(|state| {
+                    let is_allowed = |it: &Arc<Rights>| it.to_receive(publication.topic).is_allowed;
+                    let may_have = state.rights.as_ref().is_none_or(is_allowed);
+                    let (session, out) = state.session_and_outbox();
+                    may_have
+                        && session.is_persistent()
+                        && session.takes_packet(bytes + PACKET_FRAMING_BYTES)
+                        && session.room(Qos::AtLeastOnce, publication.payload.len(), out) != Room::Full
+                })
+        };
+        let is_kept_by = |members: Vec<Target>| !members.is_empty() && members.iter().all(keeps);
+        targets.plain.iter().any(keeps)
+            || targets.named.iter().any(|share| is_kept_by(self.subscriptions.members(share)))
     }
 
     /// Whether the message must be persisted. QoS 0 is treated like QoS 1.

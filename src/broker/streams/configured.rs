@@ -93,8 +93,8 @@ impl Bridge for ConfiguredStream {
         kind == EventKind::MessagePublish && topic.is_none_or(matches)
     }
 
-    fn selects(&self, _: &Event) -> Selection {
-        Selection::AtLeastOnce
+    fn selects(&self, _: &Event) -> (Selection, Option<u64>) {
+        (Selection::AtLeastOnce, None)
     }
 
     fn is_behind(&self, queued: (usize, usize)) -> bool {

@@ -3,29 +3,41 @@
 use std::io;
 use std::iter::Peekable;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
+use flockmq_cluster::Cluster;
 use flockmq_mqtt::codec::{
     self, Packet, PacketId, ProtocolVersion, PubAck, PubComp, PubRec, PubRel, Publish, Qos, ReasonCode,
     UserProperties,
 };
 use flockmq_mqtt::hashing::HashMap;
+use flockmq_mqtt::session::Queued;
 use flockmq_mqtt::topic::TopicRef;
 use flockmq_runtime::metrics::DropReason;
 use flockmq_runtime::net::clock;
-use flockmq_runtime::workers::{Content, FromBroker, SessionClosed, Settlement, ToBroker, WorkerSession};
+use flockmq_runtime::workers::{
+    Content, DeadLetter, FromBroker, Preview, SessionClosed, SetAside, Settlement, Stored, ToBroker,
+    WorkerSession,
+};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::retained_replay;
+use super::flock::FlockView;
 use super::runner::Runner;
+use super::{pages, retained_replay};
 use crate::capture::envelope;
 use crate::clients::{Attached, Burst, Duty, Gone, Wire};
 use crate::context::Context;
 use crate::events::properties_of;
+
+/// The bytes of the queue in one preview.
+const PREVIEW_BYTES: usize = 64 << 10;
+/// The pause of a retry that waits for room in the queue, or for the dead letters to follow the worker.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The stand-in for a socket. It is never full, because the two in-flight windows bound its contents.
 #[derive(Default)]
@@ -110,12 +122,78 @@ impl WorkerSession for WorkerConnection {
         }
     }
 
-    async fn queue_retained(&self) -> Result<(), SessionClosed> {
-        retained_replay::run(&self.runner, || self.duty().map(drop)).await
+    async fn queue_retained(&self, topics: Option<Vec<String>>) -> Result<(), SessionClosed> {
+        retained_replay::run(&self.runner, topics, || self.duty().map(drop)).await
     }
 
     fn may_have_twin(&self) -> bool {
         self.context().cluster.is_some() && self.context().strict().is_none()
+    }
+
+    fn has_backlog(&self) -> bool {
+        let backlog = self.attached.client.state.lock().session.pending();
+        self.unacknowledged.lock().len() < backlog
+    }
+
+    async fn preview(&self, after: u64) -> Result<Preview, SessionClosed> {
+        tokio::task::yield_now().await;
+        // Retransmissions that wait for the window are older than anything in the queue.
+        self.send_ahead(Vec::new())?;
+        let run = pages::read(self.context(), &self.attached.client, after, PREVIEW_BYTES, |_| true).await;
+        let pages::Run { copies, through, is_last } = run.ok_or(SessionClosed)?;
+        let decode = |copy: Queued| envelope::decode(&Bytes::copy_from_slice(copy.message.payload()));
+        let events = copies.into_iter().filter_map(|(place, copy)| Some((place, decode(copy)?))).collect();
+        Ok(Preview { events, through, is_last })
+    }
+
+    async fn fetch(&self, positions: Vec<u64>) -> Result<bool, SessionClosed> {
+        let after = positions.first().map_or(0, |first| first.saturating_sub(1));
+        let is_wanted = |place| positions.binary_search(&place).is_ok();
+        // A message is charged a little differently in memory and on the disk.
+        let run =
+            pages::read(self.context(), &self.attached.client, after, 2 * PREVIEW_BYTES, is_wanted).await;
+        let run = run.ok_or(SessionClosed)?;
+        let is_complete = run.is_last || positions.last().is_none_or(|last| *last <= run.through);
+        Ok(is_complete && self.send_ahead(run.copies)?)
+    }
+
+    async fn set_aside(&self, letters: Vec<SetAside>) -> Result<Stored, SessionClosed> {
+        self.duty()?;
+        let Runner { workers, bridge, .. } = &self.runner;
+        Ok(workers.dead_letters.set_aside(bridge, self.runner.worker(), letters).await)
+    }
+
+    async fn retry(
+        &self,
+        is_due: &(dyn for<'a> Fn(&'a DeadLetter) -> bool + Sync),
+    ) -> Result<(), SessionClosed> {
+        let (Runner { workers, bridge, .. }, began) = (&self.runner, clock::now());
+        loop {
+            self.duty()?;
+            let retried = workers.dead_letters.retry(bridge, self.runner.worker(), is_due).await;
+            if !(retried.lacks_room || (retried.is_moving && clock::now() < began + ARRIVAL_WAIT_MAX)) {
+                return Ok(());
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    fn is_rule_elsewhere(&self, rule: Option<u64>, origin: &str) -> bool {
+        FlockView::new(self.context(), &self.runner.workers.capture).may_have_rule(
+            &self.runner.bridge,
+            rule,
+            origin,
+        )
+    }
+
+    fn is_member(&self, node: &str) -> bool {
+        let is_named =
+            |cluster: &Arc<Cluster>| cluster.membership().standings().iter().any(|it| it.name == node);
+        self.context().cluster.as_ref().is_none_or(is_named)
+    }
+
+    fn count_drop(&self, reason: DropReason) {
+        self.context().metrics.dropped(reason).inc();
     }
 }
 
@@ -153,6 +231,16 @@ impl WorkerConnection {
             _ if self.context().lacks_lease() => Err(SessionClosed),
             duty => Ok(duty),
         }
+    }
+
+    fn send_ahead(&self, copies: Vec<(u64, Queued)>) -> Result<bool, SessionClosed> {
+        self.duty()?;
+        let Attached { client, generation } = &self.attached;
+        let _transaction = self.context().transaction();
+        let is_sent =
+            client.with_connection(*generation, |session, out| session.send_ahead(clock::now(), copies, out));
+        client.flush();
+        is_sent.ok_or(SessionClosed)
     }
 
     /// Waits while the worker is paused as a publisher.

@@ -59,6 +59,22 @@ impl<'a> FlockView<'a> {
         first_nodes(1, worker.client_id(), peers.iter().copied().chain(me)).pop() == me
     }
 
+    /// Whether a peer may have a rule that this node lacks. The routes of a peer that is down are not known for certain.
+    /// One that has left has none, and counts only if it is the `origin` of the message.
+    pub(super) fn may_have_rule(&self, bridge: &ConfiguredBridge, rule: Option<u64>, origin: &str) -> bool {
+        let holders = |topic: &ExactTopic| self.capture.queues.holders(topic);
+        let candidates = match rule {
+            Some(rule) => ExactTopic::of_rule(bridge.name(), rule).map_or_else(Vec::new, |it| holders(&it)),
+            None => holders(&bridge.presence),
+        };
+        let alike = holders(&bridge.version);
+        self.peers.iter().any(|peer| match peer.state {
+            PeerState::Left => peer.name == origin,
+            PeerState::Down | PeerState::Joining => true,
+            _ => candidates.contains(&peer.id) && !alike.contains(&peer.id),
+        })
+    }
+
     /// The names of the live peers that lack the bridge or have another configuration of it.
     pub(super) fn differing(&self, bridge: &ConfiguredBridge) -> Vec<String> {
         let alike = self.capture.queues.holders(&bridge.version);

@@ -3,19 +3,23 @@
 //! `capture` fills their queues. See docs/internals/bridges.md.
 
 mod connection;
+mod dead_letters;
 mod flock;
 mod operations;
+mod pages;
 mod placement;
 mod report;
 mod retained_replay;
 mod runner;
 mod supervisor;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use dead_letters::DeadLetters;
+pub use dead_letters::FailedMessage;
 use flock::{FlockView, signal};
 use flockmq_mqtt::codec::Packet;
 use flockmq_mqtt::session::ClientId;
@@ -28,6 +32,7 @@ pub use report::{BridgeReport, WorkerReport, WorkerState};
 use supervisor::Supervisor;
 use tokio::sync::Notify;
 
+use super::admin::AdminPublisher;
 use super::capture::{Capture, ConfiguredBridge};
 use super::clients::{Attached, Burst, Clients, Gone, client_events};
 use super::connect::Connector;
@@ -68,6 +73,7 @@ pub struct Workers {
     topics: Arc<TopicRules>,
     capture: Arc<Capture>,
     lifecycle: Arc<Lifecycle>,
+    dead_letters: DeadLetters,
     /// Wakes the supervisor.
     changed: Notify,
     /// Whether this node has known a session of every worker at some time.
@@ -83,8 +89,10 @@ impl Workers {
         topics: &Arc<TopicRules>,
         capture: &Arc<Capture>,
         lifecycle: &Arc<Lifecycle>,
+        publisher: AdminPublisher,
     ) -> Self {
         Self {
+            dead_letters: DeadLetters::new(context, clients, retained, capture, publisher),
             context: context.clone(),
             clients: Arc::clone(clients),
             retained: Arc::clone(retained),
@@ -133,15 +141,17 @@ impl Workers {
             made
         };
         let bridges: Vec<Arc<ConfiguredBridge>> = bridges.into_iter().filter_map(configured).collect();
-        let signals = || bridges.iter().flat_map(|it| [&it.presence, &it.version]);
-        for topic in signals().chain(before.iter().flat_map(|it| [&it.presence, &it.version])) {
-            signal(&self.context, topic, signals().any(|it| it.name == topic.name));
+        let signals: BTreeSet<_> = bridges.iter().flat_map(|it| it.signals()).map(|it| &it.name).collect();
+        for topic in bridges.iter().chain(before.iter()).flat_map(|it| it.signals()) {
+            signal(&self.context, topic, signals.contains(&topic.name));
         }
         let mut limits = BTreeMap::new();
         for bridge in &bridges {
-            limits.extend(
-                bridge.workers.iter().map(|it| (it.address.client_id().clone(), Arc::clone(&bridge.limits))),
-            );
+            for worker in &bridge.workers {
+                limits.insert(worker.address.client_id().clone(), Arc::clone(&bridge.limits));
+                limits
+                    .insert(worker.dead_letters.client_id().clone(), Arc::clone(&bridge.dead_letter_limits));
+            }
         }
         self.clients.set_worker_limits(limits);
         self.topics
@@ -208,8 +218,7 @@ impl Workers {
         }
         let (flock, mut offered) = (FlockView::new(&self.context, &self.capture), Vec::new());
         for bridge in self.capture.bridges().iter() {
-            let leaving = bridge.workers.iter().filter(|it| self.hand_over(&flock, bridge, &it.address));
-            offered.extend(leaving.map(|it| it.address.client_id().clone()));
+            offered.extend(bridge.workers.iter().flat_map(|it| self.hand_over(&flock, bridge, it)));
         }
         offered
     }

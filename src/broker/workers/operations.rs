@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use flockmq_cluster::{NodeId, first_nodes};
 use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::metrics::DropReason;
 use flockmq_runtime::net::clock;
+use flockmq_runtime::workers::DeadLetter;
 use tokio::sync::oneshot;
 
 use super::flock::FlockView;
-use super::{PROGRESS_PAUSE, Workers};
-use crate::capture::{ConfiguredBridge, WorkerAddress, bridge_of};
+use super::{FailedMessage, PROGRESS_PAUSE, Workers};
+use crate::capture::{ConfiguredBridge, ConfiguredWorker, WorkerAddress, bridge_of};
 use crate::clients::Client;
 use crate::sessions::Kick;
 
@@ -44,8 +46,8 @@ impl Workers {
     /// Returns the numbers of the workers, and the count of messages.
     pub async fn purge(&self, bridge: &str) -> (Vec<u16>, usize) {
         let (sessions, mut purged) = (self.sessions_of(bridge), 0);
-        let configured =
-            self.capture.bridges().iter().find(|it| it.name() == bridge).map_or(0, |it| it.workers.len());
+        let configured = self.configured(bridge).map_or(0, |it| it.workers.len());
+        self.end_unused_dead_letter_queues(bridge);
         for (address, client) in &sessions {
             let mut left = client.with_state(|state| state.session.pending());
             if configured <= usize::from(address.number) {
@@ -59,6 +61,60 @@ impl Workers {
             }
         }
         (self.stored(sessions).await, purged)
+    }
+
+    /// The oldest `limit` dead letters of each of a bridge's workers on this node.
+    pub async fn dead_letters(&self, bridge: &str, limit: usize) -> Vec<FailedMessage> {
+        self.dead_letters.list(bridge, limit).await
+    }
+
+    /// Sends a bridge's dead letters again, or only those with this id. Returns the numbers of the workers for which that
+    /// is complete, and the count of messages.
+    pub async fn retry(&self, bridge: &str, id: Option<&str>) -> (Vec<u16>, usize) {
+        let (mut numbers, mut count) = (Vec::new(), 0);
+        let is_due = |letter: &DeadLetter| id.is_none_or(|id| letter.event.id == id);
+        let Some(configured) = self.configured(bridge) else { return (numbers, count) };
+        for (address, _) in self.sessions_of(bridge) {
+            let Some(worker) = configured.workers.get(usize::from(address.number)) else { continue };
+            let retried = self.dead_letters.retry(&configured, worker, &is_due).await;
+            numbers.extend((!retried.lacks_room && !retried.is_moving).then_some(address.number));
+            count += retried.count;
+        }
+        (numbers, count)
+    }
+
+    /// Drops a bridge's dead letters, or only those with this id. Returns their count.
+    pub async fn purge_dead_letters(&self, bridge: &str, id: Option<&str>) -> usize {
+        let (sessions, mut count) = (self.dead_letters.sessions_of(bridge), 0);
+        for (address, _) in &sessions {
+            count += self.dead_letters.purge(address, id).await;
+        }
+        self.stored(sessions).await;
+        self.end_unused_dead_letter_queues(bridge);
+        count
+    }
+
+    /// Ends the empty dead-letter queues of the workers that this node's configuration lacks.
+    fn end_unused_dead_letter_queues(&self, bridge: &str) {
+        let configured = self.configured(bridge).map_or(0, |it| it.workers.len());
+        for (address, client) in self.dead_letters.sessions_of(bridge) {
+            if configured <= usize::from(address.number) && client.with_state(|it| it.session.pending()) == 0
+            {
+                self.lifecycle.kick(clock::now(), client.id().as_str(), Kick::Session);
+            }
+        }
+    }
+
+    /// Has a bridge's workers set aside the messages that are failing now. Returns their numbers.
+    #[must_use]
+    pub fn skip(&self, bridge: &str) -> Vec<u16> {
+        let Some(configured) = self.configured(bridge) else { return Vec::new() };
+        let numbers = self.sessions_of(bridge).into_iter().map(|(address, _)| address.number);
+        numbers.inspect(|number| configured.bridge.skip(*number)).collect()
+    }
+
+    fn configured(&self, bridge: &str) -> Option<Arc<ConfiguredBridge>> {
+        self.capture.bridges().iter().find(|it| it.name() == bridge).cloned()
     }
 
     fn purge_slice(&self, client: &Client, max: usize) -> usize {
@@ -97,20 +153,18 @@ impl Workers {
         sessions.iter().map(|(address, _)| address.number).collect()
     }
 
-    /// Offers a worker's session to the first peer that has the bridge. Returns false if either is missing.
+    /// Offers a worker's sessions to the first peer that has the bridge. Returns those that it has offered.
     pub(super) fn hand_over(
         &self,
         flock: &FlockView<'_>,
         bridge: &ConfiguredBridge,
-        worker: &WorkerAddress,
-    ) -> bool {
-        let successor = first_nodes(1, worker.client_id(), flock.candidates(bridge)).pop();
-        self.capture
-            .queues
-            .find(worker)
-            .zip(successor)
-            .inspect(|(client, to)| self.offer(client, *to))
-            .is_some()
+        worker: &ConfiguredWorker,
+    ) -> Vec<ClientId> {
+        let Some(to) = first_nodes(1, worker.address.client_id(), flock.candidates(bridge)).pop() else {
+            return Vec::new();
+        };
+        let sessions = [&worker.address, &worker.dead_letters].map(|it| self.capture.queues.find(it));
+        sessions.iter().flatten().inspect(|client| self.offer(client, to)).map(|it| it.id().clone()).collect()
     }
 
     fn offer(&self, client: &Client, to: NodeId) {

@@ -30,6 +30,9 @@ pub struct BridgeReport {
     pub differs: Vec<String>,
     /// The sessions of its workers.
     pub workers: Vec<WorkerReport>,
+    /// The messages and events in its dead-letter queues.
+    #[serde(default)]
+    pub failed: u64,
 }
 
 /// The session of one worker.
@@ -94,25 +97,26 @@ impl Workers {
                 configured_workers: bridge.bridge.settings().workers,
                 nodes: vec![self.capture.node().to_owned()],
                 differs: FlockView::new(&self.context, &self.capture).differing(bridge),
-                workers: Vec::new(),
+                ..BridgeReport::default()
             };
             reports.insert(bridge.name(), report);
         }
         for client in sessions.iter().filter(|it| !it.is_stream()) {
             let id = client.id().as_str();
-            let Some((name, address)) = bridge_of(id).zip(WorkerAddress::parse(id)) else { continue };
-            let bridge =
-                bridges.iter().find(|it| it.name() == name && usize::from(address.number) < it.workers.len());
+            let Some(name) = bridge_of(id) else { continue };
             let removed = || BridgeReport {
                 name: name.to_owned(),
                 kind: "removed".to_owned(),
                 ..BridgeReport::default()
             };
-            reports
-                .entry(name)
-                .or_insert_with(removed)
-                .workers
-                .push(self.report_of(bridge, &address, client));
+            if let Some(address) = WorkerAddress::parse(id) {
+                let number = usize::from(address.number);
+                let bridge = bridges.iter().find(|it| it.name() == name && number < it.workers.len());
+                let report = self.report_of(bridge, &address, client);
+                reports.entry(name).or_insert_with(removed).workers.push(report);
+            } else if let failed @ 1.. = client.state.lock().session.pending() {
+                reports.entry(name).or_insert_with(removed).failed += failed as u64;
+            }
         }
         self.readouts.oldest.lock().retain(|id, _| sessions.iter().any(|it| it.id() == id));
         reports.into_values().collect()
@@ -179,13 +183,15 @@ impl Workers {
             &counters.bridge_queued_messages,
             &counters.bridge_queued_bytes,
             &counters.bridge_oldest_seconds,
+            &counters.bridge_dead_letters,
         ];
-        for BridgeReport { name, workers, .. } in self.report() {
+        for BridgeReport { name, workers, failed, .. } in self.report() {
             let values = [
                 workers.iter().filter(|it| it.state == WorkerState::Connected).count() as u64,
                 workers.iter().map(|it| it.queued).sum(),
                 workers.iter().map(|it| it.queued_bytes).sum(),
                 workers.iter().map(|it| it.oldest_seconds).max().unwrap_or_default(),
+                failed,
             ];
             for (gauge, value) in gauges.iter().zip(values) {
                 gauge.get_or_create(&[("bridge", name.clone())]).set(value as i64);

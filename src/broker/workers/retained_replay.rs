@@ -18,15 +18,15 @@ const SLICE: usize = 256;
 /// The pause while the disk is behind.
 const DISK_PAUSE: Duration = Duration::from_millis(10);
 
-/// Queues the messages that the bridge selects, for as long as `check_open` passes.
+/// Queues the messages that the bridge selects, of these topics or of all, for as long as `check_open` passes.
 pub(super) async fn run(
     runner: &Runner,
+    topics: Option<Vec<String>>,
     check_open: impl Fn() -> Result<(), SessionClosed>,
 ) -> Result<(), SessionClosed> {
     let opened = runner.bridge.bridge.settings().opened_levels.iter().map(|level| format!("{level}/#"));
-    let filters: Vec<TopicFilter> =
-        opened.chain(["#".to_owned()]).filter_map(|it| TopicFilter::parse(&it).ok()).collect();
-    for filter in filters {
+    let filters = topics.unwrap_or_else(|| opened.chain(["#".to_owned()]).collect());
+    for filter in filters.into_iter().filter_map(|it| TopicFilter::parse(&it).ok()) {
         let mut after = None;
         loop {
             check_open()?;

@@ -16,7 +16,7 @@ use super::connection::{WorkerConnection, WorkerWire};
 use super::flock::FlockView;
 use super::placement::Whereabouts;
 use super::{WorkerHost, Workers};
-use crate::capture::{ConfiguredBridge, WorkerAddress};
+use crate::capture::{ConfiguredBridge, ConfiguredWorker, WorkerAddress};
 use crate::clients::{Attached, Burst, Wire};
 
 /// The time in which a bridge can say goodbye to the other system after its session has closed.
@@ -74,7 +74,29 @@ impl Runner {
         if matches!(whereabouts, Whereabouts::Moving | Whereabouts::Elsewhere) {
             return None;
         }
-        let negotiated = self.negotiate()?;
+        self.attach(&self.address, &self.bridge.limits, wire).await
+    }
+
+    /// Gets the session with the worker's dead letters from the peer that has it.
+    pub(super) async fn fetch_dead_letters(self, stop: CancellationToken, _ended: DropGuard) {
+        let (wire, limits) = (Arc::default(), &self.bridge.dead_letter_limits);
+        let attached =
+            stop.run_until_cancelled(self.attach(&self.worker().dead_letters, limits, &wire)).await;
+        drop(attached.flatten().map(|attached| Detaching(&self.workers, attached)));
+    }
+
+    pub(super) fn worker(&self) -> &ConfiguredWorker {
+        &self.bridge.workers[usize::from(self.address.number)]
+    }
+
+    async fn attach(
+        &self,
+        address: &WorkerAddress,
+        limits: &Arc<Settings>,
+        wire: &Arc<WorkerWire>,
+    ) -> Option<Attached> {
+        let Workers { context, capture, .. } = &*self.workers;
+        let negotiated = negotiate(address, limits)?;
         let mut claim = self.host.claims().claim(&negotiated);
         if let Some(claim) = &mut claim
             && claim.settled().await != Claimed::Settled
@@ -88,33 +110,29 @@ impl Runner {
             None => self.host.connector().connect_here(now, &negotiated, &wire, &mut burst),
         };
         if let Some(Attached { client, .. }) = &attached {
-            client.with_state(|state| state.session.set_limits(&self.bridge.limits));
-            capture.queues.subscribe(&self.address, client);
+            client.with_state(|state| state.session.set_limits(limits));
+            capture.queues.subscribe(address, client);
         }
         burst.flush(context);
         attached
     }
+}
 
-    fn negotiate(&self) -> Option<Negotiated> {
-        let connect = Connect {
-            version: ProtocolVersion::V5,
-            is_bridge: false,
-            clean_start: false,
-            keep_alive: 0,
-            client_id: self.address.client_id().as_str(),
-            will: None,
-            user_name: None,
-            password: None,
-            properties: ConnectProperties { session_expiry: Some(u32::MAX), ..ConnectProperties::default() },
-        };
-        // A CONNECT cuts the queue to its limits, so these are set afterwards.
-        let limits = Settings {
-            queue_len_max: usize::MAX,
-            queue_bytes_max: usize::MAX,
-            ..Settings::clone(&self.bridge.limits)
-        };
-        Negotiated::new(&connect, &Arc::new(limits), 0).ok()
-    }
+fn negotiate(address: &WorkerAddress, limits: &Settings) -> Option<Negotiated> {
+    let connect = Connect {
+        version: ProtocolVersion::V5,
+        is_bridge: false,
+        clean_start: false,
+        keep_alive: 0,
+        client_id: address.client_id().as_str(),
+        will: None,
+        user_name: None,
+        password: None,
+        properties: ConnectProperties { session_expiry: Some(u32::MAX), ..ConnectProperties::default() },
+    };
+    // A CONNECT cuts the queue to its limits, so these are set afterwards.
+    let limits = Settings { queue_len_max: usize::MAX, queue_bytes_max: usize::MAX, ..limits.clone() };
+    Negotiated::new(&connect, &Arc::new(limits), 0).ok()
 }
 
 impl Drop for Detaching<'_> {

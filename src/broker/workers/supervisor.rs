@@ -44,6 +44,8 @@ struct Watch {
     /// The time since which `whereabouts` has not changed.
     since: Instant,
     run: Option<Run>,
+    /// Cancelled when the latest fetch of the dead letters has ended.
+    fetched: Option<CancellationToken>,
     /// Whether the peers are told to refuse messages.
     is_signalled_full: bool,
 }
@@ -109,6 +111,7 @@ impl Supervisor {
                     whereabouts: Whereabouts::Moving,
                     since: now,
                     run: None,
+                    fetched: None,
                     is_signalled_full: false,
                 });
             }
@@ -128,6 +131,19 @@ impl Supervisor {
             if is_slow_tick {
                 watch.remind_peers(&self.workers, flock, is_draining);
             }
+            let runner = |watch: &Watch| Runner {
+                workers: Arc::clone(&self.workers),
+                host: Arc::clone(&self.host),
+                tasks: self.tasks.clone(),
+                bridge: Arc::clone(&watch.bridge),
+                address: watch.worker().address.clone(),
+            };
+            if is_slow_tick && may_start && watch.lacks_dead_letters(&self.workers, flock) {
+                let (stop, ended) = (self.tasks.stopping().child_token(), CancellationToken::new());
+                self.tasks
+                    .spawn("worker", runner(watch).fetch_dead_letters(stop, ended.clone().drop_guard()));
+                watch.fetched = Some(ended);
+            }
             if context.lacks_lease() {
                 watch.run.iter().for_each(|run| run.stop.cancel());
             } else if may_start && watch.is_due(now, &self.workers, flock) {
@@ -136,14 +152,7 @@ impl Supervisor {
                     continue;
                 }
                 let (stop, ended) = (self.tasks.stopping().child_token(), CancellationToken::new());
-                let runner = Runner {
-                    workers: Arc::clone(&self.workers),
-                    host: Arc::clone(&self.host),
-                    tasks: self.tasks.clone(),
-                    bridge: Arc::clone(&watch.bridge),
-                    address: watch.worker().address.clone(),
-                };
-                self.tasks.spawn("worker", runner.run(stop.clone(), ended.clone().drop_guard()));
+                self.tasks.spawn("worker", runner(watch).run(stop.clone(), ended.clone().drop_guard()));
                 watch.run = Some(Run { began: now, stop, ended });
             }
         }
@@ -207,12 +216,21 @@ impl Watch {
         !is_paused && patience.is_some_and(|patience| self.since + patience <= now)
     }
 
+    /// Whether the worker is here, and only a peer has its dead letters.
+    fn lacks_dead_letters(&self, workers: &Workers, flock: &FlockView<'_>) -> bool {
+        let letters = &self.worker().dead_letters;
+        self.whereabouts == Whereabouts::Here
+            && self.fetched.as_ref().is_none_or(CancellationToken::is_cancelled)
+            && workers.capture.queues.find(letters).is_none()
+            && !flock.present_holders(&letters.queue).is_empty()
+    }
+
     /// Tells the peers whether a queue here is full, and learns the same from them.
     fn share_fullness(&mut self, workers: &Workers, flock: &FlockView<'_>) {
         if !self.bridge.never_drops() {
             return;
         }
-        let ConfiguredWorker { address, is_full } = self.worker();
+        let ConfiguredWorker { address, is_full, .. } = self.worker();
         let client = workers.capture.queues.find(address);
         let is_full_here = client.is_some_and(|it| self.bridge.is_refusing(&it.state.lock().session));
         if is_full_here != self.is_signalled_full {
@@ -229,9 +247,16 @@ impl Watch {
     /// Has a doubled session merged, and that of a draining node fetched.
     fn remind_peers(&self, workers: &Workers, flock: &FlockView<'_>, is_draining: bool) {
         let (Some(cluster), address) = (&workers.context.cluster, &self.worker().address) else { return };
+        let letters = self.worker().dead_letters.client_id();
+        if workers.clients.has_session(letters)
+            && !flock.present_holders(&self.worker().dead_letters.queue).is_empty()
+            && !cluster.standby().has_unused(letters)
+        {
+            cluster.takeover().announce_session(letters);
+        }
         match self.whereabouts {
             Whereabouts::Here | Whereabouts::Provisional if is_draining => {
-                _ = workers.hand_over(flock, &self.bridge, address)
+                _ = workers.hand_over(flock, &self.bridge, self.worker())
             }
             // The owner of an adopted session fetches it in its own time.
             Whereabouts::Doubled if !cluster.standby().has_unused(address.client_id()) => {

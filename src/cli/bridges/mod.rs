@@ -1,5 +1,6 @@
 //! `flockmq bridges`: the state of the flock's bridges and web-hooks, and the orders for their workers.
 
+mod failed;
 mod probe;
 
 use clap::Subcommand;
@@ -18,6 +19,7 @@ const PATH: &str = "/api/v1/bridges";
 #[command(after_help = "Examples:
   flockmq bridges                       the workers of all bridges and web-hooks
   flockmq bridges cloud --json
+  flockmq bridges failed cloud          the messages that it has set aside, with their errors
   flockmq bridges pause cloud")]
 pub(super) struct Arguments {
     #[command(subcommand)]
@@ -42,8 +44,42 @@ enum Command {
     #[command(after_help = "Examples:\n  flockmq bridges resume cloud")]
     Resume(Named),
     /// Drop the messages that wait for a bridge, also for one that has been removed
-    #[command(after_help = "Examples:\n  flockmq bridges purge cloud")]
-    Purge(Named),
+    #[command(
+        after_help = "Examples:\n  flockmq bridges purge cloud\n  flockmq bridges purge cloud --failed"
+    )]
+    Purge {
+        #[command(flatten)]
+        bridge: Named,
+        /// Drop the dead letters instead of the queue
+        #[arg(long)]
+        failed: bool,
+        /// Drop only the dead letter with this id
+        #[arg(long, requires = "failed")]
+        id: Option<String>,
+    },
+    /// List the messages that a bridge has set aside, with their errors
+    #[command(
+        after_help = "Examples:\n  flockmq bridges failed cloud\n  flockmq bridges failed cloud --limit 1000 --json"
+    )]
+    Failed {
+        #[command(flatten)]
+        bridge: Named,
+        /// The number of messages, beginning with the oldest
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+        limit: u16,
+    },
+    /// Send the messages again that a bridge has set aside
+    #[command(after_help = "Examples:\n  flockmq bridges retry cloud")]
+    Retry {
+        #[command(flatten)]
+        bridge: Named,
+        /// Send only the message with this id
+        #[arg(long)]
+        id: Option<String>,
+    },
+    /// Set aside the messages that are failing now, so that those behind them are sent
+    #[command(after_help = "Examples:\n  flockmq bridges skip cloud")]
+    Skip(Named),
     /// Move a bridge's workers and their queues to another node
     #[command(after_help = "Examples:\n  flockmq bridges move cloud node2")]
     Move {
@@ -75,6 +111,8 @@ struct Bridge {
     configured_workers: u16,
     differs: Vec<String>,
     workers: Vec<Worker>,
+    #[serde(default)]
+    failed: u64,
 }
 
 #[derive(Deserialize)]
@@ -92,6 +130,8 @@ struct Worker {
 struct Outcome {
     done: bool,
     purged: u64,
+    #[serde(default)]
+    retried: u64,
     unreachable: Vec<Unreachable>,
 }
 
@@ -99,15 +139,29 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     match &arguments.command {
         None => list(arguments),
         Some(Command::Test(test)) => probe::run(test, arguments.target.config.as_deref(), arguments.json),
+        Some(Command::Failed { bridge, limit }) => failed::list(arguments, &bridge.name, *limit),
         Some(Command::Pause(bridge)) => order(arguments, bridge, "pause", None, |_| "is paused".to_owned()),
         Some(Command::Resume(bridge)) => {
             order(arguments, bridge, "resume", None, |_| "is resumed".to_owned())
         }
-        Some(Command::Purge(bridge)) => {
+        Some(Command::Purge { bridge, failed: false, .. }) => {
             order(arguments, bridge, "purge", None, |count| format!("is purged: {count} dropped"))
         }
+        Some(Command::Purge { bridge, failed: true, id }) => {
+            let detail = id.as_deref().map(|id| ("id", id));
+            order(arguments, bridge, "purge_failed", detail, |count| {
+                format!("has dropped {count} of its dead letters")
+            })
+        }
+        Some(Command::Retry { bridge, id }) => {
+            let detail = id.as_deref().map(|id| ("id", id));
+            order(arguments, bridge, "retry", detail, |count| format!("retries {count} of its dead letters"))
+        }
+        Some(Command::Skip(bridge)) => {
+            order(arguments, bridge, "skip", None, |_| "sets aside the messages that are failing".to_owned())
+        }
         Some(Command::Move { bridge, to }) => {
-            order(arguments, bridge, "move", Some(to), |_| format!("is at {to}"))
+            order(arguments, bridge, "move", Some(("node", to)), |_| format!("is at {to}"))
         }
     }
 }
@@ -127,6 +181,9 @@ fn list(arguments: &Arguments) -> Result<(), Failure> {
     say_list(&header, bridges.iter().flat_map(rows).collect(), "there are no bridges")?;
     for Bridge { name, differs, .. } in bridges.iter().filter(|it| !it.differs.is_empty()) {
         say(visible(&format!("{name} is missing or configured otherwise at {}", differs.join(", "))))?;
+    }
+    for Bridge { name, failed, .. } in bridges.iter().filter(|it| 0 < it.failed) {
+        say(visible(&format!("{name} has set aside {failed}: see flockmq bridges failed {name}")))?;
     }
     unreachable.iter().try_for_each(|it| say(no_answer(it)))
 }
@@ -154,30 +211,42 @@ fn rows(bridge: &Bridge) -> Vec<Vec<String>> {
     known.chain(missing.map(|number| row(number, ["", "unknown", "", "", ""].map(str::to_owned)))).collect()
 }
 
-/// Gives an order. `result` words its success from the number of purged messages.
+/// Gives an order. `result` words its success from the number of purged or retried messages.
 fn order(
     arguments: &Arguments,
     Named { name }: &Named,
     action: &str,
-    node: Option<&str>,
+    detail: Option<(&str, &str)>,
     result: impl FnOnce(u64) -> String,
 ) -> Result<(), Failure> {
     let (address, path) = (arguments.target.address()?, format!("{PATH}/{}/{action}", encode_segment(name)));
-    let value = runtime()?.block_on(post(&address, &path, &json!({ "node": node })))?;
+    let value = runtime()?.block_on(post(
+        &address,
+        &path,
+        &detail.map_or_else(|| json!({}), |(key, value)| json!({ key: value })),
+    ))?;
     if arguments.json {
         say_json(&value)?;
     }
-    let Outcome { done, purged, unreachable } = parse(&address, value)?;
+    let Outcome { done, purged, retried, unreachable } = parse(&address, value)?;
     if !done {
         let causes: Vec<String> = unreachable.iter().map(no_answer).collect();
-        let cause = if causes.is_empty() {
-            "a queue is still between two nodes".to_owned()
-        } else {
-            causes.join("; ")
+        let cause = match action {
+            _ if !causes.is_empty() => causes.join("; "),
+            "retry" => format!(
+                "{retried} are retried, but a queue is nearly full, between two nodes, or not configured"
+            ),
+            _ => "a queue is still between two nodes".to_owned(),
         };
         return Err(Failure::new(format!("the order is not complete: {cause}; see flockmq bridges")));
     }
-    if arguments.json { Ok(()) } else { say(visible(&format!("{name} {}", result(purged)))) }
+    if let Some(("id", id)) = detail.filter(|_| purged + retried == 0) {
+        return Err(Failure::new(visible(&format!(
+            "{name} has no dead letter {id} that it can {}; see flockmq bridges failed {name}",
+            action.trim_end_matches("_failed")
+        ))));
+    }
+    if arguments.json { Ok(()) } else { say(visible(&format!("{name} {}", result(purged + retried)))) }
 }
 
 pub(super) fn no_answer(node: &Unreachable) -> String {

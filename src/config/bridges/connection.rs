@@ -8,6 +8,7 @@ use flockmq_bridges::template::Template;
 use flockmq_identity::stores::{ServerKind, ServerSettings};
 use flockmq_runtime::secret::Secret;
 
+use super::syntax::Syntax;
 use super::{needed, optional, proxy, short_text};
 use crate::config::auth_sources::take_secret;
 use crate::config::error::ConfigError;
@@ -22,25 +23,28 @@ const TLS_KEYS: [&str; 4] = ["cafile", "cert", "key", "alpn"];
 const HTTP_KEYS: [&str; 8] =
     ["method", "proxy", "user", "password", "password_file", "token_file", "secret_file", "headers"];
 
-pub(super) fn read_servers(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
-    let (kind, place) = (settings.own.kind(), section.place_of("servers"));
+pub(super) fn read_servers(
+    section: &mut Section,
+    syntax: &Syntax,
+    settings: &mut BridgeSettings,
+) -> Result<(), ConfigError> {
+    let place = section.place_of("servers");
     let has_tls_keys = TLS_KEYS.iter().any(|key| section.has(key));
-    let entries = needed(section, "servers", one_or_list(parsed(|text| server(kind, text, has_tls_keys))))?;
+    let server = |text: &str| match text.contains("${") {
+        true => Err("a server is not a template, so it cannot have ${…}".to_owned()),
+        false => (syntax.server)(syntax.kind, text, has_tls_keys),
+    };
+    let entries = needed(section, "servers", one_or_list(parsed(server)))?;
     let Some((first, login)) = entries.first().filter(|_| entries.len() <= SERVERS_MAX) else {
         return Err(place.error(format!("expected 1 to {SERVERS_MAX} servers")));
     };
     if entries.iter().any(|(_, other)| other != login) {
         return Err(place.error("all servers have one account: set user and password_file"));
     }
-    if kind == BridgeKind::Kafka && entries.iter().any(|(other, _)| other.is_tls != first.is_tls) {
-        return Err(place.error("either all servers of Kafka have TLS, or none"));
+    if syntax.has_one_security && entries.iter().any(|(other, _)| other.is_tls != first.is_tls) {
+        return Err(place.error("either all servers have TLS, or none"));
     }
-    if kind == BridgeKind::Pulsar {
-        section.refuse(
-            |key| TLS_KEYS[1..].contains(&key),
-            "the client of Pulsar has neither client certificates nor ALPN",
-        )?;
-    }
+    section.refuse(|key| syntax.lacks.0.contains(&key), syntax.lacks.1)?;
     settings.login = login.clone();
     settings.servers = entries.into_iter().map(|(server, _)| server).collect();
     proxy::read(section, settings)?;
@@ -67,17 +71,19 @@ pub(super) fn read_url(section: &mut Section, settings: &mut BridgeSettings) -> 
     Ok(Target::Url(target))
 }
 
-fn server(kind: BridgeKind, text: &str, has_tls_keys: bool) -> Result<(Server, Login), String> {
-    if text.contains("${") {
-        return Err("a server is not a template, so it cannot have ${…}".to_owned());
-    }
-    if kind != BridgeKind::Postgres {
-        let (server, login) = Server::parse(kind, text, has_tls_keys)?;
-        if kind == BridgeKind::InfluxDb {
-            check_write_url(&server)?;
-        }
-        return Ok((server, login));
-    }
+pub(super) fn influxdb_server(
+    kind: BridgeKind,
+    text: &str,
+    has_tls_keys: bool,
+) -> Result<(Server, Login), String> {
+    Server::parse(kind, text, has_tls_keys).and_then(|it| check_write_url(&it.0).map(|()| it))
+}
+
+pub(super) fn postgres_server(
+    _: BridgeKind,
+    text: &str,
+    has_tls_keys: bool,
+) -> Result<(Server, Login), String> {
     let url = ServerSettings::parse(ServerKind::Postgres, text.trim())?;
     let server = Server {
         is_tls: url.socket.is_none() && url.tls.unwrap_or(has_tls_keys),

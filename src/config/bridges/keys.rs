@@ -10,7 +10,7 @@ type Keys = &'static [(&'static [&'static str], &'static [BridgeKind])];
 const BRIDGES: &[BridgeKind] = &[Mqtt, Kafka, Pulsar, Postgres, InfluxDb];
 const ALL: &[BridgeKind] = &[Mqtt, Kafka, Pulsar, Postgres, InfluxDb, Webhook];
 /// The types that have both directions.
-pub(super) const BROKERS: &[BridgeKind] = &[Mqtt, Kafka, Pulsar];
+const BROKERS: &[BridgeKind] = &[Mqtt, Kafka, Pulsar];
 
 const OF_BRIDGE: Keys = &[
     (&["name", "enabled", "workers", "user", "password", "password_file", "token_file"], ALL),

@@ -5,15 +5,19 @@ mod keys;
 mod own;
 mod proxy;
 mod rules;
+mod syntax;
 
 use std::ops::RangeInclusive;
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use flockmq_bridges::kinds::Form;
 use flockmq_bridges::marks::digest;
 use flockmq_bridges::rules::{is_reserved, parse_topic};
 use flockmq_bridges::settings::{BridgeKind, BridgeSettings};
 use flockmq_runtime::workers::QueueDrop;
 use keys::{BRIDGE, IN, OUT, WEBHOOK};
+use syntax::{Syntax, TYPES};
 
 use super::auth_sources::required;
 use super::error::ConfigError;
@@ -26,13 +30,6 @@ const BRIDGES_MAX: usize = 1_024;
 const WORKERS_MAX: u16 = 256;
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const TIMES: RangeInclusive<Duration> = Duration::from_millis(1)..=DAY;
-const TYPES: &[(&str, BridgeKind)] = &[
-    ("mqtt", BridgeKind::Mqtt),
-    ("kafka", BridgeKind::Kafka),
-    ("pulsar", BridgeKind::Pulsar),
-    ("postgres", BridgeKind::Postgres),
-    ("influxdb", BridgeKind::InfluxDb),
-];
 const QUEUE_DROPS: &[(&str, QueueDrop)] =
     &[("newest", QueueDrop::Newest), ("oldest", QueueDrop::Oldest), ("never", QueueDrop::Never)];
 /// The keys in which the nodes of a flock may differ, and `workers`, which counts only as it is in force.
@@ -72,20 +69,20 @@ pub(super) fn read(reader: &mut Reader) -> Result<Draft, ConfigError> {
     }
     for (mut section, (outgoing, incoming)) in bridges.into_iter().zip(all_rules) {
         draft.places.extend(BRIDGE.places(&section));
-        let kind = needed(&mut section, "type", built_in_type)?;
-        BRIDGE.refuse_foreign(&section, kind)?;
-        let mut settings = draft.read_shared(&mut section, kind)?;
-        connection::read_servers(&mut section, &mut settings)?;
-        own::read(&mut section, &mut settings)?;
-        rules::read(&section, outgoing, incoming, &mut settings)?;
+        let syntax = needed(&mut section, "type", built_in_type)?;
+        BRIDGE.refuse_foreign(&section, syntax.kind)?;
+        let mut settings = draft.read_shared(&mut section, syntax.kind)?;
+        connection::read_servers(&mut section, syntax, &mut settings)?;
+        (syntax.own)(&mut section, &mut settings)?;
+        rules::read(&section, syntax, outgoing, incoming, &mut settings)?;
         draft.add(reader, section, settings);
     }
     for mut section in webhooks {
         draft.places.extend(WEBHOOK.places(&section));
         let mut settings = draft.read_shared(&mut section, BridgeKind::Webhook)?;
         let target = connection::read_url(&mut section, &mut settings)?;
-        own::read(&mut section, &mut settings)?;
-        settings.outgoing.push(rules::read_out(&mut section, BridgeKind::Webhook, target)?);
+        own::read_webhook(&mut section, &mut settings)?;
+        settings.outgoing.push(rules::read_out(&mut section, Form::Request, target)?);
         draft.add(reader, section, settings);
     }
     Ok(draft)
@@ -95,10 +92,10 @@ impl Draft {
     /// Reads the keys that every type has, except those of the connection.
     fn read_shared(&self, section: &mut Section, kind: BridgeKind) -> Result<BridgeSettings, ConfigError> {
         let name = needed(section, "name", |node| self.new_name(node))?;
-        let mut it = BridgeSettings::new(name, own::defaults(kind));
+        let mut it = BridgeSettings::new(name, (kind.traits().defaults)());
         section.fill("enabled", boolean, &mut it.is_enabled)?;
         let workers = section.fill("workers", integer(1..=WORKERS_MAX), &mut it.workers)?;
-        if kind == BridgeKind::Mqtt && it.workers != 1 {
+        if it.form() == Form::Mqtt && it.workers != 1 {
             return Err(
                 workers.error("an MQTT bridge has one session at the other broker, and so one worker")
             );
@@ -206,11 +203,13 @@ pub(super) fn adopt(own: &mut Vec<ConfiguredBridge>, new: &[ConfiguredBridge]) -
     waiting
 }
 
-fn built_in_type(node: &Node) -> Fit<BridgeKind> {
-    let kind = word(TYPES)(node)?;
-    let name = kind.name();
-    match kind.is_built_in() {
-        true => Ok(kind),
+fn built_in_type(node: &Node) -> Fit<&'static Syntax> {
+    static WORDS: LazyLock<Vec<(&str, &Syntax)>> =
+        LazyLock::new(|| TYPES.iter().map(|it| (it.kind.name(), it)).collect());
+    let syntax = word(&WORDS)(node)?;
+    let name = syntax.kind.name();
+    match syntax.kind.is_built_in() {
+        true => Ok(syntax),
         false => {
             Err(format!("this program was built without the feature {name}: build it with --features {name}")
                 .into())

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use flockmq_bridges::rules::parse_topic;
 use flockmq_bridges::settings::{
-    BridgeKind, BridgeSettings, Login, Method, MqttSettings, Sasl, StreamCompression, StreamSettings,
-    TypeSettings, WebhookSettings, WillSettings,
+    BridgeSettings, Login, Method, MqttSettings, Sasl, StreamCompression, StreamSettings, TypeSettings,
+    WillSettings,
 };
 use flockmq_bridges::{ProtocolVersion, signing_key};
 
@@ -38,61 +38,40 @@ const MECHANISMS: &[(&str, Sasl)] = &[
 const METHODS: &[(&str, &Method)] =
     &[("POST", &Method::POST), ("PUT", &Method::PUT), ("PATCH", &Method::PATCH)];
 
-pub(super) fn defaults(kind: BridgeKind) -> TypeSettings {
-    match kind {
-        BridgeKind::Mqtt => TypeSettings::Mqtt(MqttSettings::default()),
-        BridgeKind::Kafka => TypeSettings::Kafka(StreamSettings::default()),
-        BridgeKind::Pulsar => TypeSettings::Pulsar(StreamSettings::default()),
-        BridgeKind::Postgres => TypeSettings::Postgres,
-        BridgeKind::InfluxDb => TypeSettings::InfluxDb,
-        BridgeKind::Webhook => TypeSettings::Webhook(WebhookSettings::default()),
-    }
-}
-
-/// Reads the keys of the bridge's type. Its account has been read before.
-pub(super) fn read(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
-    let (login, has_token) = (&settings.login, settings.token_file.is_some());
-    match &mut settings.own {
-        TypeSettings::Mqtt(own) => {
-            read_mqtt(section, own)?;
-            if own.version != ProtocolVersion::V5
-                && login.user.is_none()
-                && (has_token || login.password.is_some())
-            {
-                return Err(section
-                    .place("user")
-                    .error("has to be set, because MQTT 3 has no password without it"));
-            }
-        }
-        TypeSettings::Kafka(own) => {
-            read_stream(section, own)?;
-            own.sasl = read_sasl(section, login, has_token)?;
-        }
-        TypeSettings::Pulsar(own) => {
-            let place = section.place_of("compression");
-            read_stream(section, own)?;
-            if own.compression == StreamCompression::Snappy {
-                return Err(place.error(
-                    "other clients of Pulsar cannot read this client's Snappy: use lz4, zlib or zstd",
-                ));
-            }
-        }
-        TypeSettings::Webhook(own) => {
-            section.fill("method", |node| word(METHODS)(node).cloned(), &mut own.method)?;
-            section.fill("batch", integer(1..=10_000_u16), &mut own.batch)?;
-            own.secret = optional(section, "secret_file", |node| {
-                let secret = token(node)?;
-                signing_key(&secret)?;
-                Ok(secret)
-            })?;
-        }
-        TypeSettings::Postgres | TypeSettings::InfluxDb => {}
-    }
+pub(super) fn read_kafka(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
+    let own = read_stream(section)?;
+    let sasl = read_sasl(section, &settings.login, settings.token_file.is_some())?;
+    settings.own = TypeSettings::Kafka(StreamSettings { sasl, ..own });
     Ok(())
 }
 
-fn read_mqtt(section: &mut Section, own: &mut MqttSettings) -> Result<(), ConfigError> {
-    own.client_id = needed(section, "client_id", short_text)?;
+pub(super) fn read_pulsar(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
+    let (place, own) = (section.place_of("compression"), read_stream(section)?);
+    if own.compression == StreamCompression::Snappy {
+        return Err(
+            place.error("other clients of Pulsar cannot read this client's Snappy: use lz4, zlib or zstd")
+        );
+    }
+    settings.own = TypeSettings::Pulsar(own);
+    Ok(())
+}
+
+/// Reads the keys of a webhook, whose URL has been read before.
+pub(super) fn read_webhook(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
+    let TypeSettings::Webhook(own) = &mut settings.own else { return Ok(()) };
+    section.fill("method", |node| word(METHODS)(node).cloned(), &mut own.method)?;
+    section.fill("batch", integer(1..=10_000_u16), &mut own.batch)?;
+    own.secret = optional(section, "secret_file", |node| {
+        let secret = token(node)?;
+        signing_key(&secret)?;
+        Ok(secret)
+    })?;
+    Ok(())
+}
+
+pub(super) fn read_mqtt(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
+    let mut own =
+        MqttSettings { client_id: needed(section, "client_id", short_text)?, ..MqttSettings::default() };
     section.fill("version", version, &mut own.version)?;
     section.fill("clean_start", boolean, &mut own.clean_start)?;
     let expiry = |node: &Node| Ok(duration_or_never(Duration::ZERO..=NEVER)(node)?.unwrap_or(NEVER));
@@ -102,6 +81,11 @@ fn read_mqtt(section: &mut Section, own: &mut MqttSettings) -> Result<(), Config
     own.packet_size_max = optional(section, "max_packet_size", bytes(20..=268_435_460_u32))?;
     own.will = section.inner("will")?.map(read_will).transpose()?;
     own.state_topic = optional(section, "state_topic", local_topic)?;
+    let has_password = settings.token_file.is_some() || settings.login.password.is_some();
+    if own.version != ProtocolVersion::V5 && settings.login.user.is_none() && has_password {
+        return Err(section.place("user").error("has to be set, because MQTT 3 has no password without it"));
+    }
+    settings.own = TypeSettings::Mqtt(own);
     Ok(())
 }
 
@@ -125,9 +109,11 @@ fn read_will(mut section: Section) -> Result<WillSettings, ConfigError> {
     Ok(will)
 }
 
-fn read_stream(section: &mut Section, own: &mut StreamSettings) -> Result<(), ConfigError> {
-    own.group = optional(section, "group", short_text)?;
-    section.fill("compression", word(COMPRESSIONS), &mut own.compression).map(drop)
+fn read_stream(section: &mut Section) -> Result<StreamSettings, ConfigError> {
+    let mut own =
+        StreamSettings { group: optional(section, "group", short_text)?, ..StreamSettings::default() };
+    section.fill("compression", word(COMPRESSIONS), &mut own.compression)?;
+    Ok(own)
 }
 
 fn read_sasl(section: &mut Section, login: &Login, has_token: bool) -> Result<Option<Sasl>, ConfigError> {

@@ -2,8 +2,9 @@
 
 use std::net::IpAddr;
 
+use flockmq_bridges::kinds::Wire;
 use flockmq_bridges::server::{Proxy, Server};
-use flockmq_bridges::settings::{BridgeKind, BridgeSettings};
+use flockmq_bridges::settings::BridgeSettings;
 use ipnet::IpNet;
 
 use super::optional;
@@ -16,7 +17,7 @@ pub(super) fn read(section: &mut Section, settings: &mut BridgeSettings) -> Resu
     let place = section.place_of("proxy");
     let Some(url) = optional(section, "proxy", text)? else { return Ok(()) };
     let kind = settings.own.kind();
-    if matches!(kind, BridgeKind::Kafka | BridgeKind::Pulsar) {
+    if kind.traits().wire == Wire::Library {
         return Err(place.error(format!("the client of the type {:?} cannot use an HTTP proxy", kind.name())));
     }
     if url.trim() == "env" {
@@ -69,6 +70,8 @@ fn covers(entry: &str, server: &Server) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use flockmq_bridges::settings::BridgeKind;
+
     use super::*;
     use crate::config::{Overrides, load};
 

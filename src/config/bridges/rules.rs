@@ -1,18 +1,19 @@
 //! `[[bridge.out]]`, `[[bridge.in]]`, and the rule in a `[[webhook]]`.
 
+use flockmq_bridges::kinds::Form;
 use flockmq_bridges::rules::{
-    InRule, Mapping, OutRule, StartPosition, Target, check_kafka_topic, has_message, is_reserved,
-    parse_filter, parse_kafka_target,
+    InRule, Mapping, OutRule, StartPosition, Target, has_message, is_reserved, parse_filter,
 };
-use flockmq_bridges::settings::{BridgeKind, BridgeSettings, TypeSettings};
+use flockmq_bridges::settings::BridgeSettings;
 use flockmq_bridges::template::{
-    BodyTemplate, Expression, PointTemplate, PointValues, SqlTemplate, Template, ValueTemplate,
+    BodyTemplate, Expression, PointTemplate, PointValues, Template, ValueTemplate,
 };
 use flockmq_bridges::{Format, ProtocolVersion, Qos, check_header_name};
 use flockmq_runtime::workers::EventKind;
 
 use super::connection::one_or_list;
-use super::keys::{BROKERS, IN, OUT};
+use super::keys::{IN, OUT};
+use super::syntax::{CheckSource, Syntax};
 use super::{needed, optional, short_text};
 use crate::config::auth_sources::named_values;
 use crate::config::error::ConfigError;
@@ -33,6 +34,7 @@ const STARTS: &[(&str, StartPosition)] =
 /// Reads the rules of a bridge whose other keys have been read.
 pub(super) fn read(
     bridge: &Section,
+    syntax: &Syntax,
     outgoing: Vec<Section>,
     incoming: Vec<Section>,
     settings: &mut BridgeSettings,
@@ -43,9 +45,9 @@ pub(super) fn read(
     }
     for mut section in outgoing {
         OUT.refuse_foreign(&section, kind)?;
-        let lacks_target = kind != BridgeKind::Postgres && !section.has("target");
-        let target = read_target(&mut section, kind)?;
-        let rule = read_out(&mut section, kind, target)?;
+        let (has_target, target) = (section.has("target"), (syntax.target)(&mut section)?);
+        let lacks_target = !has_target && !matches!(target, Target::Sql(_));
+        let rule = read_out(&mut section, settings.form(), target)?;
         if let Some(event) = rule.events.iter().find(|event| lacks_target && !has_message(**event)) {
             return Err(section
                 .place("target")
@@ -55,36 +57,30 @@ pub(super) fn read(
     }
     for mut section in incoming {
         let source = section.place_of("source");
-        if !BROKERS.contains(&kind) {
+        let Some(check_source) = syntax.source else {
             return Err(source.error(format!("a bridge of the type {:?} only sends", kind.name())));
+        };
+        IN.refuse_foreign(&section, kind)?;
+        let rule = read_in(&mut section, check_source)?;
+        if settings.own.stream().is_some_and(|own| own.group.is_none()) {
+            return Err(bridge.place("group").error("has to be set for [[bridge.in]]"));
         }
-        let rule = read_in(&mut section, kind)?;
-        match &settings.own {
-            TypeSettings::Kafka(own) | TypeSettings::Pulsar(own) if own.group.is_none() => {
-                return Err(bridge.place("group").error("has to be set for [[bridge.in]]"));
-            }
-            TypeSettings::Mqtt(own) if own.version != ProtocolVersion::V5 && !own.try_private => {
-                if let Some(out) = settings.outgoing.iter().find(|out| out.feeds(&rule)) {
-                    return Err(source.error(format!(
-                        "overlaps the rule out for {:?}, so messages would loop back: use other topics, \
-                         version = \"5\" or try_private = true",
-                        out.mapping.source
-                    )));
-                }
-            }
-            _ => {}
+        let has_echo =
+            settings.own.mqtt().is_some_and(|own| own.version != ProtocolVersion::V5 && !own.try_private);
+        if let Some(out) = settings.outgoing.iter().find(|out| has_echo && out.feeds(&rule)) {
+            return Err(source.error(format!(
+                "overlaps the rule out for {:?}, so messages would loop back: use other topics, \
+                 version = \"5\" or try_private = true",
+                out.mapping.source
+            )));
         }
         settings.incoming.push(rule);
     }
     Ok(())
 }
 
-pub(super) fn read_out(
-    section: &mut Section,
-    kind: BridgeKind,
-    target: Target,
-) -> Result<OutRule, ConfigError> {
-    let source = match kind == BridgeKind::Webhook || section.has("events") {
+pub(super) fn read_out(section: &mut Section, form: Form, target: Target) -> Result<OutRule, ConfigError> {
+    let source = match form == Form::Request || section.has("events") {
         true => optional(section, "source", local_filter)?.unwrap_or_else(|| "#".to_owned()),
         false => needed(section, "source", local_filter)?,
     };
@@ -98,22 +94,15 @@ pub(super) fn read_out(
     }
     rule.format = optional(section, "format", word(FORMATS))?;
     rule.partition_key = optional(section, "partition_key", parsed(Template::parse))?;
-    section.fill("headers", |node| headers(node, kind), &mut rule.headers)?;
+    section.fill("headers", |node| headers(node, form), &mut rule.headers)?;
     Ok(rule)
 }
 
-fn read_in(section: &mut Section, kind: BridgeKind) -> Result<InRule, ConfigError> {
-    IN.refuse_foreign(section, kind)?;
-    let source = needed(section, "source", |node| match (kind, short_text(node)?) {
-        (BridgeKind::Mqtt, filter) => Ok(parse_filter(&filter)?),
-        (_, topic) if topic.contains(['+', '#', '*', '$']) => {
-            Err("expected one topic, without wildcards".to_owned().into())
-        }
-        (BridgeKind::Kafka, topic) => {
-            check_kafka_topic(&topic).map_err(str::to_owned)?;
-            Ok(topic)
-        }
-        (_, topic) => Ok(topic),
+fn read_in(section: &mut Section, check_source: CheckSource) -> Result<InRule, ConfigError> {
+    let source = needed(section, "source", |node| {
+        let source = short_text(node)?;
+        check_source(&source)?;
+        Ok(source)
     })?;
     let place = section.place_of("target");
     let target = target_template(section, Template::parse_topic)?;
@@ -137,16 +126,7 @@ fn read_mapping(section: &mut Section, source: String) -> Result<Mapping, Config
     Ok(mapping)
 }
 
-fn read_target(section: &mut Section, kind: BridgeKind) -> Result<Target, ConfigError> {
-    Ok(match kind {
-        BridgeKind::Postgres => Target::Sql(needed(section, "sql", parsed(SqlTemplate::parse))?),
-        BridgeKind::InfluxDb => Target::Point(read_point(section)?),
-        BridgeKind::Kafka => Target::Topic(target_template(section, parse_kafka_target)?),
-        _ => Target::Topic(target_template(section, Template::parse_topic)?),
-    })
-}
-
-fn read_point(section: &mut Section) -> Result<PointTemplate, ConfigError> {
+pub(super) fn read_point(section: &mut Section) -> Result<PointTemplate, ConfigError> {
     let measurement = target_template(section, Template::parse)?;
     let tags = optional(section, "tags", point_values)?.unwrap_or(PointValues::Table(Vec::new()));
     let fields = needed(section, "fields", |node| match point_values(node)? {
@@ -164,7 +144,7 @@ fn read_point(section: &mut Section) -> Result<PointTemplate, ConfigError> {
     Ok(PointTemplate { measurement, tags, fields, integers, time })
 }
 
-fn target_template(
+pub(super) fn target_template(
     section: &mut Section,
     parse: fn(&str) -> Result<Template, String>,
 ) -> Result<Template, ConfigError> {
@@ -194,7 +174,7 @@ fn event(node: &Node) -> Fit<EventKind> {
     })
 }
 
-fn headers(node: &Node, kind: BridgeKind) -> Fit<Vec<(String, Template)>> {
+fn headers(node: &Node, form: Form) -> Fit<Vec<(String, Template)>> {
     let headers = named_values(node, parsed(Template::parse_header))?;
     for (name, _) in &headers {
         if !(1..=1_024).contains(&name.len()) || name.contains(char::is_control) {
@@ -203,7 +183,7 @@ fn headers(node: &Node, kind: BridgeKind) -> Fit<Vec<(String, Template)>> {
         if name.to_ascii_lowercase().starts_with("flockmq-") {
             return Err(format!("{name}: the names with flockmq- are set by the bridge").into());
         }
-        if kind == BridgeKind::Webhook {
+        if form == Form::Request {
             check_header_name(name)?;
         }
     }

@@ -1,4 +1,4 @@
-// The page Bridges: the state, backlog and last error of each bridge and web-hook, and the orders for their workers.
+// The page Bridges: the state, backlog, last error and dead letters of each bridge and webhook, and the orders for them.
 
 import { get, post, segment } from "../core/api.js";
 import { h, show } from "../core/dom.js";
@@ -12,7 +12,8 @@ import { hint, missing, name, names, nodeLink, note, problem, prose, sentence } 
 
 /** @import { Unreachable } from "../core/types.js" */
 /** @typedef {{number: number, node: string, state: string, queued: number, queued_bytes: number, fill_percent: number, oldest_seconds: number, last_error: string | null}} Worker */
-/** @typedef {{name: string, type: string, configured_workers: number, nodes: string[], differs: string[], workers: Worker[]}} Bridge */
+/** @typedef {{name: string, type: string, configured_workers: number, nodes: string[], differs: string[], workers: Worker[], failed?: number, letters?: Letter[]}} Bridge */
+/** @typedef {{id: string, direction: string, event: string, failed_ms: number, error: string, topic: string | null, size: number, payload: string | null}} Letter */
 
 const EXAMPLE = `[[webhook]]
 name = "app"
@@ -38,8 +39,17 @@ const COLUMNS = [
   ["Oldest", "right"],
 ];
 
+/** @type {[string, string?][]} */
+const LETTER_COLUMNS = [["Topic"], ["Payload", "wide-only"], ["Error", "wrap"], ["Age", "right w2 wide-only"]];
+const LETTERS_SHOWN = 10;
+
 /** @returns {Promise<{bridges: Bridge[], unreachable: Unreachable[]}>} */
-const load = () => get("bridges");
+async function load() {
+  const list = await get("bridges");
+  for (const bridge of /** @type {Bridge[]} */ (list.bridges).filter(({ failed }) => failed))
+    bridge.letters = (await get(`bridges/${segment(bridge.name)}/failed`, { limit: LETTERS_SHOWN })).messages;
+  return list;
+}
 
 /** @param {Bridge} bridge */
 const backlog = ({ workers }) => sum(workers.map(({ queued }) => queued));
@@ -70,7 +80,32 @@ function verdict(bridges) {
       state !== "unknown" && ` ${waiting}.`,
     ];
   }
-  return `${count(bridges.length, "bridge is", "bridges are")} connected.`;
+  const failed = sum(bridges.map((bridge) => bridge.failed ?? 0));
+  const aside = failed > 0 ? ` ${count(failed, "message is", "messages are")} set aside.` : "";
+  return `${count(bridges.length, "bridge is", "bridges are")} connected.${aside}`;
+}
+
+/**
+ * @param {Bridge} bridge
+ * @param {() => Promise<void>} refresh
+ */
+function orderButtons(bridge, refresh) {
+  /** @type {(verb: string, result: string, question: Partial<Parameters<typeof ask>[0]>, path?: string) => HTMLElement} */
+  return (verb, result, question, path = verb.toLowerCase()) => {
+    const run = async (/** @type {Record<string, string>} */ values) => {
+      const { done, purged, retried } = await post(`bridges/${segment(bridge.name)}/${path}`, values);
+      await refresh();
+      const dropped = purged > 0 ? ` ${count(purged, "message was", "messages were")} dropped.` : "";
+      const queued = retried > 0 ? ` ${count(retried, "message is", "messages are")} queued again.` : "";
+      if (!done)
+        throw new Error(
+          `The order is not complete: a node does not answer, or a queue is full or between two nodes.${dropped}${queued}`,
+        );
+      return h("span", name(bridge.name), ` ${result}.${dropped}${queued}`);
+    };
+    const title = [`${verb} `, name(bridge.name), "?"];
+    return action(`${verb}…`, () => ask({ title, ...question, verb, run }), question.danger ? "small danger" : "small");
+  };
 }
 
 /**
@@ -78,21 +113,7 @@ function verdict(bridges) {
  * @param {() => Promise<void>} refresh
  */
 function orders(bridge, refresh) {
-  /** @type {(verb: string, result: string, question: Partial<Parameters<typeof ask>[0]>) => HTMLElement} */
-  const order = (verb, result, question) => {
-    const run = async (/** @type {Record<string, string>} */ values) => {
-      const { done, purged } = await post(`bridges/${segment(bridge.name)}/${verb.toLowerCase()}`, values);
-      await refresh();
-      const dropped = purged > 0 ? ` ${count(purged, "message was", "messages were")} dropped.` : "";
-      if (!done)
-        throw new Error(
-          `The order is not complete: a node does not answer, or a queue is between two nodes.${dropped}`,
-        );
-      return h("span", name(bridge.name), ` is ${result}.${dropped}`);
-    };
-    const title = [`${verb} `, name(bridge.name), "?"];
-    return action(`${verb}…`, () => ask({ ...question, title, verb, run }), question.danger ? "small danger" : "small");
-  };
+  const order = orderButtons(bridge, refresh);
   const states = statesOf(bridge);
   /** @type {[string, string][]} */
   const options = (flock.status?.nodes ?? [])
@@ -101,16 +122,21 @@ function orders(bridge, refresh) {
     .map((node) => [node.id, node.name]);
   return [
     (states.includes("connected") || states.includes("retrying")) &&
-      order("Pause", "paused", {
+      order("Pause", "is paused", {
         text: "Nothing passes until it is resumed. Its queue goes on filling, up to its limit.",
       }),
-    states.includes("paused") && order("Resume", "resumed", { text: "It connects again, and sends its backlog." }),
+    states.includes("paused") && order("Resume", "is resumed", { text: "It connects again, and sends its backlog." }),
+    states.includes("retrying") &&
+      order("Skip", "sets its failing messages aside", {
+        title: ["Skip the failing messages of ", name(bridge.name), "?"],
+        text: "They become dead letters, and those behind them are sent.",
+      }),
     options.length > 0 &&
-      order("Move", "moved", {
+      order("Move", "is moved", {
         text: "Its workers take their queues along. Messages in flight may be sent twice.",
         fields: [{ name: "node", label: "To the node", options }],
       }),
-    order("Purge", "purged", {
+    order("Purge", "is purged", {
       text: `Its whole backlog, now ${count(backlog(bridge), "message")}, is dropped. This cannot be undone.`,
       danger: true,
     }),
@@ -138,6 +164,44 @@ const errors = (workers) =>
     return lasts ? note("down", "Last error: ", error) : hint("Last error: ", error);
   });
 
+/** @param {Letter} letter */
+const letterRow = ({ topic, event, payload, size, error, direction, failed_ms: failed }) => [
+  topic === null ? event : name(topic),
+  payload === null ? topic !== null && bytes(size) : name(payload),
+  direction === "in" ? `Incoming: ${error}` : error,
+  duration(Math.max(0, Date.now() - failed) / 1000),
+];
+
+/**
+ * Shows the oldest dead letters.
+ * @param {Bridge} bridge
+ * @param {() => Promise<void>} refresh
+ */
+function deadLetters(bridge, refresh) {
+  const { failed, letters = [] } = bridge;
+  if (!failed) return null;
+  const order = orderButtons(bridge, refresh);
+  const all = count(failed, "dead letter");
+  const buttons = [
+    bridge.type !== "removed" &&
+      order("Retry", "retries its dead letters", {
+        title: [`Retry ${all} of `, name(bridge.name), "?"],
+        text: "They may arrive after newer messages. Those that fail again come back here.",
+      }),
+    order(
+      "Discard",
+      "has discarded its dead letters",
+      { title: [`Discard ${all} of `, name(bridge.name), "?"], text: "This cannot be undone.", danger: true },
+      "purge_failed",
+    ),
+  ];
+  return [
+    h("div", { class: "heading" }, h("strong", all), h("div", buttons)),
+    table(`Dead letters of ${bridge.name}`, LETTER_COLUMNS, letters.map(letterRow)),
+    letters.length < failed && hint(prose("These are the oldest. `flockmq bridges failed NAME` lists more.")),
+  ];
+}
+
 /**
  * @param {Bridge} bridge
  * @param {() => Promise<void>} refresh
@@ -152,6 +216,7 @@ function section(bridge, refresh) {
     errors(bridge.workers),
     bridge.differs.length > 0 && note("warn", "It is missing or configured otherwise at ", names(bridge.differs), "."),
     bridge.type === "removed" && hint("No node runs this bridge. Configure it again to send its backlog, or purge it."),
+    deadLetters(bridge, refresh),
   );
 }
 

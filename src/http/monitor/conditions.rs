@@ -370,7 +370,7 @@ fn of_seed(own: &NodeStatus, SeedStatus { seed, error, .. }: SeedStatus) -> Opti
 }
 
 fn of_bridge(
-    BridgeReport { name, workers, differs, .. }: &BridgeReport,
+    BridgeReport { name, workers, differs, failed, configured_workers, .. }: &BridgeReport,
     own: &NodeStatus,
     found: &mut Vec<Condition>,
 ) {
@@ -396,6 +396,28 @@ fn of_bridge(
         let remedy =
             "Bring its target back, resume the bridge, or raise its `max_queue` and `max_queue_bytes`.";
         found.push(Condition::warning("bridge_backlog", own, text, remedy).about(name));
+    }
+    if 0 < *failed {
+        let text = format!("{lead} has set aside {}.", several(*failed, "message"));
+        let remedy = format!(
+            "`flockmq bridges failed {name}` shows their errors. Send them again with `flockmq bridges retry {name}`, or \
+             drop them with `flockmq bridges purge {name} --failed`."
+        );
+        found.push(Condition::warning("bridge_dead_letters", own, text, remedy).about(name));
+    }
+    let orphaned: u64 =
+        workers.iter().filter(|it| *configured_workers <= it.number).map(|it| it.queued).sum();
+    if 0 < orphaned {
+        let text = format!(
+            "{lead} has {} in a queue that no configured worker sends.",
+            several(orphaned, "message")
+        );
+        let remedy = format!(
+            "Configure the bridge and its `workers` as before until the queue is empty, or drop it with \
+             `flockmq bridges purge {name}`."
+        );
+        // A peer that has the bridge fetches the queue within this time.
+        found.push(Condition::warning("bridge_orphaned", own, text, remedy).about(name).after(2 * SETTLING));
     }
     if !differs.is_empty() {
         let text = format!("{lead} is missing or configured otherwise at {}.", differs.join(", "));
@@ -436,7 +458,6 @@ fn of_loss(own: &NodeStatus, reason: &str, count: u32) -> Option<Condition> {
         "retained_full" => (false, "raise the limits in [retained], or remove retained messages"),
         "delayed_full" => (false, "raise the limits in [delayed]"),
         "rewrite_refused" => (false, "correct the [[rewrite]] rule that makes an invalid topic"),
-        "bridge_rejected" => (false, "see the last error in `flockmq bridges`, or set `dead_letter`"),
         "unreadable" => (true, remedy(reason)),
         "storage_failing" => (true, "free space on the disk, or repair it"),
         "link_full" => (true, "a peer takes messages too slowly: check its load and the network"),

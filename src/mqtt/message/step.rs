@@ -59,6 +59,7 @@ steps! {
     AuthUnavailable, "auth_unavailable", "the source of the publisher's permissions gave no answer";
     BridgeRejected, "bridge_rejected", "the target or a template of the bridge has rejected it";
     BridgeLoop, "bridge_loop", "it had passed the same bridge before";
+    BridgeCondition, "bridge_condition", "the condition `when` of the bridge cannot be evaluated for it";
 }
 
 impl Step {

@@ -106,6 +106,12 @@ impl Session {
         self.outbound.outlook(qos, message_bytes, ahead, window, &self.settings, out)
     }
 
+    /// Whether the client has announced no Maximum Packet Size below this one.
+    #[must_use]
+    pub fn takes_packet(&self, bytes: usize) -> bool {
+        self.connected.as_ref().is_none_or(|connected| bytes <= connected.window.packet_size_max as usize)
+    }
+
     /// Returns the session's backlog.
     #[must_use]
     pub fn backlog(&self, out: &Outbox) -> Backlog {

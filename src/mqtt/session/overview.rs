@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::{Backlog, Copies, Delivery, Expiry, Observation, Outbox, QueueLog, QueueRoom, Session, open};
+use super::{
+    Backlog, Copies, Delivery, Expiry, Observation, Outbox, Page, QueueLog, QueueRoom, Queued, Session, open,
+};
 use crate::codec::{PacketId, ProtocolVersion};
 use crate::message::{Message, Step, Tag};
 
@@ -62,6 +64,25 @@ impl Session {
     pub fn promote(&mut self, now: Instant, tag: Tag, out: &mut Outbox) -> bool {
         open(&self.connected)
             .is_some_and(|it| self.outbound.promote(now, tag, &it.window, &self.settings, out))
+    }
+
+    /// Returns about `bytes_max` of the unsent messages behind a position. A session that is not persisted gets positions
+    /// with the first call, and its driver must discard [`Session::take_changes`] from then on.
+    #[doc(hidden)]
+    pub fn unsent_page(&mut self, after: u64, bytes_max: usize) -> Page {
+        if !self.outbound.journal.is_on() {
+            self.start_changes();
+        }
+        self.outbound.unsent_page(after, bytes_max)
+    }
+
+    /// Sends the messages at these ascending positions ahead of the queue, and beyond the window. Returns false if that is
+    /// not possible now.
+    #[doc(hidden)]
+    pub fn send_ahead(&mut self, now: Instant, copies: Vec<(u64, Queued)>, out: &mut Outbox) -> bool {
+        open(&self.connected).is_some_and(|it| {
+            QueueLog { outbound: &mut self.outbound, out }.send_ahead(now, copies, &it.window, &self.settings)
+        })
     }
 
     /// Lets [`Session::replay`] go before the queue, or sends the queue again.

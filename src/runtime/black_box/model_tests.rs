@@ -45,7 +45,7 @@ impl<'a> Model<'a> {
     }
 
     fn step(&mut self) -> Step {
-        Step::numbered(self.below(Step::BridgeLoop as usize + 1) as u8).unwrap()
+        Step::numbered(self.below(Step::BridgeCondition as usize + 1) as u8).unwrap()
     }
 
     fn recent_tag(&mut self) -> Tag {

@@ -61,6 +61,15 @@ pub fn listen_in(address: SocketAddr, is_split: bool) -> io::Result<TcpListener>
     socket.listen(BACKLOG)
 }
 
+/// Has writes wait while a socket has this many unsent bytes. Only Linux does so.
+pub fn limit_unsent(socket: &TcpStream, bytes_max: u32) {
+    // A kernel without the option only hides the progress of an upload.
+    #[cfg(target_os = "linux")]
+    drop(SockRef::from(socket).set_tcp_notsent_lowat(bytes_max));
+    #[cfg(not(target_os = "linux"))]
+    let _ = (socket, bytes_max);
+}
+
 /// Runs a client's TLS handshake on a connection to `address`, which is `host:port`.
 ///
 /// # Errors

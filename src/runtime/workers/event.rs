@@ -82,6 +82,27 @@ pub struct Event {
     pub message: Option<Content>,
     /// The reason of a CONNACK, a disconnect, a session's end or a drop.
     pub reason: Option<String>,
+    /// The id of the rule that has selected it for its queue. Release 0.3.0 stores none.
+    pub rule: Option<u64>,
+    /// Whether it has been among the dead letters.
+    pub is_retried: bool,
+}
+
+/// A message or an event that a bridge has set aside.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeadLetter {
+    /// The event as it was queued, or the message as it came in.
+    pub event: Event,
+    /// Whether it came from the other system.
+    pub is_incoming: bool,
+    /// The key of a record that came in.
+    pub key: Option<Bytes>,
+    /// The reason for which it was set aside.
+    pub error: String,
+    /// The time of that, in nanoseconds since 1970.
+    pub failed_ns: u64,
+    /// A hash of what the templates made of it; 0 if they failed.
+    pub digest: u64,
 }
 
 /// An application message that owns its parts.

@@ -11,8 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-pub use event::{Content, ContentProperties, Event, EventKind};
-pub use session::{FromBroker, SessionClosed, Settlement, ToBroker, WorkerSession};
+pub use event::{Content, ContentProperties, DeadLetter, Event, EventKind};
+pub use session::{
+    FromBroker, Preview, SessionClosed, SetAside, Settlement, Stored, ToBroker, WorkerSession,
+};
 
 /// The first level of the Client Identifiers and topics of workers. Clients may not use it.
 pub const WORKER_PREFIX: &str = "$bridge/";
@@ -27,8 +29,22 @@ pub trait Bridge: Send + Sync + 'static {
     /// event is built. With `None`, any topic counts.
     fn may_select(&self, kind: EventKind, topic: Option<&str>) -> bool;
 
-    /// Decides whether the event is queued for this bridge. Called on the node where it happened; never waits.
-    fn selects(&self, event: &Event) -> Selection;
+    /// Decides whether the event is queued for this bridge, and by which rule. Called on the node where it happened;
+    /// never waits.
+    fn selects(&self, event: &Event) -> (Selection, Option<u64>);
+
+    /// The ids of the rules that [`Bridge::selects`] can name.
+    fn rules(&self) -> Vec<u64> {
+        Vec::new()
+    }
+
+    /// The local message for a dead letter that came from the other system; `None` while the rules still fail for it.
+    fn readmit(&self, _letter: &DeadLetter) -> Option<Content> {
+        None
+    }
+
+    /// Has a worker that runs on this node set aside the messages that are failing now.
+    fn skip(&self, _number: u16) {}
 
     /// Whether a worker's queue with so many messages and bytes refuses more, although it is within its limits. Applies
     /// with [`QueueDrop::Never`].
@@ -48,6 +64,8 @@ pub trait Bridge: Send + Sync + 'static {
 pub enum Selection {
     /// No rule wants the event.
     Skip,
+    /// No rule wants the event, and the condition of one cannot be evaluated for it.
+    Undecided,
     /// The message has passed this bridge before.
     Loop,
     /// The event is queued, and leaves the queue with [`ToBroker::Acknowledge`].

@@ -4,7 +4,8 @@
 use async_trait::async_trait;
 use flockmq_mqtt::codec::{PacketId, ReasonCode};
 
-use super::event::{Content, Event};
+use super::event::{Content, DeadLetter, Event};
+use crate::metrics::DropReason;
 
 /// A worker's connection to its session. One task may receive while others send.
 #[async_trait]
@@ -21,14 +22,83 @@ pub trait WorkerSession: Send + Sync + 'static {
     /// The connection has ended.
     async fn send(&self, steps: Vec<ToBroker>) -> Result<(), SessionClosed>;
 
-    /// Queues for this worker the retained messages that its bridge selects, in slices.
+    /// Queues for this worker the retained messages that its bridge selects, in slices: those of these topics, or all.
     ///
     /// # Errors
     /// The connection has ended.
-    async fn queue_retained(&self) -> Result<(), SessionClosed>;
+    async fn queue_retained(&self, topics: Option<Vec<String>>) -> Result<(), SessionClosed>;
 
     /// Whether two nodes can run this worker at once, as the sides of a partition do in gossip mode.
     fn may_have_twin(&self) -> bool;
+
+    /// Whether events wait behind those that the worker has received.
+    fn has_backlog(&self) -> bool;
+
+    /// Reads the next waiting events behind a position, and leaves them in the queue. The first position is 0.
+    ///
+    /// # Errors
+    /// The connection has ended.
+    async fn preview(&self, after: u64) -> Result<Preview, SessionClosed>;
+
+    /// Has these events of one [`Preview`] delivered ahead of their turn. Returns false if none was.
+    ///
+    /// # Errors
+    /// The connection has ended.
+    async fn fetch(&self, positions: Vec<u64>) -> Result<bool, SessionClosed>;
+
+    /// Stores dead letters in their order, as far as there is room.
+    ///
+    /// # Errors
+    /// The connection has ended.
+    async fn set_aside(&self, letters: Vec<SetAside>) -> Result<Stored, SessionClosed>;
+
+    /// Queues the chosen dead letters again, or publishes them if they came from the other system.
+    ///
+    /// # Errors
+    /// The connection has ended.
+    async fn retry(
+        &self,
+        is_due: &(dyn for<'a> Fn(&'a DeadLetter) -> bool + Sync),
+    ) -> Result<(), SessionClosed>;
+
+    /// Whether another member of the cluster may have a rule that this node lacks. `None` stands for any rule.
+    /// `origin` is the name of the node that has selected the message.
+    fn is_rule_elsewhere(&self, rule: Option<u64>, origin: &str) -> bool;
+
+    /// Whether a node with this name is a member, in any state. A standalone node takes every name for its own.
+    fn is_member(&self, node: &str) -> bool;
+
+    /// Counts a message from the other system that is not published.
+    fn count_drop(&self, reason: DropReason);
+}
+
+/// A run of the events that wait in a worker's queue.
+#[derive(Clone, Debug, Default)]
+pub struct Preview {
+    /// The events with their ascending positions.
+    pub events: Vec<(u64, Event)>,
+    /// The position behind which the next run begins.
+    pub through: u64,
+    /// Whether the queue ends with this run.
+    pub is_last: bool,
+}
+
+/// A message on its way to the dead letters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SetAside {
+    /// The message for the topic `dead_letter`.
+    pub notice: Option<Content>,
+    /// The entry for the worker's dead-letter queue, which gets it unless a persistent subscriber takes the notice.
+    pub letter: DeadLetter,
+}
+
+/// The outcome of [`WorkerSession::set_aside`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stored {
+    /// The number of leading letters that are stored.
+    pub count: usize,
+    /// The reason for which the others are not.
+    pub obstacle: String,
 }
 
 /// The worker was paused, moved or stopped, or another node has taken its session.
@@ -76,7 +146,7 @@ pub enum ToBroker {
 pub enum Settlement {
     /// The target has acknowledged it.
     Delivered,
-    /// The target or a template has rejected it, which is counted as `bridge_rejected`.
+    /// It is among the dead letters, which is counted as `bridge_rejected`.
     Rejected,
     /// The message has QoS 0 and the target is away, which is counted as `offline`.
     Offline,

@@ -32,12 +32,13 @@ pub(super) fn client(door: &Door, id: &str) -> Client {
     Client::connect(door.node().mqtt(), &Options::new(Version::V5, id))
 }
 
-/// A subscriber of `rejected/#`.
+/// A persistent subscriber of `rejected/#`, for which no bridge keeps its dead letters.
 pub(super) struct DeadLetters(pub(super) Client);
 
 impl DeadLetters {
     pub(super) fn subscribe(door: &Door) -> Self {
-        let mut client = client(door, "undertaker");
+        let mut client =
+            Client::connect(door.node().mqtt(), &Options::new(Version::V5, "undertaker").persistent());
         client.subscribe("rejected/#", 1);
         Self(client)
     }

@@ -2,6 +2,7 @@
 
 mod flocks;
 mod imported;
+mod retained;
 mod scripted;
 mod self_signed;
 mod set_ups;

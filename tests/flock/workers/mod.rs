@@ -1,6 +1,7 @@
 //! The broker's side of bridges, seen through a web-hook: queues, placement, events, guards and orders.
 
 mod events;
+mod failures;
 mod guards;
 mod operations;
 mod placement;
@@ -43,7 +44,7 @@ impl Target {
             if request.field("topic") == "t/bad" {
                 return Reply::status(400);
             }
-            accepted.lock().push(request.fields.clone());
+            accepted.lock().extend((request.method != "HEAD").then(|| request.fields.clone()));
             Reply::status(200)
         });
     }

@@ -7,7 +7,20 @@ pub(crate) const BROKER: Folders = Folders {
     module: "broker",
     rows: &[
         folder("streams", &["workers", "capture", "subscribe", "topics"]),
-        folder("workers", &["connect", "takeover", "sessions", "publish", "capture", "topics", "retained"]),
+        folder(
+            "workers",
+            &[
+                "admin",
+                "connect",
+                "takeover",
+                "sessions",
+                "publish",
+                "capture",
+                "topics",
+                "persistence",
+                "retained",
+            ],
+        ),
         folder(
             "admin",
             &[

@@ -299,10 +299,10 @@ pub(crate) const TABLE: &[Row] = &[
         ],
         false,
     ),
-    row("session", &[all("message"), all("topic"), all("codec"), all("seeded_bugs")], false),
+    row("session", &[all("message"), all("topic"), all("codec"), all("sorting"), all("seeded_bugs")], false),
     row("tls", &[all("net")], true),
+    row("workers", &[all("codec"), all("metrics")], false),
     row("metrics", &[all("black_box"), all("incidents"), all("logs")], false),
-    row("workers", &[all("codec")], false),
     row(
         "black_box",
         &[all("hashing"), all("sorting"), only("net", &["clock"]), only("message", RECORDED)],

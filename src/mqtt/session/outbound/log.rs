@@ -1,13 +1,18 @@
-//! A queue that is never sent, and whose owner adds and removes entries by position. A stream is stored in one.
+//! Access to a queue by position. A stream is stored in a queue that is never sent, and a bridge sends messages ahead of
+//! their turn.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Instant;
 
-use super::{Delivery, Outbound, Pending};
+use super::{Delivery, Outbound, Pending, Window};
 use crate::message::{Message, Step};
 use crate::session::changes::Change;
 use crate::session::history::Name;
 use crate::session::outbox::Outbox;
+use crate::session::settings::Settings;
+use crate::session::snapshot::Queued;
+use crate::sorting::SortCold as _;
 
 /// The queue of a session whose journal is on, so that its entries have positions.
 #[derive(Debug)]
@@ -29,6 +34,38 @@ impl QueueLog<'_> {
         let Outbound { queue, spilled, .. } = &*self.outbound;
         queue.binary_search_by_key(&place, |it| it.place).is_ok()
             || spilled.after(place.saturating_sub(1)).next().is_some_and(|it| it.place == place)
+    }
+
+    /// Sends all retransmissions, and then those of these messages that are still queued, although the window is full.
+    /// Returns false, and sends none of them, if older messages may be missing or no Packet Identifier is free.
+    pub(in crate::session) fn send_ahead(
+        &mut self,
+        now: Instant,
+        copies: Vec<(u64, Queued)>,
+        window: &Window,
+        settings: &Settings,
+    ) -> bool {
+        let Self { outbound, out } = self;
+        let window = Window { inflight_max: u16::MAX, ..window.clone() };
+        outbound.resend(now, &window, settings, out);
+        let has_ids = outbound.inflight.len() + copies.len() < usize::from(u16::MAX);
+        if outbound.is_held || outbound.sent < outbound.inflight.len() || !has_ids {
+            return false;
+        }
+        let places: Vec<u64> = copies.iter().map(|(place, _)| *place).collect();
+        for pending in extract(&mut outbound.queue, &places, |it| it.place) {
+            outbound.queue_bytes -= pending.bytes();
+            outbound.start(now, &window, pending, out);
+        }
+        let mut copies = copies.into_iter();
+        for mut stub in outbound.spilled.extract(&places) {
+            let (place, copy) =
+                copies.find(|(place, _)| *place == stub.place).expect("both lists have ascending positions");
+            let mut pending = Pending::of(copy, stub.name);
+            (pending.place, pending.receipt) = (place, stub.take_receipt());
+            outbound.start(now, &window, pending, out);
+        }
+        true
     }
 
     /// Appends an entry regardless of the queue's limits, and returns its position.
@@ -69,7 +106,7 @@ impl QueueLog<'_> {
     }
 }
 
-/// Takes out the entries at these ascending positions. The entries around them are shifted only once.
+/// Takes out the entries at these ascending positions, in their order. The entries around them are shifted only once.
 pub(super) fn extract<T>(entries: &mut VecDeque<T>, places: &[u64], place: impl Fn(&T) -> u64) -> Vec<T> {
     let Some((first, last)) = places.first().zip(places.last()) else { return Vec::new() };
     let from = entries.partition_point(|it| place(it) < *first);
@@ -81,5 +118,21 @@ pub(super) fn extract<T>(entries: &mut VecDeque<T>, places: &[u64], place: impl 
             kept += 1;
         }
     }
-    entries.drain(kept..until).collect()
+    let mut taken: Vec<T> = entries.drain(kept..until).collect();
+    if from < kept {
+        taken.sort_cold_by_key(place);
+    }
+    taken
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extracted_and_remaining_entries_keep_their_order() {
+        let mut entries: VecDeque<u64> = (0..9).collect();
+        assert_eq!(extract(&mut entries, &[1, 2, 4, 7, 20], |it| *it), [1, 2, 4, 7]);
+        assert_eq!(entries, [0, 3, 5, 6, 8]);
+    }
 }

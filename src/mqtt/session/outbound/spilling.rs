@@ -21,6 +21,26 @@ impl Outbound {
         self.queue_bytes + self.queue.len() * ENTRY_BYTES
     }
 
+    /// Returns about `bytes_max` of the unsent messages behind a position, and at least one if there is one.
+    pub(in crate::session) fn unsent_page(&self, after: u64, bytes_max: usize) -> Page {
+        let mut page = Page { through: after, ..Page::default() };
+        for pending in self.queue.range(self.queue.partition_point(|it| it.place <= after)..) {
+            if bytes_max <= page.bytes {
+                return page;
+            }
+            page.add(pending.place, pending.bytes());
+            page.here.push((pending.place, self.copy_of(pending)));
+        }
+        for spilled in self.spilled.after(after) {
+            if bytes_max <= page.bytes {
+                break;
+            }
+            page.add(spilled.place, spilled.bytes());
+            page.on_disk.push(spilled.place);
+        }
+        page
+    }
+
     pub(in crate::session) fn has_spilled(&self) -> bool {
         !self.spilled.is_empty()
     }

@@ -1,0 +1,188 @@
+//! The direction `in` of a worker, apart from the wire: it applies the rules, and stores what they reject.
+//!
+//! A rejected message is set aside at once. The other system may drop what a bridge leaves unacknowledged, and a
+//! changed rule has the dead letters retried before anything new comes in.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use flockmq_runtime::metrics::DropReason;
+use flockmq_runtime::workers::{Content, DeadLetter, Event, SessionClosed, SetAside, WorkerSession};
+
+use crate::connector::{Received, Rejection};
+use crate::context::BridgeContext;
+use crate::counters::Skip;
+use crate::health::Direction;
+use crate::kinds::Form;
+use crate::marks::{self, Passage};
+use crate::policy::RUN_MAX;
+use crate::record;
+use crate::rules::{InRule, overlap};
+use crate::template::Scope;
+use crate::worker::Worker;
+
+/// A message as it came in.
+#[derive(Debug)]
+pub(crate) struct Incoming {
+    pub(crate) event: Event,
+    pub(crate) key: Option<Bytes>,
+}
+
+/// The decision of the rules `in` on a message.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Decision {
+    Publish(Content),
+    Skip(Skip),
+    Reject(Rejection),
+}
+
+/// The way of a message after the rules.
+pub(crate) enum Admission {
+    Publish(Content, Incoming),
+    Skipped,
+    /// For [`Intake::store`].
+    Rejected(SetAside),
+}
+
+pub(crate) struct Intake<'a> {
+    worker: &'a Worker,
+    session: &'a dyn WorkerSession,
+    /// The number of rejections since a message was last published.
+    rejections: AtomicUsize,
+}
+
+impl<'a> Intake<'a> {
+    pub(crate) fn new(worker: &'a Worker, session: &'a dyn WorkerSession) -> Self {
+        Self { worker, session, rejections: AtomicUsize::new(0) }
+    }
+
+    /// Waits for `start_delay`, and publishes the dead letters that the rules now make something else of.
+    pub(crate) async fn start(&self) -> Result<(), SessionClosed> {
+        self.worker.start_delay().await;
+        if self.worker.context.settings.incoming.is_empty() {
+            return Ok(());
+        }
+        let is_changed = |letter: &DeadLetter| {
+            letter.is_incoming
+                && readmit(&self.worker.context, letter).is_some_and(|it| digest(&it) != letter.digest)
+        };
+        self.session.retry(&is_changed).await
+    }
+
+    /// Applies the rules, and counts a message that is not to be published.
+    pub(crate) fn admit(&self, received: Received) -> Admission {
+        let incoming = self.worker.incoming(received);
+        match decide(&self.worker.context, &incoming.event, incoming.key.as_deref()) {
+            Decision::Publish(message) => Admission::Publish(message, incoming),
+            // The remote session may have the subscription of a worker that ran with another configuration.
+            Decision::Skip(Skip::NoRule) if self.session.is_rule_elsewhere(None, &incoming.event.node) => {
+                let rejection =
+                    Rejection::new("no rule of this node matches it, but another node may have one");
+                Admission::Rejected(self.reject(incoming, &rejection, None))
+            }
+            Decision::Skip(reason) => {
+                self.skip(reason);
+                Admission::Skipped
+            }
+            Decision::Reject(rejection) => Admission::Rejected(self.reject(incoming, &rejection, None)),
+        }
+    }
+
+    /// Counts a message that is neither published nor set aside.
+    pub(crate) fn skip(&self, reason: Skip) {
+        self.worker.counters.skip(Direction::In, reason);
+        match reason {
+            Skip::Loop => self.session.count_drop(DropReason::BridgeLoop),
+            Skip::Overflow => self.session.count_drop(DropReason::QueueFull),
+            _ => {}
+        }
+    }
+
+    /// Counts messages that this broker has accepted.
+    pub(crate) fn on_published(&self, count: usize) {
+        self.worker.counters.received.inc_by(count as u64);
+        if 0 < count && RUN_MAX <= self.rejections.swap(0, Ordering::Relaxed) {
+            self.worker.health.set_stalled(Direction::In, false);
+        }
+    }
+
+    /// Makes the dead letter of a message that the rules have failed for, or that this broker has refused as `local`.
+    pub(crate) fn reject(
+        &self,
+        Incoming { mut event, key }: Incoming,
+        rejection: &Rejection,
+        local: Option<&Content>,
+    ) -> SetAside {
+        self.worker.counters.skip(Direction::In, Skip::Rejected);
+        self.worker.health.on_rejection(rejection);
+        if self.rejections.fetch_add(1, Ordering::Relaxed) + 1 == RUN_MAX {
+            self.worker.health.set_stalled(Direction::In, true);
+        }
+        if event.id.is_empty() {
+            event.id = format!("{:014x}", rand::random::<u64>() >> 8);
+        }
+        let SetAside { notice, letter } = self.worker.letter(&event, rejection, local.map_or(0, digest));
+        SetAside { notice, letter: DeadLetter { is_incoming: true, key, ..letter } }
+    }
+
+    /// Stores dead letters, however long it takes until there is room.
+    pub(crate) async fn store(&self, mut letters: Vec<SetAside>) -> Result<(), SessionClosed> {
+        let (mut backoff, mut has_failed) = (self.worker.backoff(), false);
+        while !letters.is_empty() {
+            let stored = self.session.set_aside(letters.clone()).await?;
+            letters.drain(..stored.count.min(letters.len()));
+            if let Some(SetAside { letter, .. }) = letters.first() {
+                let cause = letter.error.split(": ").next().unwrap_or_default();
+                let error = format!("{}, so a failed message stays at its source: {cause}", stored.obstacle);
+                self.worker.on_failure(Direction::In, &error);
+                has_failed = true;
+                tokio::time::sleep(backoff.next_pause()).await;
+            }
+        }
+        if has_failed {
+            self.worker.health.on_recovery(Direction::In);
+        }
+        Ok(())
+    }
+}
+
+/// Applies the rules `in`. Sans-io.
+pub(crate) fn decide(context: &BridgeContext, event: &Event, key: Option<&[u8]>) -> Decision {
+    let (settings, Some(message)) = (&context.settings, &event.message) else {
+        return Decision::Skip(Skip::NoRule);
+    };
+    let passage = marks::passage(event, &context.via);
+    if passage == Passage::Loop {
+        return Decision::Skip(Skip::Loop);
+    }
+    let covers = |rule: &&InRule| match settings.form() {
+        Form::Mqtt => overlap(rule.mapping.filter(), &message.topic),
+        _ => rule.mapping.source == message.topic,
+    };
+    let (mut scope, mut skip) = (Scope::new(event), Skip::NoRule);
+    scope.key = key;
+    for rule in settings.incoming.iter().filter(covers) {
+        match rule.mapping.condition(&mut scope) {
+            Some(true) if passage == Passage::TooLong => return Decision::Reject(marks::too_long()),
+            Some(true) => {
+                return record::local_message(context, rule, &scope, message)
+                    .map_or_else(Decision::Reject, Decision::Publish);
+            }
+            Some(false) => skip = skip.max(Skip::ConditionFalse),
+            None => skip = Skip::ConditionFailed,
+        }
+    }
+    Decision::Skip(skip)
+}
+
+/// The local message for a dead letter that came in, if the rules make one now.
+pub(crate) fn readmit(context: &BridgeContext, letter: &DeadLetter) -> Option<Content> {
+    match decide(context, &letter.event, letter.key.as_deref()) {
+        Decision::Publish(message) => Some(message),
+        Decision::Skip(_) | Decision::Reject(_) => None,
+    }
+}
+
+fn digest(message: &Content) -> u64 {
+    marks::digest_bytes([message.topic.as_bytes(), &message.payload])
+}

@@ -131,6 +131,7 @@ STEPS = [
     Step("install", "cargo install --git, of the last commit", INSTALL, ("libs",)),
     load("first-run", "the demo, and mosquitto's clients on three nodes", 'tests/system/run first-run "$INSTALLED"'),
     check("kafka-pulsar", "bridges to Kafka and Pulsar", 'tests/system/run kafka-pulsar "$FLOCKMQ"'),
+    check("bridge-faults", "each bridge under each error of its server", 'tests/system/run bridge-faults "$FLOCKMQ"'),
     check("brokers", "the brokers of the comparison", "tests/system/run brokers"),
     check("balancers", "load balancers and a lost machine", 'tests/system/run balancers "$FLOCKMQ"'),
     check("reconnects", "client libraries come back after faults", 'tests/system/run reconnects "$FLOCKMQ"'),

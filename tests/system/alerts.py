@@ -276,6 +276,12 @@ def full_queue(stage: Stage) -> Action:
     return lambda: stage.repeat(lambda: publish(node, "t"))
 
 
+def bad_message(stage: Stage) -> Action:
+    hook = f"name = 'journal', url = 'file://{scratch(stage.stack)}/journal', body = '${{json.missing}}'"
+    node = stage.node(f"webhook = [{{ {hook}, source = 't', dead_letter = 'dead' }}]")
+    return lambda: publish(node, "t")
+
+
 def fast_publisher(stage: Stage) -> Action:
     stream = stage.stack.enter_context(send_connect(stage.node("mqtt.max_message_rate = 5").mqtt))
     return lambda: stage.repeat(lambda: stream.sendall(mqtt.publish("t") * 20))
@@ -352,6 +358,7 @@ FAULTS: dict[Callable[[Stage], Action], list[str]] = {
     lost_quorum: ["FlockmqRaftNoLease"],
     failing_disk: ["FlockmqStorageFailing"],
     full_queue: ["FlockmqMessagesLost"],
+    bad_message: ["FlockmqDeadLetters"],
     fast_publisher: ["FlockmqPublishersThrottled"],
     full_listener: ["FlockmqClientsTurnedAway"],
     wrong_passwords: ["FlockmqLoginsRefused", "FlockmqHttpLoginsRefused"],

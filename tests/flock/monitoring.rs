@@ -75,6 +75,7 @@ fn metrics_after_faults() -> String {
     let (server, file) = ("tls".to_owned(), "cert.pem".to_owned());
     metrics.tls.files_broken.get_or_create(&ServerLabel { server: server.clone() }).set(1);
     metrics.tls.days_left.get_or_create(&CertificateLabels { server, file }).set(3.5);
+    broker.bridge_dead_letters.get_or_create(&[("bridge", "hook".to_owned())]).set(1);
     let source = vec![("source", "http".to_owned())];
     flockmq_identity::IdentityMetrics::new(&metrics).auth_source_up.get_or_create(&source).set(0);
     metrics.encode_plain().expect("the metrics can be written")

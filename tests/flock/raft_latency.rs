@@ -13,7 +13,7 @@ use crate::support::{PATIENCE, wait_for};
 
 const ROUND_TRIP: Duration = Duration::from_millis(300);
 /// Makes each sync of a log take 200 ms, which is more than a heartbeat.
-const SLOW_DISK: &str =
+pub(crate) const SLOW_DISK: &str =
     "strace -D -f --seccomp-bpf -qqq -o /dev/null -e trace=fdatasync -e inject=fdatasync:delay_enter=200000";
 
 #[test]

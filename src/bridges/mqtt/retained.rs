@@ -64,7 +64,7 @@ struct Snapshot {
     seen: Topics,
     /// The topics with a local value that was waiting to go out when the connection began.
     queued: Topics,
-    /// Whether `queued` includes the queue behind the worker's window.
+    /// Whether `queued` includes the events that the worker has not received.
     is_scanned: bool,
     ends_at: Option<Instant>,
 }
@@ -197,19 +197,24 @@ pub(super) async fn scan(
         event.message.as_ref().is_some_and(|it| it.retain)
             || context.settings.outgoing.iter().any(|rule| rule.mapping.retain == Some(true))
     };
+    let mut note = |event: &Event| {
+        let record =
+            (event.unix_ns <= until_ns && may_retain(event)).then(|| Record::render(context, event).ok());
+        _ = record.flatten().is_some_and(|it| it.retain && remember(&mut topics, &it.target));
+    };
     loop {
         let preview = session.preview(after).await?;
-        let mut older =
-            preview.events.iter().map(|(_, event)| event).filter(|it| it.unix_ns <= until_ns).peekable();
-        let is_past = older.peek().is_none() && !preview.events.is_empty();
-        for record in older.filter(|it| may_retain(it)).filter_map(|it| Record::render(context, it).ok()) {
-            _ = record.retain && remember(&mut topics, &record.target);
-        }
+        preview.events.iter().for_each(|(_, event)| note(event));
+        let is_past =
+            !preview.events.is_empty() && preview.events.iter().all(|(_, it)| until_ns < it.unix_ns);
         if preview.is_last || is_past {
-            return Ok(topics);
+            break;
         }
         after = preview.through;
     }
+    // These come last, since events leave the queue meanwhile.
+    session.in_flight().iter().for_each(note);
+    Ok(topics)
 }
 
 /// Returns whether the topic is new, and there was room for it.

@@ -143,6 +143,10 @@ impl WorkerSession for Rig {
         false
     }
 
+    fn in_flight(&self) -> Vec<Event> {
+        Vec::new()
+    }
+
     async fn preview(&self, after: u64) -> Result<Preview, SessionClosed> {
         Ok(Preview { events: Vec::new(), through: after, is_last: true })
     }

@@ -19,7 +19,7 @@ use flockmq_mqtt::topic::TopicRef;
 use flockmq_runtime::metrics::DropReason;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::workers::{
-    Content, DeadLetter, FromBroker, Preview, SessionClosed, SetAside, Settlement, Stored, ToBroker,
+    Content, DeadLetter, Event, FromBroker, Preview, SessionClosed, SetAside, Settlement, Stored, ToBroker,
     WorkerSession,
 };
 use parking_lot::Mutex;
@@ -133,6 +133,11 @@ impl WorkerSession for WorkerConnection {
     fn has_backlog(&self) -> bool {
         let backlog = self.attached.client.state.lock().session.pending();
         self.unacknowledged.lock().len() < backlog
+    }
+
+    fn in_flight(&self) -> Vec<Event> {
+        let messages = Vec::from_iter(self.attached.client.state.lock().session.in_flight().cloned());
+        messages.iter().filter_map(|it| envelope::decode(&Bytes::copy_from_slice(it.payload()))).collect()
     }
 
     async fn preview(&self, after: u64) -> Result<Preview, SessionClosed> {

@@ -49,6 +49,11 @@ impl Session {
         self.outbound.oldest()
     }
 
+    /// The messages that have left the queue and are not acknowledged.
+    pub fn in_flight(&self) -> impl Iterator<Item = &Arc<Message>> {
+        self.outbound.in_flight()
+    }
+
     /// The queue as the store of a stream.
     pub fn queue_log<'a>(&'a mut self, out: &'a mut Outbox) -> QueueLog<'a> {
         QueueLog { outbound: &mut self.outbound, out }

@@ -34,6 +34,9 @@ pub trait WorkerSession: Send + Sync + 'static {
     /// Whether events wait behind those that the worker has received.
     fn has_backlog(&self) -> bool;
 
+    /// The unacknowledged events that have left the queue. Some may not be received yet, because they wait for the disk.
+    fn in_flight(&self) -> Vec<Event>;
+
     /// Reads the next waiting events behind a position, and leaves them in the queue. The first position is 0.
     ///
     /// # Errors

@@ -3,6 +3,9 @@
 use super::{
     Hub, bridge, client, payloads, site, subscriber, wait_connected, wait_count, wait_drained, wait_listed,
 };
+use crate::raft_latency::SLOW_DISK;
+use crate::support::flock::Flock;
+use crate::support::node::Spec;
 use crate::support::{PATIENCE, wait_until};
 use crate::workers::command;
 
@@ -59,4 +62,25 @@ fn the_local_value_wins_if_both_sides_have_changed_it() {
         reader.subscribe("s", 0);
         assert_eq!([payloads(&mut reader, 1), hub.sub("-t s -C 1")], [["local"]; 2], "{keys}");
     }
+}
+
+#[test]
+fn a_value_that_waits_for_the_disk_is_not_replaced_by_an_older_one() {
+    let (hub, mut flock) = (Hub::running(""), Flock::empty());
+    let auth_lines = bridge(hub.at, "version = '3.1'\nout = [{ source = 's' }]\nin = [{ source = 's' }]");
+    flock.spawn(Spec { in_cluster: false, auth_lines, wrapper: SLOW_DISK, ..Spec::new("site") });
+    flock.nodes[0].wait_ready();
+    let node = &flock.nodes[0];
+    wait_listed(node, "connected");
+    let mut here = client(node.mqtt(), "here");
+    here.retain("s", b"old");
+    wait_count(node, "sent", 1);
+    command(node, &["bridges", "pause", "hub"]);
+    wait_listed(node, "paused");
+    here.retain("s", b"new");
+    command(node, &["bridges", "resume", "hub"]);
+    // The third is the replay for a new remote session, which leaves out a value that has come from there.
+    wait_count(node, "sent", 3);
+    here.subscribe("s", 0);
+    assert_eq!([payloads(&mut here, 1), hub.sub("-t s -C 1")], [["new"]; 2]);
 }

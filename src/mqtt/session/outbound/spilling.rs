@@ -210,9 +210,12 @@ impl Outbound {
 
     /// Returns the oldest message, or its position if it is only on the disk.
     pub(in crate::session) fn oldest(&self) -> Option<Result<Arc<Message>, u64>> {
-        let here = self.inflight.iter().find_map(|entry| entry.pending()).or(self.queue.front());
-        here.map(|it| Ok(Arc::clone(&it.message)))
-            .or_else(|| self.spilled.iter().next().map(|it| Err(it.place)))
+        let here = self.in_flight().next().or(self.queue.front().map(|it| &it.message));
+        here.map(|it| Ok(Arc::clone(it))).or_else(|| self.spilled.iter().next().map(|it| Err(it.place)))
+    }
+
+    pub(in crate::session) fn in_flight(&self) -> impl Iterator<Item = &Arc<Message>> {
+        self.inflight.iter().filter_map(|entry| Some(&entry.pending()?.message))
     }
 }
 

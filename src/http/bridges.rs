@@ -28,6 +28,8 @@ const ABILITY: &str = "run bridges";
 /// The time for which an order waits for sessions that are between two nodes, and the pause between its looks.
 const ORDER_TIME_MAX: Duration = Duration::from_secs(3);
 const ORDER_PAUSE: Duration = Duration::from_millis(100);
+/// The time after which a move is ordered again. A worker that connects in the meantime voids the offer of its session.
+const MOVE_REPEAT: Duration = Duration::from_millis(500);
 /// The dead letters in a listing.
 const FAILED_DEFAULT: usize = 100;
 const FAILED_MAX: usize = 1_000;
@@ -215,8 +217,11 @@ async fn order(
         bridge.workers.iter().map(|it| it.number).chain(0..bridge.configured_workers).collect();
     // Release 0.3.0 refuses a field that it does not know.
     let body = if id.is_some() { json!({ "id": id }) } else { json!({ "node": to }) };
+    let mut given_at = clock::now();
     loop {
-        if !wanted.is_subset(&outcome.workers) || action == BridgeAction::PurgeFailed {
+        let is_move_overdue = to.is_some() && given_at + MOVE_REPEAT <= clock::now();
+        if !wanted.is_subset(&outcome.workers) || action == BridgeAction::PurgeFailed || is_move_overdue {
+            given_at = clock::now();
             let (mut parts, mut unreachable) =
                 parse_replies::<BridgeOutcome>(audience.post(&path, &body).await, ABILITY);
             if audience.is_here {

@@ -51,7 +51,7 @@ pub fn answer(input: &[u8]) {
             Err(error) => assert!(!error.to_string().contains(SECRET), "{error}"),
         }
     }
-    assert!(answers::rule_list(&response).is_err() || response.status().is_success());
+    assert!(answers::rule_list(&response, &facts).is_err() || response.status().is_success());
 
     let of_token = str::from_utf8(body).ok().and_then(Token::parse).and_then(|token| token.claims());
     let Some(claims) = of_token.or_else(|| serde_json::from_slice(body).ok()) else { return };
@@ -61,15 +61,24 @@ pub fn answer(input: &[u8]) {
     }
 }
 
-/// Reads rules from JSON, and from rows with `|` between their columns. No rule is skipped, and none loses its topic.
+/// Reads rules from JSON, and from rows with `|` between their columns. Only a rule that allows is skipped, and none
+/// loses its topic.
 pub fn rules(input: &[u8]) {
     let login = login();
-    let facts = Facts::new(&login, Identity::UserName);
+    let skipped = Default::default();
+    let facts = Facts { skipped: Some(&skipped), ..Facts::new(&login, Identity::UserName) };
     let acl: Value = serde_json::from_slice(input).unwrap_or_default();
     let mut all = Vec::new();
     if let Ok(rules) = emqx_acl(&acl, &facts) {
         match acl.as_array() {
-            Some(entries) => assert!(entries.len() == rules.len() && rules.len() <= RULES_MAX),
+            Some(entries) => {
+                let allows = |it: &&Value| {
+                    it["permission"].as_str().is_some_and(|it| it.trim().eq_ignore_ascii_case("allow"))
+                };
+                let denials = rules.iter().filter(|it| it.permission == Permission::Deny).count();
+                assert_eq!(entries.len() - entries.iter().filter(allows).count(), denials);
+                assert!(entries.len() == rules.len() + skipped.lock().len() && rules.len() <= RULES_MAX);
+            }
             None => assert_eq!(rules.last().map(ToString::to_string).as_deref(), Some("deny all")),
         }
         all.extend(rules);
@@ -81,9 +90,14 @@ pub fn rules(input: &[u8]) {
         all.extend(EmqxRule { permission, action, topic, qos, retain }.read(&facts));
     }
     let pairs = || text.lines().filter_map(|line| line.split_once('|'));
-    if let Ok(rules) = comqtt_rules(pairs()) {
-        assert!(pairs().count() <= rules.len());
-        assert_eq!(comqtt_rules(pairs().rev()).as_ref(), Ok(&rules), "the order of the rows has no effect");
+    skipped.lock().clear();
+    if let Ok(rules) = comqtt_rules(pairs(), &facts) {
+        assert!(pairs().count() <= rules.len() + skipped.lock().len());
+        assert_eq!(
+            comqtt_rules(pairs().rev(), &facts).as_ref(),
+            Ok(&rules),
+            "the order of the rows has no effect"
+        );
         all.extend(rules);
     }
     let granted = GrantedRules::new("fuzz".into(), all);

@@ -209,6 +209,8 @@ pub struct Verdict {
     /// Whether the action is allowed.
     pub is_allowed: bool,
     by: Decider,
+    /// Whether a source may have meant something else.
+    is_doubtful: bool,
 }
 
 /// The part of the configuration or the grant that made a decision.
@@ -228,6 +230,8 @@ enum Decider {
         list: usize,
         rule: usize,
     },
+    /// A list of the grant that cannot be read.
+    Unreadable,
     /// A source's answer.
     Answer,
     /// `auth.no_match`, after the sources were asked and have not decided.
@@ -238,6 +242,29 @@ enum Decider {
 }
 
 impl Verdict {
+    fn refusal(by: Decider) -> Self {
+        Self { is_allowed: false, by, is_doubtful: false }
+    }
+
+    /// Whether the action is refused after an ambiguous answer. A subscription and its messages then wait.
+    #[must_use]
+    pub fn is_suspended(self) -> bool {
+        !self.is_allowed && self.is_doubtful
+    }
+
+    /// Whether an existing subscription or a queued message stays.
+    #[inline]
+    #[must_use]
+    pub fn keeps(self) -> bool {
+        self.is_allowed || self.is_doubtful
+    }
+
+    /// Whether the action is refused because a source has failed, and not for the client's own fault.
+    #[must_use]
+    pub fn is_failure(self) -> bool {
+        matches!(self.by, Decider::Unanswered | Decider::Unreadable)
+    }
+
     /// Whether the verdict depends on a question to a source.
     #[must_use]
     pub fn is_asked(self) -> bool {
@@ -267,6 +294,8 @@ impl fmt::Display for Verdict {
             Decider::ListenerAclLine(line) => write!(f, "listener.auth.acl_file line {line}"),
             Decider::Superuser => f.write_str("the superuser flag of its source"),
             Decider::Granted { rule, .. } => write!(f, "rule {} of its source", rule + 1),
+            Decider::Unreadable => f.write_str("an unreadable rule of its source"),
+            _ if self.is_suspended() => f.write_str("an ambiguous answer of its source"),
             Decider::Answer => f.write_str("the answer of its source"),
             Decider::Unanswered => f.write_str("the lack of an answer from its source"),
             Decider::Ignored | Decider::NoMatch => f.write_str("auth.no_match"),
@@ -304,7 +333,7 @@ impl Rights {
         // An outdated answer keeps a subscription while its source fails, but starts none.
         let is_open = |held: &Arc<ClientGrant>| held.is_open(&AccessQuestion::subscription(filter, qos));
         if verdict.is_asked() && self.grant().is_some_and(is_open) {
-            return Verdict { is_allowed: false, by: Decider::Unanswered };
+            return Verdict::refusal(Decider::Unanswered);
         }
         verdict
     }
@@ -319,6 +348,7 @@ impl Rights {
         }
         self.is_narrowed.set();
         let part = self.in_part(filter, qos);
+        let part = Verdict { is_doubtful: part.is_doubtful || whole.is_doubtful, ..part };
         if whole.is_asked() { Verdict { by: whole.by, ..part } } else { part }
     }
 
@@ -335,7 +365,7 @@ impl Rights {
             if let Some((Permission::Deny, by)) =
                 self.local_rule(None, denies).or_else(|| self.granted_rule(None, denies))
             {
-                return Verdict { is_allowed: false, by };
+                return Verdict { is_doubtful: self.doubts(by), ..Verdict::refusal(by) };
             }
         }
         let verdict = self.verdict(&act, |rule| is_meant(rule) && rule.touches(&self.client, &act));
@@ -375,6 +405,12 @@ impl Rights {
         self.granted.as_ref().map(|(_, held)| held)
     }
 
+    /// A copy of these rights that takes the answers of sources from `held`.
+    #[must_use]
+    pub fn with_answers_of(&self, held: Arc<ClientGrant>) -> Self {
+        Self { granted: self.granted.as_ref().map(|(grant, _)| (Arc::clone(grant), held)), ..self.clone() }
+    }
+
     /// Whether a source is asked about the actions that no rule decides.
     #[must_use]
     pub fn asks(&self) -> bool {
@@ -404,16 +440,48 @@ impl Rights {
         // A denial with a placeholder for an odd name matches whatever follows it, which an index cannot know.
         let name = (act.kind != ActKind::Subscribe && self.client.are_plain()).then_some(act.topic);
         let found = self.local_rule(name, &decides).or_else(|| self.granted_rule(name, &decides));
-        let unmatched = if self.allows_unmatched { Permission::Allow } else { Permission::Deny };
+        let (unmatched, mut is_doubtful) = (self.unmatched(), false);
         let (permission, by) = found.unwrap_or_else(|| match self.grant().filter(|_| self.asks()) {
             None => (unmatched, Decider::NoMatch),
-            Some(held) => match held.answer(act, unmatched) {
-                Some(Some(permission)) => (permission, Decider::Answer),
-                Some(None) => (unmatched, Decider::Ignored),
+            Some(held) => match held.answer(act, unmatched).inspect(|it| is_doubtful = it.1) {
+                Some((Some(permission), _)) => (permission, Decider::Answer),
+                Some((None, _)) => (unmatched, Decider::Ignored),
                 None => (Permission::Deny, Decider::Unanswered),
             },
         });
-        Verdict { is_allowed: permission == Permission::Allow, by }
+        let is_allowed = permission == Permission::Allow;
+        Verdict { is_allowed, by, is_doubtful: !is_allowed && (is_doubtful || self.doubts(by)) }
+    }
+
+    fn unmatched(&self) -> Permission {
+        if self.allows_unmatched { Permission::Allow } else { Permission::Deny }
+    }
+
+    /// Whether the grant as a whole leaves this denial in doubt.
+    fn doubts(&self, by: Decider) -> bool {
+        let is_local = matches!(
+            by,
+            Decider::Rule(_) | Decider::Managed(_) | Decider::AclLine(_) | Decider::ListenerAclLine(_)
+        );
+        let may_be_superuser = self.granted.as_ref().is_some_and(|(grant, _)| grant.doubted_since.is_some());
+        by == Decider::Unreadable || (may_be_superuser && !is_local)
+    }
+
+    /// Whether any subscription may be [suspended](Verdict::is_suspended).
+    #[must_use]
+    pub fn is_in_doubt(&self) -> bool {
+        self.granted.as_ref().is_some_and(|(grant, held)| {
+            let is_unreadable = grant.rules.iter().any(|list| list.problem().is_some());
+            grant.doubted_since.is_some()
+                || is_unreadable
+                || (grant.asks && held.has_doubtful_denial(self.unmatched()))
+        })
+    }
+
+    /// Whether a client is disconnected for an action that the rules deny.
+    #[must_use]
+    pub fn disconnects_on_denial(&self) -> bool {
+        self.policy.settings.disconnects_on_denial
     }
 
     fn local_rule(
@@ -450,6 +518,9 @@ impl Rights {
             return Some((Permission::Allow, Decider::Superuser));
         }
         grant.rules.iter().enumerate().find_map(|(list, granted)| {
+            if granted.problem().is_some() {
+                return Some((Permission::Deny, Decider::Unreadable));
+            }
             let rule = granted.list.first(name, |_, rule| decides(rule))?;
             Some((granted.list[rule].permission, Decider::Granted { list, rule }))
         })

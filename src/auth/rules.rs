@@ -259,6 +259,8 @@ pub struct RulesSettings {
     pub listener_acl_files: BTreeMap<String, Arc<AclFile>>,
     /// Whether a client with a forbidden Will may connect. The Will is dropped when it is due.
     pub drops_forbidden_will: bool,
+    /// Whether a denied PUBLISH or SUBSCRIBE closes the connection.
+    pub disconnects_on_denial: bool,
     /// The permission when no rule matches. If unset, "deny" as soon as any rule exists.
     pub no_match: Option<Permission>,
     /// The answer to a subscription that is wider than they allow.
@@ -274,6 +276,8 @@ impl RulesSettings {
     ];
     /// The configuration names of the values of `drops_forbidden_will`.
     pub const FORBIDDEN_WILL: &[(&'static str, bool)] = &[("refuse", false), ("drop", true)];
+    /// The configuration names of the values of `disconnects_on_denial`.
+    pub const DENY_ACTION: &[(&'static str, bool)] = &[("ignore", false), ("disconnect", true)];
 
     /// Puts the rules of an `acl_file` of mosquitto behind all others.
     ///
@@ -345,6 +349,12 @@ impl RulesSettings {
             Some(permission) => permission == Permission::Allow,
             None => self.configured() == 0 && self.acl_file.is_none(),
         }
+    }
+
+    /// Whether the node's own rules allow a client of this listener only what they name.
+    #[must_use]
+    pub fn denies_unmatched_at(&self, listener: &str) -> bool {
+        !self.allows_unmatched() || (self.no_match.is_none() && self.acl_file_of(Some(listener)).is_some())
     }
 
     /// Whether every action is allowed for every client of a listener.

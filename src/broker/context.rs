@@ -144,6 +144,12 @@ impl Context {
         Publication { tag, ..*publication }
     }
 
+    /// Counts and records a message that is not published.
+    pub(super) fn drop_message(&self, now: Instant, publication: &Publication<'_>, reason: DropReason) {
+        self.metrics.dropped(reason).inc();
+        self.record(now, None, reason.step(), publication);
+    }
+
     /// Like [`Context::record`] for accepted or received messages with consecutive ids that differ only in these
     /// payloads. Returns the first tag.
     #[inline]

@@ -79,7 +79,7 @@ use flockmq_mqtt::session::{ClientId, Request};
 use flockmq_runtime::black_box;
 use flockmq_runtime::error;
 use flockmq_runtime::tasks::Tasks;
-pub use grants::Grants;
+pub use grants::{AccessTrial, Grants};
 use persistence::{DiskSpool, WallClock};
 pub use persistence::{PublishDurability, Safety};
 pub use publish::{Backpressure, Tap, TapQuery, Tapped, TooManyWatches};
@@ -227,7 +227,9 @@ impl Broker {
                 self.topics.rewrite_filters(client, &mut filters, |subscription| &mut subscription.filter);
                 let mut terms = SubackTerms { asked, ..SubackTerms::default() };
                 let wanted = self.streams.subscriber.resolve(client, offset, &mut filters, &mut terms);
-                self.access.authorize_filters(client, rights.as_deref(), &mut filters);
+                if !self.access.authorize_filters(client, generation, rights.as_deref(), &mut filters) {
+                    return Ok(());
+                }
                 self.streams.subscriber.add_readers(now, client, wanted, &filters, &mut terms);
                 self.subscribe.on_subscribe(now, client, generation, packet_id, filters, terms);
                 clients::readers::prune(client, now);
@@ -307,7 +309,7 @@ impl Broker {
         }
         let _transaction = self.context.transaction();
         self.backpressure.on_serving(now);
-        self.publish.full_queues.on_tick(now);
+        self.publish.admission.capacity.full_queues.on_tick(now);
         self.shedding.on_tick(now);
         let in_doubt = self.wall_clock.doubted_before(now).is_some();
         let expired = self.retained.expire(now, in_doubt);

@@ -26,7 +26,7 @@ use super::connect::{Connector, Gatekeeper};
 use super::context::Context;
 use super::grants::Grants;
 use super::persistence::{DiskSpool, WallClock};
-use super::publish::{Backpressure, DelayedMessages, FanOut, PublishHandler};
+use super::publish::{Backpressure, Capacity, DelayedMessages, FanOut, PublishAdmission, PublishHandler};
 use super::recovery::Recovery;
 use super::retained::{CatchUp, Retained};
 use super::sessions::Lifecycle;
@@ -72,8 +72,9 @@ impl Broker {
         let sessions = SessionKeeping::new(&tables, &delivery);
         let Tables { context, retained, clients, bans, topics, access, .. } = &tables;
         let Delivery { subscribe, auto_subscriber, fan_out, delayed, publish, .. } = &delivery;
-        let grants = Arc::new(Grants::new(clients, topics, access, subscribe, auto_subscriber));
-        let publisher = AdminPublisher::new(context, retained, topics, fan_out, delayed, publish);
+        let admission = &publish.admission;
+        let grants = Arc::new(Grants::new(clients, topics, access, admission, subscribe, auto_subscriber));
+        let publisher = AdminPublisher::new(context, admission, fan_out, delayed);
         let (capture, lifecycle) = (&fan_out.capture, &sessions.lifecycle);
         let workers =
             Arc::new(Workers::new(context, clients, retained, topics, capture, lifecycle, publisher));
@@ -82,7 +83,7 @@ impl Broker {
             streams: Arc::new(Streams::new(context, clients, topics, subscribe, &fan_out.capture, &workers)),
             workers,
             claims: Claims::new(context, clients, access),
-            gatekeeper: Gatekeeper::new(context, clients, bans, topics, access, &sessions.wills),
+            gatekeeper: Gatekeeper::new(context, clients, bans, admission, access, &sessions.wills),
             connector: connector(&tables, &delivery, &sessions),
             backups: backups(&tables, &delivery, &sessions),
             recovery: recovery(&tables, &delivery, &sessions),
@@ -190,7 +191,7 @@ impl Tables {
             settings.delayed.clone(),
             settings.has_client_topics,
         ));
-        let access = Arc::new(Access::new(&context, &clients, &topics, authenticator));
+        let access = Arc::new(Access::new(&context, &clients, authenticator));
         Self { context, catch_up, retained, subscriptions, clients, wall_clock, spool, bans, topics, access }
     }
 }
@@ -224,19 +225,17 @@ impl Delivery {
             Arc::new(AutoSubscriber::new(context, &dispatcher, &replayer, &subscribe, automatic));
         let capture = Arc::new(Capture::new(context, clients, subscriptions, &dispatcher, &subscribe));
         let fan_out = Arc::new(FanOut::new(context, clients, retained, subscriptions, &dispatcher, capture));
-        let delayed =
-            Arc::new(DelayedMessages::new(context, wall_clock, access, &fan_out, settings.delayed.clone()));
-        let publish = Arc::new(PublishHandler::new(
+        let capacity = Capacity::new(context, retained, subscriptions, clients, &fan_out.capture);
+        let admission = Arc::new(PublishAdmission::new(context, topics, access, capacity));
+        let delayed = Arc::new(DelayedMessages::new(
             context,
-            retained,
-            subscriptions,
-            clients,
-            topics,
-            access,
+            wall_clock,
+            &admission,
             &fan_out,
-            &delayed,
+            settings.delayed.clone(),
         ));
-        let backpressure = Backpressure::new(context, topics, &publish);
+        let publish = Arc::new(PublishHandler::new(context, clients, &admission, &fan_out, &delayed));
+        let backpressure = Backpressure::new(context, &publish);
         Self {
             dispatcher,
             fetcher,
@@ -263,10 +262,9 @@ struct SessionKeeping {
 
 impl SessionKeeping {
     fn new(tables: &Tables, delivery: &Delivery) -> Self {
-        let Tables { context, catch_up, retained, subscriptions, clients, topics, access, .. } = tables;
+        let Tables { context, catch_up, retained, subscriptions, clients, access, .. } = tables;
         let Delivery { dispatcher, replayer, subscribe, auto_subscriber, fan_out, publish, .. } = delivery;
-        let wills =
-            Arc::new(Wills::new(context, catch_up, retained, clients, topics, access, fan_out, publish));
+        let wills = Arc::new(Wills::new(context, catch_up, retained, clients, fan_out, publish));
         let lifecycle = Arc::new(Lifecycle::new(context, clients, dispatcher, subscribe, &wills));
         let dedup_window = Arc::new(DedupWindow::new(context, clients));
         let late_messages = Arc::new(LateMessages::new(context, clients, subscribe));
@@ -341,21 +339,21 @@ fn recovery(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping) -> 
 }
 
 fn admin(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping, grants: &Arc<Grants>) -> Admin {
-    let Tables { context, retained, subscriptions, clients, topics, access, .. } = tables;
+    let Tables { context, retained, subscriptions, clients, access, .. } = tables;
     let Delivery { dispatcher, fan_out, delayed, publish, .. } = delivery;
     let backlogs = Arc::new(Backlogs::new(context, clients));
     Admin {
-        publisher: AdminPublisher::new(context, retained, topics, fan_out, delayed, publish),
+        publisher: AdminPublisher::new(context, &publish.admission, fan_out, delayed),
         explainer: Explainer::new(
             context,
             retained,
             subscriptions,
             clients,
-            topics,
+            grants,
             access,
             dispatcher,
             &sessions.lifecycle,
-            &publish.full_queues,
+            &publish.admission,
         ),
         listings: Listings::new(context, clients, &backlogs),
         backlogs,

@@ -59,6 +59,10 @@ struct Trial {
     /// The MQTT user
     #[arg(id = "mqtt_user", long = "user", value_name = "NAME")]
     user: Option<String>,
+    /// Log in by a certificate whose Common Name is the user, without a password
+    #[arg(long, requires = "mqtt_user")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    certificate: bool,
     /// The client identifier
     #[arg(long, value_name = "ID", default_value = "auth-try")]
     client: String,
@@ -139,6 +143,7 @@ fn status(address: &str, is_json: bool) -> Result<(), Failure> {
 
 fn try_login(address: &str, trial: &Trial, is_json: bool) -> Result<(), Failure> {
     let password = match prompt::can_ask() {
+        _ if trial.certificate => Vec::new(),
         true => prompt::ask("Password or token of the client")?,
         false => prompt::read_line(std::io::stdin().lock())?,
     };

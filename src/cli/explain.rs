@@ -18,8 +18,8 @@ const PATH_BYTES_MAX: usize = 15 << 10;
   flockmq explain sensors/1/temperature --client dashboard
   flockmq explain orders --publisher shop --qos 0 --json
 
-Nothing is published. The first line is the answer for a message that is published at the asked node now; below it \
-is every matching subscription of every node with the predicted outcome for its copy. The exit code is 0 even if \
+Nothing is published. The first line is the answer for a message that is published now, at the node of a connected \
+--publisher or else at the asked one; below it is every matching subscription of every node with the predicted outcome for its copy. The exit code is 0 even if \
 no client would get the message.")]
 pub(super) struct Arguments {
     /// The topic that the message would be published to
@@ -166,7 +166,10 @@ struct Row {
 }
 
 async fn ask(address: &str, arguments: &Arguments) -> Result<Flock, Failure> {
-    let place = Place::first(address);
+    let place = match arguments.publisher.as_deref().filter(|_| !arguments.here) {
+        Some(publisher) => place_of(address, publisher).await,
+        None => Place::first(address),
+    };
     let (first, first_value) = ask_one(&place, &path(arguments, &arguments.topic, false)?).await?;
     let mut others = Vec::new();
     if let (false, Some(topic)) = (arguments.here, &first.published_as) {
@@ -178,6 +181,22 @@ async fn ask(address: &str, arguments: &Arguments) -> Result<Flock, Failure> {
         }
     }
     Ok(Flock { first, first_value, others })
+}
+
+/// The node at which a client is connected, since only that one knows its rights; otherwise the contacted node.
+async fn place_of(address: &str, client: &str) -> Place {
+    let path = format!("explain?topic=-&client={}", encode(client));
+    let is_there = |answer: &Answer| {
+        answer.client.as_ref().and_then(|it| it.session.as_ref()).is_some_and(|it| it["connected"] == true)
+    };
+    let place = Place::first(address);
+    let Ok((first, _)) = ask_one(&place, &path).await else { return place };
+    for hop in first.nodes.iter().filter(|hop| hop.state != "left" && !is_there(&first)) {
+        if ask_other(address, hop, &path).await.is_ok_and(|(answer, _)| is_there(&answer)) {
+            return Place::other(address, &hop.id, &hop.http);
+        }
+    }
+    place
 }
 
 fn path(arguments: &Arguments, topic: &str, forwarded: bool) -> Result<String, Failure> {

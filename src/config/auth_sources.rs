@@ -82,6 +82,11 @@ fn read_source(
     }
     let common = read_common(section, type_name, earlier)?;
     let own = read_type(section, &common)?;
+    if common.applies_to_all && type_name == "jwt" {
+        return Err(section
+            .place("applies_to")
+            .error("the rules of a token bind only the client that has it"));
+    }
     section.refuse(|_| true, &format!("a source of the type {type_name:?} has no such key"))?;
     let place = Place { key: format!("{AUTH_SOURCE}.{}", earlier.len()), ..place };
     Ok(Placed { value: SourceSettings { common, own }, place })
@@ -109,6 +114,7 @@ fn read_common(
         common.name = format!("{type_name}-{number}").into();
     }
     section.fill("identity", word(Identity::WORDS), &mut common.identity)?;
+    section.fill("applies_to", word(CommonSettings::APPLIES_TO), &mut common.applies_to_all)?;
     section.fill(
         "timeout",
         duration(Duration::from_millis(1)..=Duration::from_secs(600)),

@@ -23,6 +23,7 @@ mod kind;
 mod limits;
 mod listener;
 pub mod log;
+mod login_paths;
 mod machine;
 mod mqtt;
 mod opentelemetry;
@@ -40,6 +41,7 @@ mod transport;
 mod tree;
 mod values;
 
+pub(crate) use login_paths::UncoveredLogin;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -280,6 +282,7 @@ fn load_on(
     config.discovery.kubernetes.server = config.discovery.kubernetes.server.or(api_server);
     bridges::apply_environment(&mut config, &environment)?;
     warnings.append(&mut config.warnings);
+    warnings.extend(config.uncovered_logins(false).iter().map(UncoveredLogin::warning));
     Ok(Config { warnings, ..config })
 }
 

@@ -39,6 +39,7 @@ pub(super) fn read_auth_rules(
     settings.no_match = no_match.map(|placed| placed.value);
     auth.fill("subscribe", word(RulesSettings::WIDE), &mut settings.wide)?;
     auth.fill("forbidden_will", word(RulesSettings::FORBIDDEN_WILL), &mut settings.drops_forbidden_will)?;
+    auth.fill("deny_action", word(RulesSettings::DENY_ACTION), &mut settings.disconnects_on_denial)?;
     take_acl_file(auth, &mut settings)?;
     let mut asking = Vec::new();
     let sections = auth.sections("rule", AUTH_RULE)?;

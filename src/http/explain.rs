@@ -6,7 +6,6 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use flockmq_broker::{Explanation, Question, QuestionError};
 use flockmq_cluster::NodeId;
-use flockmq_runtime::net::clock;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -72,7 +71,7 @@ async fn explain(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Res
     };
     // The semaphore is never closed, and the query would work without a permit anyway.
     let _turn = state.questions.acquire().await;
-    let explanation = state.broker.admin().explainer.explain(clock::now(), &question);
+    let explanation = state.broker.admin().explainer.explain_with_sources(&question).await;
     let (id, name) = (state.identity.id, state.identity.name.clone());
     let forgotten = state.cluster.as_ref().is_some_and(|cluster| cluster.membership().is_forgotten());
     let topic = explanation.published_as.as_deref();

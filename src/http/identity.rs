@@ -73,6 +73,9 @@ struct AuthTrial {
     user: Option<String>,
     /// The password or the token.
     password: Option<String>,
+    /// Whether the client logs in by a certificate whose Common Name is `user`. The password is then ignored.
+    #[serde(default)]
+    certificate: bool,
     /// The Client Identifier; `auth-try` if omitted.
     client: Option<String>,
     /// The client's IP address; 127.0.0.1 if omitted.
@@ -129,11 +132,15 @@ async fn auth_try(
 ) -> Result<Json<TrialOutcome>, Refusal> {
     let trial = permit(&state, &headers, body)?;
     let question = trial.question()?;
-    let AuthTrial { user, password, client, address, listener, .. } = trial;
+    let AuthTrial { user, password, certificate, client, address, listener, .. } = trial;
+    if certificate && user.is_none() {
+        return Err(Refusal::wrong("certificate needs a user"));
+    }
     let client_id = client.unwrap_or_else(|| "auth-try".to_owned());
     let client = TrialClient {
         user,
         password,
+        has_certificate: certificate,
         client_id,
         address: address.unwrap_or([127, 0, 0, 1].into()),
         listener,

@@ -61,6 +61,8 @@ pub struct TrialClient {
     pub user: Option<String>,
     /// The Password.
     pub password: Option<String>,
+    /// Whether a certificate proves the user.
+    pub has_certificate: bool,
     /// The Client Identifier.
     pub client_id: String,
     /// The client's address.

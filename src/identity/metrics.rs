@@ -13,6 +13,8 @@ flockmq_runtime::metrics! {
             "Requests for logins and permissions to an identity source";
         auth_cache_hits: Family<Labels, Counter> = "auth_cache_hits",
             "Logins and lists of rules that came from the cache";
+        auth_skipped_rules: Family<Labels, Counter> = "auth_skipped_rules",
+            "Invalid rules in the answers of an identity source that were skipped, because they only allow";
         auth_source_up: Family<Labels, Gauge> = "auth_source_up",
             "Whether an identity source answers: 0 after five failures in a row";
     }
@@ -35,6 +37,7 @@ pub(crate) enum RequestResult {
 pub(crate) struct SourceMetrics {
     requests: [Counter; 6],
     pub(crate) cache_hits: Counter,
+    pub(crate) skipped_rules: Counter,
     pub(crate) up: Gauge,
 }
 
@@ -46,7 +49,9 @@ impl SourceMetrics {
         });
         let up = all.auth_source_up.get_or_create_owned(&vec![source()]);
         up.set(1);
-        Self { requests, cache_hits: all.auth_cache_hits.get_or_create_owned(&vec![source()]), up }
+        let [cache_hits, skipped_rules] =
+            [&all.auth_cache_hits, &all.auth_skipped_rules].map(|it| it.get_or_create_owned(&vec![source()]));
+        Self { requests, cache_hits, skipped_rules, up }
     }
 
     pub(crate) fn requests(&self, result: RequestResult) -> &Counter {

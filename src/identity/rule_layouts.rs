@@ -1,6 +1,6 @@
 //! Reads access rules in the forms that several types of source share. Sans-io.
 //!
-//! One invalid rule fails its whole list, since skipping it could skip a denial.
+//! An invalid rule that only allows is skipped and reported. Any other one fails its whole list, since it may be a denial.
 
 use std::cmp::Reverse;
 
@@ -29,21 +29,36 @@ impl From<RuleError> for SourceError {
     }
 }
 
-/// Reads each entry of a list.
+/// Reads each entry of a list. An invalid one that `allows` is skipped.
 ///
 /// # Errors
-/// The first invalid entry with its number, or more than [`RULES_MAX`] entries.
+/// The first other invalid entry with its number, or more than [`RULES_MAX`] entries.
 pub fn read_list<E, R>(
     entries: impl IntoIterator<Item = E>,
+    facts: &Facts<'_>,
+    allows: impl Fn(&E) -> bool,
     mut read: impl FnMut(E) -> Result<R, RuleError>,
 ) -> Result<Vec<R>, RuleError> {
-    let numbered = entries.into_iter().enumerate().map(|(index, entry)| {
+    let mut rules = Vec::new();
+    for (index, entry) in entries.into_iter().enumerate() {
         if index == RULES_MAX {
             return Err(RuleError(format!("there are more than {RULES_MAX} rules")));
         }
-        read(entry).map_err(|error| RuleError(format!("rule {}: {error}", index + 1)))
-    });
-    numbered.collect()
+        let may_skip = allows(&entry);
+        match read(entry).map_err(|error| format!("rule {}: {error}", index + 1)) {
+            Ok(rule) => rules.push(rule),
+            Err(problem) if may_skip => {
+                facts.skipped.into_iter().for_each(|it| it.lock().push(problem.clone()))
+            }
+            Err(problem) => return Err(RuleError(problem)),
+        }
+    }
+    Ok(rules)
+}
+
+/// Whether this is EMQX's permission `allow`.
+pub(crate) fn is_allow(permission: &str) -> bool {
+    permission.trim().eq_ignore_ascii_case("allow")
 }
 
 /// The fields of one rule of EMQX, as text. A missing or null field is empty.
@@ -128,17 +143,25 @@ fn add_topic(rule: &mut RuleSettings, topic: &str, facts: &Facts<'_>) -> Result<
 /// As for [`read_list`].
 pub fn emqx_acl(acl: &Value, facts: &Facts<'_>) -> Result<Vec<RuleSettings>, RuleError> {
     match acl {
-        Value::Array(rules) => read_list(rules, |rule| {
-            emqx_object(rule.as_object().ok_or_else(|| RuleError::new("it is no JSON object"))?, facts)
-        }),
+        Value::Array(rules) => {
+            let allows = |rule: &&Value| rule["permission"].as_str().is_some_and(is_allow);
+            read_list(rules, facts, allows, |rule| {
+                emqx_object(rule.as_object().ok_or_else(|| RuleError::new("it is no JSON object"))?, facts)
+            })
+        }
         Value::Object(lists) => {
             let entries = ["pub", "sub", "all"]
                 .into_iter()
                 .flat_map(|action| one_or_many(lists.get(action)).iter().map(move |topic| (action, topic)));
-            let mut rules = read_list(entries, |(action, topic)| {
-                EmqxRule { permission: "allow", action, topic: topic_text(topic)?, ..EmqxRule::default() }
-                    .read(facts)
-            })?;
+            let mut rules = read_list(
+                entries,
+                facts,
+                |_| true,
+                |(action, topic)| {
+                    EmqxRule { permission: "allow", action, topic: topic_text(topic)?, ..EmqxRule::default() }
+                        .read(facts)
+                },
+            )?;
             rules.push(RuleSettings::new(Permission::Deny));
             Ok(rules)
         }
@@ -175,10 +198,12 @@ pub fn emqx_object(fields: &Map<String, Value>, facts: &Facts<'_>) -> Result<Rul
 ///
 /// # Errors
 /// As for [`read_list`].
-pub fn comqtt_rules(
-    entries: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
+pub fn comqtt_rules<A: AsRef<str>>(
+    entries: impl IntoIterator<Item = (impl AsRef<str>, A)>,
+    facts: &Facts<'_>,
 ) -> Result<Vec<RuleSettings>, RuleError> {
-    let mut entries = read_list(entries, |(filter, access)| {
+    let allows = |(_, access): &(_, A)| matches!(access.as_ref().trim(), "1" | "2" | "3");
+    let mut entries = read_list(entries, facts, allows, |(filter, access)| {
         let access = access.as_ref().trim().parse::<u8>().ok().filter(|access| *access <= 3);
         let access = access.ok_or_else(|| RuleError::new("access is not 0, 1, 2 or 3"))?;
         Ok((Scope::literal(filter.as_ref()).map_err(RuleError::new)?, access, filter))

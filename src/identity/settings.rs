@@ -46,6 +46,8 @@ pub struct CommonSettings {
     pub name: Arc<str>,
     /// The field of CONNECT that names the user.
     pub identity: Identity,
+    /// Whether the source also binds the clients that it has not let in.
+    pub applies_to_all: bool,
     /// The time limit of one request, including the wait for a connection.
     pub timeout: Duration,
     /// Most requests that may wait for the source.
@@ -60,7 +62,18 @@ pub struct CommonSettings {
     pub tls: TlsSettings,
 }
 
+impl SourceSettings {
+    /// Whether the source has a say about clients that it has not let in.
+    #[must_use]
+    pub fn binds_all(&self) -> bool {
+        self.common.applies_to_all || !self.own.duties().logs_in
+    }
+}
+
 impl CommonSettings {
+    /// The configuration names of the values of `applies_to_all`.
+    pub const APPLIES_TO: &[(&str, bool)] = &[("own", false), ("all", true)];
+
     /// Creates the defaults of a source that is named after its type.
     #[must_use]
     pub fn new(type_name: &'static str) -> Self {
@@ -68,6 +81,7 @@ impl CommonSettings {
             type_name,
             name: type_name.into(),
             identity: Identity::UserName,
+            applies_to_all: false,
             timeout: Duration::from_secs(3),
             pending_max: 1_024,
             cache: Duration::from_secs(60),

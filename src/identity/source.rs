@@ -73,6 +73,11 @@ pub trait Source: Any + Send + Sync {
         self.log_in(facts).await
     }
 
+    /// Checks a client that was let in otherwise, by its verified name. Only the groups of an account count.
+    async fn screen(&self, facts: &Facts<'_>) -> Result<Finding, SourceError> {
+        self.look_up(facts).await
+    }
+
     /// Fetches the rules of a client that has been let in. The facts have the user as the grant spells it.
     async fn rules(&self, _facts: &Facts<'_>) -> Result<Vec<RuleSettings>, SourceError> {
         Ok(Vec::new())
@@ -114,6 +119,8 @@ pub struct Account {
     pub groups: Vec<Box<str>>,
     /// Whether everything is allowed that no local rule denies. [`Source::rules`] is then not called.
     pub is_superuser: bool,
+    /// Whether the answer that has made it no superuser is ambiguous.
+    pub may_be_superuser: bool,
     /// The rules that came with the account. They decide before those of [`Source::rules`].
     pub rules: Option<Vec<RuleSettings>>,
     /// The time at which the connection is closed.
@@ -142,6 +149,8 @@ pub struct Ruling {
     pub permission: Option<Permission>,
     /// The time for which it holds, in place of `cache`; [`Duration::MAX`] for the whole connection.
     pub valid_for: Option<Duration>,
+    /// Whether the answer may come from something else than the service, such as a proxy without a route.
+    pub is_ambiguous: bool,
 }
 
 /// The reason for which a source has no answer. The text is for operators, and has no password, hash or token.
@@ -153,6 +162,9 @@ pub enum SourceError {
     /// The source works, but not for this client, as with an invalid rule or hash, or a name that a column refuses.
     #[error("{0}")]
     BadAnswer(String),
+    /// The source declines a request about this client, which says nothing about its rights.
+    #[error("{0}")]
+    Declined(String),
 }
 
 impl SourceError {

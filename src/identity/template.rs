@@ -5,6 +5,7 @@ use std::fmt;
 use std::ops::BitOr;
 
 use flockmq_auth::external::{AccessQuestion, Login};
+use parking_lot::Mutex;
 
 use crate::settings::Identity;
 
@@ -228,6 +229,8 @@ pub struct Facts<'a> {
     pub question: Option<&'a AccessQuestion>,
     /// `${access}`, which the source sets by itself.
     pub access: Option<u8>,
+    /// Takes the descriptions of the rules that are skipped while the answer is read.
+    pub skipped: Option<&'a Mutex<Vec<String>>>,
 }
 
 impl<'a> Facts<'a> {
@@ -235,7 +238,7 @@ impl<'a> Facts<'a> {
     #[must_use]
     pub fn new(login: &'a Login, identity: Identity) -> Self {
         let user_name = login.user_name.as_deref().unwrap_or_default();
-        Self { login, identity, user_name, question: None, access: None }
+        Self { login, identity, user_name, question: None, access: None, skipped: None }
     }
 
     /// The name under which the source has the user: the User Name or the Client Identifier.

@@ -29,7 +29,10 @@ impl IdentityApi {
         }
         let client_id = ClientId::parse(&client.client_id, u16::MAX.into())
             .map_err(|error| format!("client: {error}"))?;
+        let certified = client.user.as_deref().filter(|_| client.has_certificate);
         Ok(Login {
+            cert_common_name: certified.map(Box::from),
+            cert_subject: certified.map(|user| format!("CN={user}").into()),
             user_name: client.user.filter(|user| !user.is_empty()).map(Arc::from),
             password: client.password.map(|password| password.into_bytes().into()),
             address: Some(client.address),
@@ -112,7 +115,7 @@ fn report(status: SourceStatus) -> SourceReport {
 fn describe_login(outcome: Result<LoginOutcome, SourceFailure>) -> TrialOutcome {
     let (login, source, cause) = match outcome {
         Ok(LoginOutcome::Allow(grant)) => return describe_grant(&grant),
-        Ok(LoginOutcome::Deny { source, cause }) => ("deny", Some(source), cause),
+        Ok(LoginOutcome::Deny { source, cause }) => ("deny", Some(source).filter(|it| !it.is_empty()), cause),
         Ok(LoginOutcome::Ignore) => ("deny", None, "no source knows the client".to_owned()),
         Err(SourceFailure::Failed { name, cause }) => ("error", Some(name), cause),
         Err(busy @ SourceFailure::Busy) => ("error", None, busy.to_string()),

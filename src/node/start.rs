@@ -31,6 +31,7 @@ use super::managed_access::ManagedAccess;
 use super::reload::{self, ConfigInForce, Process, Reloader};
 use super::start_notes::{self, LOG_TARGET};
 use super::{Drained, Node, all_metrics, authenticator, cluster_credentials, moment, offered, span_exporter};
+use crate::config::UncoveredLogin;
 use crate::config::{Config, ConfigError};
 
 /// Interval at which the broker checks for due Wills, session expiries and delayed messages.
@@ -328,6 +329,11 @@ impl Running<'_> {
     fn start_listeners(&self, server: Server, closing: &CancellationToken) -> Listeners {
         let Base { metrics, tasks, .. } = self.base;
         let listeners = server.start(Arc::clone(self.broker), Arc::clone(metrics), tasks, closing);
+        // The other ways to log in are among the warnings of the configuration.
+        let uncovered = self.base.config.uncovered_logins(self.broker.grants().has_managed_users());
+        for login in uncovered.iter().filter(|it| it.clients == UncoveredLogin::MANAGED_USERS) {
+            warn!(target: LOG_TARGET, "{}", login.warning());
+        }
         tasks.spawn("trace", listeners.tracer().run(tasks.clone()));
         tasks.spawn_essential("broker", tick(Arc::clone(self.broker), tasks.clone()));
         listeners
@@ -381,7 +387,8 @@ impl Running<'_> {
             self.cluster.cloned(),
             Arc::clone(metrics),
         );
-        let examiner = NodeExaminer { config: Arc::clone(&config), listeners, started: clock::now() };
+        let broker = Arc::clone(self.broker);
+        let examiner = NodeExaminer { config: Arc::clone(&config), broker, listeners, started: clock::now() };
         let state = state.with_examiner(Arc::new(examiner));
         match self.cluster.cloned().zip(changes.access.clone()) {
             Some((cluster, registry)) => {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::topic::{TopicFilter, TopicRef};
 use parking_lot::Mutex;
 
-use super::{AccessQuestion, AccessReply, Grant, Login};
+use super::{AccessQuestion, AccessReply, DOUBT_MAX, Doubt, Grant, Login};
 use crate::rules::{Act, ActKind, Permission};
 
 /// Most answers about publishing that a connection keeps. Those about its subscriptions are all kept.
@@ -61,6 +61,9 @@ enum PacketStage {
 #[derive(Debug)]
 struct Answer {
     permission: Option<Permission>,
+    /// Whether it is ambiguous, and since when it has been so while the source allows other requests.
+    is_doubtful: bool,
+    isolated_since: Option<Instant>,
     /// The filter of a subscription, whose deliveries the answer decides on.
     filter: Option<TopicFilter>,
     /// The end of its validity for new packets; `None` if it has none.
@@ -129,15 +132,20 @@ impl ClientGrant {
             }
             return state.publishes.push((question, answer));
         }
-        let permission = answer.permission;
-        let earlier = state.subscriptions.insert(question, answer);
-        state.has_changed |= earlier.is_some_and(|earlier| earlier.permission != permission);
+        if let Some(earlier) = state.subscriptions.get(&question) {
+            answer.isolated_since = answer.isolated_since.map(|now| earlier.isolated_since.unwrap_or(now));
+            answer.is_doubtful &= answer.isolated_since.is_none_or(|since| asked_at < since + DOUBT_MAX);
+            state.has_changed |= earlier.meaning() != answer.meaning();
+        }
+        state.subscriptions.insert(question, answer);
         state.wake();
     }
 
     /// Keeps a permission for an existing subscription until the source, which is asked at once, has answered.
     pub fn assume(&self, now: Instant, question: AccessQuestion, permission: Permission) {
-        let reply = AccessReply { decision: Some((permission, Arc::default())), valid_for: None };
+        // Only the source's own denial may end the subscription.
+        let doubt = (permission == Permission::Deny).then_some(Doubt::General);
+        let reply = AccessReply { decision: Some((permission, Arc::default())), valid_for: None, doubt };
         let mut answer = Answer::new(now, &question, &reply);
         answer.outdate(now);
         let mut state = self.state.lock();
@@ -208,6 +216,8 @@ impl ClientGrant {
                 // The subscription has ended, or is about to be made. The answer allows no further delivery, and goes
                 // if the next look finds no subscription either.
                 (answer.until, answer.renewal) = (Some(now), Some((now + SECOND_LOOK, now + SECOND_LOOK)));
+                // The messages that have waited for it go too.
+                state.has_changed |= std::mem::take(&mut answer.is_doubtful);
                 return has_packet || answer.filter.take().is_some();
             }
             true
@@ -230,9 +240,14 @@ impl ClientGrant {
         self.state.lock().open.contains(question)
     }
 
-    /// The answer about an action; `Some(None)` if the sources have left it to `unmatched`. A delivery is never asked
-    /// about: it is allowed if a subscription that matches it is.
-    pub(crate) fn answer(&self, act: &Act<'_>, unmatched: Permission) -> Option<Option<Permission>> {
+    pub(crate) fn has_doubtful_denial(&self, unmatched: Permission) -> bool {
+        let denies = |it: &Answer| it.is_doubtful && it.permission.unwrap_or(unmatched) == Permission::Deny;
+        self.state.lock().subscriptions.values().any(denies)
+    }
+
+    /// The answer about an action, and whether it is ambiguous. A permission of `None` leaves the action to `unmatched`.
+    /// A delivery is never asked about: it is allowed if a subscription that matches it is.
+    pub(crate) fn answer(&self, act: &Act<'_>, unmatched: Permission) -> Option<(Option<Permission>, bool)> {
         let (state, qos) = (self.state.lock(), act.qos.unwrap_or_default());
         let answer = match act.kind {
             ActKind::Publish { retain } => {
@@ -247,10 +262,12 @@ impl ClientGrant {
                 let topic = TopicRef::parse(act.topic).ok()?;
                 let matches = |answer: &&Answer| answer.filter.as_ref().is_some_and(|it| it.matches(topic));
                 let matching = state.subscriptions.values().filter(matches);
-                matching.max_by_key(|answer| answer.permission.unwrap_or(unmatched) == Permission::Allow)
+                matching.max_by_key(|it| {
+                    (it.permission.unwrap_or(unmatched) == Permission::Allow, it.is_doubtful)
+                })
             }
         };
-        answer.map(|answer| answer.permission)
+        answer.map(Answer::meaning)
     }
 }
 
@@ -287,11 +304,17 @@ impl Answer {
         let after = |time| asked_at.checked_add(time);
         Self {
             permission: reply.decision.as_ref().map(|(permission, _)| *permission),
+            is_doubtful: reply.doubt.is_some(),
+            isolated_since: (reply.doubt == Some(Doubt::Isolated)).then_some(asked_at),
             filter: is_subscription.then(|| TopicFilter::parse(&question.topic).ok()).flatten(),
             until: reply.valid_for.and_then(after),
             renewal: period.and_then(|period| after(period / 2).zip(after(period / 10 * 9))),
             is_in_use: is_subscription,
         }
+    }
+
+    fn meaning(&self) -> (Option<Permission>, bool) {
+        (self.permission, self.is_doubtful)
     }
 
     fn is_valid(&self, now: Instant) -> bool {

@@ -19,6 +19,10 @@ pub struct Grant {
     pub user: Option<UserName>,
     /// The user's groups, for the condition `group` of a rule.
     pub groups: Vec<Box<str>>,
+    /// The number of the last groups that are from sources which have not let the client in.
+    pub added_groups: usize,
+    /// The time since which the answers about a former superuser have been ambiguous.
+    pub doubted_since: Option<Instant>,
     /// Whether everything is allowed that no local rule denies.
     pub is_superuser: bool,
     /// The lists of rules, in the order in which they decide. With any list, even an empty one, an unset
@@ -26,6 +30,8 @@ pub struct Grant {
     pub rules: Vec<Arc<GrantedRules>>,
     /// Whether a source is asked about each action that no rule decides. An unset `auth.no_match` then denies.
     pub asks: bool,
+    /// Whether all sources have been asked for it, so that it can stand in for one that fails later.
+    pub is_complete: bool,
     /// The time at which the connection is closed.
     pub ends_at: Option<Instant>,
     /// The time at which the grant is fetched again; `None` if only a refresh or a reload can change it.
@@ -44,8 +50,8 @@ impl Grant {
     /// Whether the two grants allow the same, whatever their times.
     #[must_use]
     pub fn allows_the_same(&self, other: &Self) -> bool {
-        (&self.groups, self.is_superuser, &self.rules, self.asks)
-            == (&other.groups, other.is_superuser, &other.rules, other.asks)
+        (&self.groups, self.is_superuser, &self.rules, self.asks, self.doubted_since)
+            == (&other.groups, other.is_superuser, &other.rules, other.asks, other.doubted_since)
     }
 
     pub(crate) fn restricts(&self) -> bool {
@@ -61,6 +67,7 @@ pub struct GrantedRules {
     /// Whether the list tells subscribing from receiving, so that each delivery is checked.
     pub(crate) filters_messages: bool,
     is_of_login: bool,
+    problem: Option<String>,
 }
 
 impl GrantedRules {
@@ -69,7 +76,25 @@ impl GrantedRules {
     pub fn new(source: Arc<str>, rules: Vec<RuleSettings>) -> Self {
         let filters_messages =
             rules.iter().any(|it| matches!(it.action, Action::SubscribeOnly | Action::Receive));
-        Self { source, list: rules.into_iter().collect(), filters_messages, is_of_login: false }
+        Self {
+            source,
+            list: rules.into_iter().collect(),
+            filters_messages,
+            is_of_login: false,
+            problem: None,
+        }
+    }
+
+    /// Stands for a list that cannot be read. It may have a denial, so it allows nothing.
+    #[must_use]
+    pub fn unreadable(source: Arc<str>, problem: String) -> Self {
+        Self { problem: Some(problem), ..Self::new(source, Vec::new()) }
+    }
+
+    /// The reason for which the list cannot be read.
+    #[must_use]
+    pub fn problem(&self) -> Option<&str> {
+        self.problem.as_deref()
     }
 
     /// Creates a list that came with the answer to a login, and so is kept when the grant is renewed.

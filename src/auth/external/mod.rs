@@ -59,7 +59,7 @@ pub struct Coverage {
     pub logs_in: bool,
     /// Whether such a source knows clients by their Client Identifier, so that they need no User Name.
     pub by_client_id: bool,
-    /// Whether a source has only `acl_` keys, and so restricts local users and anonymous clients too.
+    /// Whether a source restricts local users and anonymous clients too.
     pub restricts_all: bool,
     /// Whether a source is asked about single actions.
     pub asks: bool,
@@ -171,7 +171,21 @@ pub struct AccessReply {
     pub decision: Option<(Permission, Arc<str>)>,
     /// The time for which the answer holds; `None` for the whole connection. With zero it holds for one packet.
     pub valid_for: Option<Duration>,
+    /// Set if an answer may not be meant as it is, such as the status 404.
+    pub doubt: Option<Doubt>,
 }
+
+/// The circumstances of an ambiguous answer. A refusal that follows from one suspends a subscription, and ends none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Doubt {
+    /// The source allows other requests, so the answer counts as meant after [`DOUBT_MAX`].
+    Isolated,
+    /// The source has allowed nothing lately.
+    General,
+}
+
+/// The time for which an [isolated](Doubt::Isolated) ambiguous answer is doubted.
+pub const DOUBT_MAX: Duration = Duration::from_secs(600);
 
 /// Returns a User Name as logs, traces and listings may show it: a JSON Web Token is a secret.
 #[must_use]

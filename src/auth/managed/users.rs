@@ -46,7 +46,9 @@ impl ManagedUsers {
         self.0.write().decoy_key = Sha256::digest(seed).into();
     }
 
-    pub(crate) fn count(&self) -> usize {
+    /// The number of users.
+    #[must_use]
+    pub fn count(&self) -> usize {
         self.0.read().count
     }
 

@@ -13,18 +13,16 @@ use flockmq_auth::external::ClientGrant;
 use flockmq_auth::managed::{ManagedUsers, RuleId};
 use flockmq_auth::{Authenticator, Authorizer, Rights, RuleSettings, RulesSettings, Subject, Verdict};
 use flockmq_mqtt::codec::ReasonCode;
-use flockmq_mqtt::message::Publication;
 use flockmq_mqtt::session::{ClientId, Negotiated, Snapshot, Subscription};
-use flockmq_mqtt::topic::TopicRef;
 use flockmq_runtime::debug;
+use flockmq_runtime::incidents::Kind;
 use flockmq_runtime::metrics::{Arrival, DropReason, ReasonLabel};
 use parking_lot::Mutex;
 
 use super::clients::readers::{ReaderName, topics_of};
-use super::clients::{Client, Clients};
+use super::clients::{Client, Clients, Generation, Screen};
 use super::context::Context;
 use super::events::is_of_worker;
-use super::topics::{Destination, TopicRules};
 
 /// The reason code for an action on which a source has failed to decide.
 pub(super) const UNANSWERED: ReasonCode = ReasonCode::ImplementationSpecificError;
@@ -33,7 +31,6 @@ pub(super) const UNANSWERED: ReasonCode = ReasonCode::ImplementationSpecificErro
 pub(super) struct Access {
     context: Context,
     clients: Arc<Clients>,
-    topics: Arc<TopicRules>,
     authenticator: ArcSwap<Authenticator>,
     authorizer: ArcSwap<Authorizer>,
     /// The users of the API, which every authenticator gets.
@@ -47,16 +44,10 @@ pub(super) struct Access {
 }
 
 impl Access {
-    pub(super) fn new(
-        context: &Context,
-        clients: &Arc<Clients>,
-        topics: &Arc<TopicRules>,
-        authenticator: Authenticator,
-    ) -> Self {
+    pub(super) fn new(context: &Context, clients: &Arc<Clients>, authenticator: Authenticator) -> Self {
         Self {
             context: context.clone(),
             clients: Arc::clone(clients),
-            topics: Arc::clone(topics),
             has_had_sources: AtomicBool::new(authenticator.chain().is_some()),
             has_asked: AtomicBool::new(authenticator.coverage(None).asks),
             authenticator: ArcSwap::from_pointee(authenticator),
@@ -89,110 +80,55 @@ impl Access {
         negotiated.grant.is_none() && self.authenticator.load().coverage(listener).restricts_all
     }
 
-    /// Judges the Will of a CONNECT. One on which a source has yet to decide passes, and is judged again after that.
-    ///
-    /// # Errors
-    /// 0x87: the client may not publish its Will. A Will without a valid destination passes, since it is
-    /// dropped anyway.
-    pub(super) fn authorize_will(&self, negotiated: &mut Negotiated) -> Result<(), ReasonCode> {
-        let Some(will) = negotiated.will().filter(|_| !self.lacks_grant(negotiated)) else { return Ok(()) };
-        let Some(rights) = self.rights(negotiated) else { return Ok(()) };
-        let (topic, qos, retain) = will.heading();
-        let Ok(destination) = self.topics.look_up_destination(topic) else { return Ok(()) };
-        let judge = |rights: &Rights| rights.to_publish(final_topic(destination, topic), qos as u8, retain);
-        let verdict = judge(&rights);
-        if verdict.is_allowed || verdict.is_unanswered() {
-            return Ok(());
-        }
-        debug!(client = %negotiated.client_id, %topic, rule = %verdict, "a Will is refused");
-        if !rights.drops_forbidden_will() {
-            return Err(ReasonCode::NotAuthorized);
-        }
-        // The check of a due Will knows neither the grant nor the listener.
-        if rights.grant().is_some()
-            || self.allows_later(&negotiated.client_id, negotiated.user.as_ref(), judge)
-        {
-            self.context.metrics.dropped(DropReason::NotAuthorized).inc();
-            negotiated.drop_will();
-        }
-        Ok(())
-    }
-
-    /// Checks a publish against the client's `rights` and counts a refusal. `None` means unrestricted.
-    ///
-    /// # Errors
-    /// 0x87: the client may not publish the message. [`UNANSWERED`]: its source has failed.
-    pub(super) fn authorize_publish<'a>(
+    /// The denial by the current rules of a Will or a delayed message, of whose client only the names are left. The
+    /// `author` of an anonymous client is empty. If a grant may have allowed the action, only a local denial stops it.
+    pub(super) fn later_denial(
         &self,
-        client: &Client,
-        rights: Option<&Rights>,
-        destination: Destination<'a>,
-        publication: &Publication<'_>,
-    ) -> Result<Destination<'a>, ReasonCode> {
-        let Some(rights) = rights else { return Ok(destination) };
-        let topic = final_topic(destination, publication.topic);
-        let verdict = rights.to_publish(topic, publication.qos as u8, publication.retain);
-        if verdict.is_allowed {
-            return Ok(destination);
-        }
-        debug!(client = %client.id(), %topic, rule = %verdict, "a message is refused");
-        let reason =
-            if verdict.is_unanswered() { DropReason::AuthUnavailable } else { DropReason::NotAuthorized };
-        self.context.metrics.dropped(reason).inc();
-        Err(refusal(verdict))
-    }
-
-    /// Whether the current rules, which may have changed, still allow a client's Will or delayed message.
-    /// `author` is the User Name, empty for an anonymous client; `None` skips the check.
-    pub(super) fn may_still_publish(&self, author: Option<&Arc<str>>, publication: &Publication<'_>) -> bool {
-        let is_on = self.authorizer.load().is_on() && !publication.publisher.is_some_and(is_of_worker);
-        let (Some(author), Some(client), true) = (author, publication.publisher, is_on) else {
-            return true;
-        };
-        let (Ok(client), Ok(destination)) =
-            (ClientId::parse(client, usize::MAX), self.topics.look_up_destination(publication.topic))
-        else {
-            return true;
-        };
-        let user = Some(author).filter(|author| !author.is_empty());
-        let topic = final_topic(destination, publication.topic);
-        self.allows_later(&client, user, |rights| {
-            rights.to_publish(topic, publication.qos as u8, publication.retain)
-        })
-    }
-
-    /// Judges an action of a client of which only the names are left. If a grant may have allowed the action, only a
-    /// local denial stops it.
-    fn allows_later(
-        &self,
-        client: &ClientId,
-        user: Option<&Arc<str>>,
+        client: &str,
+        author: &Arc<str>,
         judge: impl Fn(&Rights) -> Verdict,
-    ) -> bool {
+    ) -> Option<Verdict> {
         let (authenticator, authorizer) = (self.authenticator.load(), self.authorizer.load());
+        if !authorizer.is_on() || is_of_worker(client) {
+            return None;
+        }
+        let (client, user) =
+            (ClientId::parse(client, usize::MAX).ok()?, Some(author).filter(|it| !it.is_empty()));
         let coverage = authenticator.coverage(None);
         let may_be_granted = coverage.restricts_all
             || (coverage.logs_in && user.is_none_or(|user| !authenticator.is_local(user)));
-        let mut verdicts =
-            authorizer.rights_at_each_listener(client, user).map(|rights| rights.as_ref().map(&judge));
-        verdicts
-            .any(|verdict| verdict.is_none_or(|it| it.is_allowed || (may_be_granted && it.is_unmatched())))
+        let denies = |it: &Verdict| !(it.is_allowed || (may_be_granted && it.is_unmatched()));
+        let at_each = authorizer.rights_at_each_listener(&client, user);
+        let denials: Option<Vec<Verdict>> =
+            at_each.map(|rights| rights.as_ref().map(&judge).filter(denies)).collect();
+        denials?.first().copied()
     }
 
-    /// Replaces each filter that the client may not subscribe to with the reason code.
+    /// Replaces each filter that the client may not subscribe to with the reason code. Returns false if the client is
+    /// disconnected for one.
     pub(super) fn authorize_filters(
         &self,
         client: &Client,
+        generation: Generation,
         rights: Option<&Rights>,
         filters: &mut [Result<Subscription, ReasonCode>],
-    ) {
+    ) -> bool {
         for entry in filters {
             let Ok(subscription) = entry else { continue };
-            if let Err(reason) = may_have(rights, subscription) {
-                self.count_refused(client, subscription, reason);
-                *entry = Err(reason);
+            let Err(reason) = may_have(rights, subscription) else { continue };
+            self.count_refused(client, subscription, reason);
+            if reason == ReasonCode::NotAuthorized && rights.is_some_and(Rights::disconnects_on_denial) {
+                let filter = &subscription.filter;
+                client.tell(Kind::SubscriptionRefused, reason.name(), filter);
+                let detail = format_args!(
+                    "it may not subscribe to {filter}, and `auth.deny_action` is \"disconnect\""
+                );
+                client.close_because(generation, reason, &detail);
+                return false;
             }
+            *entry = Err(reason);
         }
+        true
     }
 
     fn count_refused(&self, client: &Client, subscription: &Subscription, code: ReasonCode) {
@@ -233,11 +169,13 @@ impl Access {
                 return;
             }
         }
-        for refused in arrived.subscriptions.extract_if(.., |it| !to_keep(&rights, it).is_allowed) {
+        for refused in arrived.subscriptions.extract_if(.., |it| !to_keep(&rights, it).keeps()) {
             self.count_refused(client, &refused, ReasonCode::NotAuthorized);
         }
-        let withheld = arrived.withhold(|message| rights.to_receive(message.topic().as_ref()).is_allowed);
+        let screen = Screen::new(Some(rights));
+        let withheld = arrived.withhold(|message| screen.keeps(message));
         client.with_state(|state| {
+            state.close_gate_for(&screen);
             state.queue_metrics.account().add(Arrival::Moved, withheld);
             state.queue_metrics.on_dropped(DropReason::NotAuthorized, withheld);
         });
@@ -264,6 +202,10 @@ impl Access {
     pub(super) fn set_managed_users(&self, users: &Arc<ManagedUsers>) {
         self.managed_users.get_or_init(|| Arc::clone(users));
         self.set_authenticator(Authenticator::clone(&self.authenticator.load()));
+    }
+
+    pub(super) fn has_managed_users(&self) -> bool {
+        self.managed_users.get().is_some_and(|users| users.count() != 0)
     }
 
     pub(super) fn set_rules(&self, rules: RulesSettings) {
@@ -320,7 +262,7 @@ pub(super) fn lacks_answers(rights: &Rights, subscriptions: impl FnOnce() -> Vec
 }
 
 fn refusal(verdict: Verdict) -> ReasonCode {
-    if verdict.is_unanswered() { UNANSWERED } else { ReasonCode::NotAuthorized }
+    if verdict.is_failure() { UNANSWERED } else { ReasonCode::NotAuthorized }
 }
 
 pub(super) fn grant_of(negotiated: &Negotiated) -> Option<Arc<ClientGrant>> {
@@ -335,13 +277,5 @@ pub(super) fn subject_of<'a>(negotiated: &'a Negotiated, grant: Option<&'a Arc<C
         address: *address,
         listener: settings.listener.as_deref(),
         grant,
-    }
-}
-
-/// Returns the topic on which the message is finally published.
-pub(super) fn final_topic<'a>(destination: Destination<'a>, topic: TopicRef<'a>) -> TopicRef<'a> {
-    match destination {
-        Destination::Now => topic,
-        Destination::Later(delay) => delay.topic,
     }
 }

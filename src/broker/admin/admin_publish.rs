@@ -7,15 +7,13 @@ use flockmq_cluster::Cluster;
 use flockmq_mqtt::codec::{PayloadFormat, PublishProperties, Qos, ReasonCode, UserProperties};
 use flockmq_mqtt::message::{DurabilityWait, Publication, Tag};
 use flockmq_mqtt::topic::{NameError, TopicName, TopicRef};
-use flockmq_runtime::metrics::DropReason;
 
 use crate::capture::Publisher;
 use crate::clients::Burst;
 use crate::context::Context;
 use crate::persistence::PublishDurability;
-use crate::publish::{DelayedMessages, FanOut, PublishHandler, Reached};
-use crate::retained::Retained;
-use crate::topics::{Destination, TopicRules};
+use crate::publish::{DelayedMessages, FanOut, Origin, PublishAdmission, Reached, Refusal, heading};
+use crate::topics::Destination;
 
 /// A message that can be published.
 #[derive(Clone, Debug)]
@@ -151,15 +149,10 @@ impl Announcement {
         Ok(Self { message_expiry, properties: on_wire.forwarded().into_owned(), ..self })
     }
 
-    fn publication<'a>(
-        &'a self,
-        now: Instant,
-        topic: TopicRef<'a>,
-        publisher: Option<&'a str>,
-    ) -> Publication<'a> {
+    fn publication<'a>(&'a self, now: Instant, publisher: Option<&'a str>) -> Publication<'a> {
         let expiry = self.message_expiry.map(|seconds| Duration::from_secs(u64::from(seconds)));
         Publication {
-            topic,
+            topic: self.topic.as_ref(),
             payload: &self.payload,
             qos: self.qos,
             retain: self.retain,
@@ -174,29 +167,23 @@ impl Announcement {
 /// Publishes the messages of operators.
 pub struct AdminPublisher {
     context: Context,
-    retained: Arc<Retained>,
-    topics: Arc<TopicRules>,
+    admission: Arc<PublishAdmission>,
     fan_out: Arc<FanOut>,
     delayed: Arc<DelayedMessages>,
-    publish: Arc<PublishHandler>,
 }
 
 impl AdminPublisher {
     pub(crate) fn new(
         context: &Context,
-        retained: &Arc<Retained>,
-        topics: &Arc<TopicRules>,
+        admission: &Arc<PublishAdmission>,
         fan_out: &Arc<FanOut>,
         delayed: &Arc<DelayedMessages>,
-        publish: &Arc<PublishHandler>,
     ) -> Self {
         Self {
             context: context.clone(),
-            retained: Arc::clone(retained),
-            topics: Arc::clone(topics),
+            admission: Arc::clone(admission),
             fan_out: Arc::clone(fan_out),
             delayed: Arc::clone(delayed),
-            publish: Arc::clone(publish),
         }
     }
 
@@ -204,12 +191,12 @@ impl AdminPublisher {
     /// message.
     pub async fn room_for(&self, announcement: &Announcement) {
         self.context.thawed().await;
-        let Announcement { topic, qos, retain, .. } = announcement;
-        let rewritten = self.topics.look_up_rewrite(None, topic.as_ref()).ok().flatten();
-        let topic = rewritten.as_ref().unwrap_or(topic).as_ref();
-        if let (Some(cluster), false) = (&self.context.cluster, topic.is_reserved()) {
-            cluster.forwarding().decongested(topic, *qos, *retain).await;
-            for worker in self.fan_out.capture.candidates(topic, None) {
+        let (Announcement { topic, qos, retain, .. }, mut rewritten) = (announcement, None);
+        let mut message = heading(topic.as_ref(), *qos, *retain, None);
+        let destination = self.admission.resolve(Origin::Operator, &mut message, &mut rewritten);
+        if let (Some(cluster), Ok(Destination::Now)) = (&self.context.cluster, destination) {
+            cluster.forwarding().decongested(message.topic, *qos, *retain).await;
+            for worker in self.fan_out.capture.candidates(message.topic, None) {
                 cluster.forwarding().decongested(worker.topic(), Qos::AtLeastOnce, false).await;
             }
         }
@@ -221,33 +208,26 @@ impl AdminPublisher {
     /// # Errors
     /// The reason for the refusal; nothing was published.
     pub fn publish(&self, now: Instant, announcement: &Announcement) -> Result<Announced, Refused> {
-        let _transaction = self.context.transaction();
-        let asked = announcement.topic.as_ref();
-        let rewritten = self
-            .topics
-            .look_up_rewrite(None, asked)
-            .map_err(|error| Refused::Topic(format!("a rewrite rule applies and makes no topic: {error}")))?;
-        self.publish_as(now, rewritten.as_ref().map_or(asked, TopicName::as_ref), announcement, None)
+        self.publish_as(now, Origin::Operator, announcement.publication(now, None))
     }
 
-    /// Publishes for the worker of a bridge, to which no rewrite applies.
+    /// Publishes for the worker of a bridge.
     pub(crate) fn publish_for(
         &self,
         now: Instant,
         worker: &str,
         announcement: &Announcement,
     ) -> Result<Announced, Refused> {
-        let _transaction = self.context.transaction();
-        self.publish_as(now, announcement.topic.as_ref(), announcement, Some(worker))
+        self.publish_as(now, Origin::Worker, announcement.publication(now, Some(worker)))
     }
 
     /// Whether a persistent session, a bridge or a stream would store this message of a worker.
     pub(crate) fn has_keeper(&self, now: Instant, worker: &str, announcement: &Announcement) -> bool {
-        let publication = announcement.publication(now, announcement.topic.as_ref(), Some(worker));
+        let publication = announcement.publication(now, Some(worker));
         // At QoS 2, every persistent session of a peer needs the disk.
         let is_at_peer =
             |cluster: &Arc<Cluster>| cluster.forwarding().needs_disk(publication.topic, Qos::ExactlyOnce);
-        self.publish.has_persistent_subscriber(&publication)
+        self.admission.capacity.has_persistent_subscriber(&publication)
             || self.context.cluster.as_ref().is_some_and(is_at_peer)
             || self.fan_out.capture.would_queue(now, &publication)
     }
@@ -255,61 +235,43 @@ impl AdminPublisher {
     fn publish_as(
         &self,
         now: Instant,
-        topic: TopicRef<'_>,
-        announcement: &Announcement,
-        publisher: Option<&str>,
+        origin: Origin<'_>,
+        publication: Publication<'_>,
     ) -> Result<Announced, Refused> {
-        let destination = self
-            .topics
-            .look_up_destination(topic)
-            .map_err(|reason| Refused::Topic(self.topics.refusal(reason, topic)))?;
-        let publication = announcement.publication(now, topic, publisher);
-        let is_delayed = matches!(destination, Destination::Later(_));
-        self.check_disk(&publication, is_delayed)?;
-        if self.publish.lacks_room(now, &destination, &publication, Publisher::Absent(None)) {
-            return Err(Refused::Full);
-        }
-        match destination {
-            Destination::Now => self.publish_now(now, &publication),
-            Destination::Later(delay) => {
-                self.context.count_received(1, publication.payload.len() as u64);
-                if self.delayed.delay(now, &delay, &publication, None) == ReasonCode::QuotaExceeded {
-                    return Err(Refused::Full);
-                }
-                let topic = delay.topic.as_str().to_owned();
-                let delay_seconds = Some(delay.after.as_secs());
-                let durability = self.durability(DurabilityWait::default());
-                Ok(Announced { topic, copies: 0, nodes: 0, delay_seconds, durability })
-            }
-        }
-    }
-
-    fn publish_now(&self, now: Instant, publication: &Publication<'_>) -> Result<Announced, Refused> {
-        let wants_room = publication.retain && !publication.payload.is_empty();
-        if wants_room && self.retained.is_full_for(publication) {
-            return Err(Refused::Full);
-        }
+        let _transaction = self.context.transaction();
+        let mut rewritten = None;
+        let mut publication = Publication { ..publication };
+        let decision = self.admission.decide(now, origin, &mut publication, &mut rewritten);
+        let destination = decision.map_err(|refusal| self.refuse(now, &publication, &refusal))?;
         self.context.count_received(1, publication.payload.len() as u64);
+        let topic = destination.final_topic(publication.topic).as_str().to_owned();
+        if let Destination::Later(delay) = destination {
+            if self.delayed.delay(now, &delay, &publication, None) == ReasonCode::QuotaExceeded {
+                return Err(Refused::Full);
+            }
+            let (delay_seconds, durability) =
+                (Some(delay.after.as_secs()), self.durability(DurabilityWait::default()));
+            return Ok(Announced { topic, copies: 0, nodes: 0, delay_seconds, durability });
+        }
         let mut burst = Burst::default();
         burst.links().promise_room(); // See `AdminPublisher::room_for`.
         let Reached { here, peers } =
-            self.fan_out.publish_now(now, publication, Publisher::Absent(None), &mut burst);
+            self.fan_out.publish_now(now, &publication, Publisher::Absent(None), &mut burst);
         let durability = self.durability(burst.links().take_durability_wait());
         burst.flush(&self.context);
-        let topic = publication.topic.as_str().to_owned();
         Ok(Announced { topic, copies: here, nodes: peers, delay_seconds: None, durability })
     }
 
-    /// Refuses a message that must be persisted while the store cannot accept it. The caller is acknowledged
-    /// at every QoS, so retained and delayed messages need the disk even at QoS 0.
-    fn check_disk(&self, publication: &Publication<'_>, is_delayed: bool) -> Result<(), Refused> {
-        let qos = if publication.retain || is_delayed { Qos::AtLeastOnce } else { publication.qos };
-        if !self.publish.lacks_disk(None, &Publication { qos, ..*publication }, is_delayed) {
-            return Ok(());
+    fn refuse(&self, now: Instant, publication: &Publication<'_>, refusal: &Refusal) -> Refused {
+        self.admission.report(now, publication, refusal);
+        match refusal {
+            Refusal::Full(_) => Refused::Full,
+            Refusal::Disk => {
+                let obstacle = self.context.store.as_ref().and_then(|store| store.obstacle());
+                Refused::Storage(obstacle.unwrap_or_else(|| "it does not keep up".to_owned()))
+            }
+            _ => Refused::Topic(self.admission.describe(refusal, publication.topic)),
         }
-        self.context.metrics.dropped(DropReason::StorageFailing).inc();
-        let obstacle = self.context.store.as_ref().and_then(|store| store.obstacle());
-        Err(Refused::Storage(obstacle.unwrap_or_else(|| "it does not keep up".to_owned())))
     }
 
     /// Returns the durability handle for the publishes of the current transaction.

@@ -63,7 +63,7 @@ impl RuleEffect {
                 {
                     continue;
                 }
-                let stays = to_keep(&among_all, &subscription).is_allowed;
+                let stays = to_keep(&among_all, &subscription).keeps();
                 let one = AffectedSubscription {
                     client: client.id().to_string(),
                     filter: shown(&subscription.filter),

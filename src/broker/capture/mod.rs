@@ -32,7 +32,6 @@ use super::events::content_of;
 use super::shared::Dispatcher;
 use super::subscribe::SubscribeHandler;
 use super::subscriptions::Subscriptions;
-use super::topics::Destination;
 
 /// The largest payload and properties whose copy is certain to fit an MQTT packet.
 const MESSAGE_BYTES_MAX: usize = REMAINING_LENGTH_MAX as usize - OVERHEAD_BYTES_MAX;
@@ -272,40 +271,25 @@ impl Capture {
         self.context.drop_copies(worker.address.client_id().as_str(), [copy.tag], reason);
     }
 
-    /// Whether a message must be refused because a bridge could not keep it. Counts the refusal.
-    #[inline]
-    pub(crate) fn refuses(
-        &self,
-        now: Instant,
-        destination: &Destination<'_>,
-        publication: &Publication<'_>,
-        publisher: Publisher<'_>,
-    ) -> bool {
-        publication.qos != Qos::AtMostOnce
-            && self.is_on()
-            && self.lacks_room(now, destination, publication, publisher)
-    }
-
+    /// Refuses a message at QoS 1 or 2 that a bridge could not keep.
     #[inline(never)]
-    fn lacks_room(
+    pub(crate) fn check_room(
         &self,
         now: Instant,
-        destination: &Destination<'_>,
         publication: &Publication<'_>,
         publisher: Publisher<'_>,
-    ) -> bool {
-        let topic = if let Destination::Later(delay) = destination { delay.topic } else { publication.topic };
-        let due = Publication { topic, ..*publication };
-        let is_too_large = MESSAGE_BYTES_MAX < due.payload.len() + due.properties.len();
-        let is_refused = interested(&self.bridges.load(), topic, due.publisher)
-            .filter(|bridge| is_too_large || self.is_refusing(bridge, bridge.worker_for(due.publisher)))
-            .any(|bridge| self.wants(now, bridge, &due, publisher));
-        if is_refused {
-            let reason = if is_too_large { DropReason::PacketTooLarge } else { DropReason::QueueFull };
-            self.context.metrics.dropped(reason).inc();
-            self.context.record(now, None, reason.step(), publication);
+    ) -> Result<(), DropReason> {
+        let is_too_large = MESSAGE_BYTES_MAX < publication.payload.len() + publication.properties.len();
+        let is_refused = interested(&self.bridges.load(), publication.topic, publication.publisher)
+            .filter(|bridge| {
+                is_too_large || self.is_refusing(bridge, bridge.worker_for(publication.publisher))
+            })
+            .any(|bridge| self.wants(now, bridge, publication, publisher));
+        match (is_refused, is_too_large) {
+            (false, _) => Ok(()),
+            (true, true) => Err(DropReason::PacketTooLarge),
+            (true, false) => Err(DropReason::QueueFull),
         }
-        is_refused
     }
 
     fn wants(

@@ -23,7 +23,8 @@ use super::client_events;
 use super::member_load::{LoadCell, MemberLoad};
 use super::persistence::Kept;
 use super::readers;
-use super::state::{ClientState, Output, is_withheld};
+use super::state::{ClientState, Output};
+use super::{is_suspended, is_withheld};
 use crate::events::{is_of_worker, stream_of};
 
 /// Pending output that triggers a write before the burst ends. A larger write is hardly cheaper, and its
@@ -359,13 +360,16 @@ impl Client {
             state.queue_metrics.black_box().record_for_client(self.id.as_str(), &steps);
         };
         if is_withheld(state.rights.as_deref(), copies.publication().topic) {
-            if delivery.share.is_some() {
-                // No other member has taken the group's copy.
-                state.queue_metrics.account().add(Came::Published, 1);
-                state.queue_metrics.on_dropped(DropReason::NotAuthorized, 1);
+            if !is_suspended(state.rights.as_deref(), copies.publication().topic) {
+                if delivery.share.is_some() {
+                    // No other member has taken the group's copy.
+                    state.queue_metrics.account().add(Came::Published, 1);
+                    state.queue_metrics.on_dropped(DropReason::NotAuthorized, 1);
+                }
+                record(state, Step::NotAuthorized);
+                return None;
             }
-            record(state, Step::NotAuthorized);
-            return None;
+            state.close_gate();
         }
         if state.ended {
             state.queue_metrics.account().add(Came::Published, 1);

@@ -18,6 +18,7 @@ pub(crate) mod shedding;
 mod state;
 mod table;
 mod timers;
+mod withholding;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -43,11 +44,12 @@ pub(super) use replays::Replay;
 #[cfg(test)]
 pub(super) use replays::TURN_VISITS_MAX;
 pub(super) use roster::Roster;
-pub(super) use state::{ClientState, PendingWill, is_withheld};
+pub(super) use state::{ClientState, PendingWill};
 use table::ClientTable;
 pub(super) use table::Walk;
 pub(super) use timers::Due;
 use timers::Timers;
+pub(super) use withholding::{Screen, is_suspended, is_withheld};
 
 use super::context::Context;
 use super::events::{is_of_worker, stream_of};

@@ -20,6 +20,7 @@ use flockmq_storage::{Away, Head, LastWill, Store, Ticket, WillWrite, Write};
 use parking_lot::Mutex;
 
 use super::Clients;
+use super::Screen;
 use super::client::{Client, Generation, Wire};
 use super::state::ClientState;
 use crate::context::stored_stamp;
@@ -580,18 +581,13 @@ impl Clients {
         client.with_connected(generation, |state| {
             let Some(copies) = state.take_answer() else { return };
             client.is_reading.store(false, Ordering::Relaxed);
-            let (rights, withheld_through) =
-                (state.rights.clone(), state.kept.as_ref().map_or(0, |kept| kept.holdings.withheld_through));
-            let may_have = |place: u64, message: &Message| {
-                let is_allowed = || {
-                    rights
-                        .as_ref()
-                        .is_none_or(|rights| rights.to_receive(message.topic().as_ref()).is_allowed)
-                };
-                withheld_through < place || is_allowed()
-            };
+            let screen = Screen::new(state.rights.clone());
+            let withheld_through = state.kept.as_ref().map_or(0, |kept| kept.holdings.withheld_through);
+            let may_have = |place: u64, message: &Message| withheld_through < place || screen.keeps(message);
             let (session, out) = state.session_and_outbox();
             session.on_read(copies, may_have, out);
+            state.close_gate_for(&screen);
+            let (session, out) = state.session_and_outbox();
             session.on_drained(now, out);
         });
         client.flush();

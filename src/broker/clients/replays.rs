@@ -13,8 +13,8 @@ use flockmq_mqtt::session::{Change, Outbox, Outstanding, Session, Subscription};
 use flockmq_mqtt::topic::{Step, SubscriptionFilter, TopicFilter, TopicName};
 
 use super::client::Wire;
+use super::is_withheld;
 use super::readers::Readers;
-use super::state::is_withheld;
 use crate::retained::{RetainedEntry, RetainedTable, SharedFetch};
 
 /// Maximum topics scanned for a client per turn of its connection, matching or not. The scan holds the

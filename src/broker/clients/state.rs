@@ -409,30 +409,6 @@ impl ClientState {
         }
     }
 
-    /// Sets the rights of a new connection and drops the queued messages that they do not allow.
-    pub(crate) fn withhold(&mut self, rights: Option<Arc<Rights>>) {
-        // Equal rights stay, because they know whether the subscriptions need filtering.
-        if self.rights != rights {
-            self.set_rights(rights);
-            self.drop_forbidden();
-        }
-    }
-
-    pub(crate) fn set_rights(&mut self, rights: Option<Arc<Rights>>) {
-        self.replays.iter_mut().for_each(|replays| replays.set_rights(rights.clone()));
-        self.rights = rights;
-    }
-
-    /// Drops the queued messages that the client's rights do not allow.
-    pub(crate) fn drop_forbidden(&mut self) {
-        let Some(rights) = &self.rights else { return };
-        self.session
-            .withhold(|message| rights.to_receive(message.topic().as_ref()).is_allowed, &mut self.outbox);
-        if let Some(kept) = &mut self.kept {
-            kept.holdings.withheld_through = self.session.spilled_through();
-        }
-    }
-
     /// Returns the Will that peers must publish if this node dies now.
     pub(crate) fn will_replica(&self, now: Instant) -> Option<WillReplica> {
         if self.ended || seeded_bugs::has(Bug::WillUntold) {
@@ -622,10 +598,4 @@ impl ClientState {
     pub(crate) fn has_joined(&self, share: Option<&SubscriptionFilter>) -> bool {
         self.is_staying() && share.is_some_and(|share| self.session.has_subscription(share))
     }
-}
-
-/// Whether a message of this topic is kept from a client whose subscription is wider than its rights.
-#[inline]
-pub(crate) fn is_withheld(rights: Option<&Rights>, topic: TopicRef<'_>) -> bool {
-    rights.is_some_and(|rights| rights.filters_messages() && !rights.to_receive(topic).is_allowed)
 }

@@ -16,8 +16,8 @@ use crate::bans::Bans;
 use crate::clients::{Client, Clients, Generation, Gone};
 use crate::context::Context;
 use crate::events::is_of_worker;
+use crate::publish::PublishAdmission;
 use crate::settings::SessionsSettings;
-use crate::topics::TopicRules;
 use crate::wills::Wills;
 
 /// The next step for a CONNECT that has not been refused.
@@ -45,7 +45,7 @@ pub struct Gatekeeper {
     context: Context,
     clients: Arc<Clients>,
     bans: Arc<Bans>,
-    topics: Arc<TopicRules>,
+    publish: Arc<PublishAdmission>,
     access: Arc<Access>,
     wills: Arc<Wills>,
     /// Whether the node is draining: it redirects its clients and accepts no new ones.
@@ -57,7 +57,7 @@ impl Gatekeeper {
         context: &Context,
         clients: &Arc<Clients>,
         bans: &Arc<Bans>,
-        topics: &Arc<TopicRules>,
+        publish: &Arc<PublishAdmission>,
         access: &Arc<Access>,
         wills: &Arc<Wills>,
     ) -> Self {
@@ -65,7 +65,7 @@ impl Gatekeeper {
             context: context.clone(),
             clients: Arc::clone(clients),
             bans: Arc::clone(bans),
-            topics: Arc::clone(topics),
+            publish: Arc::clone(publish),
             access: Arc::clone(access),
             wills: Arc::clone(wills),
             draining: AtomicBool::default(),
@@ -182,7 +182,7 @@ impl Gatekeeper {
     /// # Errors
     /// The reason code of the CONNACK that refuses the client.
     pub fn authorize_will(&self, negotiated: &mut Negotiated) -> Result<(), ReasonCode> {
-        self.access.authorize_will(negotiated)
+        self.publish.authorize_will(negotiated)
     }
 
     /// Goes on after [`Admission::Challenged`] with the client's AUTH.
@@ -201,7 +201,7 @@ impl Gatekeeper {
 
     /// Runs the checks that follow authentication: bans and session ownership, then rewriting and
     /// authorization of the Will.
-    fn settle_will(&self, negotiated: Negotiated) -> Result<Negotiated, ReasonCode> {
+    fn settle_will(&self, mut negotiated: Negotiated) -> Result<Negotiated, ReasonCode> {
         // The identifier is final only now, since the proven user may replace it.
         if is_of_worker(negotiated.client_id.as_str()) {
             return Err(ReasonCode::ClientIdentifierNotValid);
@@ -209,8 +209,8 @@ impl Gatekeeper {
         self.bans.check(negotiated.client_id.as_str(), negotiated.user.as_deref(), negotiated.address)?;
         self.bans.check_within_tenant(&negotiated)?;
         self.access.check_owner(&negotiated)?;
-        let mut negotiated = self.topics.rewrite_will(negotiated)?;
-        self.access.authorize_will(&mut negotiated)?;
+        self.publish.rewrite_will(&mut negotiated)?;
+        self.publish.authorize_will(&mut negotiated)?;
         Ok(negotiated)
     }
 

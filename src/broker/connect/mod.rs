@@ -276,7 +276,7 @@ impl Connector {
             let generation = state.attach(Arc::clone(wire), epoch);
             state.set_clean_since(epoch.filter(|_| negotiated.clean_start));
             state.may_lack_history = may_be_elsewhere;
-            state.rights = rights;
+            state.set_rights(rights);
             let (session, out) = state.session_and_outbox();
             session.on_connected(now, negotiated, false, out);
             generation

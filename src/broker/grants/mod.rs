@@ -2,6 +2,7 @@
 //! in force. The server does the asking.
 
 mod questions;
+mod trial;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,9 +12,11 @@ use flockmq_auth::{Denied, Permission, Presented, Proof, Rights, Subject, UserNa
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::session::{Negotiated, Subscription};
 
+pub use self::trial::AccessTrial;
 use super::access::{Access, grant_of, subject_of, to_keep};
 use super::clients::readers::topics_of;
 use super::clients::{Attached, Burst, ClientState, Clients};
+use super::publish::PublishAdmission;
 use super::subscribe::{AutoSubscriber, SubscribeHandler};
 use super::topics::TopicRules;
 
@@ -22,6 +25,7 @@ pub struct Grants {
     clients: Arc<Clients>,
     topics: Arc<TopicRules>,
     access: Arc<Access>,
+    admission: Arc<PublishAdmission>,
     subscribe: Arc<SubscribeHandler>,
     auto_subscriber: Arc<AutoSubscriber>,
 }
@@ -31,6 +35,7 @@ impl Grants {
         clients: &Arc<Clients>,
         topics: &Arc<TopicRules>,
         access: &Arc<Access>,
+        admission: &Arc<PublishAdmission>,
         subscribe: &Arc<SubscribeHandler>,
         auto_subscriber: &Arc<AutoSubscriber>,
     ) -> Self {
@@ -38,6 +43,7 @@ impl Grants {
             clients: Arc::clone(clients),
             topics: Arc::clone(topics),
             access: Arc::clone(access),
+            admission: Arc::clone(admission),
             subscribe: Arc::clone(subscribe),
             auto_subscriber: Arc::clone(auto_subscriber),
         }
@@ -47,6 +53,12 @@ impl Grants {
     #[must_use]
     pub fn are_used(&self) -> bool {
         self.access.has_had_sources()
+    }
+
+    /// Whether `flockmq users` has any.
+    #[must_use]
+    pub fn has_managed_users(&self) -> bool {
+        self.access.has_managed_users()
     }
 
     /// The sources in force.
@@ -143,6 +155,7 @@ impl Grants {
         let Attached { client, generation } = attached;
         // One lock covers making and setting the rights, so that new rules and a new grant cannot undo each other.
         let made = client.with_connected(*generation, |state| {
+            let had_gate = state.session.has_gate();
             let subject = state.subject();
             let subject = Subject { grant: new.or(subject.grant), ..subject };
             let rights = self.access.authorizer().rights_of(subject).map(Arc::new);
@@ -150,11 +163,17 @@ impl Grants {
                 acquaint(now, rights, state.rights.as_deref(), state.session.subscriptions());
             }
             state.set_rights(rights.clone());
-            rights
+            (rights, had_gate)
         });
-        let Some(rights) = made.flatten() else { return };
-        self.subscribe.revoke(now, client, &rights, Some(*generation), false, burst);
-        client.with_connected(*generation, ClientState::drop_forbidden);
+        let Some((rights, had_gate)) = made else { return };
+        if let Some(rights) = rights {
+            self.subscribe.revoke(now, client, &rights, Some(*generation), false, burst);
+            client.with_connected(*generation, ClientState::drop_forbidden);
+        }
+        if had_gate {
+            client.with_connection(*generation, |session, out| session.on_drained(now, out));
+            burst.touch(client);
+        }
     }
 
     /// Closes a connection whose grant has ended. Its Will is published, and its session stays.

@@ -8,12 +8,12 @@ use flockmq_auth::external::{AccessQuestion, ClientGrant};
 use flockmq_auth::{Rights, Subject};
 use flockmq_mqtt::codec::{Packet, Publish, Subscribe};
 use flockmq_mqtt::session::{Negotiated, Request, Subscription};
-use flockmq_mqtt::topic::{TopicName, TopicRef};
 
 use super::Grants;
-use crate::access::{final_topic, to_add, to_keep};
+use crate::access::{to_add, to_keep};
 use crate::clients::Attached;
 use crate::clients::readers::topics_of;
+use crate::publish::{Origin, heading};
 
 impl Grants {
     /// Whether the node has had a source that is asked about single actions.
@@ -35,9 +35,9 @@ impl Grants {
         let unanswered = subscriptions.iter().filter(|it| to_keep(&rights, it).is_unanswered());
         let will = negotiated.will().and_then(|will| {
             let (topic, qos, retain) = will.heading();
-            let topic = final_topic(self.topics.look_up_destination(topic).ok()?, topic);
-            let is_unanswered = rights.to_publish(topic, qos as u8, retain).is_unanswered();
-            is_unanswered.then(|| AccessQuestion::publish(topic, qos as u8, retain))
+            let asked =
+                self.admission.question(Origin::Planned(Some(&rights)), &heading(topic, qos, retain, None));
+            asked.and_then(|(question, is_unanswered)| is_unanswered.then_some(question))
         });
         BTreeSet::from_iter(unanswered.map(question).chain(will)).into_iter().collect()
     }
@@ -98,12 +98,8 @@ impl Grants {
         let (topic, retain) = attached.client.with_connection(attached.generation, |session, _| {
             Some((session.topic_of(publish)?, publish.retain && session.settings().retain_available))
         })??;
-        let rewritten =
-            self.topics.look_up_rewrite(Some(attached.client.id().as_str()), topic.as_ref()).ok()?;
-        let topic: TopicRef<'_> = rewritten.as_ref().map_or(topic.as_ref(), TopicName::as_ref);
-        let (topic, qos) =
-            (final_topic(self.topics.look_up_destination(topic).ok()?, topic), publish.qos as u8);
-        rights.to_publish(topic, qos, retain).is_asked().then(|| AccessQuestion::publish(topic, qos, retain))
+        let origin = Origin::Client(&attached.client, Some(rights));
+        self.admission.question(origin, &heading(topic.as_ref(), publish.qos, retain, None)).map(|it| it.0)
     }
 
     fn about_subscribe(

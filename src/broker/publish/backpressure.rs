@@ -22,15 +22,12 @@ use std::time::Instant;
 
 use flockmq_cluster::NodeId;
 use flockmq_mqtt::codec::{Publish, Qos};
-use flockmq_mqtt::message::{Publication, Tag};
-use flockmq_mqtt::topic::TopicName;
 use flockmq_runtime::metrics::{Metrics, ReasonLabel};
 use parking_lot::Mutex;
 
-use super::PublishHandler;
+use super::{Origin, PublishHandler, heading};
 use crate::clients::{Client, Generation};
 use crate::context::Context;
-use crate::topics::{Destination, TopicRules};
 
 /// A queue that has reached its backpressure threshold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,20 +103,14 @@ impl PausedPublishers {
 /// Pauses publishers while the store or a link is too full.
 pub struct Backpressure {
     context: Context,
-    topics: Arc<TopicRules>,
     publish: Arc<PublishHandler>,
     /// Publishers paused by backpressure.
     paused: Arc<PausedPublishers>,
 }
 
 impl Backpressure {
-    pub(crate) fn new(context: &Context, topics: &Arc<TopicRules>, publish: &Arc<PublishHandler>) -> Self {
-        Self {
-            context: context.clone(),
-            topics: Arc::clone(topics),
-            publish: Arc::clone(publish),
-            paused: Arc::default(),
-        }
+    pub(crate) fn new(context: &Context, publish: &Arc<PublishHandler>) -> Self {
+        Self { context: context.clone(), publish: Arc::clone(publish), paused: Arc::default() }
     }
 
     /// Whether this PUBLISH must wait. If so, the caller submits it again, ahead of any later packet, once
@@ -185,28 +176,21 @@ impl Backpressure {
         if !is_store_behind && cluster.is_none() {
             return None;
         }
+        let admission = &self.publish.admission;
         let topic = client.with_connection(generation, |session, _| session.topic_of(publish))??;
+        let (qos, retain, mut rewritten) = (publish.qos, publish.retain, None);
+        let mut publication = heading(topic.as_ref(), qos, retain, Some(client.id().as_str()));
         // A message without a valid topic is refused later, when it is processed.
-        let rewritten = self.topics.look_up_rewrite(Some(client.id().as_str()), topic.as_ref()).ok()?;
-        let topic = rewritten.as_ref().map_or(topic.as_ref(), TopicName::as_ref);
-        let is_delayed = matches!(self.topics.look_up_destination(topic).ok()?, Destination::Later(_));
-        let (qos, retain) = (publish.qos, publish.retain);
-        let workers = self.publish.fan_out.capture.candidates(topic, Some(client.id().as_str()));
+        let destination =
+            admission.resolve(Origin::Client(client, None), &mut publication, &mut rewritten).ok()?;
+        let (topic, is_delayed) = (publication.topic, destination.is_delayed());
+        let workers = admission.capacity.capture.candidates(topic, publication.publisher);
         let may_be_kept = qos != Qos::AtMostOnce || retain || is_delayed || !workers.is_empty();
-        if is_store_behind && may_be_kept {
-            let publication = Publication {
-                topic,
-                payload: publish.payload,
-                qos,
-                retain,
-                properties: &[],
-                expires_at: None,
-                publisher: Some(client.id().as_str()),
-                tag: Tag::NONE,
-            };
-            if self.publish.needs_disk(Some(client), &publication, is_delayed) {
-                return Some(Bottleneck::Store);
-            }
+        if is_store_behind
+            && may_be_kept
+            && admission.capacity.needs_disk(Some(client), &publication, is_delayed)
+        {
+            return Some(Bottleneck::Store);
         }
         let forwarding = cluster.filter(|_| !is_delayed)?.forwarding();
         let of_workers =

@@ -17,7 +17,7 @@ use flockmq_storage::{Later, Store, Write};
 use parking_lot::Mutex;
 
 use super::fan_out::FanOut;
-use crate::access::Access;
+use super::{Origin, PublishAdmission};
 use crate::capture::Publisher;
 use crate::clients::Burst;
 use crate::clock_jump::Jump;
@@ -162,7 +162,7 @@ fn cost(later: &Later) -> usize {
 pub(crate) struct DelayedMessages {
     context: Context,
     wall_clock: Arc<WallClock>,
-    access: Arc<Access>,
+    admission: Arc<PublishAdmission>,
     fan_out: Arc<FanOut>,
     settings: ArcSwap<DelayedSettings>,
     /// Held while due messages are between `queue` and their subscribers. Locked before `queue`.
@@ -176,14 +176,14 @@ impl DelayedMessages {
     pub(crate) fn new(
         context: &Context,
         wall_clock: &Arc<WallClock>,
-        access: &Arc<Access>,
+        admission: &Arc<PublishAdmission>,
         fan_out: &Arc<FanOut>,
         settings: DelayedSettings,
     ) -> Self {
         Self {
             context: context.clone(),
             wall_clock: Arc::clone(wall_clock),
-            access: Arc::clone(access),
+            admission: Arc::clone(admission),
             fan_out: Arc::clone(fan_out),
             settings: ArcSwap::from_pointee(settings),
             publishing: Mutex::default(),
@@ -226,19 +226,14 @@ impl DelayedMessages {
         match kept {
             Ok(_) => ReasonCode::Success,
             Err(NotKept::Expired) => {
-                self.drop_message(now, &publication, DropReason::Expired);
+                self.context.drop_message(now, &publication, DropReason::Expired);
                 ReasonCode::Success // As for a message that expires in a queue.
             }
             Err(NotKept::Full) => {
-                self.drop_message(now, &publication, DropReason::DelayedFull);
+                self.context.drop_message(now, &publication, DropReason::DelayedFull);
                 ReasonCode::QuotaExceeded
             }
         }
-    }
-
-    fn drop_message(&self, now: Instant, publication: &Publication<'_>, reason: DropReason) {
-        self.context.metrics.dropped(reason).inc();
-        self.context.record(now, None, reason.step(), publication);
     }
 
     /// Accepts a delayed message from a draining peer; the topic's prefix holds the remaining delay. Returns
@@ -303,7 +298,7 @@ impl DelayedMessages {
             });
             let Some((place, later, obstacle)) = due else { return false };
             if let Some(obstacle) = obstacle {
-                self.drop_message(now, &later.message.publication(), obstacle);
+                self.context.drop_message(now, &later.message.publication(), obstacle);
                 self.forget_delayed(place);
                 continue;
             }
@@ -327,8 +322,11 @@ impl DelayedMessages {
         if matches!(later.message.remaining_expiry(now), Some(Err(_))) {
             return Some(DropReason::Expired);
         }
-        let is_allowed = self.access.may_still_publish(later.author.as_ref(), &later.message.publication());
-        (!is_allowed).then_some(DropReason::NotAuthorized)
+        let origin = Origin::Due(later.author.as_ref());
+        self.admission
+            .decide(now, origin, &mut later.message.publication(), &mut None)
+            .err()
+            .map(|it| it.reason())
     }
 
     /// Whether the next message would go to a peer whose link is too full: then it waits as its publisher would.

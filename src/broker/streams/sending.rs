@@ -11,7 +11,7 @@ use flockmq_mqtt::topic::TopicFilter;
 
 use super::segment::{Record, Segment};
 use crate::clients::readers::{Reader, ReaderKind, ReaderName, digest};
-use crate::clients::{ClientState, is_withheld};
+use crate::clients::{ClientState, is_suspended, is_withheld};
 
 /// The pending output at which a reader stops. A slow client therefore costs little, and live messages find room.
 const OUTBOX_BYTES_MAX: usize = 32 << 10;
@@ -96,12 +96,15 @@ impl<'a> Sending<'a> {
                 return true;
             }
             let is_own = options.no_local && record.head.publisher == Some(session.client_id().as_str());
-            let is_wanted = |it: &Publication<'_>| {
-                !is_own && self.selects(reader, record, it) && !is_withheld(rights.as_deref(), it.topic)
-            };
+            let is_wanted = |it: &Publication<'_>| !is_own && self.selects(reader, record, it);
             let Some(mut publication) = record.publication(now, now_us).filter(is_wanted) else {
                 return true;
             };
+            if is_withheld(rights.as_deref(), publication.topic) {
+                let must_wait = is_suspended(rights.as_deref(), publication.topic);
+                sent.stop = if must_wait { Stop::Window } else { Stop::End };
+                return !must_wait;
+            }
             let tag = Tag::from_bits(record.head.tag);
             if reader.seam.has_come_live(tag) {
                 // The live copy goes now, because the publisher's next message may be only in the stream.

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use super::SubscribeHandler;
 use super::replay::Replayer;
-use crate::access::may_have;
+use crate::access::{may_have, to_keep};
 use crate::clients::{Attached, Burst, Client};
 use crate::context::Context;
 use crate::settings::AutoSubscription;
@@ -139,7 +139,14 @@ impl AutoSubscriber {
                 Err(error) => return Err(error.to_string()),
             };
             let granted = state.session.may_have(filter, automatic.options);
-            let granted = granted.and_then(|it| may_have(state.rights.as_deref(), &it).map(|()| it));
+            let rights = state.rights.as_deref();
+            // The client would not learn of a refusal, and could not try again.
+            let is_suspended =
+                |it: &Subscription| rights.is_some_and(|rights| to_keep(rights, it).is_suspended());
+            let granted = granted.and_then(|it| match may_have(rights, &it) {
+                Err(reason) if !is_suspended(&it) => Err(reason),
+                _ => Ok(it),
+            });
             granted.map(Some).map_err(|reason| reason.name().to_owned())
         });
         made.map_err(|problem| self.refuse_automatic(&problem))

@@ -404,8 +404,8 @@ impl SubscribeHandler {
     }
 
     /// Removes the subscriptions of which nothing is allowed any more, because the rules changed or because the
-    /// client connects as another user, from another address or from another node. Rights that were made for one
-    /// `connection` do nothing once that has ended.
+    /// client connects as another user, from another address or from another node. Suspended ones stay. Rights that
+    /// were made for one `connection` do nothing once that has ended.
     pub(super) fn revoke(
         &self,
         now: Instant,
@@ -415,6 +415,7 @@ impl SubscribeHandler {
         has_claimed: bool,
         burst: &mut Burst,
     ) {
+        let mut suspended = Vec::new();
         let revoked: Vec<SubscriptionFilter> = client.with_state(|state| {
             let is_ours = state.is_here() && (has_claimed || state.is_at_rest());
             let is_due = match connection {
@@ -424,18 +425,23 @@ impl SubscribeHandler {
             if !is_ours || !is_due {
                 return Vec::new();
             }
-            let refused = state.session.subscriptions().filter(|it| !to_keep(rights, it).is_allowed);
-            let refused: Vec<SubscriptionFilter> = refused.map(|it| it.filter).collect();
+            let mut refused = Vec::new();
+            for subscription in state.session.subscriptions() {
+                let verdict = to_keep(rights, &subscription);
+                if !verdict.is_allowed {
+                    if verdict.keeps() { &mut suspended } else { &mut refused }.push(subscription.filter);
+                }
+            }
             refused.iter().for_each(|filter| _ = unsubscribe(state, filter));
             refused
         });
+        let report = |reason, filter: &SubscriptionFilter| {
+            client.tell(Kind::SubscriptionRefused, reason, filter);
+            self.context.counters.filters_refused.get_or_create(&ReasonLabel { reason }).inc();
+        };
+        suspended.iter().for_each(|filter| report("suspended", filter));
         for filter in &revoked {
-            client.tell(Kind::SubscriptionRefused, ReasonCode::NotAuthorized.name(), filter);
-            self.context
-                .counters
-                .filters_refused
-                .get_or_create(&ReasonLabel { reason: "not_authorized" })
-                .inc();
+            report(ReasonCode::NotAuthorized.name(), filter);
             self.remove_subscription(client, filter);
             if filter.share().is_some() {
                 self.dispatcher.on_left(now, client, filter, burst);

@@ -46,7 +46,7 @@ fn a_delayed_message_is_rewritten_behind_its_delay() {
     let publisher = node.client("publisher");
     // The dry run matches the real rewrite.
     let delayed = TopicRef::parse("$delayed/1/old/1").unwrap();
-    let explained = node.broker.topics.look_up_rewrite(None, delayed).unwrap();
+    let explained = node.broker.topics.rewrite_topic(crate::topics::Author::Named(None), delayed).unwrap();
     assert_eq!(explained.unwrap().as_str(), "$delayed/1/new/1");
     for topic in ["$delayed/1/old/1", "$delayed/1/other", "$delayed/7/old/whole"] {
         assert_eq!(publisher.publish(topic, "x", Qos::AtLeastOnce), "Success");

@@ -12,7 +12,7 @@ pub(super) use delay::Delay;
 use delay::NoDelay;
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::topic::{Rewrites, TopicRef};
-use flockmq_runtime::metrics::DropReason;
+pub(super) use rewriting::Author;
 use streams::StreamFilters;
 
 use super::clients::Clients;
@@ -46,6 +46,20 @@ pub(super) enum Destination<'a> {
     Later(Delay<'a>),
 }
 
+impl<'a> Destination<'a> {
+    pub(super) fn is_delayed(self) -> bool {
+        matches!(self, Self::Later(_))
+    }
+
+    /// The topic on which a message to `topic` is finally published.
+    pub(super) fn final_topic(self, topic: TopicRef<'a>) -> TopicRef<'a> {
+        match self {
+            Self::Now => topic,
+            Self::Later(delay) => delay.topic,
+        }
+    }
+}
+
 impl TopicRules {
     pub(super) fn new(
         context: &Context,
@@ -74,22 +88,14 @@ impl TopicRules {
         self.delay_limits.store(Arc::new(delay_limits));
     }
 
-    /// The rewrite rules; `None` if there are none.
-    fn rewrites(&self) -> Option<Guard<Arc<Rewrites>>> {
-        self.has_rewrites.load(Ordering::Acquire).then(|| self.rewrites.load())
+    #[inline]
+    pub(super) fn has_rewrites(&self) -> bool {
+        self.has_rewrites.load(Ordering::Acquire)
     }
 
-    /// Resolves the Topic Name of a PUBLISH or Will. Topics that begin with `$` are reserved for the node
-    /// [MQTT5-4.7.2-1], except `$delayed/…` and those of `sys.client_topics`. Counts a refused message.
-    ///
-    /// # Errors
-    /// The code to acknowledge the message with.
-    pub(super) fn destination<'a>(&self, topic: TopicRef<'a>) -> Result<Destination<'a>, ReasonCode> {
-        let destination = self.look_up_destination(topic);
-        if destination.is_err() {
-            self.context.metrics.dropped(DropReason::TopicRefused).inc();
-        }
-        destination
+    /// The rewrite rules; `None` if there are none.
+    fn rewrites(&self) -> Option<Guard<Arc<Rewrites>>> {
+        self.has_rewrites().then(|| self.rewrites.load())
     }
 
     /// Whether no client's message is published at this topic.
@@ -107,8 +113,13 @@ impl TopicRules {
         self.opened_levels.store(Arc::new(levels));
     }
 
-    /// Resolves a Topic Name without counting a refusal.
-    pub(super) fn look_up_destination<'a>(&self, topic: TopicRef<'a>) -> Result<Destination<'a>, ReasonCode> {
+    /// Resolves the Topic Name of a message. Topics that begin with `$` are reserved for the node [MQTT5-4.7.2-1],
+    /// except `$delayed/…` and those of `sys.client_topics`.
+    ///
+    /// # Errors
+    /// The code to acknowledge the message with.
+    #[inline]
+    pub(super) fn destination<'a>(&self, topic: TopicRef<'a>) -> Result<Destination<'a>, ReasonCode> {
         if !self.is_closed(topic) {
             return Ok(Destination::Now);
         }

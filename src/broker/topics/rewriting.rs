@@ -13,40 +13,41 @@ use flockmq_mqtt::topic::{
     Whose, split_delay,
 };
 use flockmq_runtime::debug;
-use flockmq_runtime::metrics::{DropReason, ReasonLabel};
+use flockmq_runtime::metrics::ReasonLabel;
 
 use super::TopicRules;
 use crate::clients::Client;
 
+/// The client whose names a rule may put into a topic.
+#[derive(Clone, Copy)]
+pub(crate) enum Author<'a> {
+    Connected(&'a Client),
+    Connecting(&'a Negotiated),
+    /// The client with this identifier, connected or not. An operator has none.
+    Named(Option<&'a str>),
+}
+
 impl TopicRules {
-    /// Returns the rewritten topic of a client's message; `None` if no rule applies.
+    /// Returns the rewritten topic of a message; `None` if no rule applies. The error says why the rule yields no topic.
     pub(crate) fn rewrite_topic(
         &self,
-        client: &Client,
-        topic: TopicRef<'_>,
-    ) -> Result<Option<TopicName>, ReasonCode> {
-        let Some(rewrites) = self.rewrites().filter(|_| !client.is_worker()) else { return Ok(None) };
-        let Some((delay, rule)) = rule_for(&rewrites, topic) else { return Ok(None) };
-        let (user, settings) =
-            client.with_state(|state| (state.session.user().cloned(), Arc::clone(state.session.settings())));
-        let whose = Whose { client_id: client.id().as_str(), user: user.as_deref() };
-        self.name(delay, &rule, &whose, &settings).map(Some)
-    }
-
-    /// Dry run of [`TopicRules::rewrite_topic`] for a client, connected or not; counts nothing. The error
-    /// says why the rule yields no topic.
-    pub(crate) fn look_up_rewrite(
-        &self,
-        client_id: Option<&str>,
+        author: Author<'_>,
         topic: TopicRef<'_>,
     ) -> Result<Option<TopicName>, String> {
         let Some(rewrites) = self.rewrites() else { return Ok(None) };
         let Some((delay, rule)) = rule_for(&rewrites, topic) else { return Ok(None) };
-        let client = client_id.and_then(|id| self.clients.get(id));
-        let known = client.map(|it| {
-            it.with_state(|state| (state.session.user().cloned(), Arc::clone(state.session.settings())))
-        });
-        let (user, settings) = known.unzip();
+        let facts_of = |client: &Client| {
+            client.with_state(|state| (state.session.user().cloned(), Arc::clone(state.session.settings())))
+        };
+        let (client_id, facts) = match author {
+            Author::Connected(client) if client.is_worker() => return Ok(None),
+            Author::Connected(client) => (Some(client.id().as_str()), Some(facts_of(client))),
+            Author::Connecting(it) => {
+                (Some(it.client_id.as_str()), Some((it.user.clone(), Arc::clone(it.settings()))))
+            }
+            Author::Named(id) => (id, id.and_then(|id| self.clients.get(id)).as_deref().map(facts_of)),
+        };
+        let (user, settings) = facts.unzip();
         let user = user.flatten();
         // `+` cannot be substituted into a topic, so a rule that needs the Client Identifier fails.
         let whose = Whose { client_id: client_id.unwrap_or("+"), user: user.as_deref() };
@@ -60,22 +61,6 @@ impl TopicRules {
             Ok(_) => Err("the result is too long or has too many levels".to_owned()),
             Err(error) => Err(error.to_string()),
         }
-    }
-
-    /// Rewrites the Will Topic of a client that is about to be accepted.
-    ///
-    /// # Errors
-    /// 0x90: the matching rule yields no valid topic.
-    pub(crate) fn rewrite_will(&self, mut negotiated: Negotiated) -> Result<Negotiated, ReasonCode> {
-        let Some(rewrites) = self.rewrites() else { return Ok(negotiated) };
-        let Some(topic) = negotiated.will_topic().cloned() else { return Ok(negotiated) };
-        let Some((delay, rule)) = rule_for(&rewrites, topic.as_ref()) else { return Ok(negotiated) };
-        let user = negotiated.user.clone();
-        let client_id = negotiated.client_id.clone();
-        let whose = Whose { client_id: client_id.as_str(), user: user.as_deref() };
-        let topic = self.name(delay, &rule, &whose, negotiated.settings())?;
-        negotiated.set_will_topic(topic);
-        Ok(negotiated)
     }
 
     /// Rewrites a client's filters in place; an entry whose rule yields no valid filter gets reason code
@@ -121,22 +106,6 @@ impl TopicRules {
             Err(error) => debug!(client = %client.id(), %error, "a filter cannot be rewritten"),
         }
         Err(ReasonCode::TopicFilterInvalid)
-    }
-
-    fn name<'a>(
-        &self,
-        delay: &str,
-        rule: &Rewriting<'a>,
-        whose: &Whose<'a>,
-        settings: &Settings,
-    ) -> Result<TopicName, ReasonCode> {
-        match result_of(delay, rule, whose) {
-            Ok(name) if takes(settings, name.as_ref().as_str()) => return Ok(name),
-            Ok(_) => debug!(client = whose.client_id, "a rewritten topic is too long or has too many levels"),
-            Err(error) => debug!(client = whose.client_id, %error, "a topic cannot be rewritten"),
-        }
-        self.context.metrics.dropped(DropReason::RewriteRefused).inc();
-        Err(ReasonCode::TopicNameInvalid)
     }
 }
 

@@ -19,6 +19,7 @@ use super::Wills;
 use crate::capture::Publisher;
 use crate::clients::{Burst, Client};
 use crate::context::cluster_stamp;
+use crate::publish::Origin;
 use crate::retained::LateWill;
 use crate::topics::Destination;
 
@@ -196,9 +197,11 @@ impl Wills {
         let Some(cluster) = self.context.cluster.as_ref().filter(|_| publication.retain) else {
             return self.publish(now, client, will, burst);
         };
-        let is_allowed = self.access.may_still_publish(will.author(), &publication);
-        if !is_allowed || !matches!(self.topics.look_up_destination(publication.topic), Ok(Destination::Now))
-        {
+        let origin = Origin::Due(will.author());
+        if !matches!(
+            self.publish.admission.decide(now, origin, &mut { publication }, &mut None),
+            Ok(Destination::Now)
+        ) {
             return self.publish(now, client, will, burst);
         }
         let stamp = match self.retained.set_late(now, &publication, cluster.identity().id, epoch) {

@@ -9,21 +9,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use flockmq_cluster::Stamp;
-use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::session::{ClientId, Will};
-use flockmq_runtime::debug;
-use flockmq_runtime::metrics::DropReason;
 use last_wills::LastWills;
 use parking_lot::Mutex;
 use presence::Outlived;
 
-use super::access::Access;
 use super::capture::Publisher;
 use super::clients::{Burst, Client, ClientState, Clients, Generation, PendingWill};
 use super::context::Context;
-use super::publish::{FanOut, PublishHandler};
+use super::publish::{FanOut, Origin, PublishHandler};
 use super::retained::{CatchUp, Retained};
-use super::topics::TopicRules;
 
 /// Keeps, replicates and publishes Wills.
 pub(super) struct Wills {
@@ -31,8 +26,6 @@ pub(super) struct Wills {
     catch_up: Arc<CatchUp>,
     retained: Arc<Retained>,
     clients: Arc<Clients>,
-    topics: Arc<TopicRules>,
-    access: Arc<Access>,
     fan_out: Arc<FanOut>,
     publish: Arc<PublishHandler>,
     /// Wills of clients that were connected when the node was killed.
@@ -45,14 +38,11 @@ pub(super) struct Wills {
 }
 
 impl Wills {
-    #[expect(clippy::too_many_arguments, reason = "one for each feature that it calls")]
     pub(super) fn new(
         context: &Context,
         catch_up: &Arc<CatchUp>,
         retained: &Arc<Retained>,
         clients: &Arc<Clients>,
-        topics: &Arc<TopicRules>,
-        access: &Arc<Access>,
         fan_out: &Arc<FanOut>,
         publish: &Arc<PublishHandler>,
     ) -> Self {
@@ -61,8 +51,6 @@ impl Wills {
             catch_up: Arc::clone(catch_up),
             retained: Arc::clone(retained),
             clients: Arc::clone(clients),
-            topics: Arc::clone(topics),
-            access: Arc::clone(access),
             fan_out: Arc::clone(fan_out),
             publish: Arc::clone(publish),
             last_wills: LastWills::default(),
@@ -73,20 +61,21 @@ impl Wills {
     }
 
     pub(super) fn publish(&self, now: Instant, client: &ClientId, will: &Will, burst: &mut Burst) {
-        let publication = will.publication(now, client.as_str());
-        if !self.access.may_still_publish(will.author(), &publication) {
-            debug!(%client, "a Will is not published: the rules do not allow it any more");
-            self.context.metrics.dropped(DropReason::NotAuthorized).inc();
-            return;
-        }
-        burst.links().promise_room(); // No publisher can be paused, and the Will is already in memory.
-        let outcome = self.topics.destination(publication.topic).map(|destination| {
-            self.publish.publish(now, &destination, &publication, Publisher::Absent(will.author()), burst)
-        });
-        self.note_published(client);
-        // There is no client to report the error to.
-        if let Err(reason) | Ok(reason @ ReasonCode::QuotaExceeded) = outcome {
-            debug!(%client, ?reason, "a Will is not published");
+        let (admission, mut rewritten) = (&self.publish.admission, None);
+        let mut publication = will.publication(now, client.as_str());
+        match admission.decide(now, Origin::Due(will.author()), &mut publication, &mut rewritten) {
+            Ok(destination) => {
+                burst.links().promise_room(); // No publisher can be paused, and the Will is already in memory.
+                self.publish.publish(
+                    now,
+                    &destination,
+                    &publication,
+                    Publisher::Absent(will.author()),
+                    burst,
+                );
+                self.note_published(client);
+            }
+            Err(refusal) => admission.report(now, &publication, &refusal),
         }
     }
 

@@ -54,6 +54,7 @@ impl Decision {
             user,
             groups: account.groups,
             is_superuser: account.is_superuser,
+            doubted_since: account.may_be_superuser.then_some(now),
             rules: rules.into_iter().collect(),
             ends_at: left.filter(|left| *left < LIFETIME_MAX).map(|left| now + left),
             ..Grant::default()
@@ -66,6 +67,10 @@ impl Decision {
             Self::Deny(_) | Self::Foreign(_) => RequestResult::Deny,
             Self::Ignore => RequestResult::Ignore,
         }
+    }
+
+    pub(super) fn into_grant(self) -> Option<Grant> {
+        if let Self::Allow(grant) = self { Some(grant) } else { None }
     }
 
     fn grant(&self) -> Option<&Grant> {
@@ -107,6 +112,10 @@ impl Cacheable for Listed {
 
     fn user(&self) -> Option<&UserName> {
         self.user.as_ref()
+    }
+
+    fn is_refusal(&self) -> bool {
+        self.rules.problem().is_some()
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::hmac;
-use flockmq_auth::external::{GrantedRules, HashPool, SourceFailure};
+use flockmq_auth::external::{Doubt, GrantedRules, HashPool, SourceFailure};
 use flockmq_auth::{Permission, UserName};
 use flockmq_runtime::net::clock;
 use flockmq_runtime::{info, warn};
@@ -22,8 +22,11 @@ use crate::template::Facts;
 
 /// Time between the renewals of a grant with `cache = "0s"`.
 const RENEWAL_WITHOUT_CACHE: Duration = Duration::from_secs(3);
+/// The time after an allowed request in which the source counts as working, although it gives ambiguous answers too.
+const WORKING_FOR: Duration = Duration::from_secs(120);
 /// Longest cause of a failure, in characters.
 const CAUSE_CHARS_MAX: usize = 400;
+const NO_USABLE_ANSWER: &str = "an identity source has no usable answer for a client";
 
 /// The condition and the counts of one source.
 #[derive(Clone, Debug)]
@@ -53,6 +56,8 @@ pub(super) struct GuardedSource {
     lists: Cache<Listed>,
     pending: Semaphore,
     health: Mutex<Health>,
+    /// The last time at which it has allowed an action or named a superuser.
+    allowed_at: Mutex<Option<Instant>>,
     metrics: SourceMetrics,
 }
 
@@ -73,6 +78,7 @@ impl GuardedSource {
             lists: Cache::new(&settings.common, metrics.cache_hits.clone()),
             pending: Semaphore::new(settings.common.pending_max),
             health: Mutex::default(),
+            allowed_at: Mutex::default(),
             metrics,
             settings,
         }
@@ -95,7 +101,8 @@ impl GuardedSource {
         hashes: &dyn HashPool,
     ) -> Result<Fetched<Decision>, SourceFailure> {
         let request = async {
-            let mut finding = self.call(facts, self.source.log_in(facts)).await?;
+            let mut finding =
+                self.call_for_rules(facts, async |facts| self.source.log_in(facts).await).await?;
             if let Finding::Account(Account { hash: Some(hash), .. }) = &finding
                 && !check_password(Arc::clone(hash), facts, hashes).await?
             {
@@ -122,6 +129,22 @@ impl GuardedSource {
         self.decisions.get(key, Occasion::Renewal, request).await
     }
 
+    /// Checks a client that was let in otherwise.
+    pub(super) async fn screen(
+        &self,
+        facts: &Facts<'_>,
+        occasion: Occasion,
+    ) -> Result<Fetched<Decision>, SourceFailure> {
+        let request = async {
+            Ok(self.decide(
+                facts,
+                self.call_for_rules(facts, async |facts| self.source.screen(facts).await).await?,
+            ))
+        };
+        self.decisions.get(self.key("screen", facts), occasion, request).await
+    }
+
+    /// A list that cannot be read is an answer too, so that a client's earlier rights do not outlast it.
     pub(super) async fn rules(
         &self,
         facts: &Facts<'_>,
@@ -129,10 +152,20 @@ impl GuardedSource {
         occasion: Occasion,
     ) -> Result<Fetched<Listed>, SourceFailure> {
         let request = async {
-            let rules = self.call(facts, self.source.rules(facts)).await?;
-            self.metrics.requests(RequestResult::Rules).inc();
-            let rules = Arc::new(GrantedRules::new(Arc::clone(&self.common().name), rules));
-            Ok(Listed { user: user.cloned(), rules })
+            let fetch = async |facts: &Facts<'_>| match self.source.rules(facts).await {
+                Err(error @ SourceError::BadAnswer(_)) => Ok(Err(cause_of(&error))),
+                outcome => outcome.map(Ok),
+            };
+            let name = Arc::clone(&self.common().name);
+            let (result, rules) = match self.call_for_rules(facts, fetch).await? {
+                Ok(rules) => (RequestResult::Rules, GrantedRules::new(name, rules)),
+                Err(cause) => {
+                    self.report(facts, &cause, NO_USABLE_ANSWER);
+                    (RequestResult::Error, GrantedRules::unreadable(name, cause))
+                }
+            };
+            self.metrics.requests(result).inc();
+            Ok(Listed { user: user.cloned(), rules: Arc::new(rules) })
         };
         self.lists.get(self.key("rules", facts), occasion, request).await
     }
@@ -146,7 +179,16 @@ impl GuardedSource {
             None => RequestResult::Ignore,
         };
         self.metrics.requests(result).inc();
+        if ruling.permission == Some(Permission::Allow) {
+            *self.allowed_at.lock() = Some(clock::now());
+        }
         Ok(ruling)
+    }
+
+    /// The circumstances of an ambiguous answer now.
+    pub(super) fn doubt(&self) -> Doubt {
+        let is_working = self.allowed_at.lock().is_some_and(|at| clock::now() < at + WORKING_FOR);
+        if is_working { Doubt::Isolated } else { Doubt::General }
     }
 
     /// The time at which an answer is fetched again. It is spread, so that clients that came together part.
@@ -180,7 +222,38 @@ impl GuardedSource {
     fn decide(&self, facts: &Facts<'_>, finding: Finding) -> Decision {
         let decision = Decision::new(&self.common().name, facts.name(), finding, clock::both());
         self.metrics.requests(decision.result()).inc();
+        if matches!(&decision, Decision::Allow(grant) if grant.is_superuser) {
+            *self.allowed_at.lock() = Some(clock::now());
+        }
         decision
+    }
+
+    /// Makes a request whose answer may have rules, and reports those that are skipped.
+    async fn call_for_rules<T>(
+        &self,
+        facts: &Facts<'_>,
+        request: impl AsyncFnOnce(&Facts<'_>) -> Result<T, SourceError>,
+    ) -> Result<T, SourceFailure> {
+        let skipped = Mutex::default();
+        let answer = self.call(facts, request(&Facts { skipped: Some(&skipped), ..*facts })).await?;
+        let skipped = skipped.into_inner();
+        if let Some(first) = skipped.first() {
+            self.metrics.skipped_rules.inc_by(skipped.len() as u64);
+            self.report(
+                facts,
+                &format!("{first}; it only allows, and is skipped"),
+                "an identity source has an invalid rule",
+            );
+        }
+        Ok(answer)
+    }
+
+    /// Shows and logs a problem with the answer about one client.
+    fn report(&self, facts: &Facts<'_>, cause: &str, message: &str) {
+        if self.health.lock().note(clock::now(), cause) {
+            let (source, client) = (&*self.common().name, facts.login.client_id.as_str());
+            warn!(target: LOG_TARGET, source, client, cause, "{message}");
+        }
     }
 
     async fn call<T>(
@@ -196,7 +269,8 @@ impl GuardedSource {
             self.metrics.requests(RequestResult::Busy).inc();
             return Err(SourceFailure::Busy);
         };
-        let (name, limit) = (self.digest([facts.name()]), self.common().timeout);
+        // With the password, so that nobody can have another client's requests held back.
+        let (name, limit) = (self.digest([facts.name().as_bytes(), facts.password()]), self.common().timeout);
         self.health.lock().admit(clock::now(), &name).map_err(failed)?;
         let outcome = tokio::time::timeout(limit, request).await;
         let outcome = outcome.unwrap_or_else(|_| Err(SourceError::timed_out(limit)));
@@ -228,7 +302,7 @@ impl GuardedSource {
             Some(cause) if is_outage => warn!(target: LOG_TARGET, source, cause, "an identity source fails"),
             Some(cause) => {
                 let client = facts.login.client_id.as_str();
-                warn!(target: LOG_TARGET, source, client, cause, "an identity source has no usable answer for a client");
+                warn!(target: LOG_TARGET, source, client, cause, "{NO_USABLE_ANSWER}");
             }
             None => {}
         }

@@ -1,5 +1,9 @@
 //! The circuit breaker of one source. Sans-io.
+//!
+//! Anybody can make requests fail, with names that the service cannot handle. So only the clients whose own requests
+//! have failed are held back, and the first request of any other one is always made.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::cache::Digest;
@@ -8,6 +12,10 @@ use super::cache::Digest;
 const FAILURES_MAX: u32 = 5;
 /// Time between the requests that are let through to a source that is down.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
+/// A held client is also let through after this time for each of them, so that others cannot take all probes.
+const TURN: Duration = Duration::from_millis(100);
+/// Most clients that are held back.
+const HELD_MAX: usize = 65_536;
 /// Shortest time between two log lines about failures, with different causes and with the same one.
 const LOG_PAUSE: Duration = Duration::from_secs(1);
 const LOG_PAUSE_OF_REPEAT: Duration = Duration::from_secs(30);
@@ -29,9 +37,8 @@ pub enum SourceState {
 pub(super) struct Health {
     has_answered: bool,
     failures_in_row: u32,
-    /// The first five names that those failures were about. While they are fewer, other names are still asked about, so
-    /// that the repeated attempts of a few clients whose requests crash the service cannot lock out the rest.
-    names: Vec<Digest>,
+    /// The clients that those failures were about, each with the time of its last request.
+    failed: BTreeMap<Digest, Instant>,
     next_probe_at: Option<Instant>,
     pub(super) last_error: Option<(Instant, String)>,
     last_logged: Option<(Instant, String)>,
@@ -51,27 +58,26 @@ impl Health {
     /// Lets a request through, or returns the cause for which the source is down.
     pub(super) fn admit(&mut self, now: Instant, name: &Digest) -> Result<(), String> {
         let Some(probe_at) = self.next_probe_at else { return Ok(()) };
-        if self.names.len() < FAILURES_MAX as usize && !self.names.contains(name) {
-            return Ok(());
-        }
-        if now < probe_at {
+        let round = (TURN * self.failed.len() as u32).max(PROBE_PAUSE);
+        let Some(asked_at) = self.failed.get_mut(name) else { return Ok(()) };
+        if now < probe_at && now < *asked_at + round {
             return Err(self.last_error.as_ref().map(|(_, cause)| cause.clone()).unwrap_or_default());
         }
-        self.next_probe_at = Some(now + PROBE_PAUSE);
+        (*asked_at, self.next_probe_at) = (now, Some(now + PROBE_PAUSE));
         Ok(())
     }
 
     /// Records an answer. Returns whether it ends an outage that was logged.
     pub(super) fn on_answer(&mut self) -> bool {
         (self.has_answered, self.failures_in_row, self.next_probe_at) = (true, 0, None);
-        self.names.clear();
+        self.failed.clear();
         std::mem::take(&mut self.is_outage_logged)
     }
 
     /// Records a request without an answer.
     pub(super) fn on_failure(&mut self, now: Instant, name: &Digest) {
-        if self.names.len() < FAILURES_MAX as usize && !self.names.contains(name) {
-            self.names.push(*name);
+        if self.failed.len() < HELD_MAX {
+            self.failed.entry(*name).or_insert(now);
         }
         self.failures_in_row = self.failures_in_row.saturating_add(1);
         if self.failures_in_row == FAILURES_MAX {
@@ -111,12 +117,22 @@ mod tests {
     fn a_source_that_is_down_gets_one_probe_a_second_until_it_answers() {
         let now = clock::now();
         assert_eq!(after_failures(now, &[1, 2, 3, 4]).admit(now, &[9; 32]), Ok(()));
-        let mut health = after_failures(now, &[1, 2, 3, 4, 5]);
+        let mut health = after_failures(now, &[1, 2, 3, 4, 9]);
         let admitted = [0, 999, 1_000, 1_001, 2_000]
             .map(|ms| health.admit(now + Duration::from_millis(ms), &[9; 32]).is_ok());
         assert_eq!((admitted, health.state()), ([false, false, true, false, true], SourceState::Down));
         health.on_answer();
         assert_eq!((health.admit(now, &[9; 32]), health.state()), (Ok(()), SourceState::Up));
+    }
+
+    #[test]
+    fn failing_clients_lock_no_other_out_and_take_turns() {
+        let now = clock::now();
+        let mut health = after_failures(now, &Vec::from_iter(0..100));
+        assert_eq!(health.admit(now, &[200; 32]), Ok(()));
+        let mut admitted = |second, name| health.admit(now + second * PROBE_PAUSE, &[name; 32]).is_ok();
+        let turns = [9, 10].map(|second| [admitted(second, 0), admitted(second, 1)]);
+        assert_eq!(turns, [[true, false], [true, true]]);
     }
 
     #[test]

@@ -14,10 +14,11 @@ use std::time::Duration;
 use cache::{Fetched, Occasion, REFUSAL_TIME_MAX};
 use decision::Decision;
 use flockmq_auth::external::{
-    AccessQuestion, AccessReply, Coverage, Grant, HashPool, IdentityChain, Login, LoginOutcome, Pending,
-    SourceFailure,
+    AccessQuestion, AccessReply, Coverage, DOUBT_MAX, Doubt, Grant, GrantedRules, HashPool, IdentityChain,
+    Login, LoginOutcome, Pending, SourceFailure,
 };
-use flockmq_auth::{Permission, UserName};
+use flockmq_auth::{Permission, RuleSettings, UserName};
+use flockmq_runtime::net::clock;
 use guarded::GuardedSource;
 pub use guarded::SourceStatus;
 pub use health::SourceState;
@@ -112,10 +113,11 @@ impl Chain {
                     let grant = Grant {
                         source_id: Some(source.id),
                         renews_at: source.duties.looks_up.then(|| source.renewal_of(at)),
+                        doubted_since: None,
                         ..grant
                     };
                     let login = Login { password: None, ..login.clone() };
-                    return self.add_permissions(&login, grant, None).await.map(LoginOutcome::Allow);
+                    return self.add_permissions(&login, grant, None).await;
                 }
                 Ok(Fetched { value: Decision::Deny(cause), .. }) => return Ok(deny(cause)),
                 Ok(Fetched { value: Decision::Foreign(cause), .. }) => {
@@ -142,6 +144,7 @@ impl Chain {
     async fn renewed(&self, login: &Login, old: &Grant) -> Result<Option<Grant>, SourceFailure> {
         let mut grant = Grant { asks: false, renews_at: None, failure: None, ..old.clone() };
         grant.rules.retain(|list| list.is_of_login());
+        grant.groups.truncate(old.groups.len().saturating_sub(std::mem::take(&mut grant.added_groups)));
         if let Some(id) = old.source_id {
             let source =
                 self.of(login.listener.as_deref()).iter().find(|it| it.id == id && it.duties.logs_in);
@@ -151,6 +154,10 @@ impl Chain {
                 match source.look_up(&Facts::new(login, source.common().identity)).await {
                     Ok(Fetched { value: Decision::Allow(new), at }) if new.user == old.user => {
                         (grant.groups, grant.is_superuser) = (new.groups, new.is_superuser);
+                        let since = if old.is_superuser { new.doubted_since } else { old.doubted_since };
+                        let lasts =
+                            |since: &_| clock::now() < *since + DOUBT_MAX || source.doubt() == Doubt::General;
+                        grant.doubted_since = new.doubted_since.and(since).filter(lasts);
                         grant.renews_at = Some(source.renewal_of(at));
                         if !new.rules.is_empty() {
                             grant.rules = new.rules;
@@ -161,45 +168,81 @@ impl Chain {
                 }
             }
         }
-        let is_first = old.source.is_none() && old.rules.is_empty();
+        let is_first = old.source.is_none() && old.rules.is_empty() && !old.is_complete;
         match self.add_permissions(login, grant, (!is_first).then_some(old)).await {
             // A former superuser has no earlier list to go on with.
             Err(_) if old.is_superuser => Ok(None),
-            outcome => outcome.map(Some),
+            Ok(LoginOutcome::Allow(grant)) => Ok(Some(grant)),
+            outcome => outcome.map(|_| None),
         }
     }
 
-    /// Adds the lists of rules. `on_error` has no say here: a missing list could be a missing denial. A source that
-    /// fails keeps its list of the `old` grant.
+    /// Adds the lists of rules and the groups, unless a source refuses the client. `on_error` has no say here: a missing
+    /// list could be a missing denial. A source that fails keeps its part of the `old` grant.
     async fn add_permissions(
         &self,
         login: &Login,
         bare: Grant,
         old: Option<&Grant>,
-    ) -> Result<Grant, SourceFailure> {
-        if bare.is_superuser {
-            return Ok(bare);
-        }
-        let mut grant = bare.clone();
+    ) -> Result<LoginOutcome, SourceFailure> {
+        let mut grant = Grant { is_complete: true, ..bare.clone() };
         let occasion = if old.is_some() { Occasion::Renewal } else { Occasion::Connect };
-        for (source, facts) in self.authorizers(login, &bare) {
+        for Authority { source, facts, role } in self.authorities(login, &bare) {
+            let name = &source.common().name;
+            let mut screened = None;
+            if role == Role::Screens {
+                match source.screen(&facts, occasion).await {
+                    Ok(Fetched { value: Decision::Deny(cause), .. }) => {
+                        return Ok(LoginOutcome::Deny { source: Arc::clone(name), cause });
+                    }
+                    Ok(Fetched { value, at }) => {
+                        grant.renews_at = grant.renews_at.into_iter().chain([source.renewal_of(at)]).min();
+                        screened = value.into_grant();
+                    }
+                    Err(failure) => {
+                        let old = old.ok_or_else(|| failure.clone())?;
+                        let groups = old.groups[old.groups.len() - old.added_groups..].to_vec();
+                        (grant.failure, screened) =
+                            (Some(failure), Some(Grant { groups, ..Grant::default() }));
+                    }
+                }
+            }
+            for group in screened.into_iter().flat_map(|it| it.groups) {
+                if !grant.groups.contains(&group) {
+                    grant.groups.push(group);
+                    grant.added_groups += 1;
+                }
+            }
+            if bare.is_superuser {
+                continue;
+            }
+            if role == Role::Excludes {
+                let denial = vec![RuleSettings::new(Permission::Deny)];
+                grant.rules.push(Arc::new(GrantedRules::new(Arc::clone(name), denial)));
+                continue;
+            }
             grant.asks |= source.duties.asks;
             if source.duties.lists_rules {
                 let Fetched { value, at } = match source.rules(&facts, bare.user.as_ref(), occasion).await {
                     Ok(fetched) => fetched,
                     Err(failure) => {
                         let mut lists = old.iter().flat_map(|old| &old.rules);
-                        let kept = lists.find(|it| !it.is_of_login() && *it.source() == source.common().name);
+                        let kept = lists.find(|it| !it.is_of_login() && it.source() == name);
                         grant.rules.push(Arc::clone(kept.ok_or_else(|| failure.clone())?));
                         grant.failure = Some(failure);
                         continue;
                     }
                 };
+                if let Some(cause) = value.rules.problem() {
+                    let failure = SourceFailure::Failed { name: Arc::clone(name), cause: cause.to_owned() };
+                    old.ok_or_else(|| failure.clone())?;
+                    grant.failure = Some(failure);
+                }
                 grant.rules.push(value.rules);
                 grant.renews_at = grant.renews_at.into_iter().chain([source.renewal_of(at)]).min();
             }
         }
-        Ok(grant)
+        Ok(LoginOutcome::Allow(grant))
     }
 
     async fn reply(
@@ -208,10 +251,11 @@ impl Chain {
         grant: &Grant,
         question: &AccessQuestion,
     ) -> Result<AccessReply, SourceFailure> {
-        let (mut decision, mut rulings) = (None, Vec::new());
-        for (source, facts) in self.authorizers(login, grant) {
-            if source.duties.asks && decision.is_none() {
+        let (mut decision, mut doubt, mut rulings) = (None, None, Vec::new());
+        for Authority { source, facts, role } in self.authorities(login, grant) {
+            if source.duties.asks && role != Role::Excludes && decision.is_none() {
                 let ruling = source.ask(&Facts { question: Some(question), ..facts }).await?;
+                doubt = doubt.max(ruling.is_ambiguous.then(|| source.doubt()));
                 decision =
                     ruling.permission.map(|permission| (permission, Arc::clone(&source.common().name)));
                 rulings.push((ruling, source.common().cache));
@@ -222,28 +266,56 @@ impl Chain {
         let times = rulings.into_iter().map(|(ruling, cache)| ruling.valid_for.unwrap_or(cache.min(limit)));
         Ok(AccessReply {
             decision,
+            doubt,
             valid_for: Some(times.min().unwrap_or_default()).filter(|it| *it != Duration::MAX),
         })
     }
 
-    /// The sources that decide on a client's actions: the one that has let it in, and those with only `acl_` keys.
-    fn authorizers<'a>(&'a self, login: &'a Login, grant: &'a Grant) -> Vec<(&'a GuardedSource, Facts<'a>)> {
+    /// The sources that decide on a client's actions: the one that has let it in, and those that bind all clients.
+    fn authorities<'a>(&'a self, login: &'a Login, grant: &'a Grant) -> Vec<Authority<'a>> {
         let proven = grant.user.as_ref().map(UserName::as_str);
         let sources = self.of(login.listener.as_deref()).iter().filter_map(|source| {
-            let facts = Facts::new(login, source.common().identity);
+            let (common, duties) = (source.common(), source.duties);
             // Only the source that has seen the login may be told a User Name that is not the proven user.
-            let user_name = match grant.source_id == Some(source.id) {
-                true => proven.filter(|_| facts.identity == Identity::UserName).unwrap_or(facts.user_name),
-                false if source.duties.restricts_anonymous && proven.is_none() && grant.source.is_none() => {
-                    return Some((&**source, Facts { user_name: "", identity: Identity::UserName, ..facts }));
+            let told = Facts::new(login, common.identity);
+            let facts = Facts { user_name: proven.unwrap_or_default(), ..told };
+            let is_anonymous = proven.is_none() && grant.source.is_none();
+            let (facts, role) = match common.identity {
+                Identity::UserName if grant.source_id == Some(source.id) && proven.is_some() => {
+                    (facts, Role::Rules)
                 }
-                false if source.duties.logs_in => return None,
-                false => proven.unwrap_or_default(),
+                _ if grant.source_id == Some(source.id) => (told, Role::Rules),
+                _ if duties.restricts_anonymous && is_anonymous => {
+                    (Facts { identity: Identity::UserName, ..facts }, Role::Rules)
+                }
+                _ if !duties.logs_in && !common.applies_to_all => (facts, Role::Rules),
+                _ if !common.applies_to_all => return None,
+                // The client has chosen its identifier, and with it any user's rules.
+                Identity::ClientId if proven != Some(login.client_id.as_str()) => (facts, Role::Excludes),
+                _ if duties.logs_in && proven.is_some() => (facts, Role::Screens),
+                _ => (facts, Role::Rules),
             };
-            Some((&**source, Facts { user_name, ..facts }))
+            Some(Authority { source, facts, role })
         });
         sources.collect()
     }
+}
+
+/// A source that has a say about one client.
+struct Authority<'a> {
+    source: &'a GuardedSource,
+    facts: Facts<'a>,
+    role: Role,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// It gives the client's rules.
+    Rules,
+    /// It may also refuse the client, which it has not let in.
+    Screens,
+    /// It cannot know who the client is, and allows nothing.
+    Excludes,
 }
 
 fn named<'a>(sources: &'a [Arc<GuardedSource>], name: &str) -> Option<&'a Arc<GuardedSource>> {
@@ -256,7 +328,7 @@ impl IdentityChain for Chain {
         Coverage {
             logs_in: any(|it| it.duties.logs_in),
             by_client_id: any(|it| it.duties.logs_in && it.common().identity == Identity::ClientId),
-            restricts_all: any(|it| !it.duties.logs_in || it.duties.restricts_anonymous),
+            restricts_all: any(|it| it.settings.binds_all() || it.duties.restricts_anonymous),
             asks: any(|it| it.duties.asks),
         }
     }

@@ -63,23 +63,27 @@ pub fn ruling(layout: HttpLayout, response: &Response<Bytes>) -> Result<Ruling, 
         .and_then(|it| it.parse::<i64>().ok());
     let valid_for =
         ms.map(|ms| u32::try_from(ms).map_or(Duration::MAX, |ms| Duration::from_millis(ms.into())));
-    Ok(Ruling { permission: verdict(layout, response)?.0, valid_for })
+    Ok(Ruling {
+        permission: verdict(layout, response)?.0,
+        valid_for,
+        is_ambiguous: response.status().is_client_error(),
+    })
 }
 
 /// Reads comqtt's filters with their access numbers.
 ///
 /// # Errors
 /// As for [`login`].
-pub fn rule_list(response: &Response<Bytes>) -> Result<Vec<RuleSettings>, SourceError> {
+pub fn rule_list(response: &Response<Bytes>, facts: &Facts<'_>) -> Result<Vec<RuleSettings>, SourceError> {
     if !is_accepted(response.status())? {
-        return Err(SourceError::BadAnswer(format!(
+        return Err(SourceError::Declined(format!(
             "acl_url answers with the status {}",
             response.status().as_u16()
         )));
     }
     let filters: Option<Fields> =
         serde_json::from_slice(body(response)).map_err(|_| nonsense("a JSON object of filters"))?;
-    Ok(comqtt_rules(filters.iter().flatten().map(|(filter, access)| (filter, plain_text(access))))?)
+    Ok(comqtt_rules(filters.iter().flatten().map(|(filter, access)| (filter, plain_text(access))), facts)?)
 }
 
 /// The permission in an answer, and the answer's further fields.

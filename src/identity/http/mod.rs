@@ -16,7 +16,7 @@ use crate::settings::CommonSettings;
 use crate::source::{
     ANSWER_BYTES_MAX, Account, Duties, Finding, OpenError, Ruling, Source, SourceError, SourceType,
 };
-use crate::template::{Facts, Placeholders};
+use crate::template::{Facts, Placeholder, Placeholders};
 
 const UNSENDABLE: &str = "a name or the password cannot stand in the URL or in a header";
 
@@ -93,11 +93,21 @@ impl HttpSource {
         }
     }
 
-    async fn is_superuser(&self, facts: &Facts<'_>) -> Result<bool, SourceError> {
-        let Some(response) = self.send(self.settings.superuser.as_ref(), facts).await? else {
-            return Ok(false);
-        };
-        Ok(answers::ruling(self.settings.layout, &response)?.permission == Some(Permission::Allow))
+    /// Lets `superuser_url` decide, if there is one.
+    async fn with_superuser(&self, account: Account, facts: &Facts<'_>) -> Result<Finding, SourceError> {
+        let Some(request) = &self.settings.superuser else { return Ok(Finding::Account(account)) };
+        let response = self.send(Some(request), facts).await?;
+        let ruling =
+            response.map(|it| answers::ruling(self.settings.layout, &it)).transpose()?.unwrap_or_default();
+        let is_superuser = ruling.permission == Some(Permission::Allow);
+        Ok(Finding::Account(Account { is_superuser, may_be_superuser: ruling.is_ambiguous, ..account }))
+    }
+
+    async fn ask_url(&self, facts: &Facts<'_>) -> Result<Finding, SourceError> {
+        match self.send(self.settings.login.as_ref(), facts).await? {
+            Some(response) => answers::login(self.settings.layout, &response, facts),
+            None => Ok(Finding::Deny(UNSENDABLE.to_owned())),
+        }
     }
 }
 
@@ -109,23 +119,30 @@ impl Source for HttpSource {
     }
 
     async fn log_in(&self, facts: &Facts<'_>) -> Result<Finding, SourceError> {
-        let Some(response) = self.send(self.settings.login.as_ref(), facts).await? else {
-            return Ok(Finding::Deny(UNSENDABLE.to_owned()));
-        };
-        let mut finding = answers::login(self.settings.layout, &response, facts)?;
-        if let (Finding::Account(account), Some(_)) = (&mut finding, &self.settings.superuser) {
-            account.is_superuser = self.is_superuser(facts).await?;
+        match self.ask_url(facts).await? {
+            Finding::Account(account) => self.with_superuser(account, facts).await,
+            finding => Ok(finding),
         }
-        Ok(finding)
     }
 
     async fn look_up(&self, facts: &Facts<'_>) -> Result<Finding, SourceError> {
-        Ok(Finding::Account(Account { is_superuser: self.is_superuser(facts).await?, ..Account::default() }))
+        self.with_superuser(Account::default(), facts).await
+    }
+
+    /// A service that is told nothing of certificates would only find the password missing.
+    async fn screen(&self, facts: &Facts<'_>) -> Result<Finding, SourceError> {
+        let placeholders =
+            self.settings.login.as_ref().map_or(Placeholders::NONE, RequestSettings::placeholders);
+        let is_told = |it: Placeholder| placeholders.contains(it) && !facts.value(it).is_empty();
+        match is_told(Placeholder::CertCommonName) || is_told(Placeholder::CertSubject) {
+            true => self.ask_url(facts).await,
+            false => Ok(Finding::Ignore),
+        }
     }
 
     async fn rules(&self, facts: &Facts<'_>) -> Result<Vec<RuleSettings>, SourceError> {
         let response = self.send(self.settings.acl.as_ref(), facts).await?;
-        answers::rule_list(&response.ok_or_else(|| SourceError::BadAnswer(UNSENDABLE.to_owned()))?)
+        answers::rule_list(&response.ok_or_else(|| SourceError::BadAnswer(UNSENDABLE.to_owned()))?, facts)
     }
 
     async fn ask(&self, facts: &Facts<'_>) -> Result<Ruling, SourceError> {
@@ -133,7 +150,7 @@ impl Source for HttpSource {
         let facts = Facts { access: facts.question.map(|question| layout.access(question)), ..*facts };
         match self.send(self.settings.acl.as_ref(), &facts).await? {
             Some(response) => answers::ruling(layout, &response),
-            None => Ok(Ruling { permission: Some(Permission::Deny), valid_for: None }),
+            None => Ok(Ruling { permission: Some(Permission::Deny), ..Ruling::default() }),
         }
     }
 }

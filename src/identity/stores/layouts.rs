@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use crate::Identity;
 use crate::hashes::HashScheme;
-use crate::rule_layouts::{EmqxRule, RuleError, comqtt_rules, emqx_object, parse_flag, read_list};
+use crate::rule_layouts::{EmqxRule, RuleError, comqtt_rules, emqx_object, is_allow, parse_flag, read_list};
 use crate::source::{ANSWER_BYTES_MAX, Account, Finding, SourceError};
 use crate::template::Facts;
 
@@ -155,7 +155,12 @@ pub fn is_true(value: &[u8]) -> bool {
 /// # Errors
 /// The first invalid rule.
 pub fn emqx_rows(rows: &[Record], facts: &Facts<'_>) -> Result<Vec<RuleSettings>, RuleError> {
-    read_list(rows, |row| {
+    // A missing column is no fault of one row.
+    let allows = |row: &&Record| {
+        row.named("action").and(row.named("topic")).is_some()
+            && text(row.named("permission"), "").is_ok_and(is_allow)
+    };
+    read_list(rows, facts, allows, |row| {
         let needed = |name| text(row.named(name), name);
         // Older tables for MySQL have numbers in `qos_i` and `retain_i`.
         let optional = |name, older| text(row.named(name).or_else(|| row.named(older)).or(Some(&[])), name);
@@ -177,14 +182,20 @@ pub fn emqx_rows(rows: &[Record], facts: &Facts<'_>) -> Result<Vec<RuleSettings>
 /// The first invalid rule.
 pub fn emqx_fields(mut hash: Record, facts: &Facts<'_>) -> Result<Vec<RuleSettings>, RuleError> {
     hash.0.sort();
-    let mut rules = read_list(hash.0, |(topic, value)| {
-        let value = text(Some(&value), "action")?;
-        let mut fields: Map<String, Value> =
-            serde_json::from_str(value).unwrap_or_else(|_| Map::from_iter([("action".into(), value.into())]));
+    let entries = hash.0.into_iter().map(|(topic, value)| {
+        let value = String::from_utf8_lossy(&value);
+        let mut fields: Map<String, Value> = serde_json::from_str(&value)
+            .unwrap_or_else(|_| Map::from_iter([("action".into(), value.as_ref().into())]));
+        // Broken JSON, or a word that is no action, may be meant as a denial.
+        let allows = fields
+            .get("permission")
+            .map_or(!value.to_lowercase().contains("deny"), |it| it.as_str().is_some_and(is_allow));
         fields.entry("permission").or_insert("allow".into());
         fields.insert("topic".into(), topic.into());
-        emqx_object(&fields, facts)
-    })?;
+        (allows, fields)
+    });
+    let mut rules =
+        read_list(entries, facts, |(allows, _)| *allows, |(_, fields)| emqx_object(&fields, facts))?;
     rules.sort_by_key(|rule| rule.permission == Permission::Allow);
     Ok(rules)
 }
@@ -193,22 +204,33 @@ pub fn emqx_fields(mut hash: Record, facts: &Facts<'_>) -> Result<Vec<RuleSettin
 ///
 /// # Errors
 /// The first invalid rule.
-pub fn comqtt_rows(rows: &[Record]) -> Result<Vec<RuleSettings>, RuleError> {
-    comqtt_rules(read_list(rows, |row| Ok((text(row.at(0), "topic")?, text(row.at(1), "access")?)))?)
+pub fn comqtt_rows(rows: &[Record], facts: &Facts<'_>) -> Result<Vec<RuleSettings>, RuleError> {
+    let read =
+        |row: &'_ Record| Ok((text(row.at(0), "topic")?.to_owned(), text(row.at(1), "access")?.to_owned()));
+    comqtt_rules(read_list(rows, facts, |_| false, read)?, facts)
 }
 
 /// Reads the filters that go-auth allows for one action. They are sorted, so that equal sets give equal lists.
 ///
 /// # Errors
-/// The first invalid filter.
-pub fn go_auth_rules(action: Action, mut filters: Vec<&[u8]>) -> Result<Vec<RuleSettings>, RuleError> {
+/// There are too many.
+pub fn go_auth_rules(
+    action: Action,
+    mut filters: Vec<&[u8]>,
+    facts: &Facts<'_>,
+) -> Result<Vec<RuleSettings>, RuleError> {
     filters.sort_unstable();
     filters.dedup();
-    read_list(filters, |filter| {
-        let scope =
-            Scope::with_names(text(Some(filter), "topic")?).map_err(|error| RuleError(error.to_string()))?;
-        Ok(RuleSettings { action, topics: vec![scope], ..RuleSettings::new(Permission::Allow) })
-    })
+    read_list(
+        filters,
+        facts,
+        |_| true,
+        |filter| {
+            let scope = Scope::with_names(text(Some(filter), "topic")?)
+                .map_err(|error| RuleError(error.to_string()))?;
+            Ok(RuleSettings { action, topics: vec![scope], ..RuleSettings::new(Permission::Allow) })
+        },
+    )
 }
 
 fn text<'a>(value: Option<&'a [u8]>, column: &str) -> Result<&'a str, RuleError> {

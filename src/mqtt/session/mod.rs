@@ -47,7 +47,7 @@ pub use inbound::Incoming;
 use inbound::{Arrival, Inbound};
 pub use lazy::{Blank, Lazy};
 pub use mountpoint::{Mountpoint, MountpointError};
-pub use outbound::{Delivery, Observation, QueueLog, queued_bytes};
+pub use outbound::{Delivery, Gate, Observation, QueueLog, queued_bytes};
 use outbound::{LazyOutbound, Window};
 pub use outbox::{Contents, Outbox, Packets, QueueRoom, Slices, Tally, Traffic};
 pub use outlook::{Ahead, Backlog, Outlook, Wait};

@@ -1,5 +1,6 @@
 //! Messages to the client: the window of unacknowledged ones and the queue behind it.
 
+mod gate;
 mod joining;
 mod lazy;
 mod log;
@@ -17,6 +18,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub use gate::Gate;
 pub(super) use lazy::{LazyOutbound, shrink};
 pub use log::QueueLog;
 use observing::Extras;
@@ -248,6 +250,9 @@ impl Outbound {
     ) {
         out.traffic.published += 1;
         let qos = copies.publication().qos.min(delivery.qos_max);
+        if self.extras.stops(copies.publication().topic) {
+            return self.park(now, copies, delivery, window, settings, out);
+        }
         if qos == Qos::AtMostOnce {
             self.deliver_at_most_once(now, copies, delivery, window, settings, out);
             return;
@@ -270,7 +275,8 @@ impl Outbound {
         out: &mut Outbox,
     ) -> bool {
         let (now, qos) = (copies.now(), copies.publication().qos.min(delivery.qos_max));
-        let is_next = self.sent == self.inflight.len() && (self.awaits_replay || self.queued().0 == 0);
+        let is_next = (self.has_sent_all() || (self.awaits_replay && self.sent == self.inflight.len()))
+            && !self.extras.stops(copies.publication().topic);
         let fits = qos == Qos::AtMostOnce || (self.has_room(window) && !self.is_heavy(settings));
         if self.is_held || !is_next || !fits || !out.has_room(settings.outbox_bytes_max) {
             return false;
@@ -449,10 +455,10 @@ impl Outbound {
             && self.sent == self.inflight.len()
             && out.has_room(settings.outbox_bytes_max)
         {
-            let next = if seeded_bugs::has(Bug::QueueReversed) {
-                self.queue.pop_back()
-            } else {
-                self.queue.pop_front()
+            let next = match self.extras.gate() {
+                Some(gate) => gate.next(&mut self.queue),
+                None if seeded_bugs::has(Bug::QueueReversed) => self.queue.pop_back(),
+                None => self.queue.pop_front(),
             };
             let Some(pending) = next else { break };
             self.queue_bytes -= pending.bytes();
@@ -532,6 +538,7 @@ impl Outbound {
         {
             let entry = &mut self.inflight[index];
             let keep = match &entry.stage {
+                Stage::Published(pending) if self.extras.stops(pending.message.topic().as_ref()) => break,
                 Stage::Published(pending) => {
                     if pending.qos == Qos::ExactlyOnce {
                         self.journal.bind(); // As when it was sent for the first time.
@@ -698,9 +705,11 @@ impl Outbound {
             && out.has_room(settings.outbox_bytes_max)
     }
 
-    /// Whether nothing is queued and nothing awaits retransmission.
+    /// Whether nothing is queued but parked messages, and nothing awaits retransmission.
     fn has_sent_all(&self) -> bool {
-        self.queue.is_empty() && self.spilled.is_empty() && self.sent == self.inflight.len()
+        self.queue.back().is_none_or(|it| it.is_parked)
+            && self.spilled.is_empty()
+            && self.sent == self.inflight.len()
     }
 
     fn has_room(&self, window: &Window) -> bool {

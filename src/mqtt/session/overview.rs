@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::{
-    Backlog, Copies, Delivery, Expiry, Observation, Outbox, Page, QueueLog, QueueRoom, Queued, Session, open,
+    Backlog, Copies, Delivery, Expiry, Gate, Observation, Outbox, Page, QueueLog, QueueRoom, Queued, Session,
+    open,
 };
 use crate::codec::{PacketId, ProtocolVersion};
 use crate::message::{Message, Step, Tag};
@@ -95,6 +96,19 @@ impl Session {
         if self.outbound.awaits_replay != awaits_replay {
             self.outbound.awaits_replay = awaits_replay;
             self.pump(now, out);
+        }
+    }
+
+    /// Whether the session has a gate.
+    #[must_use]
+    pub fn has_gate(&self) -> bool {
+        self.outbound.extras.gate().is_some()
+    }
+
+    /// Replaces the gate. [`Session::on_drained`] sends what may pass now.
+    pub fn set_gate(&mut self, gate: Option<Gate>) {
+        if self.has_gate() || gate.is_some() {
+            self.outbound.set_gate(gate);
         }
     }
 

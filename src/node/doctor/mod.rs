@@ -5,8 +5,10 @@ mod resources;
 mod settings;
 mod vitals;
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_broker::Broker;
 pub(crate) use flockmq_http::{Diagnosis, Finding, Severity};
 use flockmq_http::{Examiner, Vitals};
 use flockmq_runtime::net::{clock, names};
@@ -17,7 +19,7 @@ use tokio::net::TcpStream;
 pub(crate) use self::settings::shareable;
 use super::check;
 use super::reload::ConfigInForce;
-use crate::config::{Config, ConfigError};
+use crate::config::{Config, ConfigError, UncoveredLogin};
 
 /// The beginning of 2026. A clock that shows an earlier time was never set.
 const CLOCK_SET_MS: u64 = 1_767_225_600_000;
@@ -26,13 +28,17 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Examines a running node.
 pub(super) struct NodeExaminer {
     pub(super) config: ConfigInForce,
+    pub(super) broker: Arc<Broker>,
     pub(super) listeners: Listeners,
     pub(super) started: Instant,
 }
 
 impl Examiner for NodeExaminer {
     fn examine(&self) -> Vec<Finding> {
-        examine_machine(Some(&(self.config)()))
+        let config = (self.config)();
+        let mut findings = examine_machine(Some(&config));
+        findings.extend(examine_logins(&config, self.broker.grants().has_managed_users()));
+        findings
     }
 
     fn vitals(&self) -> Vitals {
@@ -54,6 +60,7 @@ pub(crate) async fn examine_without_node(config: Option<&Result<Config, ConfigEr
     _ = flockmq_runtime::net::descriptors::for_clients();
     let valid = config.and_then(|it| it.as_ref().ok());
     let mut findings = examine_machine(valid);
+    findings.extend(valid.into_iter().flat_map(|config| examine_logins(config, false)));
     let remedy = "Correct the file or the machine. `flockmq check-config FILE` repeats this check.";
     let finding = |severity, text| Finding::new("configuration", severity, text, remedy);
     match config.map(|it| it.as_ref().map_err(ConfigError::clone).and_then(check)) {
@@ -89,6 +96,14 @@ fn examine_machine(config: Option<&Config>) -> Vec<Finding> {
         ));
     }
     findings
+}
+
+fn examine_logins(config: &Config, has_managed_users: bool) -> impl Iterator<Item = Finding> + use<> {
+    config.uncovered_logins(has_managed_users).into_iter().map(|login| {
+        let (text, remedy) =
+            (format!("A login is unrestricted: {login}."), format!("Set {}.", UncoveredLogin::REMEDY));
+        Finding::new("configuration", Severity::Warning, text, remedy).about(login.source)
+    })
 }
 
 async fn try_seed(seed: &str) -> Finding {

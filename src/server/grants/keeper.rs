@@ -97,6 +97,8 @@ impl Keeper {
             let mut burst = Burst::default();
             broker.grants().enforce(clock::now(), &self.attached, Some(grant), &mut burst);
             broker.flush(&mut burst);
+            // Shared subscriptions and stream readers go on after a suspension.
+            broker.on_writable(clock::now(), &self.attached.client, self.attached.generation);
         }
         renewed.and(answered)
     }

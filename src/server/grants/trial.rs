@@ -1,13 +1,8 @@
 //! Tries a login and one action without a connection, for `flockmq auth try`.
 
-use std::sync::Arc;
-
-use flockmq_broker::external::{
-    AccessQuestion, ClientGrant, Grant, HashPool as _, Login, LoginOutcome, SourceFailure,
-};
+pub use flockmq_broker::AccessTrial;
+use flockmq_broker::external::{AccessQuestion, Grant, HashPool as _, Login, LoginOutcome, SourceFailure};
 use flockmq_broker::{Denied, Proof, UserName};
-use flockmq_mqtt::topic::{TopicFilter, TopicRef};
-use flockmq_runtime::net::clock;
 
 use super::requests::Hashes;
 use super::{GrantKeepers, log_in, renew};
@@ -24,22 +19,14 @@ pub struct LoginTrial {
     pub access: Option<Result<AccessTrial, SourceFailure>>,
 }
 
-/// The decision on the action of a trial.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AccessTrial {
-    /// Whether the action is allowed.
-    pub is_allowed: bool,
-    /// The rule, source or setting that has decided.
-    pub by: String,
-}
-
 impl GrantKeepers {
-    /// Decides on a login as for a CONNECT, and then on an action, whose topic is taken as final.
+    /// Decides on a login as for a CONNECT, and then on an action, whose topic is taken as final. A login with a Common
+    /// Name stands for a client whose certificate proves its user.
     pub async fn try_login(&self, login: Login, question: Option<AccessQuestion>) -> LoginTrial {
         let outcome = self.decide_login(&login).await;
         let access = match (&outcome, question) {
             (Ok(LoginOutcome::Allow(grant)), Some(question)) => {
-                self.decide_action(&Arc::new(ClientGrant::new(login, grant.clone())), &question).await
+                self.0.broker.grants().try_action(login, grant.clone(), &question).await
             }
             _ => None,
         };
@@ -49,8 +36,13 @@ impl GrantKeepers {
     async fn decide_login(&self, login: &Login) -> Result<LoginOutcome, SourceFailure> {
         let (broker, checks) = (&self.0.broker, &self.0.password_checks);
         let deny = |cause: &str| LoginOutcome::Deny { source: LOCAL.into(), cause: cause.to_owned() };
+        let is_certified = login.cert_common_name.is_some();
         let wrong = || deny("the user name or the password is wrong");
         let outcome = match broker.grants().local_proof(login) {
+            _ if is_certified => match login.user_name.as_deref().map(UserName::parse) {
+                Some(Ok(user)) => self.allow_local(login, Some(user)).await?,
+                _ => deny("the certificate names no valid user"),
+            },
             None => log_in(broker, checks, login).await?,
             Some(Ok(Proof::Anonymous)) => self.allow_local(login, None).await?,
             Some(Ok(Proof::Password(check))) => {
@@ -80,37 +72,12 @@ impl GrantKeepers {
         let login =
             Login { user_name: user.clone().map(UserName::into_text), password: None, ..login.clone() };
         let grant = renew(&self.0.broker, &login, &Grant::local(user)).await?;
-        Ok(grant.map_or(LoginOutcome::Ignore, LoginOutcome::Allow))
-    }
-
-    async fn decide_action(
-        &self,
-        grant: &Arc<ClientGrant>,
-        question: &AccessQuestion,
-    ) -> Option<Result<AccessTrial, SourceFailure>> {
-        let grants = self.0.broker.grants();
-        let rights = grants.rights_with(grant)?;
-        let judge = || match question.retain {
-            Some(retain) => {
-                Some(rights.to_publish(TopicRef::parse(&question.topic).ok()?, question.qos, retain))
-            }
-            None => Some(rights.to_add_subscription(
-                &TopicFilter::parse(&question.topic).ok()?,
-                question.qos,
-                false,
-            )),
-        };
-        let mut answered_by = None;
-        if judge()?.is_unanswered() {
-            let reply = match grants.chain()?.ask(grant.login(), &grant.current(), question).await {
-                Ok(reply) => reply,
-                Err(failure) => return Some(Err(failure)),
-            };
-            grant.on_reply(clock::now(), question.clone(), &reply);
-            answered_by = reply.decision.map(|(_, source)| format!("the answer of source {source}"));
-        }
-        let verdict = judge()?;
-        let by = answered_by.unwrap_or_else(|| rights.describe(verdict));
-        Some(Ok(AccessTrial { is_allowed: verdict.is_allowed, by }))
+        Ok(grant.map_or_else(
+            || LoginOutcome::Deny {
+                source: Default::default(),
+                cause: "a source that applies to all clients refuses it".to_owned(),
+            },
+            LoginOutcome::Allow,
+        ))
     }
 }

@@ -136,6 +136,8 @@ fn a_user_of_a_source_outlasts_a_reload_and_owns_its_session_on_every_node() {
     }
     lamp.publish("a/1", b"", 1);
     assert_eq!(publish_code(&mut lamp, "b/1"), NOT_AUTHORIZED);
+    let explained = crate::workers::command(&flock.nodes[1], &["explain", "b/1", "--publisher", "lamp"]);
+    assert!(explained.contains("lamp may not publish to it"), "{explained}");
 }
 
 #[test]
@@ -425,4 +427,32 @@ fn a_reload_that_moves_the_rules_to_a_source_ends_no_subscription() {
     );
     client.publish("a/1", b"", 1);
     assert_eq!(client.expect_message().topic, "a/1");
+}
+
+#[test]
+fn deny_action_disconnects_for_a_denial_but_not_for_a_failure() {
+    let permissions = Permissions::start(&["a"]);
+    let flock = start(&format!("deny_action = 'disconnect'\n{STAFF}{}", permissions.source("emqx")));
+    let node = &flock.nodes[0];
+    let mut watcher = staff(node, "watcher");
+    watcher.subscribe("#", 1);
+    for (version, qos) in [(Version::V5, 0), (Version::V5, 2), (Version::V311, 1)] {
+        let mut lamp = Client::connect(node.mqtt(), &fin(version));
+        lamp.send(&["b/1", "a/behind"].map(|topic| publish_packet(version, topic, qos, "")).concat());
+        if version == Version::V5 {
+            let last = lamp.next_packet(PATIENCE).expect("a DISCONNECT");
+            assert_eq!((last.kind(), last.body[0]), (wire::DISCONNECT, NOT_AUTHORIZED));
+        }
+        assert_eq!(lamp.next_packet(PATIENCE), Err(Silence::Closed));
+    }
+    let mut lamp = Client::connect(node.mqtt(), &fin(Version::V311));
+    lamp.begin_subscribe(&["a/news".to_owned(), "b/#".to_owned()], 1);
+    assert_eq!(lamp.next_packet(PATIENCE), Err(Silence::Closed));
+    let mut lamp = Client::connect(node.mqtt(), &fin(Version::V5));
+    watcher.publish("a/news", b"", 1);
+    permissions.set_failing(true);
+    assert_eq!(publish_code(&mut lamp, "a/1"), UNANSWERED);
+    permissions.set_failing(false);
+    lamp.publish("a/end", b"", 1);
+    assert_eq!(topics_before(&mut watcher, "a/end"), ["a/news"]);
 }

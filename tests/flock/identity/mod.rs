@@ -1,11 +1,13 @@
 //! Users and permissions from `[[auth.source]]`.
 
+mod bad_moments;
 mod chain;
 mod commands;
 mod configuration;
 mod grants;
 mod http;
 mod imported;
+mod login_paths;
 mod no_way_around;
 mod stores;
 mod tokens;

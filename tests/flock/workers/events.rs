@@ -91,3 +91,41 @@ fn a_disconnect_never_follows_the_next_connect() {
     }
     assert_eq!(texts(&target.events(120), "event"), ["client_connected", "client_disconnected"].repeat(60));
 }
+
+#[test]
+fn a_refusal_is_counted_recorded_and_reported_for_every_kind_of_publisher() {
+    let target = Target::start();
+    let rules = "no_match = 'allow'\n[[auth.rule]]\npermission = 'deny'\ntopic = ['closed']\n[retained]\nmax_payload = 4\n";
+    let flock = alone(&format!("{rules}{}", target.hook("hook", "events = ['message_dropped']")));
+    let node = &flock.nodes[0];
+    let post = |topic: &str, payload: &str| {
+        let message = serde_json::json!({ "topic": topic, "payload": payload, "retain": true });
+        crate::managed_access::ask_as("", node, "POST /api/v1/publish", &message).0
+    };
+    assert_eq!([post("$SYS/posted", "a"), post("large", "too much")], [403, 507]);
+    let with_will = |topic| Options::new(Version::V5, "lamp").will(topic, b"", 1);
+    assert_eq!(Client::refusal(node.mqtt(), &with_will("closed")), Some(0x87));
+    Client::connect(node.mqtt(), &with_will("$SYS/will")).die();
+    target.events(4);
+    let lamp = Client::connect(node.mqtt(), &with_will("later"));
+    command(node, &["rules", "add", "deny", "--topic", "later"]);
+    lamp.die();
+    let refused = [
+        ("$SYS/posted", "topic_refused"),
+        ("$SYS/will", "topic_refused"),
+        ("closed", "not_authorized"),
+        ("large", "retained_full"),
+        ("later", "not_authorized"),
+    ];
+    let events = target.events(refused.len());
+    let mut reported = Vec::from_iter(texts(&events, "topic").into_iter().zip(texts(&events, "reason")));
+    reported.sort_unstable();
+    assert_eq!(reported, refused);
+    for (topic, reason) in refused {
+        assert!(command(node, &["why", topic, "--json"]).contains(reason), "{topic}");
+    }
+    assert_eq!(
+        ["topic_refused", "not_authorized", "retained_full"].map(|it| super::dropped(node, it)),
+        [2, 2, 1]
+    );
+}

@@ -10,7 +10,7 @@ use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_mqtt::topic::SubscriptionFilter;
 
 use super::report::{CopyReport, GroupReport, Outcome};
-use crate::clients::{Prospect, is_withheld};
+use crate::clients::{Prospect, is_suspended, is_withheld};
 use crate::settings::SharedStrategy;
 use crate::subscriptions::{Found, FoundGroup, FoundPlain, Sink, Subscriptions, Target, key};
 
@@ -95,13 +95,26 @@ impl Recorder<'_> {
 
     fn record_plain(&mut self, target: &Target, prospect: &Prospect) {
         let filters = self.found.take_filters(&mut self.unreported, target);
-        let prediction = if is_withheld(target.client.rights().as_deref(), self.publication.topic) {
+        let (rights, topic) = (target.client.rights(), self.publication.topic);
+        let prediction = if !is_withheld(rights.as_deref(), topic) {
+            self.count(target, prospect);
+            Prediction::of(prospect)
+        } else if !is_suspended(rights.as_deref(), topic) {
             let why =
                 "the rules keep the message from it; its subscription is wider than they allow".to_owned();
             Prediction::new(Outcome::Dropped, "not_authorized", why)
+        } else if self.publication.qos.min(target.options.qos) == Qos::AtMostOnce {
+            Prediction::new(
+                Outcome::Dropped,
+                "not_authorized",
+                "suspended, and QoS 0 does not wait".to_owned(),
+            )
         } else {
-            self.count(target, prospect);
-            Prediction::of(prospect)
+            Prediction::new(
+                Outcome::Waits,
+                "suspended",
+                "waits for a clear answer from its source".to_owned(),
+            )
         };
         self.record(target, filters, prospect, prediction);
     }

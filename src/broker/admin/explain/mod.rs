@@ -1,6 +1,6 @@
 //! Explains which clients would receive a message and why the others would not. Read-only.
 //!
-//! The dry run follows the path of a PUBLISH with an empty payload: rewriting, the rules for `$` topics, the
+//! The dry run follows the path of a PUBLISH with an empty payload: the admission, the
 //! subscription index, group members and each client's session. The size, properties and expiry of a real
 //! message are unknown, so the result cannot show that it exceeds a client's Maximum Packet Size or a queue's
 //! byte limit.
@@ -12,11 +12,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use copies::predict;
+use flockmq_auth::Rights;
 use flockmq_cluster::{GroupState, Hop, NodeLoad};
 use flockmq_mqtt::codec::Qos;
-use flockmq_mqtt::message::{Publication, Tag};
+use flockmq_mqtt::message::Publication;
 use flockmq_mqtt::session::{Ahead, ClientId, Session};
 use flockmq_mqtt::topic::{NameError, TopicName, TopicRef};
+use flockmq_runtime::net::clock;
 pub use report::{
     ClientReport, CopyReport, Explanation, GroupNode, GroupReport, NotMatching, NoteReport, Outcome,
     RetainedReport, SessionReport,
@@ -25,12 +27,13 @@ pub use report::{
 use crate::access::Access;
 use crate::clients::{Client, Clients};
 use crate::context::Context;
-use crate::publish::FullQueues;
+use crate::grants::Grants;
+use crate::publish::{Origin, PublishAdmission, Refusal, heading};
 use crate::retained::Retained;
 use crate::sessions::Lifecycle;
 use crate::shared::{Dispatcher, Foreseen};
 use crate::subscriptions::{Found, Subscriptions};
-use crate::topics::{Destination, SYS_PREFIX, TopicRules};
+use crate::topics::{Destination, SYS_PREFIX};
 
 /// Maximum number of matching subscriptions listed, and of one client's non-matching subscriptions.
 const LISTED_MAX: usize = 1_000;
@@ -110,6 +113,10 @@ impl Question {
     pub fn forwarded(self) -> Self {
         Self { is_forwarded: true, ..self }
     }
+
+    fn message(&self) -> Publication<'_> {
+        heading(self.topic.as_ref(), self.qos, false, self.publisher.as_deref())
+    }
 }
 
 /// A topic after rewriting, delay parsing and authorization, before subscriptions are matched.
@@ -117,7 +124,11 @@ struct Way {
     topic: TopicName,
     delay_seconds: Option<u64>,
     refused: Option<String>,
+    lacks_room: bool,
 }
+
+/// The rights of a client, with a caveat if they are not those of a connection.
+type Estimate = (Arc<Rights>, &'static str);
 
 /// Predicts the delivery of a message without publishing it.
 pub struct Explainer {
@@ -125,11 +136,11 @@ pub struct Explainer {
     retained: Arc<Retained>,
     subscriptions: Arc<Subscriptions>,
     clients: Arc<Clients>,
-    topics: Arc<TopicRules>,
+    grants: Arc<Grants>,
     access: Arc<Access>,
     dispatcher: Arc<Dispatcher>,
     lifecycle: Arc<Lifecycle>,
-    full_queues: Arc<FullQueues>,
+    admission: Arc<PublishAdmission>,
 }
 
 impl Explainer {
@@ -139,51 +150,60 @@ impl Explainer {
         retained: &Arc<Retained>,
         subscriptions: &Arc<Subscriptions>,
         clients: &Arc<Clients>,
-        topics: &Arc<TopicRules>,
+        grants: &Arc<Grants>,
         access: &Arc<Access>,
         dispatcher: &Arc<Dispatcher>,
         lifecycle: &Arc<Lifecycle>,
-        full_queues: &Arc<FullQueues>,
+        admission: &Arc<PublishAdmission>,
     ) -> Self {
         Self {
             context: context.clone(),
             retained: Arc::clone(retained),
             subscriptions: Arc::clone(subscriptions),
             clients: Arc::clone(clients),
-            topics: Arc::clone(topics),
+            grants: Arc::clone(grants),
             access: Arc::clone(access),
             dispatcher: Arc::clone(dispatcher),
             lifecycle: Arc::clone(lifecycle),
-            full_queues: Arc::clone(full_queues),
+            admission: Arc::clone(admission),
         }
+    }
+
+    /// Like [`Explainer::explain`], but first asks the source that decides whether the publisher may publish.
+    pub async fn explain_with_sources(&self, question: &Question) -> Explanation {
+        let mut publisher = self.publisher_of(question);
+        if let Some((rights, _)) = &mut publisher {
+            *rights = self.grants.with_answer(Arc::clone(rights), &question.message()).await;
+        }
+        self.explain_for(clock::now(), question, publisher.as_ref())
     }
 
     /// Answers a question. At most 1,000 subscriptions are looked at one by one, the others are counted.
     #[must_use]
     pub fn explain(&self, now: Instant, question: &Question) -> Explanation {
-        let way = self.way(question);
+        self.explain_for(now, question, self.publisher_of(question).as_ref())
+    }
+
+    fn publisher_of(&self, question: &Question) -> Option<Estimate> {
+        self.access.look_up_rights(question.publisher.as_deref().filter(|_| !question.is_forwarded)?)
+    }
+
+    fn explain_for(&self, now: Instant, question: &Question, publisher: Option<&Estimate>) -> Explanation {
+        let way = self.way(now, question, publisher);
         let topic = way.topic.as_ref();
-        let publication = Publication {
-            topic,
-            payload: &[],
-            qos: question.qos,
-            retain: false,
-            properties: &[],
-            expires_at: None,
-            publisher: question.publisher.as_deref(),
-            tag: Tag::NONE,
-        };
+        let publication = Publication { topic, ..question.message() };
+        // Without room, the copies stay in the answer, because they show which queue is full.
+        let is_allowed = way.refused.is_none() || way.lacks_room;
         let asked = question.client.as_ref().map(|id| (id, self.clients.get(id.as_str())));
         // A topic refused to clients has recipients only if the node itself publishes to it.
-        let is_published =
-            way.refused.is_none() || (topic.as_str().starts_with(SYS_PREFIX) && topic.is_reserved());
+        let is_published = is_allowed || (topic.as_str().starts_with(SYS_PREFIX) && topic.is_reserved());
         let found = match &asked {
             _ if !is_published => Found::default(),
             Some((_, None)) => Found::default(),
             Some((_, Some(client))) => self.subscriptions.explain(&publication, Some(client), LISTED_MAX),
             None => self.subscriptions.explain(&publication, None, LISTED_MAX),
         };
-        let goes_on = way.refused.is_none() && !question.is_forwarded;
+        let goes_on = is_allowed && !question.is_forwarded;
         let nodes = self
             .context
             .cluster
@@ -196,12 +216,7 @@ impl Explainer {
         let (unlisted, copies) =
             (found.unlisted, predict(&self.subscriptions, &publication, &found, &groups));
         let is_other = way.topic != question.topic;
-        // The copies stay in the answer, because they show which queue is full.
-        let can_be_refused = goes_on && way.delay_seconds.is_none() && question.qos != Qos::AtMostOnce;
-        let refused = way.refused.or_else(|| {
-            let why = "the publish would be refused: a subscriber's queue is full, and `mqtt.queue_drop` is \"never\"";
-            (can_be_refused && self.full_queues.refuses(&publication)).then(|| why.to_owned())
-        });
+        let refused = way.refused;
         let explanation = Explanation {
             verdict: String::new(),
             topic: question.topic.as_str().to_owned(),
@@ -236,45 +251,30 @@ impl Explainer {
         explanation.with_verdict()
     }
 
-    /// Resolves the topic with the steps that [`Broker::on_packet`](crate::Broker::on_packet) takes
-    /// before the index lookup.
-    fn way(&self, question: &Question) -> Way {
-        let asked = question.topic.clone();
+    /// Makes the decision that a real message would get.
+    fn way(&self, now: Instant, question: &Question, publisher: Option<&Estimate>) -> Way {
+        let mut way =
+            Way { topic: question.topic.clone(), delay_seconds: None, refused: None, lacks_room: false };
         if question.is_forwarded {
-            return Way { topic: asked, delay_seconds: None, refused: None };
+            return way;
         }
-        let topic = match self.topics.look_up_rewrite(question.publisher.as_deref(), asked.as_ref()) {
-            Ok(rewritten) => rewritten.unwrap_or(asked),
-            Err(error) => {
-                let refused = format!("a rewrite rule applies and makes no topic: {error}");
-                return Way { topic: asked, delay_seconds: None, refused: Some(refused) };
-            }
-        };
-        match self.topics.look_up_destination(topic.as_ref()) {
-            Ok(Destination::Now) => {
-                let refused = self.forbidden(question, topic.as_ref());
-                Way { topic, delay_seconds: None, refused }
-            }
-            Ok(Destination::Later(delay)) => {
-                let delay_seconds = Some(delay.after.as_secs());
-                let refused = self.forbidden(question, delay.topic);
-                Way { topic: delay.topic.into(), delay_seconds, refused }
-            }
-            Err(reason) => {
-                let refused = Some(self.topics.refusal(reason, topic.as_ref()));
-                Way { topic, delay_seconds: None, refused }
-            }
+        let origin = Origin::Supposed(publisher.map(|(rights, _)| &**rights));
+        let (mut message, mut rewritten) = (question.message(), None);
+        let decision = self.admission.decide(now, origin, &mut message, &mut rewritten);
+        way.topic = message.topic.into();
+        if let Ok(Destination::Later(delay)) =
+            self.admission.resolve(Origin::Worker, &mut { message }, &mut None)
+        {
+            (way.topic, way.delay_seconds) = (delay.topic.into(), Some(delay.after.as_secs()));
         }
-    }
-
-    /// Returns the reason why the rules of `[auth]` refuse the publisher, if the query names one.
-    fn forbidden(&self, question: &Question, topic: TopicRef<'_>) -> Option<String> {
-        let publisher = question.publisher.as_deref()?;
-        let (rights, doubt) = self.access.look_up_rights(publisher)?;
-        let verdict = rights.to_publish(topic, question.qos as u8, false);
-        let is_denied = !verdict.is_allowed && !verdict.is_unanswered();
-        is_denied
-            .then(|| format!("{publisher} may not publish to it, by {}{doubt}", rights.describe(verdict)))
+        way.lacks_room = matches!(decision, Err(Refusal::Disk | Refusal::Full(_)));
+        way.refused = decision.err().map(|refusal| match (refusal, publisher.zip(message.publisher)) {
+            (Refusal::Forbidden(verdict), Some(((rights, doubt), name))) => {
+                format!("{name} may not publish to it, by {}{doubt}", rights.describe(verdict))
+            }
+            (refusal, _) => self.admission.describe(&refusal, message.topic),
+        });
+        way
     }
 
     /// Collects reasons, other than subscriptions, why a client receives nothing.
@@ -297,7 +297,11 @@ impl Explainer {
         };
         if let Some((rights, doubt)) = self.access.look_up_rights(id.as_str()) {
             let verdict = rights.to_receive(topic);
-            if !verdict.is_allowed && !verdict.is_unanswered() {
+            if verdict.is_suspended() {
+                let why =
+                    format!("its subscriptions to {topic} are suspended, by {}", rights.describe(verdict));
+                notes.push(NoteReport { reason: "suspended", why });
+            } else if !verdict.is_allowed && !verdict.is_unanswered() {
                 let why = format!("it may not subscribe to {topic}, by {}{doubt}", rights.describe(verdict));
                 notes.push(NoteReport { reason: "not_authorized", why });
             }

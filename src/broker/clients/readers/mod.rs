@@ -24,7 +24,8 @@ use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::client::Client;
-use super::state::{ClientState, is_withheld};
+use super::is_withheld;
+use super::state::ClientState;
 
 /// One client's readers, by their keys.
 #[derive(Debug, Default)]

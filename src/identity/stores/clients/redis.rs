@@ -53,12 +53,13 @@ impl Source for RedisSource {
     }
 
     async fn rules(&self, facts: &Facts<'_>) -> Result<Vec<RuleSettings>, SourceError> {
-        let Some(command) = &self.settings.acl_command else { return self.go_auth_rules(facts.name()).await };
+        let Some(command) = &self.settings.acl_command else { return self.go_auth_rules(facts).await };
         let hash = self.run(command, facts).await?;
         Ok(match self.settings.layout {
-            Layout::Comqtt => {
-                comqtt_rules(hash.0.iter().map(|(filter, access)| (filter, String::from_utf8_lossy(access))))?
-            }
+            Layout::Comqtt => comqtt_rules(
+                hash.0.iter().map(|(filter, access)| (filter, String::from_utf8_lossy(access))),
+                facts,
+            )?,
             Layout::Emqx | Layout::GoAuth => layouts::emqx_fields(hash, facts)?,
         })
     }
@@ -96,8 +97,10 @@ impl RedisSource {
         Ok(user)
     }
 
-    async fn go_auth_rules(&self, name: &str) -> Result<Vec<RuleSettings>, SourceError> {
-        let mut rules = Vec::new();
+    async fn go_auth_rules(&self, facts: &Facts<'_>) -> Result<Vec<RuleSettings>, SourceError> {
+        let (name, mut rules) = (facts.name(), Vec::new());
+        // A name from another login may be one that would read the keys of others.
+        let name = if name.contains(':') { COMMON } else { name };
         for (action, _, sets) in GO_AUTH_ACTIONS {
             let keys: Vec<_> =
                 sets.iter().flat_map(|set| [name, COMMON].map(|owner| format!("{owner}:{set}"))).collect();
@@ -105,6 +108,7 @@ impl RedisSource {
             rules.extend(layouts::go_auth_rules(
                 action,
                 members.iter().flatten().map(Vec::as_slice).collect(),
+                facts,
             )?);
         }
         Ok(rules)

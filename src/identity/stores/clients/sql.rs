@@ -69,13 +69,13 @@ impl<P: Protocol<Request = BoundQuery, Reply = SqlReply>> Source for SqlSource<P
         }
         Ok(match self.settings.layout {
             Layout::Emqx => layouts::emqx_rows(self.rule_rows(query, facts).await?.records(), facts)?,
-            Layout::Comqtt => layouts::comqtt_rows(self.rule_rows(query, facts).await?.records())?,
+            Layout::Comqtt => layouts::comqtt_rows(self.rule_rows(query, facts).await?.records(), facts)?,
             Layout::GoAuth => {
                 let mut rules = Vec::new();
                 for (action, access, _) in GO_AUTH_ACTIONS {
                     let rows = self.rule_rows(query, &Facts { access: Some(access), ..*facts }).await?;
                     let filters = rows.records().iter().map(|row| row.at(0).unwrap_or_default());
-                    rules.extend(layouts::go_auth_rules(action, filters.collect())?);
+                    rules.extend(layouts::go_auth_rules(action, filters.collect(), facts)?);
                 }
                 rules
             }

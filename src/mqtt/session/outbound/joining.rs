@@ -117,6 +117,7 @@ impl Outbound {
 
     pub(super) fn take_queue(&mut self) -> VecDeque<Waiting> {
         self.queue_bytes = 0;
+        super::gate::unpark(&mut self.queue);
         let mut queue: VecDeque<Waiting> = self.queue.drain(..).map(Waiting::Here).collect();
         while let Some(spilled) = self.spilled.pop_front() {
             queue.push_back(Waiting::Spilled(spilled));

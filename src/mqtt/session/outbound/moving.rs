@@ -273,6 +273,7 @@ impl Pending {
             message: queued.message,
             qos: queued.qos,
             retain: queued.retain,
+            is_parked: false,
             subscription_ids: (!queued.subscription_ids.is_empty()).then_some(queued.subscription_ids),
             share: queued.share,
             receipt: None,

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::Pending;
+use super::{Gate, Pending};
 use crate::codec::Qos;
 use crate::message::{Message, Step};
 use crate::session::copies::Copies;
+use crate::topic::TopicRef;
 
 /// One step of a copy in an observed session.
 #[derive(Debug)]
@@ -27,6 +28,7 @@ struct ExtraFields {
     cleared_at: Option<Instant>,
     /// The steps that the driver has not taken yet; `None` if the session is not observed.
     observations: Option<Vec<Observation>>,
+    gate: Option<Gate>,
 }
 
 impl Extras {
@@ -36,6 +38,21 @@ impl Extras {
 
     pub(super) fn cleared_at(&mut self) -> &mut Option<Instant> {
         &mut self.0.get_or_insert_default().cleared_at
+    }
+
+    #[inline]
+    pub(in crate::session) fn gate(&self) -> Option<&Gate> {
+        self.0.as_ref()?.gate.as_ref()
+    }
+
+    pub(super) fn set_gate(&mut self, gate: Option<Gate>) {
+        self.0.get_or_insert_default().gate = gate;
+    }
+
+    /// Whether a gate stops this topic.
+    #[inline]
+    pub(super) fn stops(&self, topic: TopicRef<'_>) -> bool {
+        self.gate().is_some_and(|gate| gate.stops(topic))
     }
 
     pub(in crate::session) fn set_observed(&mut self, is_observed: bool) {

@@ -20,6 +20,8 @@ pub(super) struct Pending {
     pub(super) message: Arc<Message>,
     pub(super) qos: Qos,
     pub(super) retain: bool,
+    /// Whether the [gate](super::gate) has stopped it.
+    pub(super) is_parked: bool,
     pub(super) subscription_ids: Option<Box<[u32]>>,
     /// The shared subscription whose other members may get the message instead.
     pub(super) share: Option<Arc<SubscriptionFilter>>,
@@ -44,6 +46,7 @@ impl Pending {
             message,
             qos,
             retain: delivery.retain,
+            is_parked: false,
             subscription_ids,
             share: delivery.share.cloned(),
             receipt: delivery.receipt.cloned(),

@@ -1,11 +1,12 @@
-//! Removal of pending messages that have expired, are no longer authorized, are given up, or leave the queue early.
+//! Pending messages that have expired, are no longer authorized, are given up, or leave the queue early.
 
 use std::time::Instant;
 
-use super::{CLEAR_PAUSE, Outbound, Stage, Window};
+use super::{CLEAR_PAUSE, Delivery, Gate, Outbound, Stage, Window, gate};
 use crate::codec::{PacketId, Qos};
 use crate::message::{Message, Step, Tag};
 use crate::session::changes::Change;
+use crate::session::copies::Copies;
 use crate::session::outbox::Outbox;
 use crate::session::settings::Settings;
 use crate::topic::TopicRef;
@@ -49,6 +50,31 @@ impl Outbound {
         before - self.load()
     }
 
+    pub(in crate::session) fn set_gate(&mut self, new: Option<Gate>) {
+        gate::unpark(&mut self.queue);
+        self.extras.set_gate(new);
+    }
+
+    /// Takes a new copy that the gate stops.
+    #[cold]
+    pub(super) fn park(
+        &mut self,
+        now: Instant,
+        copies: &mut Copies<'_>,
+        delivery: &Delivery<'_>,
+        window: Option<&Window>,
+        settings: &Settings,
+        out: &mut Outbox,
+    ) {
+        let qos = copies.publication().qos.min(delivery.qos_max);
+        if qos == Qos::AtMostOnce {
+            out.tally.withheld += 1;
+            return self.note_new(copies, qos, Step::NotAuthorized);
+        }
+        self.enqueue(copies, qos, &Delivery { receipt: None, ..*delivery }, settings, out);
+        window.inspect(|window| self.pump(now, window, settings, out));
+    }
+
     /// Sends the queued message with this tag at once, if it is in memory. Returns false if there is no room for it now.
     pub(in crate::session) fn promote(
         &mut self,
@@ -61,7 +87,8 @@ impl Outbound {
         let Some(at) = self.queue.iter().position(|it| it.tag(&self.history) == tag) else { return true };
         let fits =
             self.has_room(window) && !self.is_heavy(settings) && out.has_room(settings.outbox_bytes_max);
-        if self.is_held || self.sent < self.inflight.len() || !fits {
+        let is_stopped = self.extras.stops(self.queue[at].message.topic().as_ref());
+        if self.is_held || self.sent < self.inflight.len() || !fits || is_stopped {
             return false;
         }
         if let Some(mut pending) = self.queue.remove(at) {

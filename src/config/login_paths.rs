@@ -1,0 +1,88 @@
+//! Finds the ways to log in that escape the rules of an identity source.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use flockmq_identity::SourceSettings;
+
+use super::Config;
+
+/// A way to log in that gives a client every right, although a source has rules for its own clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct UncoveredLogin {
+    /// The key of the source, such as `auth.source.0`.
+    pub(crate) source: String,
+    /// The clients, in words.
+    pub(crate) clients: String,
+    pub(crate) listeners: Vec<String>,
+}
+
+impl UncoveredLogin {
+    pub(crate) const REMEDY: &str = "applies_to = \"all\" in that source, or auth.no_match = \"deny\"";
+    /// The clients that no configuration shows.
+    pub(crate) const MANAGED_USERS: &str = "the users of `flockmq users`";
+
+    pub(crate) fn warning(&self) -> String {
+        format!("{self}: set {}", Self::REMEDY)
+    }
+}
+
+impl fmt::Display for UncoveredLogin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { source, clients, listeners } = self;
+        write!(
+            f,
+            "the rules of {source} do not bind {clients}, who may use every topic (listener {})",
+            listeners.join(", ")
+        )
+    }
+}
+
+impl Config {
+    pub(crate) fn uncovered_logins(&self, has_managed_users: bool) -> Vec<UncoveredLogin> {
+        let mut found: BTreeMap<(usize, String), Vec<String>> = BTreeMap::new();
+        for listener in self.server.listeners.iter().map(|it| &*it.name) {
+            let selected = self.identity.listeners.get(listener);
+            let is_asked = |it: &SourceSettings| {
+                selected.is_none_or(|all| all.iter().any(|name| **name == *it.common.name))
+            };
+            let sources =
+                Vec::from_iter(self.identity.sources.iter().enumerate().filter(|(_, it)| is_asked(it)));
+            let Some(&(number, _)) = sources.iter().find(|(_, it)| has_rules(it)) else { continue };
+            if self.auth.rules.denies_unmatched_at(listener)
+                || sources.iter().any(|(_, it)| it.binds_all() && has_rules(it))
+            {
+                continue;
+            }
+            let own = self.auth.listeners.get(listener).cloned().unwrap_or_default();
+            let takes_anonymous = own.allow_anonymous.unwrap_or(self.auth.allow_anonymous)
+                && !sources.iter().any(|(_, it)| it.own.duties().restricts_anonymous);
+            let local = [
+                (takes_anonymous, "anonymous clients"),
+                (own.has_certified_users, "clients that log in by certificate"),
+                (
+                    own.password_file.is_some() || self.auth.password_file.is_some(),
+                    "the users of the password file",
+                ),
+                (has_managed_users && own.password_file.is_none(), UncoveredLogin::MANAGED_USERS),
+            ];
+            let others = sources.iter().filter(|(_, it)| it.own.duties().logs_in && !has_rules(it));
+            let others = others
+                .map(|(_, it)| format!("the clients that source {} lets in without rules", it.common.name));
+            for clients in local.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()).chain(others) {
+                found.entry((number, clients)).or_default().push(listener.to_owned());
+            }
+        }
+        let login = |((number, clients), listeners)| UncoveredLogin {
+            source: format!("auth.source.{number}"),
+            clients,
+            listeners,
+        };
+        found.into_iter().map(login).collect()
+    }
+}
+
+fn has_rules(source: &SourceSettings) -> bool {
+    let duties = source.own.duties();
+    duties.lists_rules || duties.asks
+}

@@ -45,6 +45,7 @@ SECTIONS = {
     "transports": "scripts/benchmarks transports PROGRAM --idle 2000",
     "logins": "scripts/benchmarks logins PROGRAM --seconds 2",
     "identity": "scripts/benchmarks identity PROGRAM",
+    "fleet": "scripts/benchmarks fleet PROGRAM",
     "bridges": "scripts/benchmarks bridges PROGRAM --only kafka --only standby --only mqtt",
     "bridge-backlog": "scripts/benchmarks bridges PROGRAM --only backlog",
     "streams": "scripts/benchmarks streams PROGRAM --only replay --only large --size-mb 1000",

@@ -17,7 +17,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use sha2::{Digest as _, Sha256};
 
-use super::managed::ManagedUsers;
+use super::hashes::HashScheme;
+use super::managed::{ManagedHash, ManagedUsers};
 use super::mosquitto_hash::{Cost, MosquittoHash, MosquittoHashError};
 use super::password::Password;
 use super::user_name::{UserName, UserNameError};
@@ -67,10 +68,12 @@ pub(super) struct Claim {
     pub(super) verifier: Verifier,
     /// A hash of mosquitto that checks the password. The verifier is a decoy then.
     hash: Option<Box<MosquittoHash>>,
+    /// The foreign hash of a built-in user, which checks the password in place of both.
+    foreign: Option<Arc<str>>,
     /// Whether the user exists. If not, verifier and hash are decoys and no proof is accepted.
     pub(super) is_known: bool,
-    /// The users of the API, if the verifier is from there. It may be replaced while the proof is under way.
-    managed: Option<Arc<ManagedUsers>>,
+    /// The built-in users and the user's hash there, which may be replaced while the proof is under way.
+    managed: Option<(Arc<ManagedUsers>, Box<ManagedHash>)>,
 }
 
 /// An error in a line of the password file.
@@ -202,9 +205,9 @@ impl Credentials {
         self.users.contains_key(user)
     }
 
-    /// Whether a user has exactly this verifier.
-    pub(super) fn has_verifier(&self, user: &str, verifier: &Verifier) -> bool {
-        matches!(self.users.get(user), Some(Stored::Scram(own)) if own == verifier)
+    /// Whether a user has exactly this hash.
+    pub(super) fn has_hash(&self, user: &str, hash: &ManagedHash) -> bool {
+        self.users.get(user).is_some_and(|own| Stored::parse(&hash.text()).is_ok_and(|it| it == *own))
     }
 
     /// Users whose credentials differ from those in `earlier`.
@@ -228,49 +231,71 @@ impl Credentials {
     /// Like [`Credentials::claim`]. Decoys also imitate `others`, a number of further users with the default pattern.
     pub(super) fn claim_among(&self, name: UserName, others: usize) -> Claim {
         let known = self.users.get(&name);
-        let (pattern, cost) = known.map_or(self.pattern(&name, others), Stored::pattern);
+        let (pattern, cost) = known.map_or(self.pattern(&name, others).unwrap_or_default(), Stored::pattern);
         let stand_in = Verifier::stand_in(&self.unknown_users, name.as_str(), pattern);
         let (verifier, hash) = match known {
             Some(Stored::Scram(verifier)) => (verifier.clone(), None),
             Some(Stored::Mosquitto(hash)) => (stand_in, Some(hash.clone())),
             None => (stand_in, cost.map(|cost| Box::new(MosquittoHash::stand_in(cost)))),
         };
-        Claim { verifier, hash, is_known: known.is_some(), name, managed: None }
+        Claim { verifier, hash, foreign: None, is_known: known.is_some(), name, managed: None }
+    }
+
+    /// Whether the decoy for this name imitates a user of the file, and not one of the `others`.
+    pub(super) fn is_imitated(&self, name: &UserName, others: usize) -> bool {
+        self.pattern(name, others).is_some()
     }
 
     /// Picks a real user's pattern by hashing `name`, so that iteration counts and salt lengths do not reveal
     /// whether a name exists.
-    fn pattern(&self, name: &UserName, others: usize) -> (Pattern, Option<Cost>) {
+    fn pattern(&self, name: &UserName, others: usize) -> Option<(Pattern, Option<Cost>)> {
         let hash = hmac(&self.unknown_users, &[b"like 0", name.as_str().as_bytes()]);
         let (first, _) = hash.split_first_chunk().expect("a hash has eight bytes");
         let place = u64::from_be_bytes(*first).checked_rem((self.patterns.len() + others) as u64);
-        place.and_then(|place| self.patterns.get(place as usize).copied()).unwrap_or_default()
+        place.and_then(|place| self.patterns.get(place as usize).copied())
     }
 }
 
 impl Claim {
-    /// The claim to be a user of the API.
-    pub(super) fn managed(name: UserName, verifier: Verifier, users: &Arc<ManagedUsers>) -> Self {
-        Self { name, verifier, hash: None, is_known: true, managed: Some(Arc::clone(users)) }
+    /// Turns the decoy of an unknown name into the claim to be a built-in user.
+    pub(super) fn of_managed(self, hash: ManagedHash, users: &Arc<ManagedUsers>) -> Self {
+        let known = Self {
+            hash: None,
+            is_known: true,
+            managed: Some((Arc::clone(users), Box::new(hash.clone()))),
+            ..self
+        };
+        match hash {
+            ManagedHash::Scram(verifier) => Self { verifier, ..known },
+            ManagedHash::Foreign(text) => known.costing_like(text),
+        }
+    }
+
+    /// Checks the password against this foreign hash. The claim of an unknown name fails whatever the outcome.
+    pub(super) fn costing_like(self, text: Arc<str>) -> Self {
+        Self { foreign: Some(text), ..self }
     }
 
     /// Whether this is the password. Takes as long for an unknown user as for some known one.
     pub(super) fn matches_password(&self, password: &Password) -> bool {
-        match &self.hash {
-            Some(hash) => hash.matches_password(password),
-            None => self.verifier.matches_password(password),
+        match (&self.foreign, &self.hash) {
+            (Some(text), _) => {
+                HashScheme::Auto.read(text.as_bytes(), b"").is_ok_and(|it| it.matches(password.as_bytes()))
+            }
+            (None, Some(hash)) => hash.matches_password(password),
+            (None, None) => self.verifier.matches_password(password),
         }
     }
 
-    /// The claim for a SCRAM exchange, in which a user with a hash of mosquitto counts as unknown.
+    /// The claim for a SCRAM exchange, in which a user with another program's hash counts as unknown.
     pub(super) fn for_scram(self) -> Self {
-        Self { is_known: self.is_known && self.hash.is_none(), ..self }
+        Self { is_known: self.is_known && self.hash.is_none() && self.foreign.is_none(), ..self }
     }
 
     /// The user, if the proof was right and the user exists.
     pub(super) fn settle(self, is_proven: bool) -> Option<UserName> {
         let is_current =
-            self.managed.is_none_or(|users| users.verifier(self.name.as_str()) == Some(self.verifier));
+            self.managed.is_none_or(|(users, hash)| users.hash(self.name.as_str()) == Some(*hash));
         (is_proven & self.is_known & is_current).then_some(self.name)
     }
 }

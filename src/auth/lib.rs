@@ -5,6 +5,7 @@
 mod acl_file;
 mod credentials;
 pub mod external;
+pub mod hashes;
 pub mod http_users;
 pub mod managed;
 mod mechanism;

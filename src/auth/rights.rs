@@ -13,7 +13,7 @@ use flockmq_mqtt::topic::{TopicFilter, TopicRef};
 
 use super::acl_file::AclRules;
 use super::external::{AccessQuestion, ClientGrant, Grant};
-use super::managed::RuleId;
+use super::managed::{OwnRules, RuleId, RuleOrder, RuleOrigin, RuleSetKind, RuleTable, TableRule};
 use super::rule_list::{RuleList, SCANNED_MAX};
 use super::rules::{Act, ActKind, Permission, RuleSettings, RulesSettings, WideSubscription};
 use super::scope::Names;
@@ -28,6 +28,10 @@ struct Policy {
     settings: RulesSettings,
     /// The rules of `settings`, with their index.
     rules: RuleList<RuleSettings>,
+    /// The built-in rules, of which `rules` begins with the general ones.
+    table: Arc<RuleTable>,
+    /// The places of those general rules.
+    orders: Box<[RuleOrder]>,
 }
 
 /// The facts on which a client's rights depend.
@@ -55,13 +59,48 @@ impl Authorizer {
     /// Creates an authorizer with these rules.
     #[must_use]
     pub fn new(rules: RulesSettings) -> Self {
-        Self(Arc::new(Policy { rules: rules.rules.iter().cloned().collect(), settings: rules }))
+        Self::of(rules, Arc::default(), Box::default())
+    }
+
+    /// Creates an authorizer that checks the built-in rules first, and `preview` as if it were one of them. It follows
+    /// later changes of the indexed rules, but not of the general ones.
+    #[must_use]
+    pub fn with_table(
+        configured: &RulesSettings,
+        table: &Arc<RuleTable>,
+        preview: Option<TableRule>,
+    ) -> Self {
+        let mut general = table.general();
+        if let Some(rule) = preview {
+            general.insert(general.partition_point(|it| *it <= rule), rule);
+        }
+        let id = |rule: &TableRule| match rule.order().origin {
+            RuleOrigin::Added(_, id) => id,
+            RuleOrigin::Imported(..) => RuleId(0),
+        };
+        let managed: Vec<_> = general.iter().map(|rule| (id(rule), rule.settings().clone())).collect();
+        let settings = configured.behind(&managed);
+        let orders = general.iter().take(settings.managed.len()).map(|rule| rule.order().clone()).collect();
+        Self::of(settings, Arc::clone(table), orders)
+    }
+
+    fn of(settings: RulesSettings, table: Arc<RuleTable>, orders: Box<[RuleOrder]>) -> Self {
+        Self(Arc::new(Policy { rules: settings.rules.iter().cloned().collect(), settings, table, orders }))
     }
 
     /// Whether the node's own rules restrict any client.
     #[must_use]
     pub fn is_on(&self) -> bool {
-        !self.0.settings.is_open(None) || !self.0.settings.listener_acl_files.is_empty()
+        !self.0.settings.is_open(None)
+            || !self.0.settings.listener_acl_files.is_empty()
+            || 0 < self.0.table.indexed()
+    }
+
+    /// Whether the rules of a client's user or Client Identifier have changed since its `rights` were made.
+    #[must_use]
+    pub fn has_new_rules_for(&self, subject: Subject<'_>, rights: Option<&Rights>) -> bool {
+        let known = rights.and_then(|it| it.indexed.as_ref()).map(|it| it.revisions).unwrap_or_default();
+        known != self.0.table.revisions_of(&Names::new(subject.client_id.unmounted(), subject.user.cloned()))
     }
 
     /// The rights of a client authenticated as `user` and connecting from `address`; `None` if it is
@@ -123,13 +162,18 @@ impl Authorizer {
         is_own: impl Fn(&RuleSettings, &Names, &[Box<str>]) -> bool,
     ) -> Option<Rights> {
         let settings = &self.0.settings;
-        if subject.grant.is_none() && settings.is_open(subject.listener) {
+        let is_open = subject.grant.is_none() && settings.is_open(subject.listener);
+        if is_open && self.0.table.indexed() == 0 {
             return None;
         }
         let client = Names::new(subject.client_id.unmounted(), subject.user.cloned());
         let granted = subject.grant.map(|held| (held.current(), Arc::clone(held)));
         let grant = granted.as_ref().map(|(grant, _)| grant);
         let groups = grant.map_or(&[][..], |grant| &grant.groups);
+        let indexed = self.0.table.rules_for(&client, |rule| is_own(rule, &client, groups));
+        if is_open && indexed.is_none() {
+            return None;
+        }
         let own = (0_u16..).zip(self.0.rules.iter()).filter(|(_, rule)| is_own(rule, &client, groups));
         let own = own.map(|(number, _)| number).collect();
         let file = settings.acl_file_of(subject.listener);
@@ -137,6 +181,7 @@ impl Authorizer {
         Some(Rights {
             policy: Arc::clone(&self.0),
             own,
+            indexed,
             listed: file.map(|file| file.rules_for(&client)).unwrap_or_default(),
             acl_listener: settings
                 .listener_acl_files
@@ -158,6 +203,8 @@ pub struct Rights {
     client: Names,
     /// Indexes of the policy's rules that apply, in ascending order.
     own: Box<[u16]>,
+    /// The built-in rules for this one user or client.
+    indexed: Option<Arc<OwnRules>>,
     /// The client's rules in its ACL file.
     listed: [Option<AclRules>; 2],
     /// The number of that file among those of listeners; `None` for `auth.acl_file`.
@@ -200,6 +247,7 @@ impl PartialEq for Rights {
         }
         Arc::ptr_eq(&self.policy, &other.policy)
             && (&self.client, &self.own, self.acl_listener) == (&other.client, &other.own, other.acl_listener)
+            && self.indexed == other.indexed
     }
 }
 
@@ -220,6 +268,8 @@ enum Decider {
     Rule(usize),
     /// This rule of the API.
     Managed(RuleId),
+    /// The imported rule with this zero-based index.
+    Imported(RuleSetKind, u16),
     /// This line of `auth.acl_file`.
     AclLine(usize),
     /// This line of the listener's ACL file.
@@ -290,6 +340,9 @@ impl fmt::Display for Verdict {
         match self.by {
             Decider::Rule(number) => write!(f, "auth.rule.{number}"),
             Decider::Managed(id) => write!(f, "rule {id} of `flockmq rules`"),
+            Decider::Imported(kind, index) => {
+                write!(f, "imported rule {} of its {}", u32::from(index) + 1, kind.as_str())
+            }
             Decider::AclLine(line) => write!(f, "auth.acl_file line {line}"),
             Decider::ListenerAclLine(line) => write!(f, "listener.auth.acl_file line {line}"),
             Decider::Superuser => f.write_str("the superuser flag of its source"),
@@ -379,6 +432,7 @@ impl Rights {
     pub fn drops_forbidden_will(&self) -> bool {
         self.policy.settings.drops_forbidden_will
             && self.policy.rules.iter().all(|rule| rule.addresses.is_empty())
+            && self.indexed.as_ref().is_none_or(|own| !own.has_addresses)
     }
 
     /// Whether each delivery must be authorized, because a subscription may be wider than the rules allow.
@@ -489,7 +543,7 @@ impl Rights {
         name: Option<&str>,
         decides: impl Fn(&RuleSettings) -> bool,
     ) -> Option<(Permission, Decider)> {
-        let Policy { settings, rules } = &*self.policy;
+        let Policy { settings, rules, orders, .. } = &*self.policy;
         let number = if name.is_some() && SCANNED_MAX < self.own.len() {
             let is_own =
                 |number| self.own.len() == rules.len() || self.own.binary_search(&(number as u16)).is_ok();
@@ -497,6 +551,16 @@ impl Rights {
         } else {
             self.own.iter().map(|number| usize::from(*number)).find(|number| decides(&rules[*number]))
         };
+        if let Some(own) = &self.indexed
+            && let Some(at) = own.list.first(name, |_, it| decides(it.settings()))
+            && number.and_then(|number| orders.get(number)).is_none_or(|it| own.list[at].order() <= it)
+        {
+            let by = match &own.list[at].order().origin {
+                RuleOrigin::Added(_, id) => Decider::Managed(*id),
+                RuleOrigin::Imported(set, index) => Decider::Imported(set.kind, *index),
+            };
+            return Some((own.list[at].settings().permission, by));
+        }
         if let Some(number) = number {
             let configured = || Decider::Rule(number - settings.managed.len());
             let by = settings.managed.get(number).map_or_else(configured, |id| Decider::Managed(*id));

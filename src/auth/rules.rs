@@ -16,7 +16,7 @@ use super::acl_file::{AclError, AclFile};
 use super::managed::RuleId;
 use super::scope::{Names, Overlap, Scope, ScopeError};
 
-/// Most rules on one node, apart from those of an ACL file.
+/// Most rules in one list: `[[auth.rule]]`, the general built-in rules, or those of one user or client.
 pub const RULES_MAX: usize = 1_000;
 
 /// The effect of a matching rule.
@@ -375,9 +375,39 @@ pub enum NamePatternError {
     Empty,
 }
 
+impl fmt::Display for NamePattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
 impl NamePattern {
     fn parse(text: &str) -> Result<Self, NamePatternError> {
         if text.is_empty() { Err(NamePatternError::Empty) } else { Ok(Self(text.into())) }
+    }
+
+    /// The name, if the patterns match exactly one.
+    pub(super) fn only_name(patterns: &[Self]) -> Option<&str> {
+        match patterns {
+            [only] if !only.0.contains('*') => Some(&only.0),
+            _ => None,
+        }
+    }
+
+    /// The part of the names of `other` that this pattern matches.
+    pub(super) fn overlap(&self, other: &Self) -> Overlap {
+        fn ends(pattern: &str) -> Option<(&str, &str)> {
+            Some((pattern.split_once('*')?.0, pattern.rsplit_once('*')?.1))
+        }
+        // Only a `*` of this pattern can match one of the other.
+        if self.matches(&other.0) {
+            return Overlap::Whole;
+        }
+        let meets = ends(&self.0).zip(ends(&other.0)).map_or(other.matches(&self.0), |(own, others)| {
+            (own.0.starts_with(others.0) || others.0.starts_with(own.0))
+                && (own.1.ends_with(others.1) || others.1.ends_with(own.1))
+        });
+        if meets { Overlap::Part } else { Overlap::Nothing }
     }
 
     fn matches(&self, name: &str) -> bool {

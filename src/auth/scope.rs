@@ -89,8 +89,8 @@ impl Names {
     }
 }
 
-/// The overlap between a filter and a scope.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The overlap between a filter and a scope, from the largest to the smallest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Overlap {
     /// Every topic that it matches is in the scope.
     Whole,
@@ -231,6 +231,48 @@ impl Scope {
         if levels.next().is_none() { Overlap::Whole } else { Overlap::Nothing }
     }
 
+    /// Compares with the topics of another scope, for one and the same client of unknown names.
+    pub(super) fn overlap_with(&self, other: &Self) -> Overlap {
+        let is_dollar =
+            |it: &Self| matches!(it.levels.first(), Some(Level::Text(text)) if text.starts_with('$'));
+        let has_text = |it: &Self| matches!(it.levels.first(), Some(Level::Text(_)));
+        if is_dollar(self) && !has_text(other) || is_dollar(other) && !has_text(self) {
+            return Overlap::Nothing;
+        }
+        let (mut found, mut own, mut others) = (Overlap::Whole, self.levels.iter(), other.levels.iter());
+        loop {
+            match (own.next(), others.next()) {
+                (Some(Level::Rest), _) | (None, None) => return found,
+                (_, Some(Level::Rest)) => return Overlap::Part,
+                (None, _) | (_, None) => return Overlap::Nothing,
+                (Some(a), Some(b)) if *a == Level::Any || a == b => {}
+                (Some(Level::Text(text)), Some(level)) | (Some(level), Some(Level::Text(text)))
+                    if !level.may_be(text) =>
+                {
+                    return Overlap::Nothing;
+                }
+                (Some(_), Some(_)) => found = Overlap::Part,
+            }
+        }
+    }
+
+    /// The scope with those names in place that are known and can stand in a topic.
+    pub(super) fn filled(&self, user: Option<&str>, client_id: Option<&str>) -> Self {
+        let fill = |part: &'_ Part| match part {
+            Part::Text(text) => Some(text.to_string()),
+            Part::ClientId => client_id.filter(|it| !it.contains(['/', '+', '#', '$'])).map(str::to_owned),
+            Part::UserName => user.filter(|it| !it.contains(['/', '+', '#', '$'])).map(str::to_owned),
+        };
+        let level = |level: &Level| match level {
+            Level::Made(parts) => {
+                let text: Option<String> = parts.iter().map(fill).collect();
+                text.map_or_else(|| level.clone(), |text| Level::Text(text.into()))
+            }
+            Level::Text(_) | Level::Any | Level::Rest => level.clone(),
+        };
+        Self { levels: self.levels.iter().map(level).collect(), asks_for_user: self.asks_for_user }
+    }
+
     /// Whether the scope needs a User Name and this client has none.
     fn is_for_others(&self, whose: &Names) -> bool {
         self.asks_for_user && whose.user.is_none()
@@ -280,6 +322,18 @@ impl Level {
             parts.push(Part::Text(rest.into()));
         }
         Self::Made(parts.into())
+    }
+
+    /// Whether the level can match this text for some client.
+    fn may_be(&self, text: &str) -> bool {
+        match self {
+            Self::Any | Self::Rest => true,
+            Self::Text(own) => **own == *text,
+            Self::Made(parts) => {
+                !matches!(parts.first(), Some(Part::Text(start)) if !text.starts_with(&**start))
+                    && !matches!(parts.last(), Some(Part::Text(end)) if !text.ends_with(&**end))
+            }
+        }
     }
 
     /// Compares with a level that is not a wildcard.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::credentials::{Claim, Credentials};
-use super::managed::ManagedUsers;
+use super::managed::{ManagedHash, ManagedUsers};
 use super::user_name::UserName;
 
 /// The users that a listener accepts. A name in both sources is the file's.
@@ -30,7 +30,7 @@ impl Sources {
 
     /// Whether a user has credentials.
     pub(super) fn has(&self, user: &str) -> bool {
-        self.is_in_file(user) || self.managed.as_ref().is_some_and(|users| users.verifier(user).is_some())
+        self.is_in_file(user) || self.managed.as_ref().is_some_and(|users| users.hash(user).is_some())
     }
 
     /// The users with other credentials than in `earlier` because their names have entered or left the file.
@@ -41,8 +41,7 @@ impl Sources {
         let mut moved = Vec::new();
         for (one, other) in [(self, earlier), (earlier, self)] {
             let Some(file) = &one.file else { continue };
-            let differs =
-                |user: &&str| managed.verifier(user).is_some_and(|it| !file.has_verifier(user, &it));
+            let differs = |user: &&str| managed.hash(user).is_some_and(|it| !file.has_hash(user, &it));
             let names = file.names().filter(|user| !other.is_in_file(user));
             moved.extend(names.filter(differs).map(str::to_owned));
         }
@@ -52,7 +51,6 @@ impl Sources {
     /// Looks up the verifier for a name, or a decoy. Takes the same time for unknown names.
     pub(super) fn claim(&self, name: UserName) -> Claim {
         let count = self.managed.as_ref().map_or(0, |users| users.count());
-        let verifier = self.managed.as_ref().and_then(|users| users.verifier(name.as_str()));
         let claim = match &self.file {
             Some(file) => file.claim_among(name, count),
             None => {
@@ -60,9 +58,15 @@ impl Sources {
                 Credentials::without_users(key).claim(name)
             }
         };
-        match (verifier, &self.managed) {
-            (Some(verifier), Some(users)) if !claim.is_known => Claim::managed(claim.name, verifier, users),
-            _ => claim,
+        let Some(users) = &self.managed else { return claim };
+        let name = &claim.name;
+        let (own, neighbour) = (users.hash(name.as_str()), users.hash_of_neighbour(name.as_str()));
+        let imitates_file = self.file.as_ref().is_some_and(|file| file.is_imitated(name, count));
+        match (own, neighbour) {
+            _ if claim.is_known => claim,
+            (Some(hash), _) => claim.of_managed(hash, users),
+            (None, Some(ManagedHash::Foreign(text))) if !imitates_file => claim.costing_like(text),
+            (None, _) => claim,
         }
     }
 }

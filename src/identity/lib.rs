@@ -3,7 +3,6 @@
 
 mod chain;
 mod endpoint;
-pub mod hashes;
 pub mod http;
 pub mod jwt;
 mod metrics;
@@ -15,6 +14,7 @@ pub mod template;
 
 pub use chain::{Chain, OpenedSources, SourceState, SourceStatus};
 pub use endpoint::Endpoint;
+pub use flockmq_auth::hashes;
 pub use flockmq_runtime::secret::Secret;
 pub use metrics::IdentityMetrics;
 pub use settings::{CommonSettings, Identity, OnError, Settings, SourceSettings, TlsSettings};

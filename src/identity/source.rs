@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use flockmq_auth::hashes::StoredHash;
 use flockmq_auth::{Permission, RuleSettings};
 
 use crate::settings::CommonSettings;
@@ -134,6 +135,16 @@ pub trait PasswordHash: Send + Sync {
 
     /// Whether the password is right. A missing password is checked as an empty one.
     fn matches(&self, password: &[u8]) -> bool;
+}
+
+impl PasswordHash for StoredHash {
+    fn is_slow(&self) -> bool {
+        self.is_slow()
+    }
+
+    fn matches(&self, password: &[u8]) -> bool {
+        self.matches(password)
+    }
 }
 
 impl fmt::Debug for dyn PasswordHash {

@@ -6,15 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use flockmq_auth::RuleSettings;
 use flockmq_auth::managed::{
-    ApiKey, ApiKeys, DECOY_SEED, KEY, ManagedRule, ManagedUsers, RULE, RuleId, USER, UserName, Verifier,
-    split_key,
+    ApiKey, ApiKeys, DECOY_SEED, GUARD_KEY, GUARD_TEXT, KEY, ManagedHash, ManagedUsers, RULE, RULE_SET,
+    RuleId, RuleTable, TableRule, USER, UserName, needs_guard, split_key,
 };
-use flockmq_broker::Broker;
-use flockmq_cluster::{AccessEntry, AccessRegistry, NodeId, Stamp};
+use flockmq_broker::{Broker, Burst};
+use flockmq_cluster::{AccessEntry, AccessRegistry, NodeId};
 use flockmq_http::Accounts;
-use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::{error, info};
@@ -30,8 +28,8 @@ const ENTRIES_AT_ONCE: usize = 512;
 const REPLACED_MAX: usize = 1_024;
 /// Pause after a failed write.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Time after which clients are checked once more for removed users. A client that had proven its password just
-/// before the removal may still have been waiting for its session.
+/// Time after which clients are checked once more for removed users and changed rules of their own. A client that had
+/// proven its password or got its rights just before the change may still have been waiting for its session.
 const SECOND_CHECK_AFTER: Duration = Duration::from_secs(15);
 
 /// The registry of a starting node, and its file.
@@ -63,14 +61,16 @@ impl ManagedAccess {
             broker: Arc::clone(broker),
             accounts: accounts.clone(),
             users,
-            rules: BTreeMap::new(),
+            rules: Arc::clone(broker.admin().access_reload.rule_table()),
             keys: BTreeMap::new(),
             applied: 0,
             second_check_at: None,
+            is_serving: false,
         };
         in_force.catch_up().await;
+        in_force.is_serving = true;
         if 0 < registry.size() {
-            let [users, rules, keys] = [USER, RULE, KEY].map(|kind| registry.count(kind));
+            let (users, rules, keys) = (registry.count(USER), in_force.rules.total(), registry.count(KEY));
             info!(users, rules, keys, "users, rules and keys of the API read");
         }
         tasks.spawn_essential("access", in_force.run(tasks.clone()));
@@ -84,12 +84,13 @@ struct InForce {
     broker: Arc<Broker>,
     accounts: Accounts,
     users: Arc<ManagedUsers>,
-    /// Each rule with its priority and age, which give the order.
-    rules: BTreeMap<RuleId, ((u16, Stamp), RuleSettings)>,
+    rules: Arc<RuleTable>,
     keys: BTreeMap<String, ApiKey>,
     /// The last change that was read from the registry.
     applied: u64,
     second_check_at: Option<Instant>,
+    /// False while the stored entries are read, when no client can connect.
+    is_serving: bool,
 }
 
 /// The effects of a run of changes.
@@ -98,7 +99,11 @@ struct Changed {
     /// The users whose earlier passwords are not valid any more.
     users: BTreeSet<String>,
     has_users: bool,
-    has_rules: bool,
+    has_general_rules: bool,
+    /// Whether the authorizer lacks a change of the general rules.
+    is_authorizer_behind: bool,
+    has_indexed_rules: bool,
+    has_guard: bool,
     has_keys: bool,
 }
 
@@ -113,6 +118,7 @@ impl InForce {
                 () = tokio::time::sleep_until(check_at.unwrap_or_else(clock::now).into()), if check_at.is_some() => {
                     self.second_check_at = None;
                     self.disconnect(&BTreeSet::new()).await;
+                    self.recheck_owners().await;
                 }
                 () = tasks.stopping().cancelled() => return,
             }
@@ -139,11 +145,15 @@ impl InForce {
             self.disconnect(&changed.users).await;
             self.second_check_at = Some(clock::now() + SECOND_CHECK_AFTER);
         }
-        if changed.has_rules {
-            let mut rules: Vec<_> = self.rules.iter().collect();
-            rules.sort_cold_by_key(|(_, (order, _))| *order);
-            let rules = rules.into_iter().map(|(id, (_, rule))| (*id, rule.clone())).collect();
-            recheck_clients(&self.broker, self.broker.admin().access_reload.set_managed_rules(rules)).await;
+        if changed.has_general_rules {
+            recheck_clients(&self.broker, self.broker.admin().access_reload.renew_general_rules()).await;
+        }
+        if changed.has_indexed_rules {
+            self.recheck_owners().await;
+            self.second_check_at = Some(clock::now() + SECOND_CHECK_AFTER);
+        }
+        if changed.has_indexed_rules || changed.has_guard {
+            self.restore_guard();
         }
         if before != self.applied {
             self.registry.on_applied(self.applied);
@@ -156,24 +166,24 @@ impl InForce {
         match split_key(&entry.key) {
             (USER, name) => {
                 changed.has_users = true;
-                let verifier = value.and_then(|text| Verifier::parse(text).ok());
-                if UserName::parse(name).is_ok_and(|name| self.users.set(name, verifier)) {
+                let hash = value.and_then(|text| ManagedHash::parse(text).ok());
+                if UserName::parse(name).is_ok_and(|name| self.users.set_hash(name, hash)) {
                     changed.users.insert(name.to_owned());
                 }
             }
             (RULE, id) => {
+                changed.has_guard |= entry.key == GUARD_KEY;
+                let (Ok(id), since) = (id.parse(), (entry.since.time, entry.since.node.as_u128())) else {
+                    return;
+                };
+                let rule =
+                    value.filter(|text| *text != GUARD_TEXT).map(|text| TableRule::added(id, since, text));
+                self.apply_rule(id, rule, changed);
+            }
+            (RULE_SET, id) => {
                 let Ok(id) = id.parse() else { return };
-                let rule = value.and_then(|text| match ManagedRule::compile(text) {
-                    Ok(rule) => Some(rule),
-                    Err(substitute) => {
-                        let denies_everything = substitute.is_some();
-                        error!(rule = %id, denies_everything, "a rule is of a later release: upgrade this node");
-                        substitute.map(|rule| *rule)
-                    }
-                });
-                let old = self.rules.remove(&id);
-                changed.has_rules |= old.is_some() || rule.is_some();
-                self.rules.extend(rule.map(|(priority, rule)| (id, ((priority, entry.since), rule))));
+                self.before_indexed_change(changed);
+                self.rules.set_imported(&id, value);
             }
             (KEY, name) => {
                 self.keys.remove(name);
@@ -184,6 +194,51 @@ impl InForce {
                 value.into_iter().for_each(|seed| self.users.set_decoy_seed(seed))
             }
             _ => {}
+        }
+    }
+
+    fn apply_rule(&self, id: RuleId, rule: Option<TableRule>, changed: &mut Changed) {
+        if let Some(rule) = rule.as_ref().filter(|rule| !rule.is_readable()) {
+            let denies_everything = !rule.is_skipped();
+            error!(rule = %id, denies_everything, "a rule is of a later release: upgrade this node");
+        }
+        for rule in self.rules.get(id).iter().chain(&rule) {
+            if rule.is_indexed() {
+                self.before_indexed_change(changed);
+            } else {
+                (changed.has_general_rules, changed.is_authorizer_behind) = (true, true);
+            }
+        }
+        self.rules.set_rule(id, rule);
+    }
+
+    /// Connecting clients see an indexed rule at once, so the general rules that were changed before it go first.
+    fn before_indexed_change(&self, changed: &mut Changed) {
+        changed.has_indexed_rules = true;
+        if std::mem::take(&mut changed.is_authorizer_behind) && self.is_serving {
+            self.broker.admin().access_reload.renew_general_rules();
+        }
+    }
+
+    /// Renews the rights of the clients whose own rules have changed.
+    async fn recheck_owners(&self) {
+        let access = &self.broker.admin().access_reload;
+        for clients in self.broker.clients().connected().chunks(CLIENTS_AT_ONCE) {
+            let mut burst = Burst::default();
+            clients.iter().for_each(|client| access.hold_to_indexed_rules(clock::now(), client, &mut burst));
+            self.broker.flush(&mut burst);
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Adds the guard if it is missing: one side of a partition may have removed it while the other imported rules.
+    fn restore_guard(&self) {
+        let (written, _) = self.registry.edit(|edit| {
+            let is_missing = needs_guard(edit.count(RULE), edit.count(RULE_SET)) && !edit.has(GUARD_KEY);
+            if is_missing { edit.write(GUARD_KEY, Some(GUARD_TEXT.to_owned())) } else { Ok(()) }
+        });
+        if let Err(error) = written {
+            error!(%error, "nodes of earlier releases may ignore imported rules: upgrade them");
         }
     }
 

@@ -286,7 +286,8 @@ def browse_the_flock(api: Api) -> None:
 def manage_access(api: Api) -> None:
     api.ask("POST /api/v1/users", {"name": "fin", "password": "a first password"})
     api.ask("POST /api/v1/users/password", {"name": "fin", "password": "a second password"})
-    api.ask("POST /api/v1/users/import", {"users": []})
+    rule_set = {"client_id": "gate", "rules": [{"permission": "allow", "topic": ["gate/#"]}]}
+    api.ask("POST /api/v1/users/import", {"users": [], "rule_sets": [rule_set]})
     rule = api.ask("POST /api/v1/rules", {"permission": "allow", "user": ["fin"], "qos": [1]})["rule"]
     api.ask("POST /api/v1/rules/preview", {"permission": "deny"})
     api.ask("POST /api/v1/keys", {"name": "grafana", "role": "viewer", "seconds": 600})
@@ -297,6 +298,7 @@ def manage_access(api: Api) -> None:
     assert api.ask("GET /api/v1/auth/status")["nodes"]
     api.ask("DELETE /api/v1/users?name=fin")
     api.ask(f"DELETE /api/v1/rules?id={rule}")
+    api.ask("DELETE /api/v1/rules?id=client:gate")
     api.ask("DELETE /api/v1/keys?name=grafana")
 
 

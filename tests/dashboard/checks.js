@@ -213,6 +213,27 @@ export const CHECKS = {
     }
   },
 
+  async "a shadowed rule is named, and imported rules are paged and found"({ page, nodes }) {
+    const giveAll = async (/** @type {object[]} */ rules) => {
+      const sets = Array.from({ length: 250 }, (_, n) => ({ user: `meter-${1000 + n}`, rules }));
+      const [headers, body] = [{ "content-type": "application/json" }, JSON.stringify({ users: [], rule_sets: sets })];
+      assert((await fetch(`${nodes[0].url}api/v1/users/import`, { method: "POST", headers, body })).ok);
+    };
+    await giveAll([{ permission: "allow", topic: ["plant/#"] }]);
+    await visit(page, "access", { tab: "rules" });
+    await sees(page, "h1", "250 access rules are managed here.");
+    await page.getByRole("link", { name: "Next page ›" }).click();
+    await sees(page, "td", "user:meter-1249");
+    await confirm(page, "Add a rule…", { "Topic filter": "plant/payroll/#", User: "meter-1007" });
+    await sees(page, "dialog", "Rule user:meter-1007 (allow all plant/#, user meter-1007; priority 50) comes first");
+    await page.keyboard.press("Escape");
+    await giveAll([]);
+    await visit(page, "access", { tab: "rules", find: "meter-1007" });
+    await sees(page, "h1", "1 access rule is managed here.");
+    await confirm(page, "Remove…");
+    await page.keyboard.press("Escape");
+  },
+
   async "identity sources are listed, tried and refreshed"({ all, page, nodes, photograph }) {
     const acl = [{ permission: "allow", action: "publish", topic: "plant/${username}/#" }];
     const service = createServer((asked, answer) =>

@@ -52,6 +52,7 @@ mod hostile;
 mod http_logins;
 mod http_port;
 mod identity;
+mod imports;
 mod integrations;
 mod invitations;
 mod ledger;

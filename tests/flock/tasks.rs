@@ -124,11 +124,7 @@ fn manage_access(operator: &Operator, far: &Node) {
     assert!(meter.wait_closed(PATIENCE));
     wait_admitted(far, &login("another"), false);
 
-    let [deny] = operator.task("Restrict a topic");
-    assert!(may_subscribe(far, "payroll/june"));
-    operator.run(&deny);
-    wait_until("the rule holds", PATIENCE, || may_subscribe(far, "payroll/june"), |may| !may);
-    assert_has(&operator.run("flockmq rules"), "topic=payroll/#");
+    restrict_a_topic(operator, far);
 
     let [create, revoke] = operator.task("Give a program an API key");
     operator.run(&create);
@@ -144,6 +140,28 @@ fn manage_access(operator: &Operator, far: &Node) {
         operator.run(&command);
         wait_admitted(far, &Options::new(Version::V5, "pump-3"), is_admitted);
     }
+}
+
+/// The allowing rules of docs/first-day.md are there already, and the denial has to overrule them.
+fn restrict_a_topic(operator: &Operator, far: &Node) {
+    let ([deny], first_day) = (operator.task("Restrict a topic"), repository_file("docs/first-day.md"));
+    let is_for_app = |line: &&str| line.starts_with("flockmq rules add") || *line == "flockmq users add app";
+    first_day.lines().filter(is_for_app).for_each(|command| drop(operator.run(command)));
+    let app = Options::new(Version::V5, "app").user("app", PASSWORD);
+    wait_admitted(far, &app.clone().user("app", "wrong"), false);
+    let may_read = |filter| Client::connect(far.mqtt(), &app).try_subscribe(filter, 0) == 0;
+    assert!(may_read("plant/payroll/june"));
+    assert!(!operator.run(&deny).contains("shadows"));
+    wait_until("the rule holds", PATIENCE, || may_read("plant/payroll/june"), |may| !may);
+    assert!(may_read("plant/meter/power") && !may_subscribe(far, "plant/payroll/june"));
+    assert_has(&operator.run("flockmq rules"), "topic=plant/payroll/#");
+
+    let said = operator.run("flockmq rules add deny --topic 'plant/keys/#'");
+    assert_has(
+        &said,
+        "(allow subscribe plant/#, user app; priority 100) comes first, and shadows the new rule in part",
+    );
+    assert_has(&said, "with a priority of at most 99");
 }
 
 fn follow_clients_and_messages(operator: &Operator, near: &Node, far: &Node) {

@@ -22,7 +22,7 @@ from tests.harness.checks import expect
 from tests.harness.cluster import Cluster
 from tests.harness.node import Node, start_node
 from tests.released.servers import Redis
-from tests.system.mixed import messaging, stored
+from tests.system.mixed import imports, messaging, stored
 from tests.system.mixed.releases import RELEASES, Release, build_current, build_release
 from tests.system.mixed.steps import STEP_S_MAX, command
 
@@ -76,6 +76,8 @@ def rolling_upgrade(stack: ExitStack, cluster: Cluster, release: Release, is_raf
     check_both_ways(cluster, release, "mixed")
     print("access", flush=True)
     messaging.check_new_user(new, old, "access", is_supported=release.has_users)
+    if release.has_users and not is_raft:
+        imports.check_imports(cluster, new, old)
     print("upgrade", flush=True)
     contents = stored.Contents(stack, cluster, old, "handed-over") if release.has_streams else None
     messaging.check_upgrade(cluster, new, old, "upgrade")

@@ -108,9 +108,19 @@ impl ManagedRule {
     /// with a comment, so that its id can be found.
     #[must_use]
     pub fn shown(text: &str) -> Self {
-        serde_json::from_str(text).unwrap_or_else(|_| Self {
-            priority: 0,
-            permission: RulePermission::Deny,
+        serde_json::from_str(text).unwrap_or_else(|_| Self::unreadable(text))
+    }
+
+    pub(super) fn unreadable(text: &str) -> Self {
+        let comment = format!("a rule of a later release, which this node cannot read: {text}");
+        Self { priority: 0, comment, ..Self::new(RulePermission::Deny) }
+    }
+
+    /// Creates a rule that matches everything.
+    pub(super) fn new(permission: RulePermission) -> Self {
+        Self {
+            priority: PRIORITY_DEFAULT,
+            permission,
             action: RuleAction::All,
             user: Vec::new(),
             client_id: Vec::new(),
@@ -119,8 +129,8 @@ impl ManagedRule {
             topic_eq: Vec::new(),
             qos: Vec::new(),
             retain: None,
-            comment: format!("a rule of a later release, which this node cannot read: {text}"),
-        })
+            comment: String::new(),
+        }
     }
 
     /// Checks a new rule and returns the text of its entry.
@@ -128,9 +138,9 @@ impl ManagedRule {
     /// # Errors
     /// The field that is wrong, and its problem.
     pub fn text(&self) -> Result<String, String> {
-        let settings = self.settings()?;
-        if settings.topics.iter().chain(&settings.topics_eq).any(|it| it.has_unknown_gap()) {
-            return Err("topic: only %c, %u, ${clientid} and ${username} stand for something".to_owned());
+        let settings = self.new_settings()?;
+        if self.retain.is_some() && self.action != RuleAction::Publish {
+            return Err("retain applies only to publishing: the rule needs the action publish".to_owned());
         }
         // A node of release 0.2.0 cannot read a rule with an IPv4-mapped address, and would deny everything.
         let mut addresses = self.address.iter().zip(&settings.addresses);
@@ -168,12 +178,18 @@ impl ManagedRule {
         !self.user.is_empty() || self.settings().is_ok_and(in_topics)
     }
 
-    fn settings(&self) -> Result<RuleSettings, String> {
+    /// Compiles a rule that is not stored yet, and so can be refused for a misspelt placeholder.
+    pub(super) fn new_settings(&self) -> Result<RuleSettings, String> {
+        let settings = self.settings()?;
+        if settings.topics.iter().chain(&settings.topics_eq).any(|it| it.has_unknown_gap()) {
+            return Err("topic: only %c, %u, ${clientid} and ${username} stand for something".to_owned());
+        }
+        Ok(settings)
+    }
+
+    pub(super) fn settings(&self) -> Result<RuleSettings, String> {
         if self.qos.iter().any(|qos| 2 < *qos) {
             return Err("qos: a level is 0, 1 or 2".to_owned());
-        }
-        if self.retain.is_some() && self.action != RuleAction::Publish {
-            return Err("retain applies only to publishing: the rule needs the action publish".to_owned());
         }
         Ok(RuleSettings {
             permission: match self.permission {
@@ -202,7 +218,12 @@ fn each<T, E: fmt::Display>(
     texts: &[String],
     parse: impl Fn(&str) -> Result<T, E>,
 ) -> Result<Vec<T>, String> {
-    texts.iter().map(|text| parse(text).map_err(|error| format!("{field} {text:?}: {error}"))).collect()
+    // Collecting results would reserve room for four, in each of several hundred thousand rules.
+    let mut parsed = Vec::with_capacity(texts.len());
+    for text in texts {
+        parsed.push(parse(text).map_err(|error| format!("{field} {text:?}: {error}"))?);
+    }
+    Ok(parsed)
 }
 
 fn network(text: &str) -> Result<IpNet, &'static str> {

@@ -2,26 +2,80 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Bound;
+use std::sync::Arc;
 
 use parking_lot::RwLock;
 use sha2::{Digest as _, Sha256};
 
 use crate::credentials::{Credentials, Line};
+use crate::hashes::{HashError, HashScheme};
 use crate::password::Password;
 use crate::user_name::UserName;
-use crate::verifier::{Hash, ITERATIONS, SALT_BYTES, Verifier};
+use crate::verifier::{Hash, ITERATIONS, SALT_BYTES, SCHEME, Verifier};
 
 /// Most users that can be added through the API.
 pub const MANAGED_USERS_MAX: usize = 500_000;
+/// Most removed users that the search for a neighbour skips.
+const SKIPPED_MAX: usize = 64;
+
+/// The stored form of a built-in user's password.
+#[derive(Clone, PartialEq, Eq)]
+pub enum ManagedHash {
+    /// The hash that a node makes, which also serves SCRAM.
+    Scram(Verifier),
+    /// An imported hash whose text names its algorithm. Releases before 0.4.0 cannot read it.
+    Foreign(Arc<str>),
+}
+
+impl ManagedHash {
+    /// Reads the text of an entry.
+    ///
+    /// # Errors
+    /// The problem of the text, which it never includes.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        if text.starts_with(SCHEME) {
+            return Verifier::parse(text).map(Self::Scram).map_err(|error| error.to_string());
+        }
+        match HashScheme::Auto.named(text, "") {
+            Ok(text) => Ok(Self::Foreign(text.into())),
+            Err(HashError::Unnamed) => Err("it does not name a known algorithm".to_owned()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// The text of its entry.
+    #[must_use]
+    pub fn text(&self) -> String {
+        match self {
+            Self::Scram(verifier) => verifier.text(),
+            Self::Foreign(text) => text.to_string(),
+        }
+    }
+
+    /// Whether another program has made the hash.
+    #[must_use]
+    pub fn is_foreign(&self) -> bool {
+        matches!(self, Self::Foreign(_))
+    }
+}
+
+impl fmt::Debug for ManagedHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ManagedHash(..)")
+    }
+}
 
 /// The users in force. All authenticators of a node share them, so a change costs no copy.
 pub struct ManagedUsers(RwLock<Users>);
 
 struct Users {
     /// `None` for a removed user.
-    verifiers: BTreeMap<UserName, Option<Verifier>>,
+    hashes: BTreeMap<UserName, Option<ManagedHash>>,
     /// The number of users that are not removed.
     count: usize,
+    /// The number of those with a foreign hash.
+    foreign: usize,
     decoy_key: Hash,
 }
 
@@ -29,16 +83,30 @@ impl ManagedUsers {
     /// Creates an empty set. `random` is the key for decoys until the cluster's is known.
     #[must_use]
     pub fn new(random: [u8; 32]) -> Self {
-        Self(RwLock::new(Users { verifiers: BTreeMap::new(), count: 0, decoy_key: random }))
+        Self(RwLock::new(Users { hashes: BTreeMap::new(), count: 0, foreign: 0, decoy_key: random }))
     }
 
-    /// Sets a user's verifier, or removes the user for `None`. Returns true if clients may be connected with
-    /// credentials that are not valid any more.
+    /// Like [`ManagedUsers::set_hash`], for a verifier.
     pub fn set(&self, name: UserName, verifier: Option<Verifier>) -> bool {
+        self.set_hash(name, verifier.map(ManagedHash::Scram))
+    }
+
+    /// Sets a user's hash, or removes the user for `None`. Returns true if clients may be connected with
+    /// credentials that are not valid any more.
+    pub fn set_hash(&self, name: UserName, hash: Option<ManagedHash>) -> bool {
+        let foreign =
+            |hash: &Option<ManagedHash>| usize::from(hash.as_ref().is_some_and(ManagedHash::is_foreign));
         let mut users = self.0.write();
-        let before = users.verifiers.insert(name, verifier.clone()).flatten();
-        users.count = users.count + usize::from(verifier.is_some()) - usize::from(before.is_some());
-        before.is_some() && before != verifier
+        let before = users.hashes.insert(name, hash.clone()).flatten();
+        users.count = users.count + usize::from(hash.is_some()) - usize::from(before.is_some());
+        users.foreign = users.foreign + foreign(&hash) - foreign(&before);
+        before.is_some() && before != hash
+    }
+
+    /// Whether any user has a foreign hash.
+    #[must_use]
+    pub fn has_foreign_hashes(&self) -> bool {
+        0 < self.0.read().foreign
     }
 
     /// Derives the decoys of unknown users from this secret text, which all nodes have.
@@ -54,16 +122,24 @@ impl ManagedUsers {
 
     /// Whether there has ever been a user.
     pub(crate) fn is_used(&self) -> bool {
-        !self.0.read().verifiers.is_empty()
+        !self.0.read().hashes.is_empty()
     }
 
     /// Whether the name is that of a user, or of a removed one.
     pub(crate) fn claims(&self, name: &str) -> bool {
-        self.0.read().verifiers.contains_key(name)
+        self.0.read().hashes.contains_key(name)
     }
 
-    pub(crate) fn verifier(&self, name: &str) -> Option<Verifier> {
-        self.0.read().verifiers.get(name).cloned().flatten()
+    pub(crate) fn hash(&self, name: &str) -> Option<ManagedHash> {
+        self.0.read().hashes.get(name).cloned().flatten()
+    }
+
+    /// The hash of the user whose name follows this one, or else of the last user. An unknown name costs as much to
+    /// check as that user's, because similar names mostly come from the same import.
+    pub(crate) fn hash_of_neighbour(&self, name: &str) -> Option<ManagedHash> {
+        let users = self.0.read();
+        let later = users.hashes.range::<str, _>((Bound::Excluded(name), Bound::Unbounded)).take(SKIPPED_MAX);
+        later.chain(users.hashes.iter().rev().take(SKIPPED_MAX)).find_map(|(_, hash)| hash.clone())
     }
 
     pub(crate) fn decoy_key(&self) -> Hash {

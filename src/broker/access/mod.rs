@@ -10,8 +10,8 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
 use flockmq_auth::external::ClientGrant;
-use flockmq_auth::managed::{ManagedUsers, RuleId};
-use flockmq_auth::{Authenticator, Authorizer, Rights, RuleSettings, RulesSettings, Subject, Verdict};
+use flockmq_auth::managed::{ManagedUsers, RuleTable, TableRule};
+use flockmq_auth::{Authenticator, Authorizer, Rights, RulesSettings, Subject, Verdict};
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::session::{ClientId, Negotiated, Snapshot, Subscription};
 use flockmq_runtime::debug;
@@ -35,8 +35,9 @@ pub(super) struct Access {
     authorizer: ArcSwap<Authorizer>,
     /// The users of the API, which every authenticator gets.
     managed_users: OnceLock<Arc<ManagedUsers>>,
-    /// The two sources of the authorizer: the rules of the configuration and those of the API.
-    rules: Mutex<(RulesSettings, Vec<(RuleId, RuleSettings)>)>,
+    /// The two sources of the authorizer: the rules of the configuration and the built-in ones.
+    rules: Mutex<RulesSettings>,
+    pub(super) rule_table: Arc<RuleTable>,
     /// Whether there has been a source, and one that is asked about single actions. Grants outlive a reload, so
     /// neither is ever cleared.
     has_had_sources: AtomicBool,
@@ -45,15 +46,21 @@ pub(super) struct Access {
 
 impl Access {
     pub(super) fn new(context: &Context, clients: &Arc<Clients>, authenticator: Authenticator) -> Self {
+        let rule_table = Arc::default();
         Self {
             context: context.clone(),
             clients: Arc::clone(clients),
             has_had_sources: AtomicBool::new(authenticator.chain().is_some()),
             has_asked: AtomicBool::new(authenticator.coverage(None).asks),
             authenticator: ArcSwap::from_pointee(authenticator),
-            authorizer: ArcSwap::default(),
+            authorizer: ArcSwap::from_pointee(Authorizer::with_table(
+                &RulesSettings::default(),
+                &rule_table,
+                None,
+            )),
             managed_users: OnceLock::new(),
             rules: Mutex::default(),
+            rule_table,
         }
     }
 
@@ -208,28 +215,30 @@ impl Access {
         self.managed_users.get().is_some_and(|users| users.count() != 0)
     }
 
+    pub(super) fn has_foreign_hashes(&self) -> bool {
+        self.managed_users.get().is_some_and(|users| users.has_foreign_hashes())
+    }
+
     pub(super) fn set_rules(&self, rules: RulesSettings) {
-        let mut both = self.rules.lock();
-        both.0 = rules;
-        self.authorizer.store(Arc::new(Authorizer::new(both.0.behind(&both.1))));
+        *self.rules.lock() = rules;
+        self.renew_authorizer();
     }
 
-    pub(super) fn set_managed_rules(&self, rules: Vec<(RuleId, RuleSettings)>) {
-        let mut both = self.rules.lock();
-        both.1 = rules;
-        self.authorizer.store(Arc::new(Authorizer::new(both.0.behind(&both.1))));
+    /// Takes the current general rules of the table.
+    pub(super) fn renew_authorizer(&self) {
+        let configured = self.rules.lock();
+        self.authorizer.store(Arc::new(Authorizer::with_table(&configured, &self.rule_table, None)));
     }
 
-    /// Builds the authorizer that a further rule at this `place` among those of the API would give.
-    pub(super) fn authorizer_with(&self, place: usize, rule: (RuleId, RuleSettings)) -> Authorizer {
-        let (configured, mut managed) = self.rules.lock().clone();
-        managed.insert(place.min(managed.len()), rule);
-        Authorizer::new(configured.behind(&managed))
+    /// Builds the authorizer that one more built-in rule would give.
+    pub(super) fn authorizer_with(&self, rule: TableRule) -> Authorizer {
+        let configured = self.rules.lock().clone();
+        Authorizer::with_table(&configured, &self.rule_table, Some(rule))
     }
 
     /// Reads the rules of the configuration.
     pub(super) fn with_configured_rules<T>(&self, read: impl FnOnce(&RulesSettings) -> T) -> T {
-        read(&self.rules.lock().0)
+        read(&self.rules.lock())
     }
 }
 

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use flockmq_auth::managed::{ManagedUsers, RuleId};
+use flockmq_auth::managed::{
+    ManagedUsers, RuleId, RuleOrder, RuleOrigin, RuleSelection, RuleTable, TableRule,
+};
 use flockmq_auth::{Authenticator, RuleSettings, RulesSettings};
 use flockmq_mqtt::codec::ReasonCode;
 
@@ -62,18 +64,56 @@ impl AccessReload {
         self.access.set_managed_users(users);
     }
 
-    /// Replaces the rules of the API. [`AccessReload::hold_to_access`] applies them to connected clients.
-    pub fn set_managed_rules(&self, rules: Vec<(RuleId, RuleSettings)>) -> ChangedUsers {
-        self.access.set_managed_rules(rules);
-        let authenticator = Arc::clone(&self.access.authenticator());
-        let by_listener = BTreeMap::new();
-        ChangedUsers { earlier: authenticator, by_listener }
+    /// The built-in rules. After a change, call [`AccessReload::renew_general_rules`] or, for an indexed rule,
+    /// [`AccessReload::hold_to_indexed_rules`].
+    #[must_use]
+    pub fn rule_table(&self) -> &Arc<RuleTable> {
+        &self.access.rule_table
     }
 
-    /// Predicts the effect of a further rule at this `place` among those of the API. Reads every session.
+    /// Takes the table's general rules. [`AccessReload::hold_to_access`] applies them to connected clients.
+    pub fn renew_general_rules(&self) -> ChangedUsers {
+        self.access.renew_authorizer();
+        ChangedUsers { earlier: Arc::clone(&self.access.authenticator()), by_listener: BTreeMap::new() }
+    }
+
+    /// Replaces all built-in rules. [`AccessReload::hold_to_access`] applies them to connected clients.
+    pub fn set_managed_rules(&self, rules: Vec<(RuleId, RuleSettings)>) -> ChangedUsers {
+        self.rule_table().replace(rules);
+        self.renew_general_rules()
+    }
+
+    /// Predicts the effect of one more built-in rule. Reads every session.
+    #[must_use]
+    pub fn preview(&self, clients: &Clients, rule: TableRule) -> RuleEffect {
+        RuleEffect::of(&self.access, clients, rule)
+    }
+
+    /// Like [`AccessReload::preview`], for a rule behind the first `place` built-in ones.
     #[must_use]
     pub fn effect_of(&self, clients: &Clients, place: usize, rule: RuleSettings) -> RuleEffect {
-        RuleEffect::of(&self.access, clients, place, rule)
+        let first = RuleOrder { priority: 0, origin: RuleOrigin::Added((0, 0), RuleId(0)) };
+        let earlier = self.rule_table().page(RuleSelection::All, None, place);
+        self.preview(clients, TableRule::new(earlier.last().map_or(first, |it| it.order().clone()), rule))
+    }
+
+    /// Renews the rights of a connected client if the rules of its user or its Client Identifier have changed.
+    pub fn hold_to_indexed_rules(&self, now: Instant, client: &Arc<Client>, burst: &mut Burst) {
+        let authorizer = self.access.authorizer();
+        let outdated = client.with_state(|state| {
+            let is_outdated = state.is_connected()
+                && authorizer.has_new_rules_for(state.subject(), state.rights.as_deref());
+            is_outdated.then_some(state.generation)
+        });
+        if let Some(generation) = outdated {
+            self.grants.enforce(now, &Attached { client: Arc::clone(client), generation }, None, burst);
+        }
+    }
+
+    /// Whether a built-in user has a hash of another program.
+    #[must_use]
+    pub fn has_foreign_hashes(&self) -> bool {
+        self.access.has_foreign_hashes()
     }
 
     /// Disconnects a client whose user of the API has been removed, or is among the `changed` ones.

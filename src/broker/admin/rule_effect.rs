@@ -1,9 +1,10 @@
 //! Predicts which subscriptions a new rule of the API restricts.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use flockmq_auth::managed::RuleId;
-use flockmq_auth::{Authorizer, RuleSettings, RulesSettings};
+use flockmq_auth::managed::TableRule;
+use flockmq_auth::{Authorizer, RulesSettings};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -42,11 +43,10 @@ pub struct AffectedSubscription {
 }
 
 impl RuleEffect {
-    /// Judges all local subscriptions as if `rule` stood at this `place` among the rules of the API.
-    pub(super) fn of(access: &Access, clients: &Clients, place: usize, rule: RuleSettings) -> Self {
-        let rule = (RuleId(0), rule);
-        let alone = Authorizer::new(RulesSettings::default().behind(std::slice::from_ref(&rule)));
-        let among_all = access.authorizer_with(place, rule);
+    /// Judges all local subscriptions as if `rule` were among the built-in rules.
+    pub(super) fn of(access: &Access, clients: &Clients, rule: TableRule) -> Self {
+        let alone = Authorizer::with_table(&RulesSettings::default(), &Arc::default(), Some(rule.clone()));
+        let among_all = access.authorizer_with(rule);
         let mut effect = Self::default();
         for client in clients.all() {
             let rights = client.with_state(|state| {

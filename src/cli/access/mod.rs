@@ -1,5 +1,6 @@
 //! `flockmq users`, `flockmq rules` and `flockmq keys`: changes that one node passes on to all.
 
+mod import;
 pub(super) mod keys;
 pub(super) mod rules;
 pub(super) mod users;

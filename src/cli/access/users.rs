@@ -1,16 +1,14 @@
 //! `flockmq users`: lists, adds, changes and removes the MQTT users of all nodes.
 
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use flockmq_auth::managed::hashes_of_file;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{date, report};
+use super::{date, import, report};
 use crate::cli::api::{Target, delete, look_up, parse, post};
-use crate::cli::console::{Failure, Progress, complain, say_json, say_list};
+use crate::cli::console::{Failure, complain, say_json, say_list};
 use crate::cli::listing::path;
 use crate::cli::passwd::read_password;
 use crate::cli::serve::runtime;
@@ -18,8 +16,6 @@ use crate::cli::serve::runtime;
 const USERS: &str = "/api/v1/users";
 /// Rows requested per page.
 const PAGE_ROWS: usize = 5_000;
-/// Bytes of users in one request of an import, below the limit of a request's body.
-const IMPORT_BYTES: usize = 60 << 10;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -69,15 +65,16 @@ enum Command {
         /// The user name
         name: String,
     },
-    /// Add or replace the users of a password file on all nodes
+    /// Add or replace users and their rules on all nodes, from CSV, JSON or password files
     #[command(after_help = "Examples:
-  flockmq users import /etc/flockmq/passwords
+  flockmq users import /etc/mosquitto/passwd
+  flockmq users import devices.csv rules.csv
+  flockmq users import emqx-users.csv --hash sha256 --salt-position suffix
 
-The users keep their passwords. An import that was interrupted can be repeated.")]
-    Import {
-        /// A file that `flockmq passwd` has written
-        file: PathBuf,
-    },
+Users have the columns username or user_id, password or password_hash, and optionally salt and is_superuser.
+Rules have username or clientid, permission, action, topic, and optionally qos and retain.
+Nothing changes if a row is bad. An import that was interrupted can be repeated.")]
+    Import(import::Arguments),
 }
 
 #[derive(Deserialize)]
@@ -102,12 +99,15 @@ impl User {
 }
 
 pub(in crate::cli) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    if let Some(Command::Import(files)) = &arguments.command {
+        return import::run(files, &arguments.target, arguments.json);
+    }
     let address = arguments.target.address()?;
     let with_password =
         |name: &str| read_password().map(|password| json!({ "name": name, "password": password.expose() }));
     runtime()?.block_on(async {
         let (answer, done) = match &arguments.command {
-            None => return list(&address, arguments).await,
+            None | Some(Command::Import(_)) => return list(&address, arguments).await,
             Some(Command::Add { name }) => {
                 (post(&address, USERS, &with_password(name)?).await?, format!("{name}: added"))
             }
@@ -117,11 +117,6 @@ pub(in crate::cli) fn run(arguments: &Arguments) -> Result<(), Failure> {
             }
             Some(Command::Remove { name }) => {
                 (delete(&address, &path(USERS, &[("name", name)])).await?, format!("{name}: removed"))
-            }
-            Some(Command::Import { file }) => {
-                let answer = import(&address, file).await?;
-                let done = format!("{} users imported", answer["imported"]);
-                (answer, done)
             }
         };
         report(&address, answer, &done, arguments.json)
@@ -167,34 +162,4 @@ async fn list(address: &str, arguments: &Arguments) -> Result<(), Failure> {
         complain(&format!("auth.password_file has {count} users, which this node's release cannot list"));
     }
     Ok(())
-}
-
-/// Sends the users in several requests. Returns the last answer, which holds for all, with the whole count.
-async fn import(address: &str, file: &Path) -> Result<Value, Failure> {
-    let name = file.display();
-    let text =
-        std::fs::read_to_string(file).map_err(|it| Failure::new(format!("cannot read {name}: {it}")))?;
-    let users =
-        hashes_of_file(&text).map_err(|(line, error)| Failure::new(format!("{name}:{line}: {error}")))?;
-    let (mut rest, mut progress) = (users.iter().peekable(), Progress::new());
-    let mut warnings = Vec::new();
-    loop {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        while let Some((name, hash)) = rest.next_if(|_| bytes < IMPORT_BYTES) {
-            let user = json!({ "name": name, "hash": hash });
-            bytes += user.to_string().len() + 1;
-            batch.push(user);
-        }
-        let mut answer = post(address, "/api/v1/users/import", &json!({ "users": batch })).await?;
-        for warning in parse::<Vec<String>>(address, answer["warnings"].clone())? {
-            if !warnings.contains(&warning) {
-                warnings.push(warning);
-            }
-        }
-        if rest.peek().is_none() {
-            (answer["imported"], answer["warnings"]) = (users.len().into(), warnings.into());
-            return Ok(answer);
-        }
-        progress.show(&format!("{} of {} users", users.len() - rest.len(), users.len()));
-    }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use flockmq_auth::managed::{KEY, RULE, USER, split_key};
+use flockmq_auth::managed::{KEY, USER, rules_in, split_key};
 use flockmq_broker::backup::BackupRecord;
 use serde::Serialize;
 
@@ -40,11 +40,10 @@ pub(super) struct Contents {
 impl Contents {
     pub(super) fn add(&mut self, record: &BackupRecord) {
         match record {
-            BackupRecord::Access(key, _) => match split_key(key).0 {
+            BackupRecord::Access(key, text) => match split_key(key).0 {
                 USER => self.users += 1,
-                RULE => self.rules += 1,
                 KEY => self.keys += 1,
-                _ => {}
+                _ => self.rules += rules_in(key, text) as u64,
             },
             BackupRecord::Ban(..) => self.bans += 1,
             BackupRecord::Retained(_) => self.retained += 1,

@@ -1,6 +1,6 @@
 //! One node's replica of the entries: a map in which the highest rank wins, and the order of its changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -30,6 +30,8 @@ pub(super) struct Table {
     last: u64,
     /// The number of entries of each kind, without tombstones.
     counts: BTreeMap<String, usize>,
+    /// The `since` and the number of each value, for the kinds that [`Table::newest`] has been asked about.
+    ages: BTreeMap<String, BTreeSet<(Stamp, u64)>>,
     /// The sum of the hashes of each bucket's entries.
     digests: [u64; BUCKETS],
 }
@@ -41,6 +43,7 @@ impl Default for Table {
             by_number: BTreeMap::new(),
             last: 0,
             counts: BTreeMap::new(),
+            ages: BTreeMap::new(),
             digests: [0; BUCKETS],
         }
     }
@@ -61,7 +64,14 @@ impl Table {
         let count = self.counts.entry(entry.kind().to_owned()).or_default();
         *digest = digest.wrapping_add(hash(&entry));
         *count += usize::from(entry.value.is_some());
+        let mut ages = self.ages.get_mut(entry.kind());
+        if let (Some(ages), Some(_)) = (&mut ages, &entry.value) {
+            ages.insert((entry.since, self.last));
+        }
         if let Some((number, old)) = self.entries.insert(entry.key.clone(), (self.last, entry)) {
+            if let Some(ages) = ages {
+                ages.remove(&(old.since, number));
+            }
             self.by_number.remove(&number);
             *digest = digest.wrapping_sub(hash(&old));
             *count -= usize::from(old.value.is_some());
@@ -71,11 +81,23 @@ impl Table {
 
     /// Sets a value, or removes it for `None`. `stamp` has to be above the key's latest one.
     pub(super) fn write(&mut self, key: &str, value: Option<String>, stamp: Stamp) -> Result<(), TableFull> {
-        if ENTRIES_MAX <= self.entries.len() && !self.entries.contains_key(key) {
-            return Err(TableFull);
-        }
+        self.check_room(usize::from(!self.entries.contains_key(key)))?;
         let since = self.get(key).filter(|_| value.is_some()).map_or(stamp, |entry| entry.since);
         self.merge(AccessEntry { key: key.to_owned(), since, stamp, value })
+    }
+
+    pub(super) fn check_room(&self, new_keys: usize) -> Result<(), TableFull> {
+        if 0 < new_keys && ENTRIES_MAX < self.entries.len() + new_keys { Err(TableFull) } else { Ok(()) }
+    }
+
+    /// The highest `since` among the values of a kind. Only the first call for a kind reads all of them.
+    pub(super) fn newest(&mut self, kind: &str) -> Option<Stamp> {
+        let ages = self.ages.entry(kind.to_owned()).or_insert_with(|| {
+            let all = self.entries.range(format!("{kind}:")..).map(|(_, it)| it);
+            let values = all.take_while(|(_, it)| it.kind() == kind).filter(|(_, it)| it.value.is_some());
+            values.map(|(number, entry)| (entry.since, *number)).collect()
+        });
+        ages.last().map(|(since, _)| *since)
     }
 
     /// The entry of a key, unless it is a tombstone.

@@ -66,6 +66,9 @@ pub(crate) const FEATURE_RAFT: u64 = 1 << 21;
 /// has a separate watermark for such messages.
 pub(crate) const FEATURE_GROUPS_COPIED: u64 = 1 << 26;
 
+/// Feature bit: the node enforces imported rules, any number of single rules, and foreign password hashes.
+pub(crate) const FEATURE_IMPORTS: u64 = 1 << 34;
+
 /// The bits of this file.
 pub(crate) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_SESSIONS
@@ -85,4 +88,5 @@ pub(crate) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_AES
     | FEATURE_COPIED
     | FEATURE_GROUPS_COPIED
+    | FEATURE_IMPORTS
     | FEATURE_RAFT;

@@ -18,6 +18,8 @@ import { sources } from "./access_sources.js";
 /** @typedef {() => unknown} Done */
 /** @typedef {{id: string, priority: number, permission: string, action: string, user: string[], client_id: string[], address: string[], topic: string[], topic_eq: string[], qos: number[], retain: boolean | null}} Rule */
 
+const RULES_PER_PAGE = 200;
+
 /** @type {(answer: {users: {name: string, changed_ms: number, in_file: boolean}[], total: number, next: string | null, file_users: number | null, allow_anonymous: boolean}, done: Done) => View} */
 const users = (answer, done) => ({
   said: `${count(answer.total, "user is", "users are")} managed here.`,
@@ -64,27 +66,35 @@ function conditions(rule) {
     : "everything";
 }
 
-/** @type {(answer: {rules: Rule[], file_rules: number, no_match: string}, done: Done) => View} */
+/** @type {(answer: {rules: Rule[], next: string | null, total: number, file_rules: number, no_match: string}, done: Done) => View} */
 const rules = (answer, done) => ({
-  said: `${count(answer.rules.length, "access rule is", "access rules are")} managed here.`,
+  said: `${count(answer.total, "access rule is", "access rules are")} managed here.`,
   about: `They are checked in this order, before ${count(answer.file_rules, "rule")} of the files. If none matches: ${answer.no_match}.`,
   add: action("Add a rule…", () => addRule(done), "main"),
-  rows: table(
-    "Rules",
-    [
-      ["Priority", "w1 right wide-only"],
-      ["Verdict", "w3"],
-      ["Applies to", "wrap"],
-      ["Remove", "w2 right"],
-    ],
-    answer.rules.map((rule) => [
-      rule.priority,
-      marked(rule.permission === "allow" ? "healthy" : "refused", `${rule.permission} ${rule.action}`),
-      conditions(rule),
-      action("Remove…", () => removeEntry("rules", rule.id, done), "small danger"),
-    ]),
-    "No rules.",
-  ),
+  rows: [
+    (answer.next || parameter("after") || parameter("general")) &&
+      tabs("general", [
+        ["", "All rules"],
+        ["true", "Without those for one user or client"],
+      ]),
+    table(
+      "Rules",
+      [
+        ["Priority", "w1 right wide-only"],
+        ["Verdict", "w3"],
+        ["Applies to", "wrap"],
+        ["Remove", "w2 right"],
+      ],
+      answer.rules.map((rule) => [
+        rule.priority,
+        marked(rule.permission === "allow" ? "healthy" : "refused", `${rule.permission} ${rule.action}`),
+        [conditions(rule), h("div", { class: "ink2" }, "id ", name(rule.id))],
+        action("Remove…", () => removeEntry("rules", rule.id, done), "small danger"),
+      ]),
+      "No rules.",
+    ),
+    pager(answer.next),
+  ],
 });
 
 /** @type {(answer: {keys: {name: string, role: string, expires_ms: number | null, expired: boolean}[]}, done: Done) => View} */
@@ -131,19 +141,20 @@ const VIEWS = new Map(Object.entries({ users, rules, keys, bans, sources }));
 
 const currentTab = () => (VIEWS.has(parameter("tab")) ? parameter("tab") : "users");
 
+/** @param {string} tab */
+function query(tab) {
+  const [find, after, general] = ["find", "after", "general"].map((key) => parameter(key) || null);
+  if (tab === "rules") return { user: find, client_id: find, general, after, limit: RULES_PER_PAGE };
+  return tab === "users" ? { name: find, after } : {};
+}
+
 /** @type {import("../main.js").Page["mount"]} */
 export function mount(root, signal) {
   const [top, choices, list] = [h("div", { class: "sky stack" }), h("div"), h("div")];
   const search = field(signal, "find", { placeholder: "A part of a name", "aria-label": "Find a name" }, ["after"]);
   const load = async () => {
     const tab = currentTab();
-    return {
-      tab,
-      answer: await get(
-        tab === "sources" ? "auth/status" : tab,
-        tab === "users" ? { name: parameter("find") || null, after: parameter("after") || null } : {},
-      ),
-    };
+    return { tab, answer: await get(tab === "sources" ? "auth/status" : tab, query(tab)) };
   };
   const loaded = watch(signal, 5000, load, render);
 
@@ -169,12 +180,13 @@ export function mount(root, signal) {
         ["sources", "Sources"],
       ]),
     );
-    search.hidden = !["users", "bans"].includes(currentTab());
+    search.hidden = !["users", "rules", "bans"].includes(currentTab());
+    search.placeholder = currentTab() === "rules" ? "A whole user name or client id" : "A part of a name";
     show(list, view?.rows);
   }
 
   root.append(top, h("div", { class: "paper stack" }, h("div", { class: "filters" }, choices, search), list));
   onAddress(signal, ["tab"], loaded.reset);
-  onAddress(signal, ["find", "after"], loaded.refresh);
+  onAddress(signal, ["find", "after", "general"], loaded.refresh);
   render();
 }

@@ -135,7 +135,9 @@ export const addKey = (done) =>
 export function removeEntry(kind, subject, done) {
   const [noun, text] = {
     users: ["user", "The user can no longer log in at any node."],
-    rules: ["rule", "The rules after it decide instead, at all nodes."],
+    rules: subject.includes(":")
+      ? ["imported rules of", "They are removed together. The rules after them decide instead, at all nodes."]
+      : ["rule", "The rules after it decide instead, at all nodes."],
     keys: ["key", "Its token stops working at all nodes."],
   }[kind];
   ask({

@@ -155,7 +155,8 @@ async fn revoke(
     allow(&state, &headers)?;
     let query = parse_query(query.as_deref(), &["name"])?;
     let name = query.require("name").map_err(Refusal::wrong)?;
-    let mut spread = remove_entry(&state, &entry_key(KEY, name), format!("there is no key {name:?}")).await?;
+    let mut spread =
+        remove_entry(&state, &entry_key(KEY, name), None, format!("there is no key {name:?}")).await?;
     spread.warn_if(!state.changes.accounts.has_users(), NO_LOGIN);
     Ok(Json(KeyRevoked { key: name.to_owned(), spread }))
 }

@@ -1,9 +1,12 @@
 //! `/api/v1/users`, `/api/v1/rules` and `/api/v1/keys`. The entries are replicated to every node, so one node answers
 //! for the cluster. The answer to a change names the nodes that have it and those that do not.
 
+pub(crate) mod earlier_releases;
+mod import;
 mod keys;
 mod rule_effect;
 mod rules;
+mod shadows;
 mod users;
 
 use std::sync::Arc;
@@ -31,6 +34,7 @@ const ENTRIES_AT_ONCE: usize = 1_024;
 
 pub(super) fn register(routes: &mut Routes) {
     users::register(routes);
+    import::register(routes);
     rules::register(routes);
     rule_effect::register(routes);
     keys::register(routes);
@@ -63,7 +67,7 @@ struct PendingNode {
     id: NodeId,
     /// The node's name.
     name: String,
-    /// False for a node of an earlier release, which never gets the change.
+    /// False for a node of an earlier release, which never gets the change or cannot enforce all entries.
     supported: bool,
     /// The reason, as a sentence.
     reason: String,
@@ -80,11 +84,7 @@ async fn change<T>(
     edit: impl FnOnce(&mut AccessEdit<'_>) -> Result<T, Refusal>,
 ) -> Result<(T, AccessSpread), Refusal> {
     let registry = registry(state)?;
-    // A starting node would take an existing name for a new one.
-    if tokio::time::timeout(CATCH_UP_TIME_MAX, state.broker.caught_up()).await.is_err() {
-        let error = "this node has not caught up with its peers yet: try again, or ask another node";
-        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
-    }
+    catch_up(state).await?;
     recheck::credentials().await?;
     let mut progress = registry.watch();
     let (result, number) = registry.edit(edit);
@@ -110,12 +110,14 @@ async fn change<T>(
     spread.add(state.identity.id, &state.identity.name, true, own_obstacle);
     for peer in &peers {
         let confirmation = confirmation(peer);
-        spread.add(
-            peer.id,
-            &peer.name,
-            confirmation != Confirmation::Unsupported,
-            obstacle(peer, confirmation),
-        );
+        let is_supported = confirmation != Confirmation::Unsupported;
+        match earlier_releases::consequence(state, peer).filter(|_| is_supported) {
+            Some(consequence) => {
+                let reason = format!("it runs an earlier release, which {consequence}: upgrade it");
+                spread.add(peer.id, &peer.name, false, Some(reason));
+            }
+            None => spread.add(peer.id, &peer.name, is_supported, obstacle(peer, confirmation)),
+        }
     }
     spread.applied.sort_cold_by(|a, b| a.name.cmp(&b.name));
     spread.pending.sort_cold_by(|a, b| a.name.cmp(&b.name));
@@ -126,6 +128,14 @@ async fn change<T>(
         spread.warnings.push(warning.to_owned());
     }
     Ok((result, spread))
+}
+
+/// Waits for a starting node, which would take an existing name for a new one and does not know its peers.
+async fn catch_up(state: &State) -> Result<(), Refusal> {
+    tokio::time::timeout(CATCH_UP_TIME_MAX, state.broker.caught_up()).await.map(drop).map_err(|_| {
+        let error = "this node has not caught up with its peers yet: try again, or ask another node";
+        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error)
+    })
 }
 
 impl AccessSpread {
@@ -164,11 +174,22 @@ fn obstacle(peer: &NodeStatus, confirmation: Confirmation) -> Option<String> {
     })
 }
 
-/// Removes an entry. `missing` is the error if there is none.
-async fn remove_entry(state: &State, key: &str, missing: String) -> Result<AccessSpread, Refusal> {
-    let removed = change(state, |edit| match edit.has(key) {
-        true => edit.write(key, None).map_err(full),
-        false => Err(Refusal::new(StatusCode::NOT_FOUND, missing)),
+/// Removes an entry, and a `dependent` one if that exists. `missing` is the error if there is no entry.
+async fn remove_entry(
+    state: &State,
+    key: &str,
+    dependent: Option<String>,
+    missing: String,
+) -> Result<AccessSpread, Refusal> {
+    let removed = change(state, |edit| {
+        if !edit.has(key) {
+            return Err(Refusal::new(StatusCode::NOT_FOUND, missing));
+        }
+        edit.write(key, None).map_err(full)?;
+        if let Some(dependent) = dependent.filter(|it| edit.has(it)) {
+            edit.write(&dependent, None).map_err(full)?;
+        }
+        earlier_releases::remove_idle_guard(edit)
     });
     Ok(removed.await?.1)
 }

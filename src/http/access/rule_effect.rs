@@ -5,13 +5,13 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::HeaderMap;
-use flockmq_auth::managed::{ManagedRule, RULE, RuleAction, RulePermission};
+use flockmq_auth::managed::{ManagedRule, RuleAction, RuleOrder, RulePermission, TableRule};
 use flockmq_broker::{AffectedSubscriptions, RuleEffect};
 use serde::{Deserialize as _, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;
 
-use super::{entries, parse_query, registry};
+use super::{parse_query, registry};
 use crate::changes::{Body, Refusal, permit};
 use crate::flock::{Audience, NODE, SCOPE, Unreachable};
 use crate::openapi::{Routes, Scope, serve};
@@ -50,14 +50,12 @@ impl RulePreview {
         let compiled = ManagedRule::compile(&rule.text().map_err(Refusal::wrong)?).ok();
         let restricts = rule.permission == RulePermission::Deny && rule.action != RuleAction::Publish;
         let Some((priority, settings)) = compiled.filter(|_| restricts) else { return Ok(Self::default()) };
-        let (broker, registry, is_here) =
-            (Arc::clone(&state.broker), Arc::clone(registry(state)?), audience.is_here);
-        let here = state.readers.read(move || {
-            let earlier =
-                entries(&registry, RULE, "").filter(|it| ManagedRule::shown(&it.1).priority <= priority);
-            is_here
-                .then(|| broker.admin().access_reload.effect_of(broker.clients(), earlier.count(), settings))
-        });
+        registry(state)?;
+        let (broker, is_here) = (Arc::clone(&state.broker), audience.is_here);
+        let compiled = TableRule::new(RuleOrder::newest(priority), settings);
+        let here = state
+            .readers
+            .read(move || is_here.then(|| broker.admin().access_reload.preview(broker.clients(), compiled)));
         let body = json!(rule);
         let (here, (replies, mut unreachable)) =
             tokio::join!(here, audience.post("/api/v1/rules/preview", &body));

@@ -8,7 +8,8 @@ use axum::extract::rejection::JsonRejection;
 use axum::extract::{RawQuery, State as Shared};
 use axum::http::{HeaderMap, StatusCode};
 use flockmq_auth::managed::{
-    DECOY_SEED, MANAGED_USERS_MAX, Password, USER, UserName, Verifier, entry_key, hash_password,
+    DECOY_SEED, MANAGED_USERS_MAX, Password, RULE_SET, RuleSetId, RuleSetKind, USER, UserName, entry_key,
+    hash_password,
 };
 use flockmq_broker::Pattern;
 use flockmq_cluster::AccessEdit;
@@ -22,10 +23,11 @@ use crate::listings::page;
 use crate::openapi::{Paging, Routes, serve};
 use crate::state::State;
 
-const ANONYMOUS: &str = "this node also accepts anonymous clients: auth.allow_anonymous = false ends that";
+pub(super) const ANONYMOUS: &str =
+    "this node also accepts anonymous clients: auth.allow_anonymous = false ends that";
 
 pub(super) fn register(routes: &mut Routes) {
-    serve!(routes, list, add, set_password, remove, import);
+    serve!(routes, list, add, set_password, remove);
 }
 
 /// A page of the users of the API.
@@ -69,38 +71,11 @@ struct UserPassword {
     password: String,
 }
 
-/// Users with the hashes of their passwords.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct UserImport {
-    /// The users.
-    users: Vec<UserHash>,
-}
-
-/// A user as in a line of a password file.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct UserHash {
-    /// The user name.
-    name: String,
-    /// The hash: `SCRAM-SHA-256$iterations:salt$StoredKey:ServerKey`.
-    hash: String,
-}
-
 /// The outcome of a change of one user.
 #[derive(Serialize, ToSchema)]
 struct UserChanged {
     /// The user name.
     user: String,
-    #[serde(flatten)]
-    spread: AccessSpread,
-}
-
-/// The outcome of an import.
-#[derive(Serialize, ToSchema)]
-struct UsersImported {
-    /// The number of users that were added or replaced.
-    imported: usize,
     #[serde(flatten)]
     spread: AccessSpread,
 }
@@ -217,47 +192,15 @@ async fn remove(
     allow(&state, &headers)?;
     let query = parse_query(query.as_deref(), &["name"])?;
     let user = checked_name(query.require("name").map_err(Refusal::wrong)?)?;
-    let spread = remove_entry(&state, &entry_key(USER, &user), missing(&state, &user)).await?;
+    // A later user of this name must not inherit the flag.
+    let superuser =
+        RuleSetId::new(RuleSetKind::Superuser, &user).ok().map(|id| entry_key(RULE_SET, &id.to_string()));
+    let spread = remove_entry(&state, &entry_key(USER, &user), superuser, missing(&state, &user)).await?;
     Ok(changed(&state, user, spread))
 }
 
-/// Add or replace MQTT users on all nodes, by the hashes of a password file.
-#[utoipa::path(post, path = "/api/v1/users/import", request_body = UserImport,
-    responses(
-        (status = 200, description = "The users are imported.", body = UsersImported),
-        (status = 507, description = "There are too many users.")))]
-async fn import(
-    Shared(state): Shared<State>,
-    headers: HeaderMap,
-    body: Body<UserImport>,
-) -> Result<Json<UsersImported>, Refusal> {
-    let UserImport { users } =
-        discreet(&state, &headers, body, r#"{"users": [{"name": "…", "hash": "…"}]}"#)?;
-    let (mut hashes, mut is_shadowed) = (BTreeMap::new(), false);
-    for UserHash { name, hash } in users {
-        let name = checked_name(&name)?;
-        let verifier =
-            Verifier::parse(&hash).map_err(|it| Refusal::wrong(format!("hash of {name:?}: {it}")))?;
-        is_shadowed |= state.broker.admin().access_reload.is_in_file(&name);
-        hashes.insert(entry_key(USER, &name), verifier.text());
-    }
-    let imported = hashes.len();
-    let written = change(&state, |edit| {
-        check_room(edit, USER, hashes.keys().filter(|key| !edit.has(key)).count(), MANAGED_USERS_MAX)?;
-        seed_decoys(edit)?;
-        hashes.into_iter().try_for_each(|(key, hash)| edit.write(&key, Some(hash))).map_err(full)
-    });
-    let ((), mut spread) = written.await?;
-    spread.warn_if(state.broker.admin().access_reload.configured().allows_anonymous, ANONYMOUS);
-    spread.warn_if(
-        is_shadowed,
-        "auth.password_file has some of these names too, and wins as long as it has them",
-    );
-    Ok(Json(UsersImported { imported, spread }))
-}
-
 /// Like `permit`, with an error that does not quote the body.
-fn discreet<T: DeserializeOwned>(
+pub(super) fn discreet<T: DeserializeOwned>(
     state: &State,
     headers: &HeaderMap,
     body: Body<T>,
@@ -283,12 +226,12 @@ async fn hashed(
     Ok((name, state.readers.read(move || hash_password(&password, &rand::random())).await?))
 }
 
-fn checked_name(name: &str) -> Result<String, Refusal> {
+pub(super) fn checked_name(name: &str) -> Result<String, Refusal> {
     UserName::parse(name).map(|name| name.to_string()).map_err(Refusal::wrong)
 }
 
 /// Gives all nodes one secret for the decoy salts, so that comparing nodes does not show which names exist.
-fn seed_decoys(edit: &mut AccessEdit<'_>) -> Result<(), Refusal> {
+pub(super) fn seed_decoys(edit: &mut AccessEdit<'_>) -> Result<(), Refusal> {
     if edit.has(DECOY_SEED) {
         return Ok(());
     }

@@ -13,6 +13,7 @@ use utoipa::ToSchema;
 
 use super::events::{FlockEvent, cut_off};
 use super::series::{Series, add};
+use crate::access::earlier_releases;
 use crate::state::State;
 
 /// Time for which a loss or a refusal keeps its alarm raised.
@@ -137,6 +138,7 @@ impl Conditions {
         let mut found = Vec::new();
         if let Some((own, peers)) = status.nodes.split_first() {
             self.of_peers(now, status, peers, &mut found);
+            found.extend(peers.iter().filter_map(|peer| of_release(state, peer)));
             of_node(state, status, own, &mut found);
             found.extend(state.cluster.iter().flat_map(|it| it.seeds()).filter_map(|it| of_seed(own, it)));
             state.broker.workers().report().iter().for_each(|bridge| of_bridge(bridge, own, &mut found));
@@ -251,6 +253,15 @@ pub(super) fn recent_losses(seconds: &Series, now_ms: u64) -> Vec<(String, u32)>
     let recent = seconds.since((now_ms / 1_000).saturating_sub(RECENT.as_secs()));
     recent.flat_map(|sample| &sample.losses).for_each(|(reason, count)| add(&mut losses, reason, *count));
     losses
+}
+
+fn of_release(state: &State, peer: &NodeStatus) -> Option<Condition> {
+    let text = format!(
+        "{} runs an earlier release, which {}.",
+        peer.name,
+        earlier_releases::consequence(state, peer)?
+    );
+    Some(Condition::warning("link", peer, text, "Upgrade it.").about("access").critical())
 }
 
 fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Condition>) {

@@ -12,6 +12,7 @@ use super::frame::{AccessFrame, FEATURE_ACCESS};
 use super::peer::{Peer, Sending};
 use crate::context::Context;
 use crate::feature::{ControlWriter, Feature};
+use crate::frame::feature_bits::FEATURE_IMPORTS;
 use crate::frame::{ControlFrame, Kinds};
 use crate::link::handshake::Hello;
 use crate::link::{Link, LinkError};
@@ -84,6 +85,13 @@ impl AccessDriver {
         }
         let is_given = link.state::<Exchange>().0.lock().as_ref().is_some_and(|it| number <= it.confirmed);
         if is_given { Confirmation::Given } else { Confirmation::Awaited }
+    }
+
+    /// Whether a peer enforces imported rules and hashes, which earlier releases only confirm. `None` if this node has
+    /// had no handshake with it.
+    #[must_use]
+    pub fn enforces_imports(&self, peer: NodeId) -> Option<bool> {
+        self.context.links.get(peer).filter(|link| link.is_greeted()).map(|link| link.has(FEATURE_IMPORTS))
     }
 
     /// The freshness of the entry `key`.

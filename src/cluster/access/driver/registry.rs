@@ -53,6 +53,14 @@ impl AccessEdit<'_> {
         self.table.count(kind)
     }
 
+    /// Checks that the table has room for all of these keys, so that an edit does not end halfway.
+    ///
+    /// # Errors
+    /// Too many of them are new.
+    pub fn reserve<'k>(&self, keys: impl Iterator<Item = &'k str>) -> Result<(), TableFull> {
+        self.table.check_room(keys.filter(|key| self.table.latest(key).is_none()).count())
+    }
+
     /// Sets a key's value, or removes it for `None`. The caller keeps key and value within the limits of a frame.
     ///
     /// # Errors
@@ -66,10 +74,8 @@ impl AccessEdit<'_> {
     /// # Errors
     /// The table is full.
     pub fn append(&mut self, kind: &str, name: &str, value: String) -> Result<(), TableFull> {
-        let prefix = format!("{kind}:");
-        let others = self.table.after(&prefix).take_while(|entry| entry.kind() == kind);
-        let last = others.filter(|entry| entry.value.is_some()).map(|entry| entry.since).max();
-        self.write_after(&format!("{prefix}{name}"), Some(value), last)
+        let last = self.table.newest(kind);
+        self.write_after(&format!("{kind}:{name}"), Some(value), last)
     }
 
     /// Writes with a stamp above `earlier` and above the key's own, which may both be far ahead of the clock.
@@ -157,6 +163,12 @@ impl AccessRegistry {
         let table = self.table.lock();
         let start = format!("{kind}:{after}");
         table.after(&start).take_while(|entry| entry.kind() == kind).take(max).cloned().collect()
+    }
+
+    /// The entry of a key, unless it is a tombstone.
+    #[must_use]
+    pub fn get(&self, key: &str) -> Option<AccessEntry> {
+        self.table.lock().get(key).cloned()
     }
 
     /// The number of values of a kind.

@@ -2,10 +2,10 @@
 
 use std::num::NonZeroU32;
 
+use flockmq_runtime::secret::Secret;
+
 use super::SaltPosition::{Disabled, Prefix, Suffix};
 use super::{HashError, HashScheme, Sha};
-use crate::Secret;
-use crate::source::PasswordHash as _;
 
 const NAMED: &[&str] = &[
     "$2a$04$abcdefghijklmnopqrstuu9bjhw67XM7FCwhOyLnCPOmsX3k6NUYu",
@@ -26,6 +26,9 @@ const NAMED: &[&str] = &[
 fn check(scheme: &HashScheme, stored: &str) {
     let hash = scheme.read(stored.as_bytes(), b"salt").unwrap();
     assert!(hash.matches(b"feather"), "{stored}");
+    if matches!(scheme, HashScheme::Md5(_) | HashScheme::Sha(..) | HashScheme::Pbkdf2(..)) {
+        check(&HashScheme::Auto, &scheme.named(stored, "salt").unwrap());
+    }
     for wrong in [&b""[..], b"Feather", b"feather ", b"feather\0", b"\xff"] {
         assert!(!hash.matches(wrong), "{stored}");
     }

@@ -9,12 +9,12 @@ use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 
 use aws_lc_rs::{digest, hmac, pbkdf2};
-use flockmq_auth::{Password, Verifier};
+use flockmq_runtime::secret::Secret;
 use md5::{Digest as _, Md5};
 use subtle::ConstantTimeEq as _;
 
-use crate::Secret;
-use crate::source::PasswordHash;
+use crate::password::Password;
+use crate::verifier::Verifier;
 
 /// Most iterations of PBKDF2: a few seconds of work. Current advice for SHA-1 is 1,300,000.
 pub const ITERATIONS_MAX: u32 = 2_000_000;
@@ -141,14 +141,31 @@ impl HashScheme {
         }
         Ok(StoredHash(Form::Fast { digest, position: *position, salt: salt.to_vec(), expected }))
     }
+
+    /// Rewrites a stored hash and its salt as one text that [`HashScheme::Auto`] reads.
+    ///
+    /// # Errors
+    /// As for [`HashScheme::read`]. Plain passwords and hashes with a key have no such text.
+    pub fn named(&self, stored: &str, salt: &str) -> Result<String, HashError> {
+        let StoredHash(form) = self.read(stored.as_bytes(), salt.as_bytes())?;
+        match self {
+            Self::Auto => Ok(stored.trim_ascii().to_owned()),
+            Self::Plain(_) | Self::Hmac(..) => Err(HashError::Unnamed),
+            Self::Md5(_) | Self::Sha(..) | Self::Pbkdf2(..) => named::write(&form).ok_or(HashError::Unnamed),
+        }
+    }
 }
 
-impl PasswordHash for StoredHash {
-    fn is_slow(&self) -> bool {
+impl StoredHash {
+    /// Whether the check takes so long that it needs a thread of its own.
+    #[must_use]
+    pub fn is_slow(&self) -> bool {
         !matches!(self.0, Form::Fast { .. })
     }
 
-    fn matches(&self, password: &[u8]) -> bool {
+    /// Whether the password is right.
+    #[must_use]
+    pub fn matches(&self, password: &[u8]) -> bool {
         match &self.0 {
             Form::Fast { digest, position, salt, expected } => {
                 let parts: [&[u8]; 2] = match position {
@@ -217,6 +234,14 @@ impl Sha {
         ("sha512", Self::Sha512),
         ("sha", Self::Sha1),
     ];
+
+    fn name(self) -> &'static str {
+        Self::NAMES.iter().find(|(_, sha)| *sha == self).map_or("", |(name, _)| name)
+    }
+
+    fn of_name(name: &[u8]) -> Option<Self> {
+        Self::NAMES.iter().find(|(known, _)| known.as_bytes() == name).map(|(_, sha)| *sha)
+    }
 
     fn digest(self) -> &'static digest::Algorithm {
         self.hmac().digest_algorithm()

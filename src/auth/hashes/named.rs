@@ -5,10 +5,10 @@ use std::str::FromStr;
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine as _;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use flockmq_auth::Verifier;
 use subtle::ConstantTimeEq as _;
 
 use super::{FastDigest, Form, HashError, SaltPosition, Sha};
+use crate::verifier::Verifier;
 
 /// About five seconds of work; each step doubles it.
 const BCRYPT_COST_MAX: u32 = 16;
@@ -47,12 +47,45 @@ pub(super) fn read(stored: &[u8]) -> Result<Form, HashError> {
             pbkdf2(b"sha512", iterations, Vec::from_iter(decode(salt)), key)
         }
         [b"PBKDF2", sha, iterations, salt, key] => pbkdf2(sha, iterations, either_salt(salt), key),
+        [b"", name, position @ (b"prefix" | b"suffix"), salt, digest] => {
+            let position = if position == b"prefix" { SaltPosition::Prefix } else { SaltPosition::Suffix };
+            salted(name, position, salt, digest).ok_or(HashError::Malformed("salted digest"))
+        }
         [b"", name, options, salt, key] => {
             let sha = name.strip_prefix(b"pbkdf2-").ok_or(HashError::Unnamed)?;
             pbkdf2(sha, option(options, b"i=").unwrap_or_default(), either_salt(salt), key)
         }
         _ => Err(HashError::Unnamed),
     }
+}
+
+/// Writes a digest as `$sha256$prefix$SALT$DIGEST`, and a key as `$pbkdf2-sha256$i=ITERATIONS$SALT$KEY`.
+pub(super) fn write(form: &Form) -> Option<String> {
+    let (head, salt, key) = match form {
+        Form::Fast { digest, position, salt, expected } => {
+            let name = match digest {
+                FastDigest::Md5 => "md5",
+                FastDigest::Sha(sha) => sha.name(),
+                FastDigest::Hmac(..) => return None,
+            };
+            match position {
+                SaltPosition::Prefix => (format!("{name}$prefix"), &salt[..], expected),
+                SaltPosition::Suffix => (format!("{name}$suffix"), &salt[..], expected),
+                SaltPosition::Disabled => (format!("{name}$suffix"), &[][..], expected),
+            }
+        }
+        Form::Pbkdf2 { sha, iterations, salts, key } => {
+            (format!("pbkdf2-{}$i={iterations}", sha.name()), &salts.first()?[..], key)
+        }
+        Form::Bcrypt(_) | Form::Argon2(_) | Form::Scram(_) => return None,
+    };
+    Some(format!("${head}${}${}", BASE64.encode(salt), BASE64.encode(key)))
+}
+
+fn salted(name: &[u8], position: SaltPosition, salt: &[u8], expected: &[u8]) -> Option<Form> {
+    let digest = if name == b"md5" { FastDigest::Md5 } else { FastDigest::Sha(Sha::of_name(name)?) };
+    let expected = decode(expected).filter(|it| it.len() == digest.output_bytes())?;
+    Some(Form::Fast { digest, position, salt: decode(salt)?, expected })
 }
 
 fn bcrypt(text: &str) -> Result<Form, HashError> {
@@ -64,10 +97,9 @@ fn bcrypt(text: &str) -> Result<Form, HashError> {
 }
 
 fn pbkdf2(sha: &[u8], iterations: &[u8], salts: Vec<Vec<u8>>, key: &[u8]) -> Result<Form, HashError> {
-    let sha = Sha::NAMES.iter().find(|(name, _)| name.as_bytes() == sha);
-    match (sha, parse(iterations), decode(key)) {
-        (Some((_, sha)), Some(iterations), Some(key)) if !salts.is_empty() => {
-            Form::pbkdf2(*sha, iterations, salts, key)
+    match (Sha::of_name(sha), parse(iterations), decode(key)) {
+        (Some(sha), Some(iterations), Some(key)) if !salts.is_empty() => {
+            Form::pbkdf2(sha, iterations, salts, key)
         }
         _ => Err(HashError::Malformed("PBKDF2 hash")),
     }

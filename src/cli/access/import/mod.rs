@@ -1,0 +1,175 @@
+//! `flockmq users import`: reads and checks whole files, and then sends their users and rules in batches.
+
+mod csv;
+mod file;
+mod fleet;
+mod hashing;
+mod record;
+
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+
+use flockmq_auth::managed::{ImportedRule, hash_password};
+use serde_json::{Value, json};
+
+use self::fleet::{Credential, Fleet, User};
+use self::hashing::HashOptions;
+use super::report;
+use crate::cli::api::{Target, parse, post};
+use crate::cli::console::{Failure, Progress, complain, say, say_json};
+use crate::cli::serve::runtime;
+
+/// Bytes of users and rules in one request, below the limit of a request's body.
+const BATCH_BYTES_MAX: usize = 60 << 10;
+/// Room for a hash that is not computed yet, in bytes.
+const NEW_HASH_BYTES: usize = 140;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// A CSV or JSON file with users or their rules, or a password file of FlockMQ or mosquitto
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
+    #[command(flatten)]
+    hash: HashOptions,
+    /// Accept names and passwords that look damaged by a spreadsheet, and keep blanks around passwords
+    #[arg(long)]
+    verbatim: bool,
+    /// Only check the files, without asking a node
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// A user with its rules, or only the rules of a user or a client. It is never split between requests.
+struct Item<'a> {
+    user: Option<(Value, &'a Credential)>,
+    rule_set: Option<Value>,
+    /// Whether a cluster with a node of an earlier release refuses it.
+    needs_upgrade: bool,
+}
+
+pub(super) fn run(arguments: &Arguments, target: &Target, is_json: bool) -> Result<(), Failure> {
+    let fleet = read(arguments)?;
+    let (users, rules) = (fleet.users.len(), fleet.rule_count());
+    let contents =
+        if rules == 0 { format!("{users} users") } else { format!("{users} users and {rules} rules") };
+    if arguments.dry_run {
+        if is_json {
+            return say_json(&json!({ "users": users, "rules": rules, "warnings": fleet.notes() }));
+        }
+        fleet.notes().iter().for_each(|note| complain(&format!("note: {note}")));
+        return say(format!("{contents} can be imported"));
+    }
+    let address = target.address()?;
+    let mut answer = runtime()?.block_on(send(&address, &fleet))?;
+    (answer["imported"], answer["imported_rules"]) = (users.into(), rules.into());
+    report(&address, answer, &format!("{contents} imported"), is_json)
+}
+
+fn read(arguments: &Arguments) -> Result<Fleet, Failure> {
+    let (mut fleet, mut progress) = (Fleet::new(&arguments.hash, arguments.verbatim)?, Progress::new());
+    for path in &arguments.files {
+        progress.show(&format!("checking {}", path.display()));
+        fleet.read(path).map_err(|problem| Failure::new(format!("{problem}; nothing was imported")))?;
+    }
+    Ok(fleet)
+}
+
+/// Returns the last answer, which holds for all, with the warnings of all.
+async fn send(address: &str, fleet: &Fleet) -> Result<Value, Failure> {
+    let (mut progress, mut warnings) = (Progress::new(), fleet.notes());
+    let mut items = items(fleet);
+    let total = items.len();
+    loop {
+        let done = total - items.len();
+        progress.show(&format!("{done} of {total} imported"));
+        let batch = next_batch(&mut items);
+        let needs_upgrade = batch.iter().any(|item| item.needs_upgrade);
+        let answered = post(address, "/api/v1/users/import", &body(batch)).await;
+        let mut answer = answered.map_err(|failure| explained(failure, needs_upgrade, done, total))?;
+        for warning in parse::<Vec<String>>(address, answer["warnings"].clone())? {
+            if !warnings.contains(&warning) {
+                warnings.push(warning);
+            }
+        }
+        if items.is_empty() {
+            answer["warnings"] = warnings.into();
+            return Ok(answer);
+        }
+    }
+}
+
+fn explained(failure: Failure, needs_upgrade: bool, done: usize, total: usize) -> Failure {
+    match failure {
+        Failure::Message(error) if 0 < done => Failure::new(format!(
+            "{error}; {done} of {total} users and clients are imported, and the command can be repeated"
+        )),
+        // The files are checked, so only a node of an earlier release expects another form.
+        Failure::Message(error)
+            if error.starts_with("expected {") || needs_upgrade && error.starts_with("hash of") =>
+        {
+            Failure::new("the node's release imports only password files of FlockMQ: upgrade all nodes first")
+        }
+        failure => failure,
+    }
+}
+
+/// The items as a stack. Those that a cluster may refuse are on top, so that it refuses before anything has changed.
+fn items(fleet: &Fleet) -> Vec<Item<'_>> {
+    let set = |field: &str, name: &str, rules: &[ImportedRule]| json!({ field: name, "rules": rules });
+    let rules_only = |rule_set| Item { user: None, rule_set: Some(rule_set), needs_upgrade: true };
+    let (mut plain, mut others) = (Vec::new(), Vec::new());
+    for (name, User { credential, is_superuser, .. }) in fleet.users.iter().rev() {
+        let mut user = json!({ "name": name });
+        is_superuser.iter().for_each(|it| user["superuser"] = json!(it));
+        if let Credential::Hash(hash) = credential {
+            user["hash"] = hash.text().into();
+        }
+        let rule_set = fleet.user_rules.get(name).map(|it| set("user", name, it));
+        let is_foreign = matches!(credential, Credential::Hash(hash) if hash.is_foreign());
+        let needs_upgrade = is_foreign || rule_set.is_some() || *is_superuser == Some(true);
+        let item = Item { user: Some((user, credential)), rule_set, needs_upgrade };
+        if needs_upgrade { &mut others } else { &mut plain }.push(item);
+    }
+    let unlisted = fleet.user_rules.iter().filter(|(name, _)| !fleet.users.contains_key(*name));
+    others.extend(unlisted.map(|(name, it)| rules_only(set("user", name, it))));
+    others.extend(fleet.client_rules.iter().map(|(id, it)| rules_only(set("client_id", id, it))));
+    plain.extend(others);
+    plain
+}
+
+fn next_batch<'a>(items: &mut Vec<Item<'a>>) -> Vec<Item<'a>> {
+    let mut bytes = 0;
+    let mut fits = |item: &mut Item<'_>| {
+        let values = item.user.iter().map(|(user, _)| user).chain(&item.rule_set);
+        bytes += values.map(|value| value.to_string().len() + 1).sum::<usize>();
+        bytes += NEW_HASH_BYTES * usize::from(matches!(item.user, Some((_, Credential::Password(_)))));
+        bytes <= BATCH_BYTES_MAX
+    };
+    std::iter::from_fn(|| items.pop_if(&mut fits)).collect()
+}
+
+/// Hashes the plain passwords on all cores, so that none of them leaves this machine.
+fn body(batch: Vec<Item<'_>>) -> Value {
+    let (users, rule_sets): (Vec<_>, Vec<_>) = batch.into_iter().map(|it| (it.user, it.rule_set)).unzip();
+    let mut users: Vec<(Value, &Credential)> = users.into_iter().flatten().collect();
+    let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    let share = users.len().div_ceil(threads).max(1);
+    std::thread::scope(|scope| {
+        for users in users.chunks_mut(share) {
+            scope.spawn(|| {
+                for (user, credential) in users {
+                    if let Credential::Password(password) = credential {
+                        user["hash"] = hash_password(password, &rand::random()).into();
+                    }
+                }
+            });
+        }
+    });
+    let mut body = json!({});
+    body["users"] = users.into_iter().map(|(user, _)| user).collect();
+    // An earlier release refuses the field.
+    if rule_sets.iter().any(Option::is_some) {
+        body["rule_sets"] = rule_sets.into_iter().flatten().collect();
+    }
+    body
+}

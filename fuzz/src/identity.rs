@@ -56,7 +56,7 @@ pub fn answer(input: &[u8]) {
     let of_token = str::from_utf8(body).ok().and_then(Token::parse).and_then(|token| token.claims());
     let Some(claims) = of_token.or_else(|| serde_json::from_slice(body).ok()) else { return };
     if let Ok(Finding::Account(account)) = ClaimSettings::default().judge(&claims, &facts, NOW_MS) {
-        assert!(claims["exp"].is_number() && account.ends_at_unix_ms.is_some_and(|end| NOW_MS < end));
+        assert!(!claims["exp"].is_null() && account.ends_at_unix_ms.is_some_and(|end| NOW_MS < end));
         assert!(!account.is_superuser);
     }
 }

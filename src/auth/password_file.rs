@@ -1,8 +1,10 @@
 //! The password file on disk: read at the node's start, changed by `flockmq passwd`.
 
 use std::fs::{self, File, Metadata};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+
+use flockmq_runtime::{files, memory};
 
 use super::credentials::{Credentials, Line, LineError, unknown_users_line, user_line};
 use super::user_name::UserName;
@@ -10,6 +12,8 @@ use super::verifier::Verifier;
 
 /// Largest password file in bytes. A million users fit; anything larger is the wrong file.
 const FILE_BYTES_MAX: u64 = 512 << 20;
+/// The memory that a parsed line takes beside its text, as measured.
+const USER_BYTES: u64 = 400;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
@@ -80,7 +84,7 @@ pub(super) fn load(path: &Path) -> Result<Credentials, PasswordFileError> {
 /// Reads the text of a file with hashes, with plain line ends and without a byte order mark.
 ///
 /// # Errors
-/// The file is unreadable, too large, or writable by others than its owner.
+/// The file is unreadable, too large for the limit or the memory, or writable by others than its owner.
 pub fn read_password_file(path: &Path) -> Result<String, PasswordFileError> {
     check_kind(path)?;
     let file = File::open(path).map_err(|error| io_error("open", path, error))?;
@@ -88,6 +92,7 @@ pub fn read_password_file(path: &Path) -> Result<String, PasswordFileError> {
 }
 
 fn parse(path: &Path, text: &str) -> Result<Credentials, PasswordFileError> {
+    memory::check_room_for_lines(text, USER_BYTES).map_err(|error| io_error("read", path, error))?;
     Credentials::parse(text).map_err(|(line, error)| PasswordFileError::Line {
         path: path.to_owned(),
         line,
@@ -106,18 +111,19 @@ pub(super) fn check_kind(path: &Path) -> Result<(), PasswordFileError> {
 }
 
 /// Reads the file after checking its type, permissions and size.
-pub(super) fn read(path: &Path, mut file: File) -> Result<(String, Metadata), PasswordFileError> {
+pub(super) fn read(path: &Path, file: File) -> Result<(String, Metadata), PasswordFileError> {
     let metadata = file.metadata().map_err(|error| io_error("read", path, error))?;
     if !metadata.is_file() {
         return Err(PasswordFileError::NotAFile(path.to_owned()));
     }
     check_mode(path, &metadata)?;
-    let bytes = metadata.len();
-    if bytes > FILE_BYTES_MAX {
-        return Err(PasswordFileError::TooLarge { path: path.to_owned(), bytes });
-    }
-    let mut text = String::new();
-    file.read_to_string(&mut text).map_err(|error| io_error("read", path, error))?;
+    let unreadable = |error| io_error("read", path, error);
+    let Some(bytes) = files::read_opened(&file, FILE_BYTES_MAX).map_err(unreadable)? else {
+        return Err(PasswordFileError::TooLarge { path: path.to_owned(), bytes: metadata.len() });
+    };
+    let not_text = io::Error::new(io::ErrorKind::InvalidData, "stream did not contain valid UTF-8");
+    let mut text = String::from_utf8(bytes).map_err(|_| unreadable(not_text))?;
+    memory::check_room(text.len() as u64).map_err(unreadable)?;
     // Some editors write a byte order mark.
     if text.starts_with(BYTE_ORDER_MARK) {
         text.drain(..BYTE_ORDER_MARK.len_utf8());
@@ -129,7 +135,10 @@ pub(super) fn read(path: &Path, mut file: File) -> Result<(String, Metadata), Pa
 fn tidy(text: &str) -> String {
     let is_old = !text.contains('\n');
     let lines = text.split(|c| c == '\n' || is_old && c == '\r');
-    lines.map(str::trim_end).collect::<Vec<_>>().join("\n")
+    let mut tidy = String::with_capacity(text.len() + 1);
+    tidy.extend(lines.flat_map(|line| [line.trim_end(), "\n"]));
+    tidy.pop();
+    tidy
 }
 
 #[cfg(unix)]

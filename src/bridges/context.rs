@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flockmq_runtime::files::read_at_most;
-use flockmq_runtime::secret::Secret;
+use flockmq_runtime::secret::{self, Secret};
 use flockmq_runtime::tls;
 use flockmq_runtime::workers::{Event, EventKind};
 use rustls::ClientConfig;
@@ -26,11 +26,13 @@ pub struct BridgeContext {
     pub settings: BridgeSettings,
     /// The authorities, the certificate and the protocols of `alpn`; `None` if no server has TLS.
     pub tls: Option<Arc<ClientConfig>>,
+    /// The same for the servers with `verify-ca`, if there are any.
+    pub tls_for_any_name: Option<Arc<ClientConfig>>,
     /// The bridge's hash in `flockmq-via`.
     pub(crate) via: String,
     /// The id of each rule `out`.
     pub(crate) rule_ids: Vec<u64>,
-    /// A hash of the TLS files, by which a reload notices new certificates.
+    /// The checksums of the TLS files, by which a reload notices new certificates.
     pub(crate) tls_digest: u64,
 }
 
@@ -59,9 +61,8 @@ impl BridgeContext {
     pub fn open(settings: BridgeSettings) -> Result<Self, BridgeError> {
         let (cafile, key_pair) = (settings.tls.cafile.as_deref(), settings.tls.key_pair.as_ref());
         let files = cafile.into_iter().chain(key_pair.map(|pair| pair.cert.as_path()));
-        let contents: Vec<u8> =
-            files.filter_map(|it| read_at_most(it, TLS_FILE_BYTES_MAX).ok()?).flatten().collect();
-        let tls_digest = marks::digest([&*String::from_utf8_lossy(&contents)]);
+        let contents = files.filter_map(|it| read_at_most(it, TLS_FILE_BYTES_MAX).ok()?);
+        let tls_digest = contents.fold(0, |sums, bytes| sums << 32 | u64::from(crc32fast::hash(&bytes)));
         let mut tls = None;
         if settings.servers.iter().any(|server| server.is_tls) {
             let mut config = tls::client_config(cafile, key_pair).map_err(|error| {
@@ -77,6 +78,11 @@ impl BridgeContext {
                 settings.tls.alpn.iter().map(|it| it.clone().into()).collect();
             tls = Some(config);
         }
+        let skips_name = settings.servers.iter().flat_map(|it| &it.postgres).any(|url| url.skips_name());
+        let any_name = tls.as_deref().zip(cafile).filter(|_| skips_name);
+        let tls_for_any_name = any_name.map(|(config, cafile)| tls::without_name_check(config, cafile));
+        let tls_for_any_name =
+            tls_for_any_name.transpose().map_err(|error| BridgeError::new("cafile", error))?;
         let remote_name = settings.own.remote_name();
         let servers: std::collections::BTreeSet<String> =
             settings.servers.iter().map(Server::to_string).collect();
@@ -84,7 +90,7 @@ impl BridgeContext {
             [&settings.name, remote_name].into_iter().chain(servers.iter().map(String::as_str)),
         );
         let rule_ids = settings.outgoing.iter().map(OutRule::id).collect();
-        Ok(Self { settings, rule_ids, tls, via: format!("{via:016x}"), tls_digest })
+        Ok(Self { settings, rule_ids, tls, tls_for_any_name, via: format!("{via:016x}"), tls_digest })
     }
 
     /// Whether this configuration has the rule that has selected an event.
@@ -109,11 +115,12 @@ impl BridgeContext {
     /// The file cannot be read.
     pub async fn token(&self) -> Result<Option<Secret>, String> {
         let Some(path) = &self.settings.token_file else { return Ok(None) };
-        let mut text = String::new();
+        let mut bytes = Vec::new();
         let read = async {
-            tokio::fs::File::open(path).await?.take(TOKEN_BYTES_MAX).read_to_string(&mut text).await
+            tokio::fs::File::open(path).await?.take(TOKEN_BYTES_MAX).read_to_end(&mut bytes).await?;
+            secret::decode(bytes)
         };
-        read.await.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        let text = read.await.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         Ok(Some(Secret::new(text.trim_start_matches('\u{feff}').trim())))
     }
 

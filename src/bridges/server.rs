@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use flockmq_databases::ServerSettings;
 use flockmq_runtime::secret::Secret;
 use percent_encoding::percent_decode_str;
 use url::{Position, Url};
@@ -23,10 +24,12 @@ pub struct Server {
     pub is_tls: bool,
     /// Whether MQTT travels in WebSocket frames.
     pub is_websocket: bool,
-    /// The path and query of the URL, which may hold a password, or the name of PostgreSQL's database.
+    /// The path and query of the URL, which may hold a password.
     pub resource: Secret,
     /// The HTTP proxy through which it is reached.
     pub proxy: Option<Proxy>,
+    /// The whole URL, if it is one of PostgreSQL.
+    pub postgres: Option<Box<ServerSettings>>,
 }
 
 /// An HTTP proxy. It is displayed as `host:port`.
@@ -39,7 +42,7 @@ pub struct Proxy {
 
 impl Server {
     /// Reads a URL and the account in it. A bare `host:port` of a broker has TLS if `has_tls_keys`. PostgreSQL's URLs
-    /// are read by the parser of the identity sources instead.
+    /// are read by [`ServerSettings::parse`] instead.
     ///
     /// # Errors
     /// A sentence that quotes nothing of the URL, because any part of a mistyped one may be the password.
@@ -77,6 +80,7 @@ impl Server {
             is_websocket,
             resource: Secret::new(resource),
             proxy: None,
+            postgres: None,
         };
         Ok((
             server,

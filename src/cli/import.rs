@@ -185,8 +185,8 @@ fn write_data(
     let (Some(file), Some(data_dir)) = (&translation.database, &translation.data_dir) else {
         return Ok(None);
     };
-    // No size limit applies: mosquitto had all of the file in memory too.
-    let bytes = fs::read(file).map_err(|error| cannot("read", file, &error))?;
+    // Only the memory limits the size: mosquitto had all of the file in memory too.
+    let bytes = flockmq_runtime::files::read_whole(file).map_err(|error| cannot("read", file, &error))?;
     let database =
         Database::parse(&bytes).map_err(|error| Failure::new(format!("{}: {error}", file.display())))?;
     let contents = Contents::with_bridges(&database, translation.session_expiry_seconds_max, bridges);

@@ -1,13 +1,13 @@
 //! `flockmq pub`.
 
-use std::io::{BufRead, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use flockmq_mqtt::codec::{Connect, ProtocolVersion, Publish, Qos};
 use flockmq_mqtt::topic::TopicRef;
 use flockmq_runtime::net::{TcpStream, TlsStream, dial_tls};
 use flockmq_runtime::tls::{KeyPairSettings, client_config};
+use flockmq_runtime::{files, memory};
 use tokio_util::either::Either;
 
 use super::broker_address::{BrokerAddress, default_port};
@@ -221,24 +221,20 @@ async fn publish(arguments: &Arguments) -> Result<(), Stop> {
     Ok(client.disconnect().await?)
 }
 
-fn read_file(file: &PathBuf) -> Result<Vec<u8>, Stop> {
+fn read_file(file: &Path) -> Result<Vec<u8>, Stop> {
     let unreadable = |error: std::io::Error| Stop::Input(format!("cannot read {}: {error}", file.display()));
-    let mut payload = Vec::new();
-    let opened = std::fs::File::open(file).map_err(unreadable)?;
-    opened.take(PAYLOAD_BYTES_MAX + 1).read_to_end(&mut payload).map_err(unreadable)?;
-    if PAYLOAD_BYTES_MAX < payload.len() as u64 {
-        return Err(Stop::Input(format!("{} is too large for a message", file.display())));
-    }
+    let too_large = || Stop::Input(format!("{} is too large for a message", file.display()));
+    let payload = files::read_at_most(file, PAYLOAD_BYTES_MAX).map_err(unreadable)?.ok_or_else(too_large)?;
+    // The packet has a copy.
+    memory::check_room(payload.len() as u64).map_err(unreadable)?;
     Ok(payload)
 }
 
 /// A line of stdin without its line end; `None` at the end.
 async fn next_line() -> Result<Option<Vec<u8>>, Stop> {
     let read = tokio::task::spawn_blocking(|| {
-        let mut line = Vec::new();
-        let stdin = std::io::stdin().lock();
-        let read = stdin.take(PAYLOAD_BYTES_MAX).read_until(b'\n', &mut line);
-        read.map(|len| (len != 0).then_some(line))
+        let line = files::read_line(&mut std::io::stdin().lock(), PAYLOAD_BYTES_MAX);
+        line.map(|line| (!line.is_empty()).then_some(line))
     });
     let broken = |error: &dyn std::fmt::Display| Stop::Input(format!("cannot read stdin: {error}"));
     let line = read.await.map_err(|error| broken(&error))?.map_err(|error| broken(&error))?;

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use flockmq_runtime::secret::BYTE_ORDER_MARK;
 use flockmq_runtime::tls::{Certificates, NodeConfig};
 use hkdf::Hkdf;
 use parking_lot::Mutex;
@@ -124,7 +125,11 @@ impl SecretPair {
 
 /// A 256-bit key that only the nodes of one cluster can derive. Shows nothing of itself in `Debug`.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Key([u8; 32]);
+pub struct Key {
+    bytes: [u8; 32],
+    /// The key of the same secret with a byte order mark, or without it if this one has it.
+    other_spelling: [u8; 32],
+}
 
 impl Key {
     /// Derives the key for one `purpose` ("gossip", "mesh") from the cluster's shared secret with
@@ -140,17 +145,35 @@ impl Key {
         info.extend_from_slice(&(purpose.len() as u64).to_be_bytes());
         info.extend_from_slice(purpose.as_bytes());
         info.extend_from_slice(cluster_name.as_bytes());
-        let mut key = [0; 32];
-        Hkdf::<Sha256>::new(Some(b"flockmq"), secret)
-            .expand(&info, &mut key)
-            .expect("HKDF-SHA256 gives up to 8,160 bytes");
-        Self(key)
+        let derive = |secret: &[u8]| {
+            let mut key = [0; 32];
+            Hkdf::<Sha256>::new(Some(b"flockmq"), secret)
+                .expand(&info, &mut key)
+                .expect("HKDF-SHA256 gives up to 8,160 bytes");
+            key
+        };
+        let mark = BYTE_ORDER_MARK.as_bytes();
+        let other = secret.strip_prefix(mark).map_or_else(|| [mark, secret].concat(), <[u8]>::to_vec);
+        Self { bytes: derive(secret), other_spelling: derive(&other) }
     }
 
     /// The key itself, for the cipher that it is meant for.
     #[must_use]
     pub fn bytes(&self) -> &[u8; 32] {
-        &self.0
+        &self.bytes
+    }
+
+    /// The keys with which a holder of the secret may send. A node sends with its secret byte for byte, because nodes
+    /// of release 0.3 accept nothing else.
+    pub(crate) fn spellings(&self) -> [[u8; 32]; 2] {
+        [self.bytes, self.other_spelling]
+    }
+}
+
+impl Keys {
+    /// Every key that peers may use, the node's own first.
+    pub(crate) fn all(&self) -> impl Iterator<Item = [u8; 32]> {
+        std::iter::once(&self.own).chain(&self.accepted).flat_map(Key::spellings)
     }
 }
 
@@ -185,6 +208,16 @@ mod tests {
         check("old", Some("new"), &["cluster.accepted_secret"]);
         check("new", Some("old"), &["cluster.accepted_secret", "cluster.secret"]);
         check("new", None, &["cluster.accepted_secret"]);
+    }
+
+    #[test]
+    fn a_byte_order_mark_changes_the_key_that_is_sent_and_not_those_that_are_accepted() {
+        let [plain, marked] = ["quill", "\u{feff}quill"].map(|it| Key::derive("flock", it.as_bytes(), MESH));
+        let mut of_release = [0; 32];
+        let info = [&b"key 1"[..], &4_u64.to_be_bytes(), b"meshflock"].concat();
+        Hkdf::<Sha256>::new(Some(b"flockmq"), b"\xef\xbb\xbfquill").expand(&info, &mut of_release).unwrap();
+        assert_eq!(marked.spellings(), [of_release, *plain.bytes()]);
+        assert_eq!(plain.spellings(), [*plain.bytes(), of_release]);
     }
 
     #[test]

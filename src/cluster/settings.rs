@@ -217,7 +217,9 @@ impl Secret {
     /// Whether the secret is one of this project's published examples.
     #[doc(hidden)]
     pub fn is_example(&self) -> bool {
-        EXAMPLES.contains(&self.0.as_slice())
+        EXAMPLES.contains(
+            &self.0.strip_prefix(flockmq_runtime::secret::BYTE_ORDER_MARK.as_bytes()).unwrap_or(&self.0),
+        )
     }
 
     /// The secret itself, for key derivation and for an invited node.

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use flockmq_databases::redis::RedisConnector;
 use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::sorting::SortCold as _;
-use flockmq_redis_store::{Connection, RedisError, ServerSettings};
+use flockmq_redis_store::{Connection, RedisError};
 
 use super::records::{ClientRecord, PacketRecord, SubscriptionRecord};
 use crate::mosquitto::Contents;
@@ -50,7 +51,7 @@ struct Packet {
 
 impl Dump {
     /// Reads everything with this prefix; `None` if comqtt has no such keys.
-    pub(crate) fn read(server: &ServerSettings, prefix: &str) -> Result<Option<Self>, RedisError> {
+    pub(crate) fn read(server: &RedisConnector, prefix: &str) -> Result<Option<Self>, RedisError> {
         let mut redis = Connection::open(server)?;
         let keys = redis.keys_with_prefix(prefix)?;
         let is_used =

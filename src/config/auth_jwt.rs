@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flockmq_identity::CommonSettings;
-use flockmq_identity::jwt::{ClaimSettings, JwtSettings, KeySettings};
+use flockmq_identity::jwt::{ClaimSettings, JwtSettings, KeySettings, check_rule};
 use flockmq_identity::source::SourceType;
 use flockmq_identity::template::{Placeholder, Placeholders, Template};
 
 use super::auth_sources::{endpoint, named_values, refuse_unused_tls, take_secret};
 use super::error::ConfigError;
-use super::kind::{Fit, boolean, duration, entries, path, text, word};
+use super::kind::{Fit, boolean, duration, entries, list, path, text, word};
 use super::section::Section;
 use super::tree::{Node, Value};
 
@@ -28,12 +28,16 @@ pub(super) fn read(
         ..ClaimSettings::default()
     };
     section.fill("acl_claim", text, &mut claims.acl)?;
+    section.fill("acl", list(rule), &mut claims.rules)?;
+    section.fill("require_exp", boolean, &mut claims.requires_exp)?;
     section.fill("groups_claim", text, &mut claims.groups)?;
     section.fill("leeway", duration(Duration::ZERO..=DAY), &mut claims.leeway)?;
     section.fill("issuer", texts, &mut claims.issuers)?;
     let audience = section.fill("audience", texts, &mut claims.audiences)?;
     section.fill("claims", |node| named_values(node, claim), &mut claims.required)?;
+    let file = section.place_of("public_key_file");
     let keys = take_keys(section)?;
+    keys.unusable_keys().iter().for_each(|problem| section.warn(&file, problem));
     refuse_unused_tls(section, common, matches!(&keys, KeySettings::Jwks(url, _) if url.is_tls()))?;
     if matches!(keys, KeySettings::Jwks(..)) && claims.audiences.is_empty() && claims.required.is_empty() {
         section
@@ -66,6 +70,22 @@ fn texts(node: &Node) -> Fit<Vec<String>> {
         Value::String(one) => Ok(vec![one.clone()]),
         _ => entries(text)(node),
     }
+}
+
+/// A rule in the form of EMQX.
+fn rule(node: &Node) -> Fit<serde_json::Value> {
+    let rule = named_values(node, json)?.into_iter().collect();
+    check_rule(&rule).map_err(|error| error.to_string())?;
+    Ok(rule)
+}
+
+fn json(node: &Node) -> Fit<serde_json::Value> {
+    Ok(match &node.value {
+        Value::Integer(number) => (*number).into(),
+        Value::Boolean(flag) => (*flag).into(),
+        Value::Array(_) => list(json)(node)?.into(),
+        _ => text(node)?.into(),
+    })
 }
 
 fn claim(node: &Node) -> Fit<Template> {

@@ -136,7 +136,8 @@ pub(super) fn take_secret(
     key: &'static str,
     file_key: &'static str,
 ) -> Result<Option<Placed<Secret>>, ConfigError> {
-    let placed = text_file::secret_of(section.take_secret(key)?, section.take(file_key, path)?)?;
+    let (text, file) = (section.take_secret(key)?, section.take(file_key, path)?);
+    let placed = text_file::secret_of(text, file, section.warnings())?;
     Ok(placed.map(|Placed { value, place }| Placed { value: Secret::new(value), place }))
 }
 

@@ -14,6 +14,7 @@ use flockmq_identity::template::{Placeholder, Placeholders, Template};
 use flockmq_identity::{CommonSettings, Identity};
 
 use super::auth_sources::{required, take_secret};
+use super::databases::{SentinelKeys, warn_of_skipped_name};
 use super::error::ConfigError;
 use super::kind::{boolean, integer, name, parsed, path, text, word};
 use super::section::{Placed, Section};
@@ -174,6 +175,8 @@ fn read_server(
     let url = section.take("url", parsed(|text| ServerSettings::parse(kind, text)))?;
     let password = value(take_secret(section, "password", "password_file")?);
     let connections = value(section.take("connections", integer(1..=1_024_usize))?);
+    let sentinel =
+        if kind == ServerKind::Redis { SentinelKeys::take(section)? } else { SentinelKeys::default() };
     let Placed { value: mut server, place } = required(section, "url", url)?;
     server.password = password.or(server.password).filter(|it| !it.expose().is_empty());
     server.connections = connections.unwrap_or(server.connections);
@@ -183,6 +186,9 @@ fn read_server(
     if server.socket.is_some() && server.tls == Some(true) {
         return Err(place.error("a Unix socket has no TLS"));
     }
+    server.set_files(common.tls.cafile.as_deref(), common.tls.key_pair.as_ref());
+    warn_of_skipped_name(section, &place, &server);
+    sentinel.apply(section, &mut server);
     Ok(server)
 }
 

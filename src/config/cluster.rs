@@ -168,10 +168,10 @@ impl Draft {
     }
 
     /// Checks the values against each other and reads the secret.
-    pub(super) fn settle(self) -> Result<Settings, ConfigError> {
+    pub(super) fn settle(self, warnings: &mut Vec<String>) -> Result<Settings, ConfigError> {
         let Self { mut settings, listen, advertise, dead_after, secret, accepted_secret, tls, .. } = self;
-        settings.secret = read_secret(secret)?.map(|placed| placed.value);
-        if let Some(Placed { value, place }) = read_secret(accepted_secret)? {
+        settings.secret = read_secret(secret, warnings)?.map(|placed| placed.value);
+        if let Some(Placed { value, place }) = read_secret(accepted_secret, warnings)? {
             if settings.secret.is_none() {
                 return Err(place.error("needs cluster.secret or cluster.secret_file beside it"));
             }
@@ -223,10 +223,15 @@ pub(super) fn host_names(settings: &Settings) -> impl Iterator<Item = String> {
 
 /// Reads the secret from the key whose source has higher precedence. Setting both keys in one source is an
 /// error.
-fn read_secret(keys: SecretKeys) -> Result<Option<Placed<Secret>>, ConfigError> {
-    let Some(Placed { value: text, place }) = text_file::secret_of(keys.text, keys.file)? else {
+fn read_secret(keys: SecretKeys, warnings: &mut Vec<String>) -> Result<Option<Placed<Secret>>, ConfigError> {
+    let Some(Placed { value: text, place }) = text_file::secret_of(keys.text, keys.file, warnings)? else {
         return Ok(None);
     };
+    if text.starts_with(flockmq_runtime::secret::BYTE_ORDER_MARK) {
+        let problem = "begins with a byte order mark: nodes of release 0.3 or earlier need it too, so remove it only \
+                       when all nodes have been upgraded";
+        warnings.push(place.error(problem).to_string());
+    }
     let value = Secret::new(text.into_bytes()).map_err(|_| place.error("the secret is empty"))?;
     Ok(Some(Placed { value, place }))
 }

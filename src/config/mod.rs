@@ -10,6 +10,7 @@ mod auth_stores;
 mod black_box;
 mod bridges;
 mod cluster;
+mod databases;
 pub(crate) mod differences;
 mod discovery;
 mod effective;
@@ -475,14 +476,15 @@ impl Draft {
         ports.extend(self.cluster.as_ref().map(cluster::Draft::listen));
         let server = self.listeners.settle(&ports)?;
         let discovery = self.cluster.as_ref().map(|cluster| cluster.discovery.clone()).unwrap_or_default();
-        let cluster = self.cluster.map(cluster::Draft::settle).transpose()?;
+        let mut warnings = Vec::new();
+        let cluster = self.cluster.map(|cluster| cluster.settle(&mut warnings)).transpose()?;
         let store = self.store.map(|store| store::settle(store, cluster.as_ref())).transpose()?;
         let mut http = self.http.settings;
         // Accept the names by which peers and the machine's operator know this node.
         http.host_names.extend(host_name.clone().or_else(system_host_name));
         http.host_names.extend(self.node_name.clone());
         http.host_names.extend(cluster.iter().flat_map(cluster::host_names));
-        let mut warnings = Vec::from_iter(auth_sources::hidden_grants(&auth.rules, &identity));
+        warnings.extend(auth_sources::hidden_grants(&auth.rules, &identity));
         if !auth.allow_anonymous
             && auth.password_file.is_none()
             && !identity.has_users()

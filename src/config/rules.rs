@@ -5,6 +5,7 @@ use std::path::Path;
 
 use flockmq_auth::{RuleSettings, RulesSettings};
 use flockmq_broker::{AutoSubscribeSettings, RewriteSettings};
+use flockmq_runtime::memory;
 
 use super::error::ConfigError;
 use super::kind::{boolean, entries, integer, network, parsed, path, text, word};
@@ -14,6 +15,8 @@ use super::text_file;
 const AUTH_RULE: &str = "auth.rule";
 /// Size limit of an ACL file. A million users with several lines each fit.
 const ACL_FILE_BYTES_MAX: u64 = 256 << 20;
+/// The memory that a parsed line of an ACL file takes, as measured.
+const ACL_LINE_BYTES: u64 = 1_000;
 
 /// Every `[[rewrite]]`, in its order.
 pub(super) fn read_rewrites(reader: &mut Reader) -> Result<RewriteSettings, ConfigError> {
@@ -59,11 +62,14 @@ pub(super) fn take_acl_file(section: &mut Section, settings: &mut RulesSettings)
 
 fn read_acl_file(file: &Path, settings: &mut RulesSettings) -> Result<(), String> {
     let name = file.display();
-    let bytes = text_file::read_bytes(file, ACL_FILE_BYTES_MAX);
-    let bytes = bytes.map_err(|error| format!("cannot read {name}: {error}"))?;
+    let unreadable = |error| format!("cannot read {name}: {error}");
+    let bytes = text_file::read_bytes(file, ACL_FILE_BYTES_MAX).map_err(unreadable)?;
+    // Decoding takes up to two copies.
+    memory::check_room(2 * bytes.len() as u64).map_err(unreadable)?;
     let text = text_file::decode(&bytes);
     let text =
         text.map_err(|line| format!("{name}:{line}: a character is not UTF-8: save the file as UTF-8"))?;
+    memory::check_room_for_lines(&text, ACL_LINE_BYTES).map_err(unreadable)?;
     settings.set_acl_file(&text).map_err(|(line, error)| format!("{name}:{line}: {error}"))
 }
 

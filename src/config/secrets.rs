@@ -18,7 +18,7 @@ pub(super) fn masked(key: &str, value: &str) -> Option<String> {
     let is_placeholder =
         value.strip_prefix("\"${").and_then(|it| it.split_once('}')).is_some_and(|(_, rest)| rest == "\"");
     match of_source.or(key.strip_prefix("store.")) {
-        Some("password" | "secret" | "hash_key" | "headers") => Some(HIDDEN.to_owned()),
+        Some("password" | "sentinel_password" | "secret" | "hash_key" | "headers") => Some(HIDDEN.to_owned()),
         Some("params" | "acl_params") if !is_placeholder => Some(HIDDEN.to_owned()),
         Some(name) if name.ends_with("url") => Some(masked_url(value)),
         _ => KEYS.contains(&key).then(|| HIDDEN.to_owned()),

@@ -487,6 +487,11 @@ impl Section {
         self.warnings.push(place.error(problem).to_string());
     }
 
+    /// The warnings so far, for a function that adds to them.
+    pub(super) fn warnings(&mut self) -> &mut Vec<String> {
+        &mut self.warnings
+    }
+
     /// The location to report for an unset key: that of its section.
     pub(super) fn place(&self, key: &str) -> Place {
         Place { key: join(&self.path, key), origin: self.origin.clone() }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use flockmq_cluster::Consistency;
+use flockmq_databases::{ServerKind, ServerSettings};
 use flockmq_identity::TlsSettings;
-use flockmq_identity::stores::{ServerKind, ServerSettings};
 
 use super::auth_sources::{required, take_secret};
+use super::databases::{SentinelKeys, warn_of_skipped_name};
 use super::error::ConfigError;
 use super::kind::{boolean, duration, name, parsed, path, word};
 use super::section::{Place, Placed, Reader};
@@ -41,6 +42,13 @@ impl StoreSettings {
         })
     }
 
+    /// The server, with the files of `tls` in place of those in its URL.
+    pub(crate) fn server_with_files(&self) -> ServerSettings {
+        let mut server = self.server.clone();
+        server.set_files(self.tls.cafile.as_deref(), self.tls.key_pair.as_ref());
+        server
+    }
+
     /// The values of the keys that have a default, in TOML syntax.
     pub(super) fn defaults(&self) -> [(&'static str, String); 3] {
         [
@@ -62,6 +70,7 @@ pub(super) fn read(
     let url = section.take("url", parsed(StoreSettings::parse))?;
     let prefix = section.take("prefix", name)?;
     let password = take_secret(&mut section, "password", "password_file")?;
+    let sentinel = SentinelKeys::take(&mut section)?;
     let cafile = section.take("cafile", path)?.map(|placed| placed.value);
     let tls = TlsSettings { cafile, key_pair: take_client_key_pair(&mut section)? };
     let timeout = section.take("timeout", duration(Duration::from_millis(100)..=Duration::from_secs(600)))?;
@@ -79,7 +88,7 @@ pub(super) fn read(
     if let Some(data_dir) = data_dir {
         return Err(data_dir.error("a node has either data_dir or [store]: remove one of them"));
     }
-    if tls.is_set() && store.server.tls.is_none() {
+    if tls.is_set() && store.server.tls != Some(true) {
         return Err(place.error("cafile and cert need a URL with rediss://"));
     }
     if !has_node_name {
@@ -88,9 +97,11 @@ pub(super) fn read(
             "set node.name: the store is found by it, so another host name means an empty store",
         );
     }
+    store.tls = tls;
+    sentinel.apply(&mut section, &mut store.server);
+    warn_of_skipped_name(&mut section, &place, &store.server_with_files());
     reader.close(section);
     store.server.password = password.map(|it| it.value).or(store.server.password);
-    store.tls = tls;
     store.prefix = prefix.map_or(store.prefix, |it| it.value);
     store.timeout = timeout.map_or(store.timeout, |it| it.value);
     store.assume_fsync = assume_fsync.is_some_and(|it| it.value);

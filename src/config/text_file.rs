@@ -7,6 +7,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use flockmq_runtime::files::read_at_most;
+use flockmq_runtime::secret::{self, BYTE_ORDER_MARK};
 
 use super::error::ConfigError;
 use super::section::Placed;
@@ -18,9 +19,7 @@ const PIPE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Reads a text of at most `bytes_max`; from a pipe, too.
 pub(super) fn read(path: &Path, bytes_max: u64) -> io::Result<String> {
-    let bytes = read_bytes(path, bytes_max)?;
-    let not_text = |_| io::Error::new(io::ErrorKind::InvalidData, "stream did not contain valid UTF-8");
-    String::from_utf8(bytes).map_err(not_text)
+    secret::decode(read_bytes(path, bytes_max)?)
 }
 
 /// Decodes UTF-8, with or without a byte order mark, or UTF-16 with one.
@@ -98,6 +97,7 @@ fn is_pipe(path: &Path) -> io::Result<bool> {
 pub(super) fn secret_of(
     text: Option<Placed<String>>,
     file: Option<Placed<PathBuf>>,
+    warnings: &mut Vec<String>,
 ) -> Result<Option<Placed<String>>, ConfigError> {
     match (text, file) {
         (Some(text), Some(file)) if text.place.origin.rank() == file.place.origin.rank() => {
@@ -107,12 +107,17 @@ pub(super) fn secret_of(
         (text, None) => Ok(text),
         (_, Some(Placed { value: file, place })) => {
             let value = read_secret(&file).map_err(|problem| place.error(problem))?;
+            let visible = value.trim_start_matches(BYTE_ORDER_MARK);
+            if visible.trim() != visible {
+                let problem = "the file's text begins or ends with a blank: remove it unless it is a part of the secret";
+                warnings.push(place.error(problem).to_string());
+            }
             Ok(Some(Placed { value, place }))
         }
     }
 }
 
-/// Reads a secret: a short text that nobody but its owner may write.
+/// Reads a secret: a short text that nobody but its owner may write. It keeps a byte order mark.
 pub(super) fn read_secret(file: &Path) -> Result<String, String> {
     // The user may have entered the secret itself instead of a file name, so show only values that look like
     // paths.

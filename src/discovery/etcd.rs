@@ -12,7 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::net::seeds::{LocalNode, SeedListing, SeedSource};
-use flockmq_runtime::secret::Secret;
+use flockmq_runtime::secret::{Secret, ServerPassword};
 use flockmq_runtime::tls::KeyPairSettings;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -46,10 +46,12 @@ pub(crate) struct Etcd {
     api: JsonApi,
     prefix: String,
     ttl: Duration,
-    login: Option<(String, Secret)>,
+    login: Option<(String, ServerPassword)>,
     token: Option<Secret>,
     /// The id of the lease that was last granted.
     lease: Option<String>,
+    /// Whether the last attempt to renew that lease has failed. The next one takes a new lease instead.
+    is_lease_doubted: bool,
     renew_at: Instant,
     /// Whether the last renewal has succeeded, and the key has been there since.
     is_registered: bool,
@@ -61,8 +63,19 @@ impl Etcd {
         if user.is_some() != password.is_some() {
             return Err("cluster.etcd.user and its password or password_file are set together".to_owned());
         }
-        let (api, login) = (JsonApi::open(server, cafile, key_pair)?, user.zip(password));
-        Ok(Self { api, prefix, ttl, login, token: None, lease: None, renew_at: now(), is_registered: false })
+        let api = JsonApi::open(server, cafile, key_pair)?;
+        let login = user.map(|user| (user, ServerPassword::new(password)));
+        Ok(Self {
+            api,
+            prefix,
+            ttl,
+            login,
+            token: None,
+            lease: None,
+            is_lease_doubted: false,
+            renew_at: now(),
+            is_registered: false,
+        })
     }
 
     /// Renews the lease when that is due, and writes the key if it may be missing.
@@ -75,7 +88,7 @@ impl Etcd {
         let is_renewed = self.renew().await?;
         if !is_renewed {
             let granted: Lease = self.call("/v3/lease/grant", json!({ "TTL": self.ttl.as_secs() })).await?;
-            self.lease = Some(granted.id);
+            (self.lease, self.is_lease_doubted) = (Some(granted.id), false);
         }
         if !is_renewed || !was_registered {
             let put = json!({ "key": own.key, "value": own.value, "lease": self.lease });
@@ -87,27 +100,48 @@ impl Etcd {
 
     /// Returns whether there is a lease, and it is alive. The renewal of a dead one succeeds without a `TTL`.
     async fn renew(&mut self) -> Result<bool, String> {
-        let Some(id) = self.lease.clone() else { return Ok(false) };
+        let Some(id) = self.lease.clone().filter(|_| !self.is_lease_doubted) else { return Ok(false) };
+        self.is_lease_doubted = true;
         let renewed: KeepAlive = self.call("/v3/lease/keepalive", json!({ "ID": id })).await?;
+        self.is_lease_doubted = false;
         Ok(renewed.result.ttl.is_some_and(|ttl| matches!(ttl.parse::<i64>(), Ok(1..))))
     }
 
     /// Sends a request. A token expires, and a restart of etcd or a change of its users ends it too, so a refusal is
-    /// followed by one new login.
+    /// followed by one new login. A token is kept only after an answer: an etcd that was restored from a snapshot never
+    /// answers one from before.
     async fn call<T: DeserializeOwned>(&mut self, path: &str, body: Value) -> Result<T, String> {
-        if self.token.is_some() {
-            let response = self.api.send(path, self.token.as_ref(), Some(&body)).await?;
-            if response.status().is_success() {
-                return parse(&response);
+        let mut token = self.token.take();
+        let mut response = None;
+        if token.is_some() {
+            response = Some(self.api.send(path, token.as_ref(), Some(&body)).await?);
+        }
+        let response = match response.filter(|it| it.status().is_success()) {
+            Some(response) => response,
+            None => {
+                token = self.log_in().await?;
+                self.api.send(path, token.as_ref(), Some(&body)).await?
             }
-            self.token = None;
+        };
+        self.token = token;
+        parse(&response)
+    }
+
+    /// Returns a new token; `None` without a user, or if etcd has no logins, as after the loss of its data.
+    async fn log_in(&mut self) -> Result<Option<Secret>, String> {
+        let Some((name, password)) = &self.login else { return Ok(None) };
+        let (mut spelling, mut is_last) = (password.first(), false);
+        loop {
+            let login = json!({ "name": name, "password": spelling });
+            let error = match parse(&self.api.send("/v3/auth/authenticate", None, Some(&login)).await?) {
+                Ok(Login { token }) => return Ok(Some(Secret::new(token))),
+                Err(error) if error.contains("authentication is not enabled") => return Ok(None),
+                Err(error) => error,
+            };
+            let is_refused = !is_last && error.contains("authentication failed");
+            (spelling, is_last) =
+                (is_refused.then(|| password.after(spelling)).flatten().ok_or(error)?, true);
         }
-        if let Some((name, password)) = &self.login {
-            let login = json!({ "name": name, "password": password.expose() });
-            let Login { token } = parse(&self.api.send("/v3/auth/authenticate", None, Some(&login)).await?)?;
-            self.token = Some(Secret::new(token));
-        }
-        parse(&self.api.send(path, self.token.as_ref(), Some(&body)).await?)
     }
 }
 

@@ -7,6 +7,7 @@ use flockmq_runtime::net::names;
 use flockmq_runtime::net::seeds::SeedListing;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use rand::seq::SliceRandom as _;
 
 /// Most entries of one source: a full cluster, and as many nodes that have gone.
 pub(crate) const HOSTS_MAX: usize = 2_048;
@@ -22,6 +23,8 @@ pub(crate) async fn listing<F: Future<Output = Vec<SocketAddr>>>(
 ) -> Result<SeedListing, String> {
     let mut listing = checked(entries)?;
     let mut names = unresolved(&listing);
+    // In a fixed order, the same slow names would use up the time in every poll.
+    names.shuffle(&mut rand::rng());
     let resolve = async {
         let mut lookups = FuturesUnordered::new();
         loop {
@@ -104,6 +107,20 @@ mod tests {
             assert_eq!((listing.hosts.len(), listing.is_partial), (2, true), "{wrong:?}");
             assert!(checked(vec![wrong.to_owned()]).is_err());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_names_without_an_answer_do_not_hide_another_for_ever() {
+        let look_up = |name: String| async move {
+            if name == "node0:1" { vec![([127, 0, 0, 1], 1).into()] } else { std::future::pending().await }
+        };
+        for _ in 0..100 {
+            let entries = (0..2 * LOOKUPS_MAX).map(|number| format!("node{number}:1")).collect();
+            if listing(entries, look_up).await.unwrap().addresses().count() == 1 {
+                return;
+            }
+        }
+        panic!("the name is never looked up");
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,12 +1,14 @@
 //! Requests to a server that answers in JSON over HTTP or HTTPS, as etcd and Kubernetes do.
 
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use flockmq_runtime::net::http_client::HttpClient;
-use flockmq_runtime::net::names;
+use flockmq_runtime::net::{Stream, TcpStream, dial_tls, names};
 use flockmq_runtime::secret::Secret;
 use flockmq_runtime::tls::{KeyPairSettings, client_config};
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
@@ -63,7 +65,7 @@ impl ServerUrl {
 /// The client of one server.
 pub(crate) struct JsonApi {
     connector: Connector,
-    /// `None` after a failure, so that the next request reads renewed certificates and takes a new connection.
+    /// `None` after a failure, so that the next request reads renewed certificates and dials another address.
     client: Option<HttpClient>,
 }
 
@@ -76,7 +78,7 @@ impl JsonApi {
         if !server.has_tls && (cafile.is_some() || key_pair.is_some()) {
             return Err("cafile and cert need a URL with https://".to_owned());
         }
-        let connector = Connector { server, cafile, key_pair };
+        let connector = Connector { server, cafile, key_pair, turn: 0 };
         Ok(Self { client: Some(connector.client()?), connector })
     }
 
@@ -95,6 +97,7 @@ impl JsonApi {
         let client = match self.client.take() {
             Some(client) => client,
             None => {
+                self.connector.turn = self.connector.turn.wrapping_add(1);
                 let connector = self.connector.clone();
                 read_files(move || connector.client()).await?
             }
@@ -103,7 +106,7 @@ impl JsonApi {
             .await
             .map_err(|_| format!("no answer within {REQUEST_TIME_MAX:?}"))?
             .map_err(|error| error.to_string())?;
-        self.client = Some(client);
+        self.client = response.status().is_success().then_some(client);
         Ok(response)
     }
 
@@ -135,13 +138,46 @@ struct Connector {
     server: ServerUrl,
     cafile: Option<PathBuf>,
     key_pair: Option<KeyPairSettings>,
+    /// The number of failures, which chooses the address that is dialed first.
+    turn: usize,
 }
 
 impl Connector {
     fn client(&self) -> Result<HttpClient, String> {
         let tls = self.server.has_tls.then(|| client_config(self.cafile.as_deref(), self.key_pair.as_ref()));
-        Ok(HttpClient::new(tls.transpose().map_err(|error| error.to_string())?, CONNECT_TIME_MAX))
+        let tls = tls.transpose().map_err(|error| error.to_string())?;
+        let (address, turn) = (Arc::<str>::from(&*self.server.address), self.turn);
+        Ok(HttpClient::with_dialer(false, move || {
+            let (address, tls) = (Arc::clone(&address), tls.clone());
+            let dial = async move {
+                let socket = dial(names::look_up(&address).await?, turn).await?;
+                io::Result::<Box<dyn Stream>>::Ok(match tls {
+                    Some(tls) => Box::new(dial_tls(tls, &address, socket).await?),
+                    None => Box::new(socket),
+                })
+            };
+            Box::pin(async move { dial.await.map_err(|error| error.to_string()) })
+        }))
     }
+}
+
+/// Connects to the first address that accepts. Each turn begins with another, since a server may accept and then fail
+/// every request, as a member of etcd does that is cut off.
+async fn dial(mut addresses: Vec<SocketAddr>, turn: usize) -> io::Result<TcpStream> {
+    // Name servers rotate their answers too.
+    addresses.sort();
+    let mut failure = io::Error::other("the name has no address");
+    for step in 0..addresses.len() {
+        let address = addresses[(turn % addresses.len() + step) % addresses.len()];
+        match tokio::time::timeout(CONNECT_TIME_MAX / addresses.len() as u32, TcpStream::connect(address))
+            .await
+        {
+            Ok(Ok(socket)) => return socket.set_nodelay(true).map(|()| socket),
+            Ok(Err(error)) => failure = error,
+            Err(_) => failure = io::ErrorKind::TimedOut.into(),
+        }
+    }
+    Err(failure)
 }
 
 /// Runs `read` on a blocking thread, so that a slow disk delays no client.
@@ -167,4 +203,32 @@ pub(crate) fn parse<T: DeserializeOwned>(response: &Response<Bytes>) -> Result<T
         Ok(Failure { message }) => format!("the server answers {status}: {message}"),
         Err(_) => format!("the server answers {status}"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn each_failure_leads_to_another_address() {
+        let servers = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let [first, second] = servers.each_ref().map(|it| it.local_addr().unwrap());
+        let dialed = async |addresses: [SocketAddr; 2], turn| {
+            dial(addresses.into(), turn).await.unwrap().peer_addr().unwrap()
+        };
+        assert_ne!(dialed([first, second], 0).await, dialed([second, first], 1).await);
+
+        let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = ServerUrl::parse(&format!("http://{}", server.local_addr().unwrap())).unwrap();
+        let mut api = JsonApi::open(url, None, None).unwrap();
+        let refuse = async {
+            use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+            let (mut stream, _) = server.accept().await.unwrap();
+            assert_ne!(stream.read(&mut [0; 1_024]).await.unwrap(), 0);
+            stream.write_all(b"HTTP/1.1 503 No Leader\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+            stream
+        };
+        let (response, _open) = tokio::join!(api.send("/", None, None), refuse);
+        assert!(response.unwrap().status().is_server_error() && api.client.is_none());
+    }
 }

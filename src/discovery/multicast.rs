@@ -54,6 +54,9 @@ pub(crate) struct Multicast {
     settings: MulticastSettings,
     /// `None` until the network is up, and after a failure, so that the group is joined again.
     socket: Option<UdpSocket>,
+    /// The time at which a socket that receives nothing is replaced. It can still send after it has lost its
+    /// membership with an interface.
+    rejoin_at: Instant,
     complete_at: Instant,
     announce_at: Instant,
     /// The time of the next poll.
@@ -75,6 +78,7 @@ impl Multicast {
             listen,
             settings,
             socket: None,
+            rejoin_at: now,
             complete_at: now,
             announce_at: now,
             poll_at: now,
@@ -108,10 +112,13 @@ impl Multicast {
     }
 
     async fn announce(&mut self, node: &LocalNode) -> Result<(), String> {
-        let socket = match self.socket.take() {
+        if self.socket.is_none() {
+            self.complete_at = now() + LISTEN_TIME;
+        }
+        let socket = match self.socket.take().filter(|_| now() < self.rejoin_at) {
             Some(socket) => socket,
             None => {
-                self.complete_at = now() + LISTEN_TIME;
+                self.rejoin_at = now() + SILENCE_MAX;
                 self.bind()
                     .map_err(|error| format!("cannot listen to the group at {}: {error}", self.listen))?
             }
@@ -153,6 +160,7 @@ impl SeedSource for Multicast {
             && let Ok(Ok((length, from))) =
                 timeout_at(self.poll_at.into(), socket.recv_from(&mut buffer)).await
         {
+            self.rejoin_at = now() + SILENCE_MAX;
             if self.heard.on_datagram(now(), &buffer[..length], from.ip(), &node.cluster_name) {
                 self.poll_at = self.poll_at.min(now() + GATHER_TIME);
             }
@@ -221,6 +229,27 @@ mod tests {
         }
         assert!(heard.listing(start).problem.unwrap().contains("more than"));
         assert_eq!(heard.listing(start + SILENCE_MAX), SeedListing::default());
+    }
+
+    #[tokio::test]
+    async fn a_socket_that_receives_nothing_is_replaced() {
+        let peer = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let settings =
+            MulticastSettings { listen: Some(([127, 0, 0, 1], 0).into()), ..MulticastSettings::default() };
+        let mut source = Multicast::new(peer.local_addr().unwrap(), &settings).unwrap();
+        let [cluster_name, id, address] = ["flock", "1", "127.0.0.1:1"].map(str::to_owned);
+        let node =
+            LocalNode { cluster_name, id, resolved: address.parse().unwrap(), address, listen_port: 1 };
+        source.announce(&node).await.unwrap();
+        let complete_at = source.complete_at;
+        // The option marks the socket.
+        source.socket.as_ref().unwrap().set_broadcast(false).unwrap();
+        for (rejoin_at, is_new) in [(now() + 100 * SILENCE_MAX, false), (now(), true)] {
+            source.rejoin_at = rejoin_at;
+            source.announce(&node).await.unwrap();
+            assert_eq!(source.socket.as_ref().unwrap().broadcast().unwrap(), is_new);
+        }
+        assert_eq!(source.complete_at, complete_at, "the listing stays complete");
     }
 
     /// The socket joins on the loopback interface, and sends nothing.

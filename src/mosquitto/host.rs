@@ -1,9 +1,12 @@
 //! The machine on which mosquitto's configuration is read.
 
-use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::fs;
+use std::io;
 use std::net::{IpAddr, Ipv6Addr, TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
+
+use flockmq_runtime::files::read_at_most;
+use flockmq_runtime::memory;
 
 /// Size limit of a configuration, password or ACL file. A million users fit.
 const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -55,12 +58,10 @@ impl Host for ThisHost {
         if !fs::metadata(file)?.is_file() {
             return Err(io::Error::other("not a regular file"));
         }
-        let mut bytes = Vec::new();
-        File::open(file)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-        if FILE_BYTES_MAX < bytes.len() as u64 {
-            return Err(io::Error::other(format!("more than {FILE_BYTES_MAX} bytes")));
-        }
-        Ok(bytes)
+        let too_large = || io::Error::other(format!("more than {FILE_BYTES_MAX} bytes"));
+        let bytes = read_at_most(file, FILE_BYTES_MAX)?.ok_or_else(too_large)?;
+        // The import decodes the file, and keeps a copy to write.
+        memory::check_room(2 * bytes.len() as u64).map(|()| bytes)
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {

@@ -24,8 +24,11 @@ pub fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
     if let Some(path) = &config.data_dir {
         check_data_dir(path).map_err(|problem| config.places.error("data_dir", problem))?;
     }
-    if let Some(store) = config.store.as_ref().filter(|store| store.server.tls == Some(true)) {
-        store.tls.client_config().map_err(|problem| config.places.error("store.url", problem))?;
+    if let Some(store) = &config.store {
+        store
+            .server_with_files()
+            .client_config()
+            .map_err(|problem| config.places.error("store.url", problem))?;
     }
     if let Some(path) = &config.log.file {
         check_log_file(path).map_err(|problem| config.places.error("log.file", problem))?;

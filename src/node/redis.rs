@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use flockmq_redis_store::{Fsync, RedisStore, ServerSettings, Settings};
+use flockmq_databases::redis::RedisConnector;
+use flockmq_redis_store::{Fsync, RedisStore, Settings, connector};
 use flockmq_storage::{Durability, EngineError, RemoteStore};
 
 use super::backing::Purpose;
@@ -32,16 +33,6 @@ pub(super) fn open(
 }
 
 /// The way to the server. Reads the files for TLS.
-pub(crate) fn redis_server(store: &StoreSettings) -> Result<ServerSettings, EngineError> {
-    let server = store.server.clone();
-    let tls = (server.tls == Some(true)).then(|| store.tls.client_config()).transpose();
-    Ok(ServerSettings {
-        host: server.host,
-        port: server.port,
-        user: server.user,
-        password: server.password,
-        database: server.database.and_then(|it| it.parse().ok()).unwrap_or_default(),
-        tls: tls.map_err(|error| EngineError(error.to_string()))?,
-        timeout: store.timeout,
-    })
+pub(crate) fn redis_server(store: &StoreSettings) -> Result<RedisConnector, EngineError> {
+    connector(&store.server_with_files(), store.timeout).map_err(|error| EngineError(error.to_string()))
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use flockmq_databases::redis::{Cmd, FromRedisValue, cmd};
 use flockmq_runtime::{error, warn};
 use flockmq_storage::{RollbackCounters, Room};
-use redis::{Cmd, FromRedisValue};
 
 use super::connection::{Connection, RedisError};
 use super::requirements;
@@ -114,7 +114,7 @@ impl Client {
     /// Whether a connection is known to be closed, so that a restart need not wait for the end of its lease.
     fn is_disconnected(&mut self, id: u64) -> Result<bool, RedisError> {
         let listed: Option<String> = self.request(|_, connection| {
-            connection.ask_if_allowed(redis::cmd("CLIENT").arg("LIST").arg("ID").arg(id))
+            connection.ask_if_allowed(cmd("CLIENT").arg("LIST").arg("ID").arg(id))
         })?;
         Ok(id != 0 && (id == self.connection_id || listed.is_some_and(|it| it.is_empty())))
     }
@@ -203,7 +203,7 @@ impl Client {
         let mut keys =
             ["meta", "values", "keys", "access", "lease"].map(|part| self.settings.key(part)).to_vec();
         keys.extend(further_key.map(str::to_owned));
-        let mut command = redis::cmd("EVAL");
+        let mut command = cmd("EVAL");
         command.arg(SCRIPT).arg(keys.len()).arg(keys);
         command.arg(verb).arg(&self.token).arg(confirmed).arg(!self.is_reader);
         command
@@ -271,7 +271,7 @@ impl Client {
         if !self.is_reader {
             requirements::check(&mut connection, self.settings.fsync)?;
         }
-        self.connection_id = connection.ask_if_allowed(redis::cmd("CLIENT").arg("ID"))?.unwrap_or_default();
+        self.connection_id = connection.ask_if_allowed(cmd("CLIENT").arg("ID"))?.unwrap_or_default();
         Ok(connection)
     }
 }

@@ -13,6 +13,6 @@ mod tail;
 #[doc(hidden)]
 pub mod test_server;
 
-pub use connection::{Connection, RedisError};
-pub use settings::{Fsync, ServerSettings, Settings};
+pub use connection::{Connection, RedisError, connector};
+pub use settings::{Fsync, Settings};
 pub use store::RedisStore;

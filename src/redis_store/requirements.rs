@@ -1,5 +1,6 @@
 //! The checks that a Redis keeps what it is given, and the measure of its free memory.
 
+use flockmq_databases::redis::cmd;
 use flockmq_storage::Room;
 
 use super::connection::{Connection, RedisError};
@@ -14,7 +15,7 @@ const PART_OF_MEMORY: u64 = 10;
 /// Refuses a Redis that may evict the store or does not sync as demanded.
 pub(crate) fn check(connection: &mut Connection, fsync: Fsync) -> Result<(), RedisError> {
     // Managed services disable CONFIG, but not INFO.
-    let info: String = connection.ask(&redis::cmd("INFO"))?;
+    let info: String = connection.ask(&cmd("INFO"))?;
     let refuse = |problem: &str| Err(RedisError::Refused(problem.to_owned()));
     if field(&info, "cluster_enabled") == Some("1") {
         return refuse("Redis Cluster is not supported");
@@ -30,8 +31,7 @@ pub(crate) fn check(connection: &mut Connection, fsync: Fsync) -> Result<(), Red
         return Ok(());
     }
     for (name, needed) in SYNCING {
-        let answer: Option<Vec<String>> =
-            connection.ask_if_allowed(redis::cmd("CONFIG").arg("GET").arg(name))?;
+        let answer: Option<Vec<String>> = connection.ask_if_allowed(cmd("CONFIG").arg("GET").arg(name))?;
         let problem = match answer.unwrap_or_default().get(1) {
             Some(value) if value != needed => format!("it has {name} {value}: change that to {needed}"),
             None if fsync == Fsync::Verified => {
@@ -51,7 +51,7 @@ pub(crate) fn check(connection: &mut Connection, fsync: Fsync) -> Result<(), Red
 
 /// The memory that is left below `maxmemory`; `None` without that limit.
 pub(crate) fn room(connection: &mut Connection, reserve: Option<u64>) -> Result<Option<Room>, RedisError> {
-    let info: String = connection.ask(redis::cmd("INFO").arg("memory"))?;
+    let info: String = connection.ask(cmd("INFO").arg("memory"))?;
     let bytes = |name| field(&info, name).and_then(|it| it.parse::<u64>().ok()).unwrap_or_default();
     let (max, used) =
         (bytes("maxmemory"), bytes("used_memory").saturating_sub(bytes("mem_not_counted_for_evict")));

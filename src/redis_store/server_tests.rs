@@ -151,7 +151,7 @@ fn a_commit_without_an_answer_is_no_damage_and_cannot_undo_a_later_one() {
     let (_directory, redis, _) = start();
     let (listener, port) = (TcpListener::bind("127.0.0.1:0").unwrap(), redis.port);
     let mut settings = redis.settings("relayed");
-    settings.server.port = listener.local_addr().unwrap().port();
+    settings.server = TestServer::connector(listener.local_addr().unwrap().port());
     let [_, delayed, _] = std::thread::scope(|scope| {
         let cut = scope
             .spawn(|| [true, false, true].map(|is_delivered| relay(&listener, port, b"old", is_delivered)));

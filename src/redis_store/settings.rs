@@ -1,39 +1,8 @@
 //! The address of a Redis, and the place of one node's store in it.
 
 use std::fmt;
-use std::sync::Arc;
-use std::time::Duration;
 
-use flockmq_runtime::secret::Secret;
-
-/// The way to one Redis. `Display` shows only its address.
-#[derive(Clone)]
-pub struct ServerSettings {
-    /// A name or an IP address, without brackets.
-    pub host: String,
-    /// The TCP port.
-    pub port: u16,
-    /// The user; `None` for the default user.
-    pub user: Option<String>,
-    /// The user's password.
-    pub password: Option<Secret>,
-    /// The number of the database.
-    pub database: u32,
-    /// The authorities and the client certificate, if TLS is used.
-    pub tls: Option<Arc<rustls::ClientConfig>>,
-    /// Longest silence of the server during a small request.
-    pub timeout: Duration,
-}
-
-impl fmt::Display for ServerSettings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { host, port, database, .. } = self;
-        match host.contains(':') {
-            true => write!(f, "Redis at [{host}]:{port}/{database}"),
-            false => write!(f, "Redis at {host}:{port}/{database}"),
-        }
-    }
-}
+use flockmq_databases::redis::RedisConnector;
 
 /// The demand that Redis syncs each write to its disk before it answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +19,7 @@ pub enum Fsync {
 #[derive(Clone)]
 pub struct Settings {
     /// The server that has the store.
-    pub server: ServerSettings,
+    pub server: RedisConnector,
     /// The first part of each key.
     pub prefix: String,
     /// The second part of each key.

@@ -5,8 +5,11 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use super::connection::Connection;
-use super::settings::{Fsync, ServerSettings, Settings};
+use flockmq_databases::redis::{Cmd, RedisConnector, cmd};
+use flockmq_databases::{ServerKind, ServerSettings};
+
+use super::connection::{Connection, connector};
+use super::settings::{Fsync, Settings};
 
 /// A server that syncs every write. Dropping it kills the process.
 pub struct TestServer {
@@ -32,17 +35,8 @@ impl TestServer {
 
     /// The settings of a store on this server.
     pub fn settings(&self, node_name: &str) -> Settings {
-        let (host, timeout) = ("127.0.0.1".to_owned(), Duration::from_secs(60));
         Settings {
-            server: ServerSettings {
-                host,
-                port: self.port,
-                user: None,
-                password: None,
-                database: 0,
-                tls: None,
-                timeout,
-            },
+            server: Self::connector(self.port),
             prefix: "flockmq".to_owned(),
             node_name: node_name.to_owned(),
             fsync: Fsync::Verified,
@@ -50,10 +44,16 @@ impl TestServer {
         }
     }
 
+    /// The way to a port on loopback.
+    pub fn connector(port: u16) -> RedisConnector {
+        let server = ServerSettings::parse(ServerKind::Redis, &format!("redis://127.0.0.1:{port}"));
+        connector(&server.expect("a URL"), Duration::from_secs(60)).expect("it has no TLS")
+    }
+
     /// Runs a command whose words are separated by spaces.
     pub fn run(&self, line: &str) {
         let mut connection = Connection::open(&self.settings("").server).expect("Redis runs");
-        connection.ask::<()>(redis::Cmd::new().arg(line.split(' ').collect::<Vec<_>>())).expect(line);
+        connection.ask::<()>(Cmd::new().arg(line.split(' ').collect::<Vec<_>>())).expect(line);
     }
 
     /// Copies all keys as a replica that then falls behind would have them.
@@ -73,9 +73,7 @@ impl TestServer {
             "redis.call('SELECT', ARGV[2]) redis.call('FLUSHDB') redis.call('SELECT', ARGV[1])
             for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('COPY', key, key, 'DB', ARGV[2]) end";
         let mut connection = Connection::open(&self.settings("").server).expect("Redis runs");
-        connection
-            .ask::<()>(redis::cmd("EVAL").arg(SCRIPT).arg(0).arg(from).arg(to))
-            .expect("the keys are copied");
+        connection.ask::<()>(cmd("EVAL").arg(SCRIPT).arg(0).arg(from).arg(to)).expect("the keys are copied");
     }
 
     /// Sends SIGKILL.
@@ -99,9 +97,7 @@ impl TestServer {
             if matches!(self.child.try_wait(), Ok(Some(_))) {
                 self.child = self.command.spawn().expect("Redis starts again");
             }
-            Connection::open(&server)
-                .and_then(|mut it| it.ask_if_allowed::<()>(&redis::cmd("DBSIZE")))
-                .is_ok()
+            Connection::open(&server).and_then(|mut it| it.ask_if_allowed::<()>(&cmd("DBSIZE"))).is_ok()
         };
         assert!((0..6_000).any(answers), "Redis does not start: {:?}", self.command);
     }

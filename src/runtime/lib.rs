@@ -7,6 +7,7 @@ pub mod black_box;
 pub mod files;
 pub mod incidents;
 pub mod logs;
+pub mod memory;
 pub mod metrics;
 pub mod net;
 pub mod secret;

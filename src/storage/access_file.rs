@@ -3,12 +3,12 @@
 //! A header with the body's length and checksum is followed by the body, which only grows. New bytes are synced
 //! before the header counts them, so a crash leaves the old body or the new one, and any other state is damage.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use flockmq_runtime::files::{FileMode, replace_file};
+use flockmq_runtime::files::{FileMode, read_whole, replace_file};
 
 use super::engine::EngineError;
 
@@ -33,14 +33,16 @@ impl AccessFile {
     /// The file cannot be read or is damaged.
     pub fn open(data_dir: &Path) -> Result<(Self, Option<Vec<u8>>), EngineError> {
         let mut file = Self { data_dir: data_dir.to_owned(), header: None };
-        let bytes = match fs::read(file.path()) {
+        let mut bytes = match read_whole(&file.path()) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((file, None)),
             Err(error) => return Err(EngineError(format!("cannot read {}: {error}", file.path().display()))),
         };
         let body = body_of(&bytes).map_err(|problem| file.damaged(problem))?;
         file.header = Some((body.len() as u64, checksum(body)));
-        Ok((file, Some(body.to_vec())))
+        bytes.truncate(HEADER_LEN + body.len());
+        bytes.drain(..HEADER_LEN);
+        Ok((file, Some(bytes)))
     }
 
     /// The error for a file with this problem.
@@ -120,6 +122,7 @@ fn body_of(bytes: &[u8]) -> Result<&[u8], &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;

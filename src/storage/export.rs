@@ -5,7 +5,7 @@
 //! Every entry therefore round-trips exactly, including kinds that this version does not know.
 
 use std::fs;
-use std::io::{self, BufRead, Read as _, Write};
+use std::io::{self, BufRead, Write};
 use std::path::Path;
 
 use base64::Engine as _;
@@ -195,9 +195,8 @@ fn fill(engine: &mut dyn Engine, moment: Moment, text: &mut dyn BufRead) -> Resu
     let mut number = 0;
     let mut next_line = || {
         number += 1;
-        let mut line = Vec::new();
-        let read = text.take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
-        read.map_err(|error| EngineError(format!("line {number}: {error}"))).map(|_| (number, line))
+        let line = flockmq_runtime::files::read_line(text, LINE_BYTES_MAX);
+        line.map_err(|error| EngineError(format!("line {number}: {error}"))).map(|line| (number, line))
     };
     let (_, line) = next_line()?;
     let first: First = serde_json::from_slice(&line)

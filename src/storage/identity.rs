@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use flockmq_runtime::files::{FileMode, replace_file};
+use flockmq_runtime::files::{FileMode, read_at_most, replace_file};
 use serde::{Deserialize, Serialize};
 
 use super::disk::{MARK_FILE, STORE_DIRECTORY};
@@ -146,8 +146,8 @@ impl DataDir {
     /// The node's last liveness timestamp, in Unix milliseconds; 0 if unknown.
     #[must_use]
     pub fn alive_at(&self) -> u64 {
-        let noted = fs::read_to_string(self.path.join(ALIVE_FILE));
-        noted.ok().and_then(|noted| noted.trim().parse().ok()).unwrap_or_default()
+        let noted = read_at_most(&self.path.join(ALIVE_FILE), IDENTITY_BYTES_MAX).ok().flatten();
+        noted.and_then(|noted| str::from_utf8(&noted).ok()?.trim().parse().ok()).unwrap_or_default()
     }
 
     /// Gives the directory the new Node Id `random`, because another running process has the old one.

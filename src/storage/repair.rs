@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use flockmq_mqtt::sorting::SortCold as _;
+use flockmq_runtime::files::{read_at_most, read_whole};
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::block::decoder::ParsedItem as _;
 use lsm_tree::table::{Block, DataBlock, Table, Writer};
@@ -37,7 +38,7 @@ const SCRATCH: &str = "scratch";
 pub(super) fn repair(store: &Path) -> Result<Vec<String>, EngineError> {
     let mut damage = Vec::new();
     let version = store.join("version");
-    if fs::read(&version).ok().as_deref() != Some(VERSION) {
+    if read_at_most(&version, VERSION.len() as u64).ok().flatten().as_deref() != Some(VERSION) {
         damage.push("the file `version` is damaged, and holds nothing of yours".to_owned());
         fs::write(&version, VERSION)?;
     }
@@ -187,7 +188,13 @@ fn open_table(path: &Path) -> Option<Table> {
 
 /// Rebuilds a damaged table from its intact blocks. Returns the number of entries recovered.
 fn write_table_again(path: &Path, number: u64) -> Result<usize, EngineError> {
-    let bytes = fs::read(path).unwrap_or_default();
+    let bytes = match read_whole(path) {
+        // The table may be sound, and must not be given up.
+        Err(error) if error.kind() == std::io::ErrorKind::OutOfMemory => {
+            return Err(EngineError(format!("cannot read {}: {error}", path.display())));
+        }
+        read => read.unwrap_or_default(),
+    };
     // The copy may share the file with the store.
     fs::remove_file(path)?;
     let entries = sound_entries(&bytes);
@@ -229,7 +236,7 @@ fn sound_entries(mut bytes: &[u8]) -> Vec<InternalValue> {
 
 fn read_manifest(keyspace: &Path) -> Result<Vec<Vec<Vec<u64>>>, EngineError> {
     let damaged = || EngineError("it ends too early".to_owned());
-    let current = fs::read(keyspace.join("current"))?;
+    let current = read_whole(&keyspace.join("current"))?;
     let version = current.first_chunk().ok_or_else(damaged)?;
     let path = keyspace.join(format!("v{}", u64::from_le_bytes(*version)));
     let archive = sfa::Reader::new(&path).map_err(|error| EngineError(error.to_string()))?;

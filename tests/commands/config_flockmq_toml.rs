@@ -46,10 +46,10 @@ impl Entry {
             "listener.max_record_size" => "type = \"tls\"\ntls = { cert = \"c\", key = \"k\" }",
             "listener.proxy_user_name" | "listener.proxy_require" => "proxy_protocol_from = [\"127.0.0.1\"]",
             _ if self.section == "store" => {
-                // The example of `password_file` is a file that is not there.
+                // The examples of the password files are not there.
                 let section = entries()
                     .into_iter()
-                    .filter(|it| it.section == "store" && it.key() != "store.password_file");
+                    .filter(|it| it.section == "store" && !it.key().ends_with("password_file"));
                 return section.map(|entry| entry.line + "\n").collect();
             }
             _ if self.section.contains(".tls") => {

@@ -79,6 +79,7 @@ mod odd_clients;
 mod openapi;
 mod order;
 mod overflow;
+mod oversized_files;
 mod owners;
 mod partitions;
 mod pauses;
@@ -89,6 +90,8 @@ mod proxies;
 mod raft;
 mod raft_drains;
 mod raft_latency;
+#[cfg(feature = "redis")]
+mod redis_sentinel;
 #[cfg(feature = "redis")]
 mod redis_store;
 mod refusals;

@@ -13,7 +13,7 @@ use std::sync::Once;
 use std::{fs, panic};
 
 use chance::Chance;
-use targets::{connection, identity, mosquitto, packets, reload, session, topics, transports};
+use targets::{certificates, connection, identity, mosquitto, packets, reload, session, topics, transports};
 
 /// Fixed seed, so that failures are reproducible.
 const SEED: u64 = 0xF10C;
@@ -119,6 +119,14 @@ fn fuzzed_websocket_does_not_depend_on_how_bytes_are_split() {
 #[test]
 fn fuzzed_proxy_header_does_not_depend_on_how_bytes_are_split() {
     smoke("proxy", 10_000, transports::proxy);
+}
+
+#[test]
+fn fuzzed_legacy_certificates_are_accepted_only_with_a_chain() {
+    for (file, input) in corpus("legacy_certificates") {
+        assert_eq!(certificates::is_accepted(&input), !file.contains("/refused-"), "{file}");
+    }
+    smoke("legacy_certificates", 2_000, certificates::legacy);
 }
 
 #[test]

@@ -220,6 +220,15 @@ impl Node {
         SocketAddr::from((self.spec.host, self.spec.http_port))
     }
 
+    /// The most memory that the process has had.
+    pub(crate) fn peak_mib(&self) -> u64 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the node runs");
+        let peak = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")?.trim().parse().ok());
+        peak.map(|kib: u64| kib >> 10).expect("Linux reports it")
+    }
+
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }

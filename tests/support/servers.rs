@@ -80,12 +80,12 @@ const INFLUXDB: Commands = Commands {
     client: "influx -host 127.0.0.1 -port $PORT -username flockmq -password $SECRET -format json -execute \"$(cat)\"",
 };
 
-/// The test writes `databases.ini`.
+/// [`Server::start_pooler`] writes `databases.ini`.
 const PGBOUNCER: Commands = Commands {
     prepare: r#"pgbouncer --version
         echo "\"flockmq\" \"$SECRET\"" > users
-        printf '%s\n' '%include databases.ini' '[pgbouncer]' listen_addr=127.0.0.1 listen_port=$PORT \
-            unix_socket_dir= auth_file=users pool_mode=transaction server_reset_query_always=1 > pgbouncer.ini"#,
+        printf '%s\n' '[pgbouncer]' listen_addr=127.0.0.1 listen_port=$PORT \
+            unix_socket_dir= auth_file=users pool_mode=transaction '%include databases.ini' > pgbouncer.ini"#,
     serve: "pgbouncer pgbouncer.ini",
     probe: "pg_isready -h 127.0.0.1 -p $PORT",
     client: "PGPASSWORD=$SECRET psql -XqAt -h 127.0.0.1 -p $PORT -U flockmq mqtt",
@@ -171,6 +171,40 @@ impl Server {
             _ = self.shell(&format!("kill -{signal} {}", process.id())).output();
             _ = process.wait();
         }
+    }
+
+    /// Has the running server show a certificate without a host name from the CA in `authority`, as MySQL makes one at
+    /// its first start. The others get X.509 version 1, where `openssl` still makes that.
+    pub(crate) fn show_nameless_certificate(&self, authority: &Path) {
+        let (file, extensions, reload) = match self.product {
+            Product::Postgres => ("data/server.crt", "", "SELECT pg_reload_conf(), pg_sleep(0.1)"),
+            Product::MariaDb => ("server.crt", "-extfile extensions", "FLUSH SSL"),
+            _ => ("server.crt", "", "CONFIG SET tls-cert-file ./server.crt"),
+        };
+        let script = format!(
+            "echo basicConstraints=CA:FALSE > extensions
+            openssl req -new -key server.key -subj /CN=generated |
+                openssl x509 -req -CA ca.crt -CAkey ca.key -set_serial 7 {extensions}"
+        );
+        let output =
+            Command::new("/bin/sh").args(["-ec", &script]).current_dir(authority).output().expect("a shell");
+        assert!(output.status.success(), "{output:?}");
+        fs::write(self.path(file), output.stdout).expect("a writable file");
+        self.run(reload);
+    }
+
+    /// Starts a PgBouncer in front of this PostgreSQL, with one connection to it. If `resets`, it discards that
+    /// connection's state after each transaction.
+    pub(crate) fn start_pooler(&self, certificates: &Path, resets: bool) -> Self {
+        let mut pooler = Self::prepare(Product::PgBouncer, certificates);
+        let (host, port, resets) = (self.path(""), self.port, u8::from(resets));
+        let lines = format!(
+            "server_reset_query_always={resets}\n[databases]\nmqtt = host={} port={port} user=flockmq pool_size=1\n",
+            host.display()
+        );
+        fs::write(pooler.path("databases.ini"), lines).expect("a writable directory");
+        pooler.start();
+        pooler
     }
 
     /// Sends a signal to the server and to its children.

@@ -173,7 +173,8 @@ impl StoredHash {
                     SaltPosition::Suffix => [password, salt],
                     SaltPosition::Disabled => [password, &[]],
                 };
-                digest.of(&parts.concat()).ct_eq(expected).into()
+                let fits = |digest: &FastDigest| digest.of(&parts.concat()).ct_eq(expected).into();
+                fits(digest) || digest.respelled().as_ref().is_some_and(fits)
             }
             // HMAC pads its key with zeros, so further zeros would match too.
             Form::Pbkdf2 { .. } if password.ends_with(&[0]) => false,
@@ -215,6 +216,12 @@ impl FastDigest {
                 hmac::sign(&hmac::Key::new(sha.hmac(), key.expose().as_bytes()), bytes).as_ref().to_vec()
             }
         }
+    }
+
+    /// The same HMAC with the other spelling of its key, if that has one.
+    fn respelled(&self) -> Option<Self> {
+        let Self::Hmac(sha, key) = self else { return None };
+        Some(Self::Hmac(*sha, Secret::new(key.spellings().nth(1)?)))
     }
 
     fn output_bytes(&self) -> usize {

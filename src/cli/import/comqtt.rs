@@ -80,7 +80,7 @@ fn source(arguments: &Arguments) -> Result<StoreSettings, Failure> {
     source.tls.cafile.clone_from(&arguments.cafile);
     source.tls.key_pair =
         arguments.cert.clone().zip(arguments.key.clone()).map(|(cert, key)| KeyPairSettings { cert, key });
-    if source.tls.is_set() && source.server.tls.is_none() {
+    if source.tls.is_set() && source.server.tls != Some(true) {
         return Err(Failure::new("--cafile and --cert need a URL with rediss://"));
     }
     Ok(source)

@@ -168,8 +168,8 @@ impl Endpoint {
     pub(crate) fn validity(&self, proof: &Proof) -> Validity {
         match proof {
             Proof::Key(proven) => match self.keyring.mesh().borrow().clone() {
-                Keys { own, .. } if own.bytes() == proven => Validity::Current,
-                Keys { accepted: Some(key), .. } if key.bytes() == proven => Validity::Superseded,
+                Keys { own, .. } if own.spellings().contains(proven) => Validity::Current,
+                Keys { accepted: Some(key), .. } if key.spellings().contains(proven) => Validity::Superseded,
                 Keys { .. } => Validity::Retired,
             },
             Proof::Chain { chain, shown_at_ms, under } => match self.keyring.tls() {
@@ -197,16 +197,16 @@ impl Endpoint {
 
     /// Keys the link handshake with the TLS connection around it, so that nobody can relay it into another.
     fn in_tls(&self, Secured { socket, key, chain }: Secured, under: Arc<NodeConfig>) -> Prepared {
-        let own = Credentials { key, accepted_key: None, is_in_tls: true, ..self.credentials() };
+        let own = Credentials { key, accepted_keys: Vec::new(), is_in_tls: true, ..self.credentials() };
         Prepared { socket, own, proof: Some(Proof::Chain { chain, shown_at_ms: unix_ms(), under }) }
     }
 
     fn credentials(&self) -> Credentials {
-        let Keys { own, accepted } = self.keyring.mesh().borrow().clone();
+        let keys = self.keyring.mesh().borrow().clone();
         Credentials {
             cluster_hash: self.cluster_hash,
-            key: *own.bytes(),
-            accepted_key: accepted.map(|key| *key.bytes()),
+            key: *keys.own.bytes(),
+            accepted_keys: keys.all().skip(1).collect(),
             versions: self.release.versions,
             hello: Hello { features: self.features(), ..self.hello.clone() },
             has_secret: self.has_secret,

@@ -72,7 +72,7 @@ impl InvitationToken {
         Credentials {
             cluster_hash: self.id.to_be_bytes(),
             key: self.key(),
-            accepted_key: None,
+            accepted_keys: Vec::new(),
             versions: Versions::OURS,
             hello: Hello { node, incarnation: 0, name, features: 0, data_of: 0, plain_ports: 0 },
             has_secret: true,

@@ -5,15 +5,16 @@ use flockmq_bridges::rules::Target;
 use flockmq_bridges::server::{Server, file_path};
 use flockmq_bridges::settings::{BridgeKind, BridgeSettings, Login, TlsSettings, TypeSettings};
 use flockmq_bridges::template::Template;
-use flockmq_identity::stores::{ServerKind, ServerSettings};
+use flockmq_databases::{ServerKind, ServerSettings};
 use flockmq_runtime::secret::Secret;
 
 use super::syntax::Syntax;
 use super::{needed, optional, proxy, short_text};
 use crate::config::auth_sources::take_secret;
+use crate::config::databases::warn_of_skipped_name;
 use crate::config::error::ConfigError;
 use crate::config::kind::{Fit, list, name, parsed, path, text};
-use crate::config::section::Section;
+use crate::config::section::{Place, Section};
 use crate::config::text_file::{read_secret, trim_token};
 use crate::config::tls::take_client_key_pair;
 use crate::config::tree::{Node, Value};
@@ -49,7 +50,28 @@ pub(super) fn read_servers(
     settings.servers = entries.into_iter().map(|(server, _)| server).collect();
     proxy::read(section, settings)?;
     read_tls(section, settings)?;
+    merge_postgres_files(section, &place, settings)?;
     read_login(section, settings)
+}
+
+/// Gives the bridge the TLS files that URLs of PostgreSQL name, and the URLs those of the keys.
+fn merge_postgres_files(
+    section: &mut Section,
+    place: &Place,
+    settings: &mut BridgeSettings,
+) -> Result<(), ConfigError> {
+    let TlsSettings { cafile, key_pair, .. } = &mut settings.tls;
+    let urls =
+        settings.servers.iter_mut().filter(|server| server.is_tls).flat_map(|server| &mut server.postgres);
+    let mut urls: Vec<_> = urls.collect();
+    urls.iter_mut().for_each(|url| url.set_files(cafile.as_deref(), key_pair.as_ref()));
+    let Some(first) = urls.first() else { return Ok(()) };
+    if urls.iter().any(|url| (&url.cafile, &url.key_pair) != (&first.cafile, &first.key_pair)) {
+        return Err(place.error("all servers have the same files for TLS: set cafile, cert and key"));
+    }
+    (*cafile, *key_pair) = (first.cafile.clone(), first.key_pair.clone());
+    urls.iter().for_each(|url| warn_of_skipped_name(section, place, url));
+    Ok(())
 }
 
 /// Reads the server of a web-hook, and returns the rest of its URL.
@@ -84,16 +106,19 @@ pub(super) fn postgres_server(
     text: &str,
     has_tls_keys: bool,
 ) -> Result<(Server, Login), String> {
-    let url = ServerSettings::parse(ServerKind::Postgres, text.trim())?;
+    let mut url = ServerSettings::parse(ServerKind::Postgres, text)?;
+    url.tls = Some(url.socket.is_none() && url.tls.unwrap_or(has_tls_keys));
+    let login = Login { user: url.user.take(), password: url.password.take() };
     let server = Server {
-        is_tls: url.socket.is_none() && url.tls.unwrap_or(has_tls_keys),
-        host: url.socket.unwrap_or(url.host),
+        is_tls: url.tls == Some(true),
+        host: url.socket.as_ref().unwrap_or(&url.host).clone(),
         port: url.port,
         is_websocket: false,
-        resource: Secret::new(url.database.unwrap_or_default()),
+        resource: Secret::new(""),
         proxy: None,
+        postgres: Some(Box::new(url)),
     };
-    Ok((server, Login { user: url.user, password: url.password }))
+    Ok((server, login))
 }
 
 fn read_tls(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
@@ -114,7 +139,7 @@ fn read_login(section: &mut Section, settings: &mut BridgeSettings) -> Result<()
     let login = &mut settings.login;
     login.user = optional(section, "user", short_text)?.or(login.user.take());
     if let Some(password) = take_secret(section, "password", "password_file")? {
-        login.password = Some(Secret::new(password.value.expose().trim_start_matches('\u{feff}')));
+        login.password = Some(Secret::new(password.value.visible()));
     }
     if login.password.is_some() {
         section.refuse(|key| key == "token_file", "a password is set too: set one of the two")?;

@@ -203,6 +203,8 @@ impl Inheritance {
                 return Err(failed(std::io::Error::other("it is no regular file")));
             }
             let bytes = text_file::read_bytes(&path, room).map_err(failed)?;
+            // The file is encoded, serialised and encrypted.
+            flockmq_runtime::memory::check_room(4 * bytes.len() as u64).map_err(failed)?;
             let is_key_pair = key.ends_with(".key") || key.ends_with(".cert");
             if is_key_pair || String::from_utf8_lossy(&bytes).contains("PRIVATE KEY-----") {
                 let path = std::path::absolute(&path).map_err(failed)?;

@@ -90,6 +90,11 @@ impl RemoteKeys {
         }
     }
 
+    /// The problem of the key that the token names.
+    pub(super) fn problem_of(&self, token: &Token<'_>) -> Option<String> {
+        self.state.borrow().keys.as_ref()?.problem_of(token)
+    }
+
     /// Lets the next login fetch the keys.
     pub(super) fn outdate(&self) {
         self.state.send_modify(|state| (state.due_at, state.error) = (None, None));
@@ -127,10 +132,17 @@ impl RemoteKeys {
         let fetched = timeout(self.fetch_timeout, self.fetch(request)).await;
         let fetched = fetched.unwrap_or_else(|_| Err(SourceError::timed_out(self.fetch_timeout).to_string()));
         let fetched = fetched.map_err(|cause| format!("jwks_url: {cause}"));
-        let has_keys = self.state.borrow().keys.is_some();
+        let earlier = self.state.borrow().keys.clone();
         let pause = match &fetched {
-            Ok(_) => self.age_max,
-            Err(cause) if has_keys => {
+            Ok(keys) => {
+                let is_new =
+                    |cause: &&str| !earlier.iter().flat_map(|it| it.problems()).any(|it| it == *cause);
+                for cause in keys.problems().filter(is_new) {
+                    warn!(target: LOG_TARGET, source = &*self.source, cause, "a key of jwks_url is ignored");
+                }
+                self.age_max
+            }
+            Err(cause) if earlier.is_some() => {
                 warn!(target: LOG_TARGET, source = &*self.source, cause, "an identity source keeps its earlier keys");
                 FETCH_PAUSE.min(self.age_max)
             }

@@ -2,10 +2,13 @@
 
 mod claims;
 #[cfg(feature = "jwt")]
+mod jwk;
+#[cfg(feature = "jwt")]
 mod jwks;
 #[cfg(feature = "jwt")]
 mod keys;
 mod token;
+mod topics;
 #[cfg(feature = "jwt")]
 mod verifier;
 
@@ -14,6 +17,7 @@ use std::time::Duration;
 
 pub use claims::ClaimSettings;
 pub use token::Token;
+pub use topics::check_rule;
 
 use crate::Secret;
 use crate::endpoint::Endpoint;
@@ -49,6 +53,22 @@ impl JwtSettings {
     /// The configuration names of the values of `token_from`.
     pub const TOKEN_FROM: &[(&str, Placeholder)] =
         &[("password", Placeholder::Password), ("username", Placeholder::UserName)];
+}
+
+impl KeySettings {
+    /// One sentence for each key in the file that verifies no token. A file that cannot be used has none: opening the
+    /// source reports that.
+    #[must_use]
+    pub fn unusable_keys(&self) -> Vec<String> {
+        match self {
+            // A pipe can be read only once.
+            #[cfg(feature = "jwt")]
+            Self::File(path) if path.is_file() => verifier::read_keys(path)
+                .map(|keys| keys.problems().map(str::to_owned).collect())
+                .unwrap_or_default(),
+            _ => Vec::new(),
+        }
+    }
 }
 
 impl SourceType for JwtSettings {

@@ -5,15 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use flockmq_runtime::files::read_at_most;
 use flockmq_runtime::net::clock;
 
 use super::jwks::RemoteKeys;
 use super::keys::KeySet;
 use super::token::Token;
-use super::{JwtSettings, KeySettings};
+use super::{JwtSettings, KeySettings, jwk};
 use crate::settings::CommonSettings;
 use crate::source::{ANSWER_BYTES_MAX, Finding, OpenError, Source, SourceError};
 use crate::template::Facts;
@@ -32,8 +30,8 @@ impl TokenVerifier {
     pub(super) fn open(settings: &JwtSettings, common: &CommonSettings) -> Result<Self, OpenError> {
         let fixed = |keys: Result<KeySet, String>| keys.map(Keys::Fixed).map_err(OpenError);
         let keys = match &settings.keys {
-            KeySettings::Secret(secret) => fixed(KeySet::of_secret(secret.expose().as_bytes()))?,
-            KeySettings::Base64Secret(secret) => fixed(decode_secret(secret.expose()))?,
+            KeySettings::Secret(secret) => fixed(KeySet::of_secret(secret.spellings().map(str::as_bytes)))?,
+            KeySettings::Base64Secret(secret) => fixed(decode_secret(secret.visible()))?,
             KeySettings::File(path) => {
                 fixed(read_keys(path).map_err(|problem| format!("cannot use {}: {problem}", path.display())))?
             }
@@ -44,12 +42,10 @@ impl TokenVerifier {
 }
 
 fn decode_secret(text: &str) -> Result<KeySet, String> {
-    let text = text.replace(|c: char| c.is_whitespace() || c == '=', "");
-    let secret = STANDARD_NO_PAD.decode(&text).or_else(|_| URL_SAFE_NO_PAD.decode(&text));
-    KeySet::of_secret(&secret.map_err(|_| "the secret is not Base64")?)
+    KeySet::of_secret([&*jwk::decode(text).ok_or("the secret is not Base64")?].into_iter())
 }
 
-fn read_keys(path: &Path) -> Result<KeySet, String> {
+pub(super) fn read_keys(path: &Path) -> Result<KeySet, String> {
     let bytes = read_at_most(path, ANSWER_BYTES_MAX as u64).map_err(|error| error.to_string())?;
     KeySet::of_file(&String::from_utf8_lossy(&bytes.ok_or("it is too large for a file of keys")?))
 }
@@ -73,7 +69,12 @@ impl Source for TokenVerifier {
             Keys::Remote(keys) => keys.has_signed(&token, facts).await?,
         };
         if !is_signed {
-            return Ok(Finding::Foreign("the token's signature fits none of the keys".to_owned()));
+            let problem = match &self.keys {
+                Keys::Fixed(keys) => keys.problem_of(&token),
+                Keys::Remote(keys) => keys.problem_of(&token),
+            };
+            let cause = problem.as_deref().unwrap_or("signature fits none of the keys");
+            return Ok(Finding::Foreign(format!("the token's {cause}")));
         }
         // RFC 7515, section 4.1.11: a token that needs an unknown extension is invalid.
         match token.claims().filter(|_| !token.header.contains_key("crit")) {

@@ -6,12 +6,18 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use flockmq_auth::{USERS_MAX, UserName, read_password_file};
+use flockmq_runtime::memory;
 
 use super::dynsec::DynamicSecurity;
 use crate::CommonSettings;
 use crate::hashes::HashScheme;
 use crate::source::{Account, Duties, Finding, OpenError, PasswordHash, Source, SourceError, SourceType};
 use crate::template::{Facts, Placeholder, Placeholders};
+
+/// The memory that a line of a password file takes beside its text, as measured.
+const USER_BYTES: u64 = 400;
+/// The memory that a client, a role or a rule of the dynamic security takes while it is parsed, as measured.
+const OBJECT_BYTES: u64 = 500;
 
 /// A source of the type `file`.
 #[derive(Clone, Debug)]
@@ -50,6 +56,13 @@ impl SourceType for FileSettings {
     fn open(&self, _: &CommonSettings) -> Result<Box<dyn Source>, OpenError> {
         let text = read_password_file(&self.path).map_err(|error| OpenError(error.to_string()))?;
         let path = self.path.display();
+        let room = match self.layout {
+            FileLayout::Passwords(_) => memory::check_room_for_lines(&text, USER_BYTES),
+            FileLayout::DynamicSecurity => {
+                memory::check_room(OBJECT_BYTES * text.matches('{').count() as u64)
+            }
+        };
+        room.map_err(|error| OpenError(format!("cannot read {path}: {error}")))?;
         Ok(match &self.layout {
             FileLayout::Passwords(scheme) => {
                 let mut passwords = Passwords::default();

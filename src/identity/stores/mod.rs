@@ -7,13 +7,12 @@ mod dynsec;
 mod file;
 pub mod layouts;
 mod redis_command;
-mod server;
 mod settings;
 mod sql_query;
 
 pub use dynsec::DynamicSecurity;
 pub use file::{FileLayout, FileSettings};
+pub use flockmq_databases::{ServerKind, ServerSettings};
 pub use redis_command::RedisCommand;
-pub use server::{ServerKind, ServerSettings};
 pub use settings::{LdapSettings, RedisSettings, Requests, SqlSettings, StoreSettings};
 pub use sql_query::SqlQuery;

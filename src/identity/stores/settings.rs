@@ -1,8 +1,8 @@
 //! The settings of the sources that ask a database or a directory.
 
+use super::ServerSettings;
 use super::layouts::Layout;
 use super::redis_command::RedisCommand;
-use super::server::ServerSettings;
 use super::sql_query::SqlQuery;
 use crate::CommonSettings;
 use crate::hashes::HashScheme;

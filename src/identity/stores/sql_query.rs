@@ -1,7 +1,7 @@
 //! A configured query, with its placeholders turned into parameters. Sans-io.
 
+use super::ServerKind;
 use super::layouts::Layout;
-use super::server::ServerKind;
 use crate::template::{Piece, Placeholder, Placeholders, Template};
 
 /// SQL in which no text of a client can stand.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flockmq_cluster::{AccessEntry, InvitationToken, Redemption};
-use flockmq_runtime::files::{FileMode, replace_file};
+use flockmq_runtime::files::{FileMode, read_whole, replace_file};
 use flockmq_storage::DataDir;
 use parking_lot::Mutex;
 
@@ -55,7 +55,7 @@ impl Invited {
         let (token, address) =
             parts.ok_or("the invitation is malformed: copy the whole line of `flockmq invite`")?;
         if let Some(stored) = data_dir.and_then(Self::stored) {
-            if fs::read_to_string(stored.directory.join(ID_FILE)).is_ok_and(|id| id != token.id()) {
+            if read_whole(&stored.directory.join(ID_FILE)).is_ok_and(|id| id != token.id().as_bytes()) {
                 return Err(format!(
                     "{} has the settings of another invitation: start without --invitation, give another --data-dir, \
                      or remove that folder",

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore};
@@ -37,6 +38,18 @@ pub fn client_config(
         }
         None => builder.with_no_client_auth(),
     }))
+}
+
+/// Copies a client of `ca`, and has it accept a certificate for any host, as the `verify-ca` of databases does.
+///
+/// # Errors
+/// The file cannot be used.
+pub fn without_name_check(config: &ClientConfig, ca: &Path) -> Result<Arc<ClientConfig>, FileError> {
+    let mut config = config.clone();
+    config.dangerous().set_certificate_verifier(Arc::new(ServerVerifier::read(ca)?.for_any_name(ca)?));
+    // A session must not pass between two ways of verifying.
+    config.resumption = Resumption::default();
+    Ok(Arc::new(config))
 }
 
 /// Reads the authorities in `ca`, or else the usable ones of the system.

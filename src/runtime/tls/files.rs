@@ -13,9 +13,12 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::settings::KeyPairSettings;
 use crate::files::read_at_most;
+use crate::memory;
 
 /// Size limit of one file. A revocation list of this size names about 400,000 certificates.
 const FILE_BYTES_MAX: u64 = 32 << 20;
+/// The memory that one byte of a file takes until it is parsed. Revocation lists take the most.
+const MEMORY_PER_BYTE: u64 = 8;
 /// The first byte of a DER file.
 const DER_SEQUENCE: u8 = 0x30;
 
@@ -142,6 +145,7 @@ fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     let Some(bytes) = read_at_most(path, FILE_BYTES_MAX).map_err(unreadable)? else {
         return Err(FileError::new(path, format!("the file has more than {FILE_BYTES_MAX} bytes")));
     };
+    memory::check_room(MEMORY_PER_BYTE * bytes.len() as u64).map_err(unreadable)?;
     if is_der(&bytes) {
         return Ok(bytes);
     }
@@ -149,6 +153,5 @@ fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     let text = String::from_utf8_lossy(&bytes)
         .replace('\u{feff}', "")
         .replace("----------BEGIN ", "-----\n-----BEGIN ");
-    let lines: Vec<&str> = text.split(['\n', '\r']).map(str::trim_ascii).collect();
-    Ok(lines.join("\n").into_bytes())
+    Ok(text.split(['\n', '\r']).flat_map(|line| [line.trim_ascii(), "\n"]).collect::<String>().into_bytes())
 }

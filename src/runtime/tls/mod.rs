@@ -20,12 +20,14 @@ use std::sync::Arc;
 
 pub use certificates::{Certificates, Loaded};
 pub use chain::{Bundle, has_lapsed_issuer, is_root};
-pub use client::{authorities, client_config};
+pub use client::{authorities, client_config, without_name_check};
 pub use files::FileError;
 pub use names::user_name;
 pub use nodes::{NodeConfig, explain_to_node};
 use rustls::crypto::CryptoProvider;
 pub use settings::{ClientCertSettings, KeyPairSettings, MinVersion, Settings, UserNameField};
+#[doc(hidden)]
+pub use verifier::legacy_verifier;
 pub use watcher::{Concern, Watcher};
 
 /// The cryptography of every TLS configuration.

@@ -1,11 +1,12 @@
 //! A and SRV records from dnsmasq.
 
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::process::{Command, Stdio};
 
 use super::{check_serves_despite, move_third, start, three, wait_all_listed};
 use crate::network::Network;
 use crate::process::Process;
+use crate::support::flock::Flock;
 use crate::support::node::Spec;
 use crate::support::ports::free_port;
 use crate::support::{PATIENCE, wait_for};
@@ -63,5 +64,25 @@ fn nodes_find_each_other_by_one_name() {
         spec.seeds.clear();
     });
     let _server = dnsmasq(address, flock.nodes.iter().map(|node| record(&node.spec)));
+    wait_all_listed(&flock);
+}
+
+/// The answer is too long for UDP, and the names have underscores, as those of containers do.
+#[test]
+fn srv_records_are_found_beside_a_silent_name_server() {
+    let silent = UdpSocket::bind("127.0.0.2:0").unwrap();
+    let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let lines = format!("dns.servers = ['{}', '{address}']", silent.local_addr().unwrap());
+    let [spec, ..] = three("srv:_flock._tcp.plant_net.test", &lines);
+    let records = (0..30).flat_map(|number| {
+        let host = format!("plant_flockmq_{number}.flockmq-nodes.messaging.svc.cluster.test");
+        [
+            format!("--srv-host=_flock._tcp.plant_net.test,{host},{}", spec.mesh_port),
+            format!("--host-record={host},127.0.0.1"),
+        ]
+    });
+    let _server = dnsmasq(address, records);
+    let mut flock = Flock::empty();
+    flock.spawn(spec);
     wait_all_listed(&flock);
 }

@@ -8,7 +8,7 @@ use crate::process::Process;
 use crate::support::flock::Flock;
 use crate::support::node::flockmq;
 use crate::support::ports::free_port;
-use crate::support::{PATIENCE, wait_for};
+use crate::support::{PATIENCE, http, wait_for};
 
 struct Etcd {
     url: String,
@@ -19,7 +19,11 @@ struct Etcd {
 impl Etcd {
     /// Starts an empty server. With `https`, it demands a client certificate from its directory.
     fn start(url: &str) -> Self {
-        let directory = tempfile::tempdir().expect("a temporary directory");
+        Self::start_in(url, tempfile::tempdir().expect("a temporary directory"))
+    }
+
+    /// Starts a server whose data, if there is any, is in `default.etcd` of the directory.
+    fn start_in(url: &str, directory: tempfile::TempDir) -> Self {
         let peer = format!("http://127.0.0.1:{}", free_port());
         let mut command = Command::new("etcd");
         command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
@@ -126,4 +130,35 @@ fn nodes_log_in_over_mutual_tls_and_remove_their_key_at_a_stop() {
     let own = &flock.nodes[0].status().nodes[0];
     let left = etcd.control("--user root:root get --prefix mqtt");
     assert_eq!(left, format!("mqtt/flock/nodes/{}\n{}\n", own.id, own.address));
+}
+
+#[test]
+fn a_node_logs_in_again_at_a_restored_etcd_and_does_without_at_an_empty_one() {
+    let address = std::net::SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let url = format!("http://{address}");
+    let etcd = Etcd::start(&url);
+    etcd.control("user add root:root");
+    // A token has the index of its login, and a restored server waits until it has got that far.
+    (0..100).for_each(|_| _ = http::post(address, "/v3/kv/put", r#"{"key": "eA=="}"#));
+    etcd.control("auth enable");
+    // The server's password lacks the byte order mark.
+    let lines = "[cluster.etcd]\nuser = 'root'\npassword = \"\\uFEFFroot\"";
+    let [spec, ..] = three(&format!("etcd:{url}/mqtt"), lines);
+    let restored = tempfile::tempdir().unwrap();
+    etcd.control("--user root:root snapshot save snapshot");
+    etcd.control(&format!("snapshot restore snapshot --data-dir {}/default.etcd", restored.path().display()));
+    let mut flock = Flock::empty();
+    flock.spawn(spec);
+    wait_all_listed(&flock);
+
+    drop(etcd);
+    let etcd = Etcd::start_in(&url, restored);
+    let wait_registered = |etcd: &Etcd, words| {
+        wait_for("the node registers", PATIENCE, || {
+            etcd.control(words).contains("mqtt/flock/nodes").then_some(())
+        });
+    };
+    wait_registered(&etcd, "--user root:root get --prefix mqtt");
+    drop(etcd);
+    wait_registered(&Etcd::start(&url), "get --prefix mqtt");
 }

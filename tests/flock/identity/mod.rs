@@ -9,6 +9,7 @@ mod http;
 mod imported;
 mod login_paths;
 mod no_way_around;
+mod secret_files;
 mod stores;
 mod tokens;
 

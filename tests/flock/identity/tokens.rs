@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header, get_current_timestamp as now};
-use rcgen::KeyPair;
+use rcgen::{Certificate, CertificateParams, KeyPair};
 use serde_json::{Value, json};
 
 use super::service::{Reply, Service};
@@ -15,6 +15,7 @@ use crate::door::Door;
 use crate::refusals::{line, start};
 use crate::rotation::reload;
 use crate::support::PATIENCE;
+use crate::support::node::flockmq;
 use crate::terminal::{Terminal, documented_toml};
 
 /// An issuer of tokens with one key.
@@ -22,12 +23,13 @@ pub(super) struct Signer {
     header: Header,
     key: EncodingKey,
     public_pem: String,
+    certificate: Option<Certificate>,
 }
 
 impl Signer {
     pub(super) fn of_secret(secret: &str) -> Self {
         let key = EncodingKey::from_secret(secret.as_bytes()).unwrap();
-        Self { header: Header::default(), key, public_pem: String::new() }
+        Self { header: Header::default(), key, public_pem: String::new(), certificate: None }
     }
 
     pub(super) fn generate(algorithm: Algorithm, id: &str) -> Self {
@@ -42,6 +44,7 @@ impl Signer {
             header,
             key: read(pair.serialize_pem().as_bytes()).unwrap(),
             public_pem: pair.public_key_pem(),
+            certificate: CertificateParams::default().self_signed(&pair).ok(),
         }
     }
 
@@ -190,4 +193,79 @@ fn a_withdrawn_key_ends_within_jwks_refresh() {
     assert_eq!(log_in(&flock.nodes[0], "", &token), ACCEPTED);
     service.answer(move |_| Reply::body(new.key_set()));
     wait_login(&flock.nodes[0], "", &token, REFUSED);
+}
+
+#[test]
+fn tokens_of_emqx_and_of_oauth_providers_are_understood() {
+    let source = documented_toml("${claims.tenant}")
+        .replace("jwks_url = \"https://id.example.org/keys\"", "secret = 'quill'");
+    let rules = "[[auth.rule]]\npermission = 'allow'\ngroup = ['mqtt:admin']\ntopic = ['admin']\n";
+    let flock = start(&format!("{source}require_exp = false\n{rules}"));
+    let (node, signer) = (&flock.nodes[0], Signer::of_secret("quill"));
+    let token = |changes: Value| {
+        let mut claims = json!({ "scope": "openid mqtt", "tenant": "north" });
+        claims.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        signer.token(claims)
+    };
+    for (changes, expected) in [
+        (json!({ "exp": null }), ACCEPTED),
+        (json!({ "exp": (now() + 600).to_string(), "nbf": "1.5" }), ACCEPTED),
+        (json!({ "exp": (now() - 600).to_string() }), REFUSED),
+        (json!({ "exp": "inf" }), REFUSED),
+        (json!({ "scope": ["mqtt"] }), ACCEPTED),
+        (json!({ "scope": "openid mqtt:admin" }), REFUSED),
+    ] {
+        assert_eq!(log_in(node, "", &token(changes.clone())), expected, "{changes}");
+    }
+    let acl = json!([{ "permission": "allow", "action": "all", "topic": "lines/${client_attrs.line}" }]);
+    let changes = json!({ "acl": acl, "client_attrs": { "line": 7 }, "scope": "mqtt mqtt:admin" });
+    let mut fin = connect(node, "fin", &token(changes));
+    let topics = ["lines/7", "tenants/north/a", "admin", "lines/8", "tenants/south/a"];
+    assert_eq!(topics.map(|topic| rights(&mut fin, topic).1), [true, true, true, false, false]);
+    // Either the login or the rule fails.
+    let wildcard = token(json!({ "tenant": "+" }));
+    if log_in(node, "", &wildcard) == ACCEPTED {
+        assert_eq!(rights(&mut connect(node, "any", &wildcard), "tenants/south/a"), (false, false));
+    }
+}
+
+#[test]
+fn key_sets_are_read_as_providers_encode_them_and_an_unusable_key_is_named() {
+    let [rsa, ec, certified] =
+        [(Algorithm::RS256, "rsa"), (Algorithm::ES256, "ec"), (Algorithm::ES256, "x5c")]
+            .map(|(algorithm, id)| Signer::generate(algorithm, id));
+    // Java's sign byte, in the standard alphabet with padding.
+    let signed = |signer: &Signer, names: &[&str]| {
+        let mut key = signer.key_set()["keys"][2].clone();
+        for &name in names {
+            let number = URL_SAFE_NO_PAD.decode(key[name].as_str().unwrap()).unwrap();
+            key[name] = STANDARD.encode([&[0], &number[..]].concat()).into();
+        }
+        key
+    };
+    let weak = json!({ "kty": "RSA", "kid": "weak", "e": "AQAB", "n": URL_SAFE_NO_PAD.encode([0xff; 128]) });
+    let certificate = certified.certificate.as_ref().unwrap();
+    let chain = json!({ "kty": "EC", "kid": "x5c", "x5c": [STANDARD.encode(certificate.der())] });
+    let for_encryption = json!({ "kty": "RSA", "kid": "enc", "alg": "RSA-OAEP" });
+    let set =
+        json!({ "keys": [signed(&rsa, &["n", "e"]), signed(&ec, &["x", "y"]), chain, weak, for_encryption] });
+    let door = Door::new();
+    fs::write(door.path("keys.json"), set.to_string()).unwrap();
+    let service = Service::start(move |_| Reply::body(format!("\u{feff}{set}")));
+    let url = format!("jwks_url = 'http://{}'", service.address);
+    let door = door.start(&format!("[[auth.source]]\ntype = 'jwt'\n{url}\n"));
+    let outcome = |signer: &Signer| log_in(door.node(), "", &signer.token(json!({})));
+    assert_eq!([&rsa, &ec, &certified].map(outcome), [ACCEPTED; 3]);
+    let named = "key \"weak\" cannot be used: an RSA key needs 2,048";
+    door.wait_line(&["a key of jwks_url is ignored", "weak", "2,048"]);
+    assert_eq!(outcome(&Signer::generate(Algorithm::ES256, "weak")), REFUSED);
+    door.wait_line(&["the token's key", "weak", "2,048"]);
+
+    assert!(door.reload(&[(&url, "public_key_file = 'DIR/keys.json'")]).0);
+    let said = String::from_utf8(flockmq(&["check-config", &door.fill("DIR/door.toml")]).stderr).unwrap();
+    assert!(said.contains(named) && !said.contains("\"enc\""), "{said}");
+    // Firebase publishes certificates by their names.
+    fs::write(door.path("keys.json"), json!({ "x5c": certificate.pem() }).to_string()).unwrap();
+    reload(door.node());
+    assert_eq!([&certified, &ec].map(outcome), [ACCEPTED, REFUSED]);
 }

@@ -89,15 +89,19 @@ fn probe_postgres(door: &Door, server: &Server, config: &str) {
     );
     let sample = ["history", "--topic", TOPIC, "--payload", r#"{"temp":1}"#];
     check_probes(door, &config, &sample, &[["json.temp", "topic", "target", "for type real"]]);
+
+    server.show_nameless_certificate(&door.path("a"));
+    let config = config
+        .replace("cafile = 'DIR/a/ca.crt'", "")
+        .replace("/mqtt", "/mqtt?sslmode=verify-ca&sslrootcert=DIR/a/ca.crt");
+    let cases =
+        [["a/ca.crt", "b/ca.crt", "TLS", "certificate"], ["verify-ca", "require", "TLS", "certificate"]];
+    check_probes(door, &config, &["history"], &cases);
 }
 
 /// The pooler forgets all named statements after each transaction. The server before it in the list is away.
 fn text_stays_text_behind_pgbouncer(door: &Door, server: &Server, address: &str) {
-    let mut pooler = Server::prepare(Product::PgBouncer, &door.path("a"));
-    let database =
-        format!("[databases]\nmqtt = host={} port={} user=flockmq\n", server.path("").display(), server.port);
-    fs::write(pooler.path("databases.ini"), database).unwrap();
-    pooler.start();
+    let pooler = server.start_pooler(&door.path("a"), true);
     server.run("CREATE TABLE notes (id text UNIQUE, time timestamptz, note text, raw bytea, levels jsonb)");
     let servers = format!("ADDRESS0/mqtt\", \"postgres://127.0.0.1:{}/mqtt", pooler.port);
     let values = "${payload}, decode(${payload | base64}, 'base64'), ${levels}";

@@ -11,11 +11,12 @@ use super::Source;
 /// Crates that hold several modules of the table.
 const GROUPS: [&str; 2] = ["mqtt", "runtime"];
 /// Crates that are one module of the table.
-pub(super) const MODULES: [&str; 11] = [
+pub(super) const MODULES: [&str; 12] = [
     "auth",
     "bridges",
     "broker",
     "cluster",
+    "databases",
     "discovery",
     "http",
     "identity",
@@ -25,7 +26,7 @@ pub(super) const MODULES: [&str; 11] = [
     "storage",
 ];
 /// Libraries that take long to build, with the only crates that may use them.
-const HEAVY: [(&str, &str); 17] = [
+const HEAVY: [(&str, &str); 15] = [
     ("axum", "http"),
     ("chitchat", "cluster"),
     ("fjall", "storage"),
@@ -39,10 +40,8 @@ const HEAVY: [(&str, &str); 17] = [
     ("opentelemetry", "spans"),
     ("pulsar", "bridges"),
     ("quinn", "server"),
-    ("redis", "identity"),
-    ("redis", "redis_store"),
-    ("tokio-postgres", "bridges"),
-    ("tokio-postgres", "identity"),
+    ("redis", "databases"),
+    ("tokio-postgres", "databases"),
 ];
 
 /// Rewrites a file below src/ as if all crates were the modules of one. Returns `None` for the list of a group's modules.

@@ -1,10 +1,9 @@
 //! Recognises a file's encoding and format by its contents, and reads its records.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
 
+use flockmq_runtime::{files, memory};
 use serde_json::value::RawValue;
 
 use super::csv::Table;
@@ -12,6 +11,8 @@ use super::record::{Cell, Column, Record};
 
 /// Largest file in bytes. The most users that a cluster takes fit several times.
 const FILE_BYTES_MAX: u64 = 512 << 20;
+/// The memory that one byte of a file takes until it is sent, as measured.
+const MEMORY_PER_BYTE: u64 = 10;
 const SCRAM: &str = ":SCRAM-SHA-256$";
 const UNKNOWN_USERS: &str = ":unknown-users:";
 const NO_HEADER: &str = "no row names the columns: a table of users needs username or user_id, and password or \
@@ -53,14 +54,9 @@ pub(super) fn read(
 }
 
 fn load(path: &Path) -> std::io::Result<Vec<u8>> {
-    let (file, mut bytes) = (File::open(path)?, Vec::new());
-    // A pipe has no size.
-    if file.metadata()?.len() > FILE_BYTES_MAX
-        || file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX
-    {
-        return Err(std::io::Error::other(format!("it has more than {} MiB", FILE_BYTES_MAX >> 20)));
-    }
-    Ok(bytes)
+    let too_large = || std::io::Error::other(format!("it has more than {} MiB", FILE_BYTES_MAX >> 20));
+    let bytes = files::read_at_most(path, FILE_BYTES_MAX)?.ok_or_else(too_large)?;
+    memory::check_room(MEMORY_PER_BYTE * bytes.len() as u64).map(|()| bytes)
 }
 
 /// Returns the text of UTF-8, or of UTF-16 with a byte order mark, with `\n` for each line end.

@@ -99,8 +99,8 @@ struct WireHello<'a> {
 pub(crate) struct Credentials {
     pub(crate) cluster_hash: [u8; 8],
     pub(crate) key: [u8; 32],
-    /// A second key, which the acceptor tries if `key` does not open the first message.
-    pub(crate) accepted_key: Option<[u8; 32]>,
+    /// Further keys, which the acceptor tries if `key` does not open the first message.
+    pub(crate) accepted_keys: Vec<[u8; 32]>,
     pub(crate) versions: Versions,
     pub(crate) hello: Hello,
     /// Whether the cluster has a secret.
@@ -368,10 +368,9 @@ pub(crate) async fn accept_once_started(
         let mut noise = noise(Side::Acceptor, &key, &received, &sent)?;
         open_message(&mut noise, &message).map(|peer| (key, noise, peer))
     };
-    let (key, mut noise, peer) = match (open_with(own.key), own.accepted_key) {
-        (Err(HandshakeError::Proof), Some(accepted)) => open_with(accepted)?,
-        (opened, _) => opened?,
-    };
+    let mut attempts = std::iter::once(own.key).chain(own.accepted_keys.iter().copied()).map(open_with);
+    let opened = attempts.find(|opened| !matches!(opened, Err(HandshakeError::Proof)));
+    let (key, mut noise, peer) = opened.unwrap_or(Err(HandshakeError::Proof))?;
     write_message(io, &mut noise, &own.hello).await?;
     let (mut sealer, mut opener) = acceptor_channel(&Secrets::of(&mut noise), cipher(&own.hello, &peer));
     if is_own_link(kind, own, &peer) {

@@ -12,7 +12,7 @@ fn credentials(node: u128) -> Credentials {
     Credentials {
         cluster_hash: cluster_hash("flock"),
         key: [7; 32],
-        accepted_key: None,
+        accepted_keys: Vec::new(),
         versions: Versions::OURS,
         hello,
         has_secret: true,
@@ -192,7 +192,7 @@ async fn handshake_errors_distinguish_secret_cluster_and_own_node() {
 async fn the_acceptor_takes_either_key_and_the_dialer_uses_its_own() {
     let with = |node, key, accepted: Option<u8>| Credentials {
         key: [key; 32],
-        accepted_key: accepted.map(|key| [key; 32]),
+        accepted_keys: Vec::from_iter(accepted.map(|key| [key; 32])),
         ..credentials(node)
     };
     let mut transcripts = std::collections::BTreeSet::new();

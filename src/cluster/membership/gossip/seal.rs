@@ -157,9 +157,8 @@ impl Sealer {
 
 /// Opens sealed datagrams: authenticates, drops replays, puts fragments together.
 pub struct Opener {
-    cipher: XChaCha20Poly1305,
-    /// The cipher of `cluster.accepted_secret`, tried second.
-    accepted: Option<XChaCha20Poly1305>,
+    /// One for each key that peers may use, in the order in which they are tried.
+    ciphers: Vec<XChaCha20Poly1305>,
     me: NodeId,
     boot: [u8; 16],
     replays: Replays,
@@ -198,8 +197,7 @@ impl Opener {
     #[must_use]
     pub fn new(key: &Key, me: NodeId, boot: [u8; 16]) -> Self {
         Self {
-            cipher: XChaCha20Poly1305::new(key.bytes().into()),
-            accepted: None,
+            ciphers: key.spellings().map(|key| XChaCha20Poly1305::new(&key.into())).into(),
             me,
             boot,
             replays: Replays::default(),
@@ -209,8 +207,7 @@ impl Opener {
 
     /// Opens with `keys` from now on. All keys share one replay window.
     pub fn set_keys(&mut self, keys: &Keys) {
-        let cipher = |key: &Key| XChaCha20Poly1305::new(key.bytes().into());
-        (self.cipher, self.accepted) = (cipher(&keys.own), keys.accepted.as_ref().map(cipher));
+        self.ciphers = keys.all().map(|key| XChaCha20Poly1305::new(&key.into())).collect();
     }
 
     /// Takes one datagram, which is decrypted in place.
@@ -252,7 +249,7 @@ impl Opener {
         }
         let nonce = XNonce::from_slice(&header[NONCE..FRAGMENT]);
         // A cipher checks the tag first, so a failed attempt leaves the body as it is.
-        let is_authentic = std::iter::once(&self.cipher).chain(&self.accepted).any(|cipher| {
+        let is_authentic = self.ciphers.iter().any(|cipher| {
             cipher.decrypt_in_place_detached(nonce, &header[..], body, Tag::from_slice(tag)).is_ok()
         });
         if !is_authentic {

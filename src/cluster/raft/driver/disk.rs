@@ -117,7 +117,7 @@ impl RaftDisk for RaftDirectory {
         self.run(move |files| {
             let (path, open) = files.of(file);
             let _no_write = open.lock();
-            match fs::read(path) {
+            match flockmq_runtime::files::read_whole(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
                 outcome => outcome,
             }

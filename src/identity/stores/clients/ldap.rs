@@ -2,18 +2,21 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
+use flockmq_databases::Allowance;
+use flockmq_runtime::net::http_client::dial_tcp;
+use flockmq_runtime::net::{Stream, dial_tls};
+use flockmq_runtime::secret::ServerPassword;
 use flockmq_runtime::tasks::spawn_for_library;
 use futures_util::FutureExt as _;
-use ldap3::{
-    Ldap, LdapConnAsync, LdapConnSettings, LdapError, LdapResult, Scope, SearchEntry, SearchOptions,
-    SearchResult,
-};
+use ldap3::{Ldap, LdapError, LdapResult, Scope, SearchEntry, SearchOptions, SearchResult};
 use rustls::ClientConfig;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::pool::{Pool, Protocol};
+use super::{WIRE_BYTES_MAX, ldap_relay, too_large};
 use crate::source::{ANSWER_BYTES_MAX, Account, Finding, OpenError, Source, SourceError};
 use crate::stores::{LdapSettings, ServerSettings};
 use crate::template::{Facts, Piece, Placeholders};
@@ -42,7 +45,13 @@ pub(super) fn open(
         .map_err(|()| OpenError("filter is no LDAP filter such as (uid=${username})".into()))?;
     let tls =
         (server.tls == Some(true) || settings.starttls).then(|| common.tls.client_config()).transpose()?;
-    let directory = Directory { server: server.clone(), settings: settings.clone(), tls };
+    let directory = Directory {
+        server: server.clone(),
+        password: ServerPassword::new(server.password.clone()),
+        settings: settings.clone(),
+        tls,
+        timeout: common.timeout,
+    };
     Ok(Box::new(LdapSource {
         pool: Pool::new(directory, server.connections, common.timeout),
         settings: settings.clone(),
@@ -87,15 +96,18 @@ impl LdapSource {
 
 struct Directory {
     server: ServerSettings,
+    password: ServerPassword,
     settings: LdapSettings,
     tls: Option<Arc<ClientConfig>>,
+    timeout: Duration,
 }
 
 struct LdapConnection {
     ldap: Ldap,
     /// Whether the connection has the node's own rights. A client's bind ends them, even if it fails.
     is_bound_as_node: bool,
-    _driver: AbortOnDropHandle<Result<(), LdapError>>,
+    allowance: Allowance,
+    _driver: AbortOnDropHandle<()>,
 }
 
 #[async_trait]
@@ -105,23 +117,41 @@ impl Protocol for Directory {
     type Reply = Finding;
 
     async fn connect(&self) -> Result<LdapConnection, SourceError> {
-        let mut settings = LdapConnSettings::new().set_starttls(self.settings.starttls);
-        if let Some(tls) = &self.tls {
-            settings = settings.set_config(Arc::clone(tls));
+        let unreached = |cause: String| SourceError::Unavailable(format!("connecting failed: {cause}"));
+        let (address, allowance) = (self.server.to_string(), Allowance::new(WIRE_BYTES_MAX));
+        let mut socket = dial_tcp(&address, self.timeout).await.map_err(unreached)?;
+        if self.settings.starttls {
+            ldap_relay::start_tls(allowance.meter(&mut socket)).await.map_err(failed("StartTLS"))?;
         }
-        let url =
-            format!("{}://{}", if self.server.tls == Some(true) { "ldaps" } else { "ldap" }, self.server);
-        let (driver, ldap) =
-            LdapConnAsync::with_settings(settings, &url).await.map_err(failed("connecting"))?;
-        let _driver = AbortOnDropHandle::new(spawn_for_library(driver.drive()));
-        Ok(LdapConnection { ldap, is_bound_as_node: false, _driver })
+        let stream: Box<dyn Stream> = match self.tls.clone() {
+            Some(tls) => {
+                Box::new(dial_tls(tls, &address, socket).await.map_err(|it| unreached(it.to_string()))?)
+            }
+            None => Box::new(socket),
+        };
+        let (ldap, driver) = ldap_relay::open(allowance.meter(stream)).await.map_err(failed("connecting"))?;
+        let _driver = AbortOnDropHandle::new(spawn_for_library(driver));
+        Ok(LdapConnection { ldap, is_bound_as_node: false, allowance, _driver })
     }
 
     async fn ping(&self, connection: &mut LdapConnection) -> bool {
+        connection.allowance.renew(WIRE_BYTES_MAX);
         self.bind_as_node(connection).await.is_ok()
     }
 
     async fn exchange(
+        &self,
+        connection: &mut LdapConnection,
+        search: &UserSearch,
+    ) -> Result<Finding, SourceError> {
+        connection.allowance.renew(WIRE_BYTES_MAX);
+        let finding = self.find(connection, search).await;
+        finding.map_err(|error| if connection.allowance.is_used_up() { too_large() } else { error })
+    }
+}
+
+impl Directory {
+    async fn find(
         &self,
         connection: &mut LdapConnection,
         search: &UserSearch,
@@ -152,13 +182,16 @@ impl Protocol for Directory {
         }
         self.account(&entry).map(Finding::Account)
     }
-}
 
-impl Directory {
     async fn bind_as_node(&self, connection: &mut LdapConnection) -> Result<(), SourceError> {
         let dn = self.server.user.as_deref().unwrap_or_default();
-        let result =
-            connection.ldap.simple_bind(dn, self.server.password.as_ref().map_or("", Secret::expose)).await;
+        let password = self.password.first();
+        let mut result = connection.ldap.simple_bind(dn, password).await;
+        if result.as_ref().is_ok_and(|it| it.rc == INVALID_CREDENTIALS)
+            && let Some(other) = self.password.after(password)
+        {
+            result = connection.ldap.simple_bind(dn, other).await;
+        }
         result.and_then(LdapResult::success).map_err(failed("the bind as bind_dn"))?;
         connection.is_bound_as_node = true;
         Ok(())

@@ -1,26 +1,45 @@
 //! Connections to MySQL and MariaDB.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use async_trait::async_trait;
+use flockmq_databases::with_tls_hint;
+use flockmq_runtime::secret::ServerPassword;
 use flockmq_runtime::tls;
 use mysql_async::consts::ColumnType;
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{ClientIdentity, Conn, DriverError, Error, Opts, OptsBuilder, Row, SslOpts, Value};
+use mysql_async::{ClientIdentity, Conn, DriverError, Error, OptsBuilder, Row, SslOpts, Value};
 
 use super::pool::Protocol;
 use super::sql::{BoundQuery, SqlReply};
+use super::{WIRE_BYTES_MAX, too_large, unusable};
 use crate::source::{OpenError, SourceError};
 use crate::stores::ServerSettings;
 use crate::stores::layouts::{Record, Rows};
 use crate::template::Placeholder;
-use crate::{CommonSettings, Secret, TlsSettings};
 
 /// The errors for a parameter with characters that its column cannot hold.
 const CHARACTER_SET_ERRORS: [u16; 6] = [1267, 1270, 1271, 1300, 3854, 3988];
+const ACCESS_DENIED: u16 = 1045;
+/// The library skips the name by looking for this word in the text of rustls's error, which no longer has it. That text
+/// does quote the expected name, and only after the chain has been verified. So the word is given as the name.
+const ANY_NAME: &str = "NotValidForName";
 
-pub(super) struct MySql(Opts);
+pub(super) struct MySql {
+    /// Everything but the password.
+    options: OptsBuilder,
+    password: ServerPassword,
+    /// For `verify-ca`. These options send no true SNI, so they are used only for a certificate of another name.
+    any_name: Option<SslOpts>,
+    has_other_name: AtomicBool,
+}
 
 impl MySql {
-    pub(super) fn new(server: &ServerSettings, common: &CommonSettings) -> Result<Self, OpenError> {
+    pub(super) fn new(server: &ServerSettings) -> Result<Self, OpenError> {
+        let tls = tls_options(server)?;
+        let any_name = tls.clone().filter(|_| server.skips_name()).map(|tls| {
+            tls.with_danger_skip_domain_validation(true).with_danger_tls_hostname_override(Some(ANY_NAME))
+        });
         let options = OptsBuilder::default()
             .ip_or_hostname(&server.host)
             .tcp_port(server.port)
@@ -28,24 +47,39 @@ impl MySql {
             // Otherwise the library changes to a socket that the server names, without TLS.
             .prefer_socket(false)
             .user(server.user.as_ref())
-            .pass(server.password.as_ref().map(Secret::expose))
             .db_name(server.database.as_ref())
-            .ssl_opts((server.tls == Some(true)).then(|| tls_options(&common.tls)).transpose()?);
-        Ok(Self(options.into()))
+            .max_allowed_packet(Some(WIRE_BYTES_MAX))
+            .ssl_opts(tls);
+        let password = ServerPassword::new(server.password.clone());
+        Ok(Self { options, password, any_name, has_other_name: AtomicBool::new(false) })
+    }
+
+    async fn log_in(&self, password: &str) -> Result<Conn, Error> {
+        let options = self.options.clone().pass(Some(password).filter(|it| !it.is_empty()));
+        if !self.has_other_name.load(Ordering::Relaxed) {
+            match Conn::new(options.clone()).await {
+                Err(error) if self.any_name.is_some() && has_text(&error, "not valid for name") => {
+                    self.has_other_name.store(true, Ordering::Relaxed);
+                }
+                outcome => return outcome,
+            }
+        }
+        Conn::new(options.ssl_opts(self.any_name.clone())).await
     }
 }
 
-fn tls_options(settings: &TlsSettings) -> Result<SslOpts, OpenError> {
+fn tls_options(server: &ServerSettings) -> Result<Option<SslOpts>, OpenError> {
     // The library makes its own configuration when it connects. This reports a bad file at once.
-    settings.client_config()?;
-    let authorities =
-        tls::authorities(settings.cafile.as_deref()).map_err(|error| OpenError(error.to_string()))?;
-    let identity =
-        settings.key_pair.clone().map(|pair| ClientIdentity::new(pair.cert.into(), pair.key.into()));
-    Ok(SslOpts::default()
+    if server.client_config().map_err(unusable)?.is_none() {
+        return Ok(None);
+    }
+    let authorities = tls::authorities(server.cafile.as_deref()).map_err(unusable)?;
+    let identity = server.key_pair.clone().map(|pair| ClientIdentity::new(pair.cert.into(), pair.key.into()));
+    let options = SslOpts::default()
         .with_disable_built_in_roots(true)
         .with_root_certs(authorities.iter().map(|it| it.to_vec().into()).collect())
-        .with_client_identity(identity))
+        .with_client_identity(identity);
+    Ok(Some(options))
 }
 
 #[async_trait]
@@ -55,7 +89,15 @@ impl Protocol for MySql {
     type Reply = SqlReply;
 
     async fn connect(&self) -> Result<Conn, SourceError> {
-        let mut connection = Conn::new(self.0.clone()).await.map_err(with_text)?;
+        let password = self.password.first();
+        let mut outcome = self.log_in(password).await;
+        if matches!(&outcome, Err(Error::Server(error)) if error.code == ACCESS_DENIED)
+            && let Some(other) = self.password.after(password)
+        {
+            outcome = self.log_in(other).await;
+        }
+        let mut connection =
+            outcome.map_err(|error| SourceError::Unavailable(with_tls_hint(with_text(error).to_string())))?;
         // On a server without autocommit, a connection would go on seeing the rows of its first query.
         connection.query_drop("SET autocommit = 1").await.map_err(with_text)?;
         Ok(connection)
@@ -123,6 +165,9 @@ fn with_text(error: Error) -> SourceError {
 
 /// Describes an error whose text may quote a stored value.
 fn by_code(error: Error) -> SourceError {
+    if has_text(&error, "larger than max_allowed_packet") {
+        return too_large();
+    }
     let Error::Server(error) = error else { return with_text(error) };
     let cause = format!("the query failed with error {} (SQLSTATE {})", error.code, error.state);
     match error.state.get(..2) {
@@ -130,4 +175,9 @@ fn by_code(error: Error) -> SourceError {
         Some("21" | "22" | "45") => SourceError::BadAnswer(cause),
         _ => SourceError::Unavailable(cause),
     }
+}
+
+/// Whether an error of the connection says this. The library gives its causes no types.
+fn has_text(error: &Error, text: &str) -> bool {
+    matches!(error, Error::Io(error) if SourceError::unavailable(error).to_string().contains(text))
 }

@@ -1,14 +1,11 @@
-//! The source `redis`. The library encodes and parses; the stream is ours, for TLS and for a limit on answers.
+//! The source `redis`.
 
 use async_trait::async_trait;
 use flockmq_auth::RuleSettings;
-use redis::{Cmd, Value};
-use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
+use flockmq_databases::redis::{Cmd, RedisConnection, RedisConnector, RedisFailure, Value, cmd};
 
 use super::pool::{Pool, Protocol};
+use super::{too_large, unusable};
 use crate::CommonSettings;
 use crate::rule_layouts::comqtt_rules;
 use crate::source::{ANSWER_BYTES_MAX, Finding, OpenError, Source, SourceError};
@@ -24,8 +21,7 @@ pub(super) fn open(
     settings: &RedisSettings,
     common: &CommonSettings,
 ) -> Result<Box<dyn Source>, OpenError> {
-    let tls = (server.tls == Some(true)).then(|| common.tls.client_config()).transpose()?;
-    let redis = Redis { server: server.clone(), tls: tls.map(TlsConnector::from) };
+    let redis = RedisConnector::new(server, common.timeout, ANSWER_BYTES_MAX as u64).map_err(unusable)?;
     Ok(Box::new(RedisSource {
         pool: Pool::new(redis, server.connections, common.timeout),
         settings: settings.clone(),
@@ -33,7 +29,7 @@ pub(super) fn open(
 }
 
 struct RedisSource {
-    pool: Pool<Redis>,
+    pool: Pool<RedisConnector>,
     settings: RedisSettings,
 }
 
@@ -88,9 +84,9 @@ impl RedisSource {
         if name == COMMON || name.contains(':') {
             return Ok(Record::default());
         }
-        let mut user = named(&["password"], self.pool.ask(redis::cmd("GET").arg(name)).await?)?;
+        let mut user = named(&["password"], self.pool.ask(cmd("GET").arg(name)).await?)?;
         if !user.0.is_empty()
-            && self.pool.ask(redis::cmd("GET").arg(format!("{name}:su"))).await? == [Some("true".into())]
+            && self.pool.ask(cmd("GET").arg(format!("{name}:su"))).await? == [Some("true".into())]
         {
             user.0.push(("is_superuser".into(), "true".into()));
         }
@@ -104,7 +100,7 @@ impl RedisSource {
         for (action, _, sets) in GO_AUTH_ACTIONS {
             let keys: Vec<_> =
                 sets.iter().flat_map(|set| [name, COMMON].map(|owner| format!("{owner}:{set}"))).collect();
-            let members = self.pool.ask(redis::cmd("SUNION").arg(keys)).await?;
+            let members = self.pool.ask(cmd("SUNION").arg(keys)).await?;
             rules.extend(layouts::go_auth_rules(
                 action,
                 members.iter().flatten().map(Vec::as_slice).collect(),
@@ -131,43 +127,26 @@ fn unexpected() -> SourceError {
     SourceError::BadAnswer("the answer does not fit the command".into())
 }
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
-struct Redis {
-    server: ServerSettings,
-    tls: Option<TlsConnector>,
-}
-
 #[async_trait]
-impl Protocol for Redis {
-    type Connection = Box<dyn Stream>;
+impl Protocol for RedisConnector {
+    type Connection = RedisConnection;
     type Request = Cmd;
     type Reply = Strings;
 
-    async fn connect(&self) -> Result<Box<dyn Stream>, SourceError> {
-        let ServerSettings { user, password, database, .. } = &self.server;
-        let mut stream = self.dial().await.map_err(|error| SourceError::unavailable(&error))?;
-        let failed = |step, error| SourceError::Unavailable(format!("{step}: {error}"));
-        if user.is_some() || password.is_some() {
-            let password = password.as_ref().map_or("", |it| it.expose());
-            send(&mut stream, redis::cmd("AUTH").arg(user).arg(password))
-                .await
-                .map_err(|it| failed("AUTH", it))?;
-        }
-        if database.as_ref().is_some_and(|it| it != "0") {
-            send(&mut stream, redis::cmd("SELECT").arg(database)).await.map_err(|it| failed("SELECT", it))?;
-        }
-        Ok(stream)
+    async fn connect(&self) -> Result<RedisConnection, SourceError> {
+        RedisConnector::connect(self).await.map_err(|failure| SourceError::Unavailable(failure.to_string()))
     }
 
-    async fn ping(&self, stream: &mut Box<dyn Stream>) -> bool {
-        send(stream, &redis::cmd("PING")).await.is_ok()
+    async fn ping(&self, connection: &mut RedisConnection) -> bool {
+        connection.ask(&cmd("PING")).await.is_ok()
     }
 
-    async fn exchange(&self, stream: &mut Box<dyn Stream>, command: &Cmd) -> Result<Strings, SourceError> {
-        let values = match send(stream, command).await? {
+    async fn exchange(
+        &self,
+        connection: &mut RedisConnection,
+        command: &Cmd,
+    ) -> Result<Strings, SourceError> {
+        let values = match connection.ask(command).await.map_err(failed)? {
             Value::Array(values) => values,
             value => vec![value],
         };
@@ -180,44 +159,16 @@ impl Protocol for Redis {
     }
 }
 
-impl Redis {
-    async fn dial(&self) -> std::io::Result<Box<dyn Stream>> {
-        let stream = TcpStream::connect((self.server.host.as_str(), self.server.port)).await?;
-        stream.set_nodelay(true)?;
-        let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
-        let name = ServerName::try_from(self.server.host.clone()).map_err(std::io::Error::other)?;
-        Ok(Box::new(tls.connect(name, stream).await?))
-    }
-}
-
-async fn send(stream: &mut Box<dyn Stream>, command: &Cmd) -> Result<Value, SourceError> {
-    let broken = |error: std::io::Error| SourceError::unavailable(&error);
-    stream.write_all(&command.get_packed_command()).await.map_err(broken)?;
-    stream.flush().await.map_err(broken)?;
-    let mut answer = stream.take(ANSWER_BYTES_MAX as u64);
-    let value = redis::parse_redis_value_async(&mut Default::default(), &mut answer).await;
-    match value {
-        Ok(Value::ServerError(error)) => Err(by_code(error.code())),
-        Ok(value) => Ok(value),
-        Err(_) if answer.limit() == 0 => Err(SourceError::BadAnswer("the answer has more than 1 MiB".into())),
-        Err(error) if error.is_io_error() => Err(SourceError::unavailable(&error)),
-        Err(_) => Err(SourceError::Unavailable("the answer is not in the protocol of Redis".into())),
-    }
-}
-
-/// Describes a server's error without its text, which may quote the arguments of AUTH.
-fn by_code(code: &str) -> SourceError {
-    let meaning = match code {
-        "WRONGTYPE" => return SourceError::BadAnswer("a key holds another kind of value (WRONGTYPE)".into()),
-        "NOPERM" => {
-            return SourceError::BadAnswer("the node may not use the command or the key (NOPERM)".into());
+/// Tells the failures for one user from those for all.
+fn failed(failure: RedisFailure) -> SourceError {
+    match failure {
+        RedisFailure::TooLarge(_) => too_large(),
+        RedisFailure::Refused { code, .. } if code == "WRONGTYPE" => {
+            SourceError::BadAnswer("a key holds another kind of value (WRONGTYPE)".into())
         }
-        "NOAUTH" => "the server needs a password",
-        "WRONGPASS" => "the server refuses the node's user or password",
-        "MOVED" | "ASK" | "CROSSSLOT" | "CLUSTERDOWN" => "Redis Cluster is not supported",
-        "LOADING" | "BUSY" | "MASTERDOWN" => "the server is not ready",
-        "DENIED" => "the server is in protected mode",
-        _ => return SourceError::Unavailable("the server refuses the command".into()),
-    };
-    SourceError::Unavailable(format!("{meaning} ({code})"))
+        RedisFailure::Refused { code, .. } if code == "NOPERM" => {
+            SourceError::BadAnswer("the node may not use the command or the key (NOPERM)".into())
+        }
+        failure => SourceError::Unavailable(failure.to_string()),
+    }
 }

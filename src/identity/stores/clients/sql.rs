@@ -19,6 +19,11 @@ pub(super) struct BoundQuery {
 /// The rows, or `None` if a value does not fit its column, as a name that is no number.
 pub(super) type SqlReply = Option<Rows>;
 
+/// The marker of a parameter in PostgreSQL.
+pub(super) fn postgres_marker(index: usize) -> String {
+    format!("${}", index + 1)
+}
+
 struct SqlSource<P: Protocol> {
     pool: Pool<P>,
     is_mysql: bool,
@@ -108,7 +113,7 @@ impl<P: Protocol<Request = BoundQuery, Reply = SqlReply>> SqlSource<P> {
         let text = query.text(|index| match self.is_mysql {
             true if exact == Some(query.parameters()[index]) => "CAST(? AS BINARY)".to_owned(),
             true => "?".to_owned(),
-            false => format!("${}", index + 1),
+            false => postgres_marker(index),
         });
         let values = query.parameters().iter().map(|it| (*it, facts.value(*it).into_owned())).collect();
         self.pool.ask(&BoundQuery { text, values }).await

@@ -96,11 +96,23 @@ impl LegacyTrust {
         sent: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<Issuer, Error> {
-        let (own, usage) = (parse(own)?, KeyUsage::client_auth());
-        if !may_be_client(&own) {
+        let usage = KeyUsage::client_auth();
+        if !may_be_client(&parse(own)?) {
             let context = RequiredEkuNotFoundContext { required: usage, present: Vec::new() };
             return Err(Error::RequiredEkuNotFoundContext(context));
         }
+        self.verify_chain(own, sent, now, usage)
+    }
+
+    /// Verifies the chain and its extended key usage, and none of the further purposes of [`may_be_client`].
+    pub(super) fn verify_chain(
+        &self,
+        own: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+        now: UnixTime,
+        usage: KeyUsage,
+    ) -> Result<Issuer, Error> {
+        let own = parse(own)?;
         let issuer = if self.self_signed.contains(own.as_raw()) {
             FILE.to_vec()
         } else {

@@ -78,6 +78,14 @@ impl ClientVerifier {
     }
 }
 
+/// The verifier of a listener with `legacy_certificates` and these certificates in `client_ca`, for fuzzing.
+#[must_use]
+pub fn legacy_verifier(trusted: &[CertificateDer<'_>]) -> Option<Box<dyn ClientCertVerifier>> {
+    let settings =
+        ClientCertSettings { ca: "client_ca".into(), is_required: true, crl: None, user_name: None };
+    Some(Box::new(ClientVerifier::read(&settings, trusted, true).ok()?))
+}
+
 impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.is_required

@@ -11,8 +11,10 @@ use rustls::crypto::verify_tls13_signature_with_raw_key;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
+use webpki::KeyUsage;
 use x509_parser::prelude::{ASN1Time, X509Certificate, X509Version};
 
+use super::legacy::LegacyTrust;
 use super::signature::{self, ALGORITHMS};
 use super::{parse, proof, refusal};
 use crate::tls::files::{self, FileError};
@@ -24,6 +26,8 @@ use crate::tls::{is_root, provider};
 pub(in crate::tls) struct ServerVerifier {
     chains: Arc<WebPkiServerVerifier>,
     trusted: Vec<CertificateDer<'static>>,
+    /// Set if any name is accepted. It verifies X.509 version 1, which has no names but its subject.
+    any_name: Option<LegacyTrust>,
 }
 
 impl ServerVerifier {
@@ -31,7 +35,15 @@ impl ServerVerifier {
         let trusted = files::read_certificates(cafile)?;
         let roots = Arc::new(files::roots(cafile, &trusted)?);
         let chains = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
-        Ok(Self { chains: chains.map_err(|error| FileError::new(cafile, error))?, trusted })
+        Ok(Self { chains: chains.map_err(|error| FileError::new(cafile, error))?, trusted, any_name: None })
+    }
+
+    /// Leaves the host name out of the verification.
+    pub(in crate::tls) fn for_any_name(self, cafile: &Path) -> Result<Self, FileError> {
+        let trusted =
+            self.trusted.iter().map(|der| files::parse(cafile, der)).collect::<Result<Vec<_>, _>>()?;
+        let trust = LegacyTrust::new(&trusted).map_err(|error| FileError::new(cafile, error))?;
+        Ok(Self { any_name: Some(trust), ..self })
     }
 }
 
@@ -44,13 +56,24 @@ impl ServerCertVerifier for ServerVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self.chains.verify_server_cert(own, sent, name, ocsp, now) {
+        let outcome = match self.chains.verify_server_cert(own, sent, name, ocsp, now) {
             // webpki refuses what `openssl req -x509` makes: the mark of a CA, and a name only in the subject.
             Err(_) if is_root(own) => match self.trusted.iter().any(|trusted| trusted[..] == own[..]) {
                 true => check_self_signed(own, name, now).map(|()| ServerCertVerified::assertion()),
                 false => Err(CertificateError::UnknownIssuer.into()),
             },
             outcome => outcome,
+        };
+        match (outcome, &self.any_name) {
+            // The name is checked last, so everything else has passed.
+            (Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })), Some(_)) => {
+                Ok(ServerCertVerified::assertion())
+            }
+            (Err(_), Some(trust)) if key_of_version_1(own).is_some() => {
+                trust.verify_chain(own, sent, now, KeyUsage::server_auth()).map_err(refusal)?;
+                Ok(ServerCertVerified::assertion())
+            }
+            (outcome, _) => outcome,
         }
     }
 

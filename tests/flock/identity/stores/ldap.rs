@@ -1,5 +1,8 @@
 //! The source `ldap` against slapd.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
+
 use super::{ODD_NAMES, REFUSED, Site, UNAVAILABLE, example, may_publish, with};
 use crate::support::servers::Product;
 
@@ -44,9 +47,25 @@ fn slapd_serves_users_and_groups_through_outages() {
     site.check_client_identifier(config);
     site.check_tls(&server, &config.replace("ldap://", "ldaps://"));
     site.check_tls(&server, &with(&config.replace("127.0.0.1", "localhost"), "starttls = true"));
+    site.check_marked_password(config);
+    check_huge_entry(&site, config);
     site.check_outages(&mut server, config);
     let [group, user] =
         ["cn=ops", "uid=fin"].map(|it| format!("dn: {it},dc=example,dc=org\nchangetype: delete"));
     site.check_revocation(&server, config, [&group, &user]);
     site.check_secrecy(config);
+}
+
+/// A server answers the first request with a message of 100 MB.
+fn check_huge_entry(site: &Site, config: &str) {
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let config = config.replace(":389\"", &format!(":{}\"", server.local_addr().unwrap().port()));
+    #[expect(clippy::disallowed_methods, reason = "a failing test must not wait for the server")]
+    std::thread::spawn(move || {
+        let (mut node, _) = server.accept()?;
+        _ = node.read(&mut [0; 256])?;
+        node.write_all(&[&[0x30, 0x84][..], &100_000_000_u32.to_be_bytes()].concat())?;
+        (0..100).try_for_each(|_| node.write_all(&vec![0; 1_000_000]))
+    });
+    site.check_huge_answer(&config);
 }

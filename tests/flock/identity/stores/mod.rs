@@ -19,7 +19,7 @@ use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::flockmq;
 use crate::support::servers::{Product, SERVER_PASSWORD, Server};
 use crate::support::{PATIENCE, close_listener, wait_for, wire};
-use crate::terminal::repository_file;
+use crate::terminal::{assert_has, repository_file};
 
 /// SHA-256 of `feather` and the salt `salt`.
 const HASH: &str = "4d91066dcac0bea552a4923cf550696ef96368088f3bb05ad9c60e87b9864520";
@@ -229,6 +229,42 @@ impl Site {
             self.configure(&with(&config, authority));
             assert_eq!(self.refusal("fin", "feather"), UNAVAILABLE, "{authority}");
         }
+    }
+
+    /// Checks a configuration whose URL has the option `ANY_NAME`, against a certificate without the server's name.
+    fn check_verify_ca(&self, server: &Server, config: &str, [any_name, own_name]: [&str; 2]) {
+        server.show_nameless_certificate(&self.door.path("a"));
+        let config = self.lines(config).replace(HEAD, "");
+        let config = config.replace(&format!(":{}/", self.port), &format!(":{}/", server.tls_port));
+        let config = with(&config, "cert = 'DIR/a/lamp.crt'\nkey = 'DIR/a/lamp.key'");
+        for (option, authority, expected) in [
+            (own_name, "cafile = 'DIR/a/ca.crt'", UNAVAILABLE),
+            (any_name, "cafile = 'DIR/b/ca.crt'", UNAVAILABLE),
+            (any_name, "", UNAVAILABLE),
+            (any_name, "cafile = 'DIR/a/ca.crt'", None),
+        ] {
+            self.configure(&with(&config.replace("ANY_NAME", option), authority));
+            assert_eq!(self.refusal("fin", "feather"), expected, "{option} {authority}");
+        }
+        let checked = flockmq(&["check-config", &self.door.fill("DIR/door.toml")]);
+        assert_has(&String::from_utf8_lossy(&checked.stderr), "verify-ca does not check the host name");
+    }
+
+    /// Checks that the node's password may come from a file with a byte order mark.
+    fn check_marked_password(&self, config: &str) {
+        self.save("marked", &format!("\u{feff}{SERVER_PASSWORD}\r\n"));
+        self.configure(&config.replace("/run/secrets/db", "DIR/marked"));
+        self.check_example();
+    }
+
+    /// Checks that a login whose answer has 100 MB fails, and that the node does not read that answer.
+    fn check_huge_answer(&self, config: &str) {
+        self.configure(&with(config, "timeout = '20s'"));
+        let before = self.door.node().peak_mib();
+        assert_eq!(self.refusal("fin", "feather"), UNAVAILABLE);
+        let growth = self.door.node().peak_mib() - before;
+        assert!(growth < 40, "{growth} MiB");
+        self.door.wait_line(&["the answer has more than 1 MiB"]);
     }
 
     fn check_outages(&self, server: &mut Server, config: &str) {

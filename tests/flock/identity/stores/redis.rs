@@ -25,6 +25,17 @@ fn redis_serves_users_and_rules_in_all_layouts_through_outages() {
     check_go_auth(&site, &server);
     check_comqtt(&site, &server);
     site.check_tls(&server, &config.replace("redis://", "rediss://"));
+    site.check_marked_password(config);
+    server.run("ACL SETUSER marked on \">\\xef\\xbb\\xbfs3cret\" ~* +@all");
+    site.save("marked", "\u{feff}s3cret\n");
+    site.configure(&config.replace("/run/secrets/db", "DIR/marked").replace("redis://", "redis://marked@"));
+    site.check_example();
+    let options = ["ssl_check_hostname=false", "ssl_cert_reqs=required"];
+    site.check_verify_ca(
+        &server,
+        &config.replace("redis://", "rediss://").replace("/0\"", "/0?ANY_NAME\""),
+        options,
+    );
     site.check_outages(&mut server, config);
     site.check_revocation(&server, config, ["DEL mqtt_acl:fin", "DEL mqtt_user:fin"]);
     site.check_secrecy(config);

@@ -11,7 +11,7 @@ fn a_mistake_in_a_source_is_explained_without_its_password() {
     let mut mistakes = vec![
         (sql.replace("postgres:", "mysql:"), "postgres://"),
         (sql.replace("s3cret", "12/s3cret"), "%2F"),
-        (sql.replace("/db", "/db?password=s3cret"), "only the options"),
+        (sql.replace("/db", "/db?passwd=s3cret"), "option 1 of the URL"),
         (sql.replace("/db", "/db?sslmode=prefer"), "verified or off"),
         (sql.replace("/db'", "/db?sslmode=disable'\ncafile = 'ca.crt'"), "turns TLS off"),
         (sql.replace("username", "password"), "placeholder is unknown"),

@@ -11,6 +11,8 @@ use crate::support::{PATIENCE, wait_until};
 fn postgres_serves_users_and_rules_in_all_layouts_through_outages() {
     check_database(Product::Postgres, |site, server, config| {
         check_postgres_types(site, server, config);
+        check_pgbouncer(site, server, config);
+        site.check_tls(server, &config.replace("/mqtt", "/mqtt?sslmode=require&channel_binding=require"));
 
         // The server's error quotes the hash.
         site.configure(&config.replace("password_hash,", "password_hash::integer,"));
@@ -95,6 +97,16 @@ fn check_database(product: Product, check_own_ways: fn(&Site, &Server, &str)) {
     check_comqtt(&site, &server);
     check_own_ways(&site, &server, config);
     site.check_tls(&server, &config.replace("/mqtt", "/mqtt?sslmode=require"));
+    site.check_marked_password(config);
+    if product == Product::MariaDb {
+        server.run("SET GLOBAL max_allowed_packet = 200000000");
+    }
+    site.check_huge_answer(&config.replace("salt,", "REPEAT(REPEAT('x', 10000), 10000) AS huge, salt,"));
+    let modes = match product {
+        Product::Postgres => ["sslmode=verify-ca", "sslmode=require"],
+        _ => ["ssl-mode=VERIFY_CA", "ssl-mode=REQUIRED"],
+    };
+    site.check_verify_ca(&server, &config.replace("/mqtt", "/mqtt?ANY_NAME"), modes);
     site.check_outages(&mut server, config);
     site.check_revocation(&server, config, ["DELETE FROM mqtt_acl", "DELETE FROM mqtt_user"]);
     site.check_secrecy(config);
@@ -180,4 +192,28 @@ fn check_postgres_types(site: &Site, server: &Server, config: &str) {
     let mut device = site.connect("007");
     assert!(may_publish(&mut device, "a/long/topic/for/many/packets") && !may_publish(&mut device, "other"));
     site.check_refused(["fin", "99999999999999999999"].map(|no_bigint| (no_bigint, "feather")));
+}
+
+/// Each of the two queries has a type that is not built in, which the client library looks up with named statements.
+fn check_pgbouncer(site: &Site, server: &Server, config: &str) {
+    server.run("CREATE TYPE mood AS ENUM ('calm')");
+    for resets in [true, false] {
+        let pooler = server.start_pooler(&site.door.path("a"), resets);
+        let config = config.replace(":5432/mqtt", &format!(":{}/mqtt", pooler.port));
+        site.configure(&uncached(&config.replace("salt,", "'calm'::mood, salt,")));
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| (0..3).for_each(|_| assert_eq!(site.refusal("fin", "feather"), None)));
+            }
+        });
+        site.check_example();
+        assert_eq!(pooler.run("SELECT count(*) FROM pg_prepared_statements"), "0");
+    }
+    server
+        .run("ALTER TABLE mqtt_user ADD raw bytea; UPDATE mqtt_user SET raw = convert_to(username, 'UTF8')");
+    site.configure(&config.replace("mqtt_user WHERE username", "mqtt_user WHERE raw"));
+    assert_eq!(
+        [site.refusal("fin", "feather"), site.refusal("\\x66696e", "feather")],
+        [None, super::REFUSED]
+    );
 }

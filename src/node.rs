@@ -109,6 +109,11 @@ impl Node {
         self.readiness.obstacles()
     }
 
+    /// Whether clients and bridges wait for a restore.
+    pub(crate) fn awaits_restore(&self) -> bool {
+        self.broker.backups().obstacle().is_some()
+    }
+
     /// The handle for reloading the configuration; `None` if the node has no source to read it from.
     #[must_use]
     pub fn reloader(&self) -> Option<Reloader> {

@@ -1,6 +1,7 @@
 //! The bodies of the fuzz targets. Also compiled into tests/fuzz_smoke, which runs them over the corpus on a
 //! stable toolchain; see docs/internals/testing.md.
 
+pub mod backup;
 pub mod certificates;
 pub mod connection;
 pub mod identity;

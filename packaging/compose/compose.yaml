@@ -3,6 +3,8 @@
 #     ./make-secrets
 #     docker compose up --wait
 #     docker compose exec node1 flockmq users add phone
+#
+# To restore a backup into new volumes, start with `WAIT_FOR_RESTORE=true docker compose up -d`; see docs/backup.md.
 name: flockmq
 
 x-node: &node
@@ -22,6 +24,7 @@ services:
     <<: *node
     environment:
       FLOCKMQ__NODE__NAME: node1
+      FLOCKMQ__NODE__WAIT_FOR_RESTORE: ${WAIT_FOR_RESTORE:-false}
       FLOCKMQ__CLUSTER__LISTEN: 172.29.83.11:7946
       FLOCKMQ_TOKEN_FILE: /run/secrets/token
     networks: { flock: { ipv4_address: 172.29.83.11 } }
@@ -31,6 +34,7 @@ services:
     <<: *node
     environment:
       FLOCKMQ__NODE__NAME: node2
+      FLOCKMQ__NODE__WAIT_FOR_RESTORE: ${WAIT_FOR_RESTORE:-false}
       FLOCKMQ__CLUSTER__LISTEN: 172.29.83.12:7946
       FLOCKMQ_TOKEN_FILE: /run/secrets/token
     networks: { flock: { ipv4_address: 172.29.83.12 } }
@@ -40,6 +44,7 @@ services:
     <<: *node
     environment:
       FLOCKMQ__NODE__NAME: node3
+      FLOCKMQ__NODE__WAIT_FOR_RESTORE: ${WAIT_FOR_RESTORE:-false}
       FLOCKMQ__CLUSTER__LISTEN: 172.29.83.13:7946
       FLOCKMQ_TOKEN_FILE: /run/secrets/token
     networks: { flock: { ipv4_address: 172.29.83.13 } }

@@ -107,7 +107,8 @@ def attach(compose: Any, name: str, root: Path) -> list[str]:
     run("ip", "netns", "add", name)
     run("ip", "link", "add", name, "up", "master", "flock", "type", "veth", "peer", "eth0", "netns", name)
     run("ip", "-n", name, "-batch", "-", stdin=f"address add {address}/24 dev eth0\nlink set eth0 up\nlink set lo up\n")
-    return ["nsenter", f"--net=/run/netns/{name}", "env", *map("=".join, service["environment"].items())]
+    variables = [re.sub(r"\$\{\w+:-(\w*)\}", r"\1", "=".join(it)) for it in service["environment"].items()]
+    return ["nsenter", f"--net=/run/netns/{name}", "env", *variables]
 
 
 def try_compose(package: Package) -> None:

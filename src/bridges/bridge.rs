@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use flockmq_mqtt::codec::Qos;
@@ -17,6 +18,7 @@ use crate::counters::Skip;
 use crate::health::Direction;
 use crate::kinds::Form;
 use crate::marks::Passage;
+use crate::probe::{self, ServerCheck};
 use crate::rules::OutRule;
 use crate::settings::BridgeSettings;
 use crate::template::{Scope, topic_of};
@@ -80,6 +82,12 @@ impl Bridges {
         active.iter().map(|bridge| Arc::clone(bridge) as Arc<dyn Bridge>).collect()
     }
 
+    /// Tries the servers of all bridges in force, within `limit`. Only `with_requests` does it go beyond the connection.
+    pub async fn check(&self, limit: Duration, with_requests: bool) -> Vec<ServerCheck> {
+        let active = self.active.lock().clone();
+        probe::check(active.iter().map(|it| &it.opened).collect(), limit, with_requests).await
+    }
+
     fn activate(&self, opened: OpenedBridge) -> ActiveBridge {
         let settings = worker_settings(&opened.context.settings);
         let counters = BridgeCounters::new(&self.metrics, &settings.name);
@@ -139,6 +147,10 @@ impl Bridge for ActiveBridge {
         self.workers.get(usize::from(number)).inspect(|worker| worker.skips.notify_waiters());
     }
 
+    fn received(&self) -> u64 {
+        self.counters.received.get()
+    }
+
     async fn run(&self, number: u16, session: Arc<dyn WorkerSession>) {
         if let Some(worker) = self.workers.get(usize::from(number)) {
             worker.health.on_start();
@@ -147,7 +159,9 @@ impl Bridge for ActiveBridge {
     }
 
     fn status(&self, number: u16) -> WorkerStatus {
-        self.workers.get(usize::from(number)).map(|worker| worker.health.status()).unwrap_or_default()
+        let status = self.workers.get(usize::from(number)).map(|it| it.health.status()).unwrap_or_default();
+        let redactor = &self.opened.context.settings.redactor;
+        WorkerStatus { last_error: status.last_error.map(|error| redactor.apply(&error)), ..status }
     }
 }
 

@@ -1,12 +1,15 @@
-//! `flockmq bridges test`: tries the way to a bridge's target step by step, and sends no message.
+//! `flockmq bridges test` and `flockmq doctor`: tries the way to a bridge's target step by step, and sends no message.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use flockmq_mqtt::codec::Qos;
 use flockmq_runtime::net::{clock, names};
+use flockmq_runtime::secret::HIDDEN;
 use flockmq_runtime::workers::{Content, ContentProperties, Event, EventKind};
+use futures_util::future::join_all;
 use serde::Serialize;
+use tokio::sync::Semaphore;
 
 use crate::OpenedBridge;
 use crate::connector::printable;
@@ -18,7 +21,8 @@ use crate::server::{Server, tokens_in_path};
 use crate::template::Scope;
 use crate::transport::{Transport, cannot_connect};
 
-const HIDDEN: &str = "(not shown)";
+/// Most servers that one check of all bridges tries at once.
+const CHECKS_AT_ONCE: usize = 64;
 /// The client, the user, the node and the id of the sample.
 const SAMPLE_NAME: &str = "test";
 
@@ -87,6 +91,57 @@ pub struct StepOutcome {
     pub step: &'static str,
     /// The cause of its failure.
     pub error: Option<String>,
+}
+
+/// The outcome of a quick check of one server.
+#[derive(Clone, Debug)]
+pub struct ServerCheck {
+    /// The bridge's name.
+    pub bridge: String,
+    /// The server's address; `None` for a file.
+    pub server: Option<String>,
+    /// Whether the login and the targets were to be tried too.
+    pub is_whole: bool,
+    /// The cause of the failure, without secrets.
+    pub error: Option<String>,
+}
+
+/// Tries all servers of running bridges at once.
+pub(crate) async fn check(
+    bridges: Vec<&OpenedBridge>,
+    limit: Duration,
+    with_requests: bool,
+) -> Vec<ServerCheck> {
+    let (places, mut checks) = (Semaphore::new(CHECKS_AT_ONCE), Vec::new());
+    for bridge in bridges {
+        let settings = &bridge.context.settings;
+        // A broker that names sessions after users or certificates would disconnect the running bridge at a login.
+        let is_whole = with_requests && settings.own.mqtt().is_none();
+        for server in settings.servers.iter().map(Some).chain(settings.servers.is_empty().then_some(None)) {
+            let places = &places;
+            let attempt = async move {
+                let _place = places.acquire().await;
+                match server {
+                    Some(server) if !is_whole && !server.is_socket() => {
+                        try_transport(&Transport::new(&bridge.context, server), settings.timeout).await
+                    }
+                    _ => try_server(bridge, server, None).await,
+                }
+            };
+            checks.push(async move {
+                let failed =
+                    |it: ProbeFailure| format!("the step {} has failed: {}", it.step.name(), it.cause);
+                let outcome = within(limit, attempt).await.and_then(|it| it.map_err(failed));
+                ServerCheck {
+                    bridge: settings.name.clone(),
+                    server: server.map(Server::to_string),
+                    is_whole: is_whole || server.is_none_or(Server::is_socket),
+                    error: outcome.err().map(|error| printable(&settings.redactor.apply(&error))),
+                }
+            });
+        }
+    }
+    join_all(checks).await
 }
 
 /// Tests every server of a bridge, and renders a sample of a topic and a payload.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use flockmq_mqtt::codec::{ProtocolVersion, Qos};
-use flockmq_runtime::secret::Secret;
+use flockmq_runtime::secret::{Redactor, Secret};
 use flockmq_runtime::tls::KeyPairSettings;
 use flockmq_runtime::workers::QueueDrop;
 pub use hyper::Method;
@@ -61,6 +61,8 @@ pub struct BridgeSettings {
     pub incoming: Vec<InRule>,
     /// A hash of the configured values that all nodes should agree on, without secrets and `workers`.
     pub digest: u64,
+    /// Hides the configured secrets in the errors that are displayed.
+    pub redactor: Redactor,
 }
 
 impl BridgeSettings {
@@ -89,6 +91,7 @@ impl BridgeSettings {
             outgoing: Vec::new(),
             incoming: Vec::new(),
             digest: 0,
+            redactor: Redactor::default(),
             own,
         }
     }

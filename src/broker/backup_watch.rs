@@ -17,6 +17,7 @@ pub(super) const REDISPATCHED_BYTES_MAX: usize = 64 << 20;
 pub(super) struct BackupWatch {
     is_on: AtomicBool,
     is_restoring: AtomicBool,
+    awaits_restore: AtomicBool,
     /// No other lock is taken while this one is held.
     notes: Mutex<BackupNotes>,
 }
@@ -45,9 +46,22 @@ impl BackupWatch {
         self.is_restoring.store(is_restoring, Ordering::SeqCst);
     }
 
-    /// Whether a restore runs. A client would then begin an empty session, or publish past missing subscriptions.
     pub(super) fn is_restoring(&self) -> bool {
         self.is_restoring.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn set_awaits_restore(&self, awaits_restore: bool) {
+        self.awaits_restore.store(awaits_restore, Ordering::SeqCst);
+    }
+
+    pub(super) fn awaits_restore(&self) -> bool {
+        self.awaits_restore.load(Ordering::SeqCst)
+    }
+
+    /// Whether a restore runs or is awaited. A client or a bridge would then begin an empty session, or publish past
+    /// missing subscriptions.
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_restoring() || self.awaits_restore()
     }
 
     pub(super) fn with_notes<T>(&self, act: impl FnOnce(&mut BackupNotes) -> T) -> T {

@@ -78,6 +78,11 @@ impl Context {
         self.strict().is_some_and(|raft| raft.lease().is_missing())
     }
 
+    /// Whether no bridge or stream may run on this node now.
+    pub(super) fn holds_workers(&self) -> bool {
+        self.lacks_lease() || self.backup_watch.is_closed()
+    }
+
     /// Begins a transaction: all writes until the guard is dropped are committed together. Must not be called
     /// with a lock held.
     pub(super) fn transaction(&self) -> Option<Turn<'_>> {

@@ -347,7 +347,9 @@ impl Broker {
         is_more_due |= self.wills.publish_last_wills(now, &mut burst);
         self.wills.close_outlived(now);
         is_more_due |= self.subscribe.remove_leftovers(subscribe::REMOVED_AT_ONCE);
-        self.sys.on_tick(now, &mut burst);
+        if !self.context.backup_watch.awaits_restore() {
+            self.sys.on_tick(now, &mut burst);
+        }
         burst.flush(&self.context);
         self.look_at_ledger();
         self.context.metrics.incidents.on_tick(now);

@@ -311,6 +311,7 @@ fn backups(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping) -> B
         clients: Arc::clone(&tables.clients),
         retained: Arc::clone(&tables.retained),
         bans: Arc::clone(&tables.bans),
+        capture: Arc::clone(&delivery.fan_out.capture),
         dispatcher: Arc::clone(&delivery.dispatcher),
         delayed: Arc::clone(&delivery.delayed),
         wills: Arc::clone(&sessions.wills),

@@ -28,7 +28,7 @@ enum Command {
   flockmq config show
   flockmq config show --node node2:8080 | grep -v default
 
-Secrets are hidden. Changes that the last reload could not apply are named on stderr.")]
+Values that may hold a secret are hidden. Changes that the last reload could not apply are named on stderr.")]
     Show,
     /// Print the keys in which the nodes of a cluster differ
     #[command(after_help = "Examples:
@@ -109,6 +109,9 @@ fn difference_json(nodes: &[Node], (key, settings): &Difference<'_>) -> Value {
 /// Prints one row for each value of a key, so that the table does not widen with the cluster.
 fn show_differences(nodes: &[Node], differences: &[Difference<'_>]) -> Result<(), Failure> {
     nodes.iter().for_each(note_waiting);
+    for node in nodes.iter().filter(|node| node.secrets_compared == Some(false)) {
+        complain(&format!("note: the hidden values of {} are not compared", node.node));
+    }
     if differences.is_empty() {
         let names: Vec<&str> = nodes.iter().map(|node| node.node.as_str()).collect();
         return say(format_args!("no key differs on {}", visible(&names.join(", "))));

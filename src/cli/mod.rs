@@ -55,6 +55,7 @@ mod why;
 
 use std::process::ExitCode;
 
+pub use backup::read_backup;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use console::{Failure, complain};

@@ -64,6 +64,9 @@ pub(super) struct Arguments {
     /// Whether to accept clients without credentials
     #[arg(long, value_name = "true|false")]
     allow_anonymous: Option<String>,
+    /// Keep clients and bridges waiting until `flockmq backup restore` has succeeded
+    #[arg(long)]
+    wait_for_restore: bool,
     /// error, warn, info, debug or trace, or per module: info,flockmq::cluster=debug
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<String>,
@@ -84,6 +87,7 @@ impl Arguments {
             .with("--seed", "cluster.node_address", seeds)
             .with("--secret-file", "cluster.secret_file", self.secret_file)
             .with("--allow-anonymous", "auth.allow_anonymous", self.allow_anonymous)
+            .with("--wait-for-restore", "node.wait_for_restore", self.wait_for_restore.then_some("true"))
             .with("--log-level", "log.level", self.log_level)
             .with("--log-format", "log.format", self.log_format);
         (self.config, overrides)
@@ -286,7 +290,7 @@ async fn serve(
             () = node.leave_requested() => false,
             () = node.failed() => false,
             () = reloading => true,
-            never = manager.report_readiness(|| node.obstacles()) => match never {},
+            never = manager.report_readiness(|| node.obstacles(), node.awaits_restore()) => match never {},
             code = node.unavailable() => return exit_unavailable(node, code, signals).await,
             renewal = node.renewal() => return stop_to_start_again(node, renewal, signals).await,
         };

@@ -41,8 +41,13 @@ impl ServiceManager {
         }
     }
 
-    /// Ends the start once there are no obstacles to readiness, and keeps the unit's status line current.
-    pub(super) async fn report_readiness(&self, obstacles: impl Fn() -> Vec<String>) -> Infallible {
+    /// Ends the start once there are no obstacles to readiness, and keeps the unit's status line current. The
+    /// start of a node that `awaits_operator` ends at once, because the operator may be waiting for it.
+    pub(super) async fn report_readiness(
+        &self,
+        obstacles: impl Fn() -> Vec<String>,
+        awaits_operator: bool,
+    ) -> Infallible {
         if !self.is_present {
             return std::future::pending().await;
         }
@@ -54,8 +59,11 @@ impl ServiceManager {
                 false => format!("STATUS=not ready: {}", visible(&obstacles.join("; "))),
             };
             if !self.has_started.get() {
-                self.has_started.set(obstacles.is_empty());
-                self.send(&format!("{}\n{status}", if obstacles.is_empty() { "READY=1" } else { MORE_TIME }));
+                self.has_started.set(obstacles.is_empty() || awaits_operator);
+                self.send(&format!(
+                    "{}\n{status}",
+                    if self.has_started.get() { "READY=1" } else { MORE_TIME }
+                ));
             } else if reported.as_ref() != Some(&status) {
                 self.send(&status);
             }

@@ -12,6 +12,7 @@ const OWN_KEYS: &[&str] = &[
     "store.url",
     "node.name",
     "node.zone",
+    "node.wait_for_restore",
     "cluster.listen",
     "cluster.advertise",
     "cluster.server_reference",
@@ -26,6 +27,8 @@ pub(crate) struct Node {
     pub(crate) node_id: String,
     pub(crate) settings: Vec<Setting>,
     pub(crate) needs_restart: Vec<String>,
+    /// Whether its hidden values were compared with those of the others; `None` in an answer of 0.3.0.
+    pub(crate) secrets_compared: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -79,6 +82,7 @@ mod tests {
                 })
                 .collect(),
             needs_restart: Vec::new(),
+            secrets_compared: None,
         };
         let nodes = [
             node(&[

@@ -81,10 +81,6 @@ impl Config {
 /// Whether two values of [`Values`] mean the same, such as `"60s"` in a file and `1m` in a variable.
 #[must_use]
 pub fn is_same_value(a: &str, b: &str) -> bool {
-    let items = |value: &str| -> Vec<String> {
-        let list = value.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(value);
-        list.split(',').map(|item| item.trim().trim_matches('"').to_owned()).collect()
-    };
     match (&items(a)[..], &items(b)[..]) {
         (a, b) if a == b => true,
         ([a], [b]) => match (humantime::parse_duration(a), humantime::parse_duration(b)) {
@@ -93,6 +89,12 @@ pub fn is_same_value(a: &str, b: &str) -> bool {
         },
         _ => false,
     }
+}
+
+/// The items of a list, or the one value, without quotes.
+pub(super) fn items(value: &str) -> Vec<&str> {
+    let list = value.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(value);
+    list.split(',').map(|item| item.trim().trim_matches('"')).collect()
 }
 
 /// The section, key and value of each default in the reference. Examples are left out.

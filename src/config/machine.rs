@@ -37,6 +37,16 @@ impl Machine {
         Self { memory: memory::limit(), disk: data_dir.and_then(disk_of) }
     }
 
+    /// The machine's memory, or less under a resource limit of this process, as by `ulimit`.
+    pub(crate) fn usable_memory(&self) -> Option<u64> {
+        #[cfg(unix)]
+        let limits = [rustix::process::Resource::Data, rustix::process::Resource::As]
+            .map(|resource| rustix::process::getrlimit(resource).current);
+        #[cfg(not(unix))]
+        let limits = [None];
+        limits.into_iter().chain([self.memory]).flatten().min()
+    }
+
     /// The memory that this process occupies.
     pub(crate) fn resident_bytes() -> Option<u64> {
         memory::resident()

@@ -59,6 +59,7 @@ use limits::{Defaults, Needs};
 pub use machine::Machine;
 pub use places::Places;
 pub use reloadable::Changed;
+pub(crate) use secrets::masked;
 use section::{Placed, Reader};
 pub use store::StoreSettings;
 pub use text_file::{read_password, read_token};
@@ -80,6 +81,8 @@ pub struct Config {
     pub storage: flockmq_storage::Settings,
     /// A human-readable label; need not be unique.
     pub node_name: String,
+    /// Whether clients and bridges wait until a backup has been restored into the cluster.
+    pub waits_for_restore: bool,
     /// Cluster settings; `None` for a standalone node.
     pub cluster: Option<flockmq_cluster::Settings>,
     /// The settings of the sources that the cluster's seeds name.
@@ -275,13 +278,17 @@ fn load_on(
     let Basis { machine, has_data_dir, is_in_cluster, packet_size_max } = basis(&draft);
     let defaults =
         limits::choose(&machine, Needs { has_data_dir, is_in_cluster, packet_size_max, ..draft.needs() });
-    let values = Values::of(&root);
+    let values = Values::of(&root).with_files();
     let mut reader = Reader::new(root);
     let draft = Draft::read(&mut reader, defaults)?;
     warnings.append(&mut reader.take_warnings());
     let mut config = draft.settle(machine, host_name, values)?;
     config.discovery.kubernetes.server = config.discovery.kubernetes.server.or(api_server);
     bridges::apply_environment(&mut config, &environment)?;
+    warnings.extend(config.bridges.iter().filter_map(|bridge| {
+        let key = format!("{}dead_letter", bridge.prefix);
+        Some(config.places.error(&key, bridge.dead_letter_warning()?).to_string())
+    }));
     warnings.append(&mut config.warnings);
     warnings.extend(config.uncovered_logins(false).iter().map(UncoveredLogin::warning));
     Ok(Config { warnings, ..config })
@@ -368,6 +375,7 @@ struct Draft {
     store: Option<Placed<StoreSettings>>,
     storage: flockmq_storage::Settings,
     node_name: Option<String>,
+    waits_for_restore: bool,
     cluster: Option<cluster::Draft>,
     session: flockmq_mqtt::session::Settings,
     broker: flockmq_broker::Settings,
@@ -395,6 +403,8 @@ impl Draft {
         let mut node = reader.section("node")?;
         let node_name = node.take("name", kind::name)?.map(|placed| placed.value);
         let zone = node.take("zone", kind::zone)?.map(|placed| placed.value);
+        let mut waits_for_restore = false;
+        node.fill("wait_for_restore", kind::boolean, &mut waits_for_restore)?;
         reader.close(node);
         let cluster = cluster::read(reader, flockmq_cluster::Settings { zone, ..defaults.cluster })?;
         let store = store::read(reader, data_dir.as_ref().map(|it| &it.place), node_name.is_some())?;
@@ -420,6 +430,7 @@ impl Draft {
             store,
             storage,
             node_name,
+            waits_for_restore,
             cluster,
             session,
             broker,
@@ -470,7 +481,10 @@ impl Draft {
         places.extend(&self.streams.places);
         places.extend(self.auth.sources.iter().map(|source| &source.place));
         let places = Places::new(places);
-        let identity = self.listeners.settle_sources(&self.auth)?;
+        let mut identity = self.listeners.settle_sources(&self.auth)?;
+        for (number, source) in identity.sources.iter_mut().enumerate() {
+            source.common.redactor = values.redactor(&format!("auth.source.{number}."));
+        }
         let auth = self.listeners.settle_auth(self.auth)?;
         let mut ports = vec![(&self.http.bind, self.http.settings.bind)];
         ports.extend(self.cluster.as_ref().map(cluster::Draft::listen));
@@ -505,6 +519,7 @@ impl Draft {
             store,
             storage: flockmq_storage::Settings { retained_memory_max, ..self.storage },
             node_name: self.node_name.unwrap_or_else(|| default_name(host_name)),
+            waits_for_restore: self.waits_for_restore,
             cluster,
             discovery,
             server,

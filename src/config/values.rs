@@ -2,15 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Bound;
 
+use flockmq_runtime::secret::{Redactor, Secret};
+
+use super::effective::items;
 use super::error::Origin;
 use super::http::CLI;
 use super::kind::{self, parse_bytes};
-use super::secrets::masked;
+use super::secrets::{is_shared_file, masked, secret_words};
+use super::text_file;
 use super::tree::{Branch, Node, Table, Value};
 
 /// The source of a value that no source sets.
 pub(super) const DEFAULT: &str = "default";
+/// Size limit of a file whose contents are compared.
+const COMPARED_BYTES_MAX: u64 = 1 << 20;
 
 /// Keys with their values, as `section.key`, entries of lists with their numbers.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -21,6 +28,8 @@ struct Set {
     text: String,
     /// The text that is displayed in place of one with a secret.
     masked: Option<String>,
+    /// The contents of the file that the value names, if nodes compare them.
+    contents: Option<Secret>,
     /// The source, as people read it.
     from: String,
     /// The value as its source has it, and the way to it; `None` for a default.
@@ -36,6 +45,16 @@ impl PartialEq for Set {
 
 impl Eq for Set {}
 
+impl Set {
+    /// The value as a variable would have it: without quotes, and with commas between the items of a list.
+    fn canonical(&self) -> String {
+        match self.text.starts_with('[') {
+            true => items(&self.text).join(","),
+            false => self.text.trim_matches('"').to_owned(),
+        }
+    }
+}
+
 impl Values {
     pub(super) fn of(root: &Table) -> Self {
         let mut values = BTreeMap::new();
@@ -45,9 +64,24 @@ impl Values {
         Self(values)
     }
 
+    /// Keeps the contents of the files with secrets, because the files may change before a reload puts that in force.
+    pub(super) fn with_files(mut self) -> Self {
+        for (_, set) in self.0.iter_mut().filter(|(key, _)| is_shared_file(key)) {
+            let path =
+                set.leaf.as_ref().and_then(|(_, leaf)| kind::path(leaf).ok()).filter(|it| it.is_file());
+            let text = path.and_then(|path| text_file::read(&path, COMPARED_BYTES_MAX).ok());
+            set.contents =
+                text.map(|it| Secret::new(it.trim_start_matches('\u{feff}').trim_end_matches(['\n', '\r'])));
+        }
+        self
+    }
+
     pub(super) fn set(&mut self, key: String, text: &str, from: &str) {
         let masked = masked(&key, text);
-        self.0.insert(key, Set { text: text.to_owned(), masked, from: from.to_owned(), leaf: None });
+        self.0.insert(
+            key,
+            Set { text: text.to_owned(), masked, contents: None, from: from.to_owned(), leaf: None },
+        );
     }
 
     /// Replaces the value of a key that is present and has another one.
@@ -97,7 +131,36 @@ impl Values {
         self.iter().filter_map(|(key, value, _)| Some((key, parse_bytes(value.trim_matches('"'))?)))
     }
 
-    /// Each key, its value in TOML syntax, and its source location.
+    /// The keys behind `prefix`, with their values in TOML syntax. These may be secrets.
+    pub(super) fn texts_below<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.below(prefix).map(|(key, set)| (&key[prefix.len()..], set.text.as_str()))
+    }
+
+    fn below<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a String, &'a Set)> {
+        let from = self.0.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        from.take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
+    /// The keys whose values or files are not displayed whole, with those in a form that is the same for every source.
+    pub(crate) fn hidden(&self) -> impl Iterator<Item = (&str, Secret)> {
+        self.0.iter().filter_map(|(key, set)| {
+            let text = || set.masked.as_ref().map(|_| Secret::new(set.canonical()));
+            Some((key.as_str(), set.contents.clone().or_else(text)?))
+        })
+    }
+
+    /// Hides the secrets of the keys that begin with `prefix` in the errors of the system that they are for.
+    pub(super) fn redactor(&self, prefix: &str) -> Redactor {
+        let words = self.below(prefix).flat_map(|(key, set)| {
+            let hidden =
+                set.contents.as_ref().map(Secret::expose).or(set.masked.as_ref().map(|_| &*set.text));
+            let is_shown = |word: &str| set.masked.as_ref().is_some_and(|shown| shown.contains(word));
+            secret_words(key, hidden.unwrap_or_default()).into_iter().filter(move |word| !is_shown(word))
+        });
+        Redactor::new(words.map(Secret::new))
+    }
+
+    /// Each key, its value in TOML syntax as it may be displayed, and its source location.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str, String)> {
         self.0
             .iter()
@@ -129,7 +192,8 @@ fn add(values: &mut BTreeMap<String, Set>, prefix: String, way: &[Branch], table
                 let from = node.origin.to_string().trim_end_matches([':', ' ']).to_owned();
                 let text = shown(value);
                 let masked = masked(&key, &text);
-                values.insert(key, Set { text, masked, from, leaf: Some((way, node.clone())) });
+                values
+                    .insert(key, Set { text, masked, contents: None, from, leaf: Some((way, node.clone())) });
             }
         }
     }

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use super::changes::Refusal;
+use super::fingerprints::{self, HiddenValues};
 use super::flock::{Audience, NODE, Reply, SCOPE, Unreachable};
 use super::openapi::{Routes, Scope, serve};
 use super::query::Query;
@@ -24,7 +25,8 @@ use super::state::State;
 pub struct Setting {
     /// The dotted key.
     pub key: String,
-    /// The value as TOML writes it; a placeholder for a secret.
+    /// The value as TOML writes it, with `(not shown)` for each part that is not known to be safe. If such a part
+    /// differs between the nodes of an answer, `(variant N)` follows.
     pub value: String,
     /// The source: a file and line, a variable, a flag, or the default.
     pub from: String,
@@ -32,12 +34,21 @@ pub struct Setting {
 
 /// The configuration in force, as the API shows it. Clones share it, so a renewal reaches all.
 #[derive(Clone, Debug, Default)]
-pub struct Configuration(Arc<ArcSwap<(Vec<Setting>, Vec<String>)>>);
+pub struct Configuration(Arc<ArcSwap<(Vec<Setting>, Vec<String>)>>, Arc<ArcSwap<HiddenValues>>);
 
 impl Configuration {
     /// Replaces the settings, and the list of changed keys that wait for a restart.
     pub fn renew(&self, settings: Vec<Setting>, needs_restart: Vec<String>) {
         self.0.store(Arc::new((settings, needs_restart)));
+    }
+
+    /// Replaces the values that the settings do not show.
+    pub fn renew_hidden(&self, hidden: HiddenValues) {
+        self.1.store(Arc::new(hidden));
+    }
+
+    pub(super) fn hidden(&self) -> Arc<HiddenValues> {
+        self.1.load_full()
     }
 
     /// The changed keys that wait for a restart.
@@ -68,7 +79,8 @@ pub(super) async fn gather(state: &State, audience: &Audience) -> (Vec<Value>, V
         let (settings, needs_restart) = &*state.changes.configuration.0.load_full();
         json!({ "node": name, "node_id": id, "settings": with_log_level(settings.clone()), "needs_restart": needs_restart })
     });
-    let (replies, mut unreachable) = audience.ask(&Method::GET, "/api/v1/config").await;
+    let ((replies, mut unreachable), fingerprints) =
+        tokio::join!(audience.ask(&Method::GET, "/api/v1/config"), fingerprints::gather(state, audience));
     let mut nodes: Vec<Value> = own.into_iter().collect();
     for reply in replies {
         match rows_of(reply) {
@@ -76,6 +88,7 @@ pub(super) async fn gather(state: &State, audience: &Audience) -> (Vec<Value>, V
             Err(silent) => unreachable.push(silent),
         }
     }
+    fingerprints::mark(&state.changes.configuration.hidden(), &mut nodes, &fingerprints);
     (nodes, unreachable)
 }
 

@@ -105,6 +105,7 @@ struct PublishOutcome {
 #[utoipa::path(post, path = "/api/v1/publish", request_body = Message, responses(
     (status = 200, description = "The message is published, as with a PUBACK.", body = PublishOutcome),
     (status = 403, description = "Publishing to this topic is forbidden."),
+    (status = 503, description = "The node restores a backup, or waits for one."),
     (status = 507, description = "A `[retained]` or `[delayed]` limit is reached, or the data directory is not writable.")))]
 async fn publish(
     Shared(state): Shared<State>,
@@ -116,6 +117,10 @@ async fn publish(
     state.broker.caught_up().await;
     state.broker.admin().publisher.room_for(&announcement).await;
     super::recheck::credentials().await?;
+    if state.broker.backups().is_closed() {
+        let error = "this node restores a backup or waits for one, so the message would miss its subscribers";
+        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
+    }
     let announced =
         state.broker.admin().publisher.publish(clock::now(), &announcement).map_err(|refused| {
             let status = match refused {

@@ -16,12 +16,12 @@ use tokio::sync::Semaphore;
 
 use super::answer::Routers;
 use super::audit::Entry;
-use super::backups;
 use super::changes::{Refusal, allow};
 use super::flock::{PEER_ANSWER_BYTES_MAX, ask_one, parts};
 use super::openapi::{Routes, serve};
 use super::settings::{ANSWER_TIME_MAX, PEER_QUESTIONS_MAX};
 use super::state::State;
+use super::{backups, fingerprints};
 
 /// Path prefix of requests proxied to another node, followed by its id.
 pub(super) const PREFIX: &str = "/api/v1/at/";
@@ -46,6 +46,10 @@ impl QueryHandler for HttpQueryHandler {
         let Ok(place) = Arc::clone(&self.free).try_acquire_owned() else {
             return reply(refusal(StatusCode::SERVICE_UNAVAILABLE, "too many questions at once"));
         };
+        if query.path.starts_with(fingerprints::PEER_PREFIX) {
+            let body = serde_json::json!(fingerprints::answer_peer(&self.state, &query.path)).to_string();
+            return reply(Answer { status: StatusCode::OK.as_u16(), body: body.into_bytes() });
+        }
         // A peer that requests a change has already authorized the caller, by its own bind address or by
         // credentials.
         let takes_changes = self.state.changes.allowed || self.state.changes.accounts.has_any();

@@ -253,6 +253,8 @@ pub(super) struct NodeConfiguration {
     settings: Vec<Setting>,
     /// Keys that have changed and are read at the next start only.
     needs_restart: Vec<String>,
+    /// Whether its hidden values were compared with those of the other nodes. A node of 0.3.0 cannot take part.
+    secrets_compared: bool,
 }
 
 /// The route table, or one page of it.

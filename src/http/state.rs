@@ -140,8 +140,11 @@ fn obstacles(broker: &Broker, cluster: Option<&Cluster>) -> Vec<String> {
     if broker.clients().is_stopping() {
         return vec!["this node is stopping".to_owned()];
     }
-    let of_flock = cluster.and_then(Cluster::obstacle).or_else(|| broker.workers().obstacle());
-    broker.storage_obstacle().into_iter().chain(of_flock).collect()
+    let of_restore = broker.backups().obstacle().map(str::to_owned);
+    // Workers start only after the restore.
+    let of_workers = || of_restore.is_none().then(|| broker.workers().obstacle()).flatten();
+    let of_flock = cluster.and_then(Cluster::obstacle).or_else(of_workers);
+    [broker.storage_obstacle(), of_flock, of_restore].into_iter().flatten().collect()
 }
 
 impl Deref for State {

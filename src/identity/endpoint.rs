@@ -17,7 +17,7 @@ use crate::template::{Facts, Placeholders, Template};
 const FORM: &str =
     "expected a URL such as \"https://auth.example.org/mqtt\", with special characters percent-encoded";
 
-/// An `http` or `https` URL. It is displayed without its credentials and its query.
+/// An `http` or `https` URL. Only its origin is displayed, because any other part may have a token.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Endpoint {
     /// The scheme, the host and the port.
@@ -94,7 +94,7 @@ fn path_of(target: &str) -> &str {
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.origin, self.path)
+        f.write_str(&self.origin)
     }
 }
 

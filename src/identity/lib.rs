@@ -12,7 +12,7 @@ pub mod source;
 pub mod stores;
 pub mod template;
 
-pub use chain::{Chain, OpenedSources, SourceState, SourceStatus};
+pub use chain::{Chain, OpenedSources, SourceProbe, SourceState, SourceStatus};
 pub use endpoint::Endpoint;
 pub use flockmq_auth::hashes;
 pub use flockmq_runtime::secret::Secret;

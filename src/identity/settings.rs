@@ -60,6 +60,8 @@ pub struct CommonSettings {
     pub on_error: OnError,
     /// The certificates for connections to the source.
     pub tls: TlsSettings,
+    /// Hides the configured secrets in the source's errors.
+    pub redactor: flockmq_runtime::secret::Redactor,
 }
 
 impl SourceSettings {
@@ -88,6 +90,7 @@ impl CommonSettings {
             stale: Duration::ZERO,
             on_error: OnError::Deny,
             tls: TlsSettings::default(),
+            redactor: flockmq_runtime::secret::Redactor::default(),
         }
     }
 }

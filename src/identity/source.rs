@@ -89,6 +89,11 @@ pub trait Source: Any + Send + Sync {
         Ok(Ruling::default())
     }
 
+    /// Tries the parts of its system that the requests for an unknown user do not reach.
+    async fn probe(&self, _facts: &Facts<'_>) -> Result<(), SourceError> {
+        Ok(())
+    }
+
     /// Marks the data that the source keeps by itself as outdated, for `flockmq auth refresh`. It must not block.
     fn refresh(&self) {}
 

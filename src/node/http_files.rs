@@ -2,10 +2,10 @@
 //! that it shows.
 
 use flockmq_auth::http_users::{Users, UsersFile};
-use flockmq_http::Setting;
+use flockmq_http::{Configuration, HiddenValues, Setting};
 use flockmq_runtime::tls::Loaded;
 
-use crate::config::{Config, ConfigError};
+use crate::config::{Config, ConfigError, is_own_key, masked};
 
 /// The checked contents of the files that `[http]` names.
 pub(super) struct HttpFiles {
@@ -26,9 +26,12 @@ impl HttpFiles {
     }
 }
 
-/// Every key with its value and source, without secrets.
-pub(super) fn settings(config: &Config) -> Vec<Setting> {
+/// Gives the API every key with its value and source, and apart from these the values that it must not show.
+pub(super) fn show(config: &Config, needs_restart: Vec<String>, configuration: &Configuration) {
     let setting =
         |(key, value, from): (&str, &str, String)| Setting { key: key.into(), value: value.into(), from };
-    config.effective().iter().map(setting).collect()
+    let hidden = config.values.hidden().filter(|(key, _)| !is_own_key(key));
+    let values = hidden.map(|(key, value)| (key.to_owned(), value)).collect();
+    configuration.renew_hidden(HiddenValues { values, mask: masked });
+    configuration.renew(config.effective().iter().map(setting).collect(), needs_restart);
 }

@@ -157,7 +157,7 @@ impl Parts {
         }
         cluster_credentials::apply(self.keyring.as_ref(), &config, cluster, &mut applied);
 
-        self.configuration.renew(http_files::settings(&config), needs_restart.clone());
+        http_files::show(&config, needs_restart.clone(), &self.configuration);
         *self.in_force.lock() = config;
         (Reloaded { users, http_users, applied, needs_restart, warnings }, changed_users)
     }

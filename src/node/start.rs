@@ -74,6 +74,7 @@ impl Node {
         let (accounts, registry) = (http::Accounts::default(), Arc::clone(&access.registry));
         registry.inherit(process.as_ref().map(|it| it.take_inherited_access()).unwrap_or_default());
         access.start(&broker, &accounts, tasks).await;
+        base.prepare_restore(&broker, &registry);
         broker.workers().configure(base.bridges.replace(bridges));
         broker.streams().configure(config.streams.clone());
         let http_certificates = http_files.certificates.map(|loaded| Certificates::new("http", loaded));
@@ -93,7 +94,7 @@ impl Node {
         running.start_cluster(http_address, &registry);
         let closing = CancellationToken::new();
         let listeners = running.start_listeners(server, &closing);
-        base.bridges.on_listening();
+        running.start_intake();
         let tracer = listeners.tracer();
         http_certificates
             .iter()
@@ -281,6 +282,15 @@ impl Base {
         Arc::new(broker.with_rules(self.config.auth.rules.clone()))
     }
 
+    fn prepare_restore(&self, broker: &Broker, registry: &Arc<AccessRegistry>) {
+        if let Some(memory) = self.config.machine.usable_memory() {
+            broker.backups().set_memory(memory);
+        }
+        if self.config.waits_for_restore {
+            broker.backups().await_restore(registry);
+        }
+    }
+
     /// The permissions and handles of the API, still without the one that reloads.
     fn changes(
         &self,
@@ -289,7 +299,7 @@ impl Base {
         listeners: &Listeners,
     ) -> http::Changes {
         let configuration = http::Configuration::default();
-        configuration.renew(http_files::settings(&self.config), Vec::new());
+        http_files::show(&self.config, Vec::new(), &configuration);
         http::Changes {
             allowed: self.config.http.changes_allowed(),
             follows_bind: self.config.http.allow_changes.is_none(),
@@ -339,6 +349,21 @@ impl Running<'_> {
         listeners
     }
 
+    /// Begins the `start_delay` of the bridges as soon as clients can connect, which is after an awaited restore.
+    fn start_intake(&self) {
+        let Base { bridges, tasks, .. } = self.base;
+        if self.broker.backups().obstacle().is_none() {
+            return bridges.on_listening();
+        }
+        let (broker, bridges, stopping) =
+            (Arc::clone(self.broker), Arc::clone(bridges), tasks.stopping().clone());
+        tasks.spawn("restore", async move {
+            if stopping.run_until_cancelled(broker.backups().restored()).await.is_some() {
+                bridges.on_listening();
+            }
+        });
+    }
+
     fn reloader(
         &self,
         process: Arc<dyn Process>,
@@ -377,7 +402,7 @@ impl Running<'_> {
         changes: &http::Changes,
         listeners: Listeners,
     ) -> http::State {
-        let Base { identity, metrics, .. } = self.base;
+        let Base { identity, metrics, chain, bridges, .. } = self.base;
         let at_start = self.base.config.clone();
         let config: ConfigInForce =
             Arc::new(move || reloader.as_ref().map_or_else(|| at_start.clone(), Reloader::in_force));
@@ -388,7 +413,8 @@ impl Running<'_> {
             Arc::clone(metrics),
         );
         let broker = Arc::clone(self.broker);
-        let examiner = NodeExaminer { config: Arc::clone(&config), broker, listeners, started: clock::now() };
+        let (chain, bridges, started) = (chain.clone(), Arc::clone(bridges), clock::now());
+        let examiner = NodeExaminer { config: Arc::clone(&config), broker, listeners, chain, bridges, started };
         let state = state.with_examiner(Arc::new(examiner));
         match self.cluster.cloned().zip(changes.access.clone()) {
             Some((cluster, registry)) => {

@@ -1,4 +1,4 @@
-//! A configured password or key.
+//! A configured password or key, and its removal from the texts of other systems.
 //!
 //! A file may begin with a byte order mark. Another system that has read the same file takes the mark as a part of the
 //! secret, and one that was given the visible text does not. So a secret keeps its mark, and has two spellings.
@@ -8,6 +8,9 @@ use std::{fmt, io};
 
 /// The character with which Windows tools begin a file.
 pub const BYTE_ORDER_MARK: &str = "\u{feff}";
+
+/// The text that is displayed in place of a value that may be a secret.
+pub const HIDDEN: &str = "(not shown)";
 
 /// Text that no log line, listing or error may show.
 #[derive(Clone, PartialEq, Eq)]
@@ -42,6 +45,30 @@ impl Secret {
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret(..)")
+    }
+}
+
+/// The configured words that may be secrets. The error of another system may quote any that it was sent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Redactor(Vec<Secret>);
+
+impl Redactor {
+    /// Hides these words, none of which is empty.
+    #[must_use]
+    pub fn new(words: impl IntoIterator<Item = Secret>) -> Self {
+        Self(words.into_iter().collect())
+    }
+
+    /// Returns the text without the words.
+    #[must_use]
+    pub fn apply(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        // The longest goes first, because it may contain another.
+        let mut found: Vec<&str> = self.0.iter().map(Secret::expose).filter(|it| text.contains(it)).collect();
+        while let Some(longest) = (0..found.len()).max_by_key(|at| found[*at].len()) {
+            text = text.replace(found.swap_remove(longest), HIDDEN);
+        }
+        text
     }
 }
 

@@ -20,7 +20,7 @@ const TLS_LISTENER: &str = "[[listener]]\ntype = 'tls'\nbind = '127.0.0.1:0'\n\
                             tls = { cert = 'certs/server.crt', key = 'certs/server.key' }\n";
 
 /// The findings, each as `severity check node: text`. Checks their remedies and the exit code.
-fn findings(node: SocketAddr) -> Vec<String> {
+pub(crate) fn findings(node: SocketAddr) -> Vec<String> {
     let output = flockmq(&["doctor", "--json", "--node", &node.to_string()]);
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let line = |finding: &Value| {
@@ -36,7 +36,7 @@ fn findings(node: SocketAddr) -> Vec<String> {
 
 /// Waits until each pair is the beginning and a further part of a finding.
 #[track_caller]
-fn wait_findings(node: SocketAddr, expected: &[(&str, &str)]) {
+pub(crate) fn wait_findings(node: SocketAddr, expected: &[(&str, &str)]) {
     let has_all = |lines: &Vec<String>| {
         expected.iter().all(|(head, part)| lines.iter().any(|it| it.starts_with(head) && it.contains(part)))
     };

@@ -107,6 +107,7 @@ mod rules;
 mod scale;
 mod screens;
 mod seals;
+mod secrets;
 mod sessions;
 mod shared;
 mod shared_faults;

@@ -13,7 +13,7 @@ use std::sync::Once;
 use std::{fs, panic};
 
 use chance::Chance;
-use targets::{certificates, connection, identity, mosquitto, packets, reload, session, topics, transports};
+use targets::{backup, certificates, connection, identity, mosquitto, packets, reload, session, topics, transports};
 
 /// Fixed seed, so that failures are reproducible.
 const SEED: u64 = 0xF10C;
@@ -132,6 +132,11 @@ fn fuzzed_legacy_certificates_are_accepted_only_with_a_chain() {
 #[test]
 fn fuzzed_files_of_mosquitto_are_imported_or_refused() {
     smoke("mosquitto", 10_000, mosquitto::check);
+}
+
+#[test]
+fn fuzzed_backup_is_read_or_refused() {
+    smoke("backup", 3_000, backup::check);
 }
 
 #[test]

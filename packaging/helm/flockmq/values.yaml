@@ -47,6 +47,10 @@ tls:
 # ("5m"). The grace period is 30 seconds longer.
 drainTimeout: 60s
 
+# If true, the pods take no clients, run no bridges and are not ready until `flockmq backup restore` has succeeded.
+# Afterwards it has no effect, until all volumes are lost.
+waitForRestore: false
+
 # The text of flockmq.toml. A change restarts the pods one by one.
 config: ""
 

@@ -11,6 +11,7 @@ use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_mqtt::topic::TopicName;
 use flockmq_storage::{Later, Moment};
 
+use super::marks::RestoreMark;
 use super::parts::{Parts, await_store};
 use super::record::{BackupRecord, Blob, SavedMessage, unix_ms};
 use super::session_reader::{Effort, READ_BYTES, SessionReader};
@@ -56,6 +57,10 @@ impl Export {
     ) -> Result<BackupReply, String> {
         let watch = &parts.context.backup_watch;
         self.source = match step {
+            // A scheduled backup would replace the file that is about to be restored.
+            ExportStep::Begin if watch.awaits_restore() => {
+                return Err("it waits for a restore, and has nothing to back up".to_owned());
+            }
             ExportStep::Begin => return Ok(self.begin(parts)),
             ExportStep::Cut(cuts) => {
                 self.cuts = cuts;
@@ -150,6 +155,7 @@ fn names(mut next: impl FnMut() -> Option<String>) -> BackupReply {
 
 fn access(parts: &Parts, registry: &AccessRegistry, at: Moment) -> Source {
     let (mut entries, _) = registry.since(0, usize::MAX);
+    entries.retain(|entry| !RestoreMark::is_key(&entry.key));
     // Rules of the same priority apply in the order in which they were added.
     entries.sort_cold_by_key(|entry| entry.since);
     let entries =
@@ -162,7 +168,7 @@ fn access(parts: &Parts, registry: &AccessRegistry, at: Moment) -> Source {
     Source::Records(Box::new(entries.chain(bans)))
 }
 
-fn list_retained(parts: &Parts, after: &str) -> BackupReply {
+pub(super) fn list_retained(parts: &Parts, after: &str) -> BackupReply {
     let (table, mut topics, mut bytes) = (parts.retained.read(), Vec::new(), 0);
     for (topic, _) in table.messages.iter_from(after) {
         if NAMES_BYTES <= bytes {

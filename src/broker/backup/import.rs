@@ -1,25 +1,25 @@
-//! This node's side of a restore: checks that it is empty, applies records, and waits until they are safe.
+//! This node's side of a restore: applies records, and waits until they are safe.
 
 use std::sync::{Arc, OnceLock};
 
-use flockmq_auth::managed::{KEY, RULE, USER, split_key};
+use flockmq_auth::managed::{KEY, RULE, split_key};
 use flockmq_cluster::{AccessRegistry, Stamp};
 use flockmq_mqtt::session::Returned;
-use flockmq_runtime::workers::WORKER_PREFIX;
 use flockmq_storage::{Later, Moment, Ticket};
 
+use super::export::list_retained;
+use super::marks::RestoreMark;
 use super::parts::{Parts, await_store};
-use super::record::{
-    BackupRecord, RecordStream, check_access, malformed, parse_ban, parse_share, time_until,
-};
+use super::record::{BackupRecord, check_access, malformed, parse_ban, parse_share, time_until};
+use super::record_stream::RecordStream;
 use super::session_writer::SessionWriter;
-use super::step::{Amount, BackupReply, ImportStep, LeftOut, NodeCapacity};
-use crate::clients::{Burst, Client};
+use super::step::{BackupReply, ImportStep, LeftOut};
+use super::survey::{capacity, check_empty, survey};
+use crate::clients::Burst;
 
 const UNSTORED: &str = "its store or its standbys have not taken everything yet";
 
 /// A restore in progress.
-#[derive(Default)]
 pub(super) struct Import {
     has_begun: bool,
     pub(super) has_written: bool,
@@ -36,6 +36,21 @@ pub(super) struct Import {
 }
 
 impl Import {
+    /// `memory` is that of the process, if it is known.
+    pub(super) fn new(memory: Option<u64>) -> Self {
+        Self {
+            has_begun: false,
+            has_written: false,
+            is_finished: false,
+            stamp: None,
+            records: RecordStream::new(memory),
+            sessions: SessionWriter::default(),
+            left_out: LeftOut::default(),
+            ticket: Ticket::default(),
+            committed: None,
+        }
+    }
+
     pub(super) fn run(
         &mut self,
         parts: &Parts,
@@ -51,8 +66,13 @@ impl Import {
                 check_empty(parts, registry, at)?;
                 Ok(BackupReply::Capacity(Box::new(capacity(parts))))
             }
+            ImportStep::Survey => Ok(BackupReply::Survey(Box::new(survey(parts, self.records.limit())))),
+            ImportStep::ListRetained(after) => Ok(list_retained(parts, &after)),
             ImportStep::Begin(stamp) => {
                 parts.context.backup_watch.set_restoring(true);
+                if parts.clients.workers().iter().any(|it| it.with_state(|state| state.is_connected())) {
+                    return Ok(BackupReply::Waiting("its bridges have not stopped yet".to_owned()));
+                }
                 check_empty(parts, registry, at)?;
                 let cluster = parts.context.cluster.as_ref();
                 self.stamp =
@@ -64,7 +84,9 @@ impl Import {
                 Err("the restore has not begun".to_owned())
             }
             ImportStep::Write(bytes) => {
-                self.has_written = true;
+                if !std::mem::replace(&mut self.has_written, true) {
+                    RestoreMark::Begun.set(registry)?;
+                }
                 self.records.push(&bytes.0);
                 while let Some(record) = self.records.pop()? {
                     let _transaction = parts.context.transaction();
@@ -76,6 +98,16 @@ impl Import {
                 Ok(BackupReply::unless((!is_written).then_some(UNSTORED)))
             }
             ImportStep::Finish(nodes) => Ok(self.finish(parts, at, nodes)),
+            ImportStep::End if !self.is_finished => Err("the restore has not finished".to_owned()),
+            ImportStep::End => {
+                RestoreMark::Ended.set(registry)?;
+                if registry.settled() < registry.last() {
+                    return Ok(BackupReply::Waiting(UNSTORED.to_owned()));
+                }
+                parts.context.backup_watch.set_awaits_restore(false);
+                parts.context.backup_watch.set_restoring(false);
+                Ok(BackupReply::Done)
+            }
         }
     }
 
@@ -87,6 +119,8 @@ impl Import {
         record: BackupRecord,
     ) -> Result<(), String> {
         match record {
+            // A node of 0.3.0 passes the marks of a later release into its backups.
+            BackupRecord::Access(key, _) if RestoreMark::is_key(&key) => {}
             BackupRecord::Access(key, value) => self.add_access(registry, &key, value)?,
             BackupRecord::Ban(_, Some(until), _) if until <= at.unix_ms => self.left_out.bans += 1,
             BackupRecord::Ban(who, until, reason) => {
@@ -167,56 +201,4 @@ fn watch_commit(parts: &Parts) -> Arc<OnceLock<()>> {
     // The next commit may have begun before the last write.
     store.on_next_commit(Box::new(move || again.on_next_commit(Box::new(move || _ = cell.set(())))));
     committed
-}
-
-/// API keys do not count, because the restore may need one. Neither do the sessions of bridges.
-fn check_empty(parts: &Parts, registry: &AccessRegistry, at: Moment) -> Result<(), String> {
-    let clients = parts.clients.select(|id, _| !id.as_str().starts_with(WORKER_PREFIX));
-    let contents = [
-        (
-            "persistent sessions",
-            clients.iter().any(|it| it.with_state(|state| state.session.is_persistent())),
-        ),
-        ("retained messages", 0 < parts.retained.bytes()),
-        ("delayed messages", 0 < parts.delayed.bytes()),
-        ("users", 0 < registry.count(USER)),
-        ("rules", 0 < registry.count(RULE)),
-        ("bans", !parts.bans.list(at.now).is_empty()),
-    ];
-    let found: Vec<&str> = contents.into_iter().filter_map(|(name, has)| has.then_some(name)).collect();
-    match found.is_empty() {
-        true => Ok(()),
-        false => {
-            Err(format!("it is not empty, but has {}; a restore needs an empty flock", found.join(", ")))
-        }
-    }
-}
-
-fn capacity(parts: &Parts) -> NodeCapacity {
-    let (sessions, queue) = (parts.clients.settings(), parts.clients.away_limits());
-    let (retained, delayed) = (parts.retained.settings(), parts.delayed.settings());
-    let room = |worker: &Arc<Client>| {
-        worker.with_state(|state| {
-            let (limits, (count, bytes)) = (state.session.settings(), state.session.queued());
-            Amount::of(
-                limits.queue_capacity().0.saturating_sub(count),
-                limits.queue_capacity().1.saturating_sub(bytes),
-            )
-        })
-    };
-    let workers = parts.clients.select(|id, _| id.as_str().starts_with(WORKER_PREFIX));
-    NodeCapacity {
-        sessions: sessions.sessions_max as u64,
-        queue: Amount::of(queue.queue_ceiling().0, queue.queue_ceiling().1),
-        queues: Amount::of(sessions.queued_max, sessions.queued_bytes_max),
-        retained: Amount::of(retained.messages_max, retained.bytes_max),
-        retained_payload: retained.payload_max as u64,
-        delayed: Amount::of(delayed.messages_max, delayed.bytes_max),
-        copies: sessions.copies as u64,
-        copy_bytes: sessions.copy_bytes_max as u64,
-        fetches_retained: parts.retained.is_fetched(),
-        has_disk: parts.context.disk().is_some(),
-        workers: workers.iter().map(|worker| (worker.id().as_str().to_owned(), room(worker))).collect(),
-        stamp: parts.context.stamp(),
-    }
 }

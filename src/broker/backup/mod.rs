@@ -4,12 +4,16 @@
 mod barrier;
 mod export;
 mod import;
+mod marks;
 mod parts;
 mod record;
+mod record_stream;
 mod session_reader;
 mod session_writer;
 mod step;
+mod survey;
 
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use barrier::{Barrier, check_members};
@@ -18,12 +22,14 @@ use flockmq_cluster::AccessRegistry;
 use flockmq_runtime::{info, warn};
 pub use flockmq_storage::Moment;
 use import::Import;
+use marks::RestoreMark;
 use parking_lot::Mutex;
 pub(super) use parts::Parts;
-pub use record::{BackupRecord, Blob, RecordStream, SavedCopy, SavedMessage, SavedSession};
+pub use record::{BackupRecord, Blob, Charge, SavedCopy, SavedMessage, SavedSession};
+pub use record_stream::{RecordError, RecordStream};
 pub use step::{
-    Amount, BackupReply, BackupStep, ExportStep, ImportStep, LeftOut, MessageCut, NodeCapacity,
-    STEP_BYTES_MAX,
+    Amount, BackupReply, BackupStep, ExportStep, ImportStep, LeftOut, MessageCut, NodeCapacity, NodeSurvey,
+    STEP_BYTES_MAX, UNKNOWN_STEP,
 };
 
 /// Time without a step after which a job is given up. The command asks every second.
@@ -32,6 +38,10 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The one backup or restore that this node takes part in. All methods but the tick may block for seconds.
 pub struct Backups {
     parts: Parts,
+    /// The memory of this process; unset if it is unknown.
+    memory: OnceLock<u64>,
+    /// The registry in which the end of an awaited restore shows.
+    awaited_in: OnceLock<Arc<AccessRegistry>>,
     /// Held during a step. Nothing that serves clients waits for it.
     job: Mutex<Option<Job>>,
 }
@@ -52,7 +62,57 @@ enum Work {
 
 impl Backups {
     pub(super) fn new(parts: Parts) -> Self {
-        Self { parts, job: Mutex::default() }
+        Self { parts, memory: OnceLock::new(), awaited_in: OnceLock::new(), job: Mutex::default() }
+    }
+
+    /// Sets the memory of this process, from which the largest record of a restore follows.
+    pub fn set_memory(&self, bytes: u64) {
+        _ = self.memory.set(bytes);
+    }
+
+    /// Keeps clients and bridges waiting, unless the cluster has been restored already. Call before any of them can
+    /// start, and then run [`Backups::restored`].
+    pub fn await_restore(&self, registry: &Arc<AccessRegistry>) {
+        if RestoreMark::Ended.is_set(registry) {
+            info!("node.wait_for_restore has no effect, because the cluster has been restored");
+            return;
+        }
+        _ = self.awaited_in.set(Arc::clone(registry));
+        self.parts.context.backup_watch.set_awaits_restore(true);
+        warn!("{}", self.obstacle().unwrap_or_default());
+    }
+
+    /// Lets clients and bridges start once an awaited restore has ended, whether this node took part or not.
+    pub async fn restored(&self) {
+        let Some(registry) = self.awaited_in.get() else { return };
+        let mut progress = registry.watch();
+        while !RestoreMark::Ended.is_set(registry) {
+            _ = progress.changed().await; // The registry has the sender.
+        }
+        self.parts.context.backup_watch.set_awaits_restore(false);
+        info!("the cluster has been restored: clients and bridges may start");
+    }
+
+    /// The reason for which this node still waits for a restore, with the remedy.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<&'static str> {
+        let watch = &self.parts.context.backup_watch;
+        let registry = self.awaited_in.get().filter(|_| watch.awaits_restore())?;
+        Some(if watch.is_restoring() {
+            "this node is restoring a backup"
+        } else if RestoreMark::Begun.is_set(registry) {
+            "this node waits for a restore that has begun and not ended: if the command has failed, stop all nodes, \
+             empty their data, and restore again"
+        } else {
+            "this node waits for a restore: run `flockmq backup restore FILE`, or start it without \
+             node.wait_for_restore"
+        })
+    }
+
+    /// Whether a restore runs or is awaited, so that a message would miss its subscribers.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.parts.context.backup_watch.is_closed()
     }
 
     /// Opens a job, which changes nothing yet. Returns false while another one runs.
@@ -62,7 +122,10 @@ impl Backups {
         if job.is_some() {
             return false;
         }
-        let work = if is_restore { Work::Import(Box::default()) } else { Work::Export(Box::default()) };
+        let work = match is_restore {
+            true => Work::Import(Box::new(Import::new(self.memory.get().copied()))),
+            false => Work::Export(Box::default()),
+        };
         *job = Some(Job {
             id: id.to_owned(),
             asked_at: now,

@@ -5,6 +5,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use crate::bans::Bans;
+use crate::capture::Capture;
 use crate::clients::Clients;
 use crate::context::Context;
 use crate::publish::DelayedMessages;
@@ -22,6 +23,7 @@ pub(crate) struct Parts {
     pub(crate) clients: Arc<Clients>,
     pub(crate) retained: Arc<Retained>,
     pub(crate) bans: Arc<Bans>,
+    pub(crate) capture: Arc<Capture>,
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) delayed: Arc<DelayedMessages>,
     pub(crate) wills: Arc<Wills>,

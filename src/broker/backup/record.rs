@@ -15,8 +15,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::bans::Banned;
 
 /// Most bytes of a record: several messages of the largest size that MQTT allows.
-const RECORD_BYTES_MAX: usize = 1 << 30;
-const LENGTH_BYTES: usize = 4;
+pub(super) const RECORD_BYTES_MAX: usize = 1 << 30;
+pub(super) const LENGTH_BYTES: usize = 4;
 
 /// One record. New kinds are appended, and none is changed. Times are milliseconds since 1970.
 #[derive(Serialize, Deserialize)]
@@ -87,76 +87,49 @@ pub struct SavedMessage {
 #[derive(Clone, Default)]
 pub struct Blob(pub Vec<u8>);
 
+/// The part of a node's limits that a record takes.
+#[derive(Clone, Copy, Default)]
+pub struct Charge {
+    /// The bytes of its messages.
+    pub bytes: u64,
+    /// Whether it is a session whose queue never drops, and so has a reserve.
+    pub has_reserve: bool,
+}
+
 impl BackupRecord {
     /// Appends the record behind its length.
     ///
     /// # Errors
     /// The record is too large.
     pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), String> {
-        let body = encode(self)?;
-        let length = u32::try_from(body.len()).ok().filter(|_| body.len() <= RECORD_BYTES_MAX);
-        out.extend(length.ok_or("a session has more than 1 GiB in flight")?.to_be_bytes());
-        out.extend(body);
-        Ok(())
+        let size = postcard::experimental::serialized_size(self).map_err(|error| error.to_string())?;
+        let length = u32::try_from(size).ok().filter(|_| size <= RECORD_BYTES_MAX);
+        let length = length.ok_or("a session has more than 1 GiB in flight")?;
+        out.reserve(LENGTH_BYTES + size);
+        out.extend(length.to_be_bytes());
+        postcard::to_io(self, out).map(drop).map_err(|error| error.to_string())
     }
 
-    /// Parses the record as a node would, and returns the bytes that a node's limits charge for its messages.
+    /// Parses the record as a node would.
     ///
     /// # Errors
     /// The part that is malformed.
-    pub fn check(&self, at: Moment) -> Result<usize, String> {
-        match self {
-            Self::Access(key, value) => check_access(key, value).map(|()| 0),
-            Self::Ban(who, _, reason) => parse_ban(who, reason).map(|_| 0),
-            Self::Retained(message) => Ok(message.publication(at)?.bytes()),
+    pub fn check(&self, at: Moment) -> Result<Charge, String> {
+        let mut has_reserve = false;
+        let bytes = match self {
+            Self::Access(key, value) => check_access(key, value).map(|()| 0)?,
+            Self::Ban(who, _, reason) => parse_ban(who, reason).map(|_| 0)?,
+            Self::Retained(message) | Self::Delayed(.., message) => message.publication(at)?.bytes(),
             Self::Session(session) => {
-                session.parse(at)?;
-                session.copies().map(|copy| Ok(copy.parse(at)?.bytes())).sum()
+                has_reserve = session.parse(at)?.1.never_drops;
+                session.copies().map(|copy| Ok(copy.parse(at)?.bytes())).sum::<Result<_, String>>()?
             }
-            Self::Queued(copy) => Ok(copy.parse(at)?.bytes()),
-            Self::SessionEnd => Ok(0),
-            Self::SessionLeft => Err(malformed("session")),
-            Self::Shared(share, message) => parse_share(share).and(Ok(message.publication(at)?.bytes())),
-            Self::Delayed(.., message) => Ok(message.publication(at)?.bytes()),
-        }
-    }
-}
-
-/// Cuts a stream of bytes into records.
-#[derive(Default)]
-pub struct RecordStream {
-    bytes: Vec<u8>,
-    taken: usize,
-}
-
-impl RecordStream {
-    /// Adds the next bytes, which may end within a record.
-    pub fn push(&mut self, bytes: &[u8]) {
-        self.bytes.drain(..std::mem::take(&mut self.taken));
-        self.bytes.extend_from_slice(bytes);
-    }
-
-    /// Takes the next record, once all of it is there.
-    ///
-    /// # Errors
-    /// The bytes are no record.
-    pub fn pop(&mut self) -> Result<Option<BackupRecord>, String> {
-        let Some((length, rest)) = self.bytes[self.taken..].split_first_chunk::<LENGTH_BYTES>() else {
-            return Ok(None);
+            Self::Queued(copy) => copy.parse(at)?.bytes(),
+            Self::SessionEnd => 0,
+            Self::SessionLeft => return Err(malformed("session")),
+            Self::Shared(share, message) => parse_share(share).and(Ok(message.publication(at)?.bytes()))?,
         };
-        let length = u32::from_be_bytes(*length) as usize;
-        if RECORD_BYTES_MAX < length {
-            return Err(malformed("record"));
-        }
-        let Some(body) = rest.get(..length) else { return Ok(None) };
-        self.taken += LENGTH_BYTES + length;
-        decode(body, "record").map(Some)
-    }
-
-    /// Whether every byte has been taken.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.taken == self.bytes.len()
+        Ok(Charge { bytes: bytes as u64, has_reserve })
     }
 }
 
@@ -298,24 +271,4 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], name: &str) -> Result<T,
 
 pub(super) fn malformed(part: &str) -> String {
     format!("a {part} is malformed")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// These are the bytes of the example in docs/internals/backup.md. Files of earlier releases have them.
-    #[test]
-    fn record_keeps_its_bytes_and_is_read_from_pieces() {
-        let bytes = b"\0\0\0\x0b\x02\x01a\0\x01\x01\0\0\x02hi";
-        let (mut stream, mut again) = (RecordStream::default(), Vec::new());
-        for byte in bytes {
-            assert!(stream.pop().unwrap().is_none());
-            stream.push(&[*byte]);
-        }
-        let record = stream.pop().unwrap().unwrap();
-        assert!(matches!(&record, BackupRecord::Retained(it) if it.topic == "a" && it.payload.0 == b"hi"));
-        record.encode(&mut again).unwrap();
-        assert!(again == bytes && stream.is_empty());
-    }
 }

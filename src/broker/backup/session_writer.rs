@@ -4,19 +4,26 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use flockmq_cluster::{NodeId, Stamp};
-use flockmq_mqtt::session::{Copies, Delivery, QueueRoom, Will};
+use flockmq_mqtt::session::{Copies, Delivery, QueueRoom, Settings, Will};
 use flockmq_storage::Moment;
 
 use super::parts::Parts;
 use super::record::{SavedCopy, SavedSession, time_until};
 use super::step::LeftOut;
+use crate::capture::WorkerAddress;
 use crate::clients::{Client, Due};
+
+/// A limit that no queue reaches, and to which others can be added.
+const UNLIMITED: usize = usize::MAX / 4;
 
 /// The sessions of a restore.
 #[derive(Default)]
 pub(super) struct SessionWriter {
     /// The session that gets the next messages; `None` if it has expired.
     current: Option<Arc<Client>>,
+    /// The limits under which the current session is filled, if it is a worker's. The command has checked the saved
+    /// queue, which must fit also behind the worker's early messages and those that were in flight.
+    lifted: Option<Arc<Settings>>,
     /// The Wills with their due times. They wait until their subscribers are restored too.
     wills: Vec<(Arc<Client>, Box<Will>, Option<Instant>)>,
 }
@@ -37,9 +44,19 @@ impl SessionWriter {
             return Ok(());
         }
         self.current = parts.clients.find(&id);
+        self.lifted = saved.is_worker().then(|| {
+            let limits = Settings::clone(&parts.clients.limits_of(&id));
+            Arc::new(Settings { queue_len_max: UNLIMITED, queue_bytes_max: UNLIMITED, ..limits })
+        });
         match &self.current {
             // The worker has used Packet Identifiers of its own, so messages in flight go back into the queue.
-            Some(_) if saved.is_worker() => {
+            Some(worker) if saved.is_worker() => {
+                let is_paused = |it: &WorkerAddress| {
+                    snapshot.subscriptions.iter().any(|subscription| subscription.filter == it.paused.filter)
+                };
+                if let Some(address) = WorkerAddress::parse(&saved.client).filter(is_paused) {
+                    parts.capture.queues.set_paused(&address, worker, true);
+                }
                 return saved.copies().try_for_each(|copy| self.append(at, copy, left_out));
             }
             Some(_) => {
@@ -91,8 +108,10 @@ impl SessionWriter {
             // The command has checked the node's total. Queues must not shrink as they come near it.
             out.set_queue_room(QueueRoom::Plenty);
             out.set_overflow_full(false);
-            let before = session.pending();
+            let (before, limits) = (session.pending(), Arc::clone(session.settings()));
+            self.lifted.iter().for_each(|lifted| session.set_limits(lifted));
             session.deliver(at.now, &mut Copies::of(&copy.message, at.now).named(copy.id), &delivery, out);
+            self.lifted.iter().for_each(|_| session.set_limits(&limits));
             // Bridges have heard of this message when it was first queued.
             drop(session.observations().map(std::mem::take));
             if before < session.pending() { Ok(()) } else { Err("has no room for its messages") }

@@ -1,15 +1,19 @@
 //! The steps that `flockmq backup` asks of a node, and the node's replies.
 
+use std::collections::BTreeMap;
+
 use flockmq_cluster::Stamp;
 use flockmq_mqtt::session_log::STUB_BYTES;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Blob, decode, encode};
 
-/// The first byte of a step. It changes when a step or a reply changes its bytes or its meaning.
+/// The first byte of a step. It changes when a step or a reply changes its bytes or its meaning; new ones are appended.
 const STEP_VERSION: u8 = 1;
 /// Most bytes of an encoded step.
 pub const STEP_BYTES_MAX: usize = 1 << 20;
+/// The error of every release for a step that was added later. The job stays open.
+pub const UNKNOWN_STEP: &str = "a step is malformed";
 
 /// A node, its incarnation, and the number of the first message that it has accepted since the backup began.
 pub type MessageCut = (u128, u64, u64);
@@ -59,12 +63,19 @@ pub enum ExportStep {
 pub enum ImportStep {
     /// Checks that the node is empty, and reports its limits.
     Inspect,
-    /// Refuses clients from now on. Retained messages get this timestamp on all nodes.
+    /// Refuses clients and stops bridges from now on. Retained messages get this timestamp on all nodes.
     Begin(Option<Stamp>),
     /// Applies the next bytes of the node's records. Repeat it without bytes while the node waits.
     Write(Blob),
     /// Schedules the Wills, and waits for the disk and for the copies that so many nodes can keep.
     Finish(usize),
+    /// Reports the node's further limits, and everything that has run on it. This and the following steps are unknown
+    /// to 0.3.0.
+    Survey,
+    /// Lists the next retained topics behind this one. Only bridges can have published them.
+    ListRetained(String),
+    /// Records that all nodes have finished, and lets clients and bridges start.
+    End,
 }
 
 /// A node's reply to a step.
@@ -86,6 +97,8 @@ pub enum BackupReply {
     Capacity(Box<NodeCapacity>),
     /// The restore is complete on this node.
     Finished(LeftOut),
+    /// The answer to [`ImportStep::Survey`].
+    Survey(Box<NodeSurvey>),
 }
 
 /// A number of messages and their size, or the limits of both.
@@ -104,7 +117,7 @@ impl Amount {
 }
 
 /// The limits of a node, and the facts that decide where records go.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct NodeCapacity {
     /// `sessions.max_sessions`.
     pub sessions: u64,
@@ -138,6 +151,23 @@ impl NodeCapacity {
     pub fn copy_memory(&self, queued: Amount) -> u64 {
         if self.has_disk { queued.bytes.min(queued.count * STUB_BYTES as u64) } else { queued.bytes }
     }
+}
+
+/// The facts about a node that [`NodeCapacity`] lacks.
+#[derive(Serialize, Deserialize)]
+pub struct NodeSurvey {
+    /// Whether the node has kept clients and bridges waiting since its start.
+    pub has_waited: bool,
+    /// The number of connected clients.
+    pub clients: u64,
+    /// The bridges that have run on the node, each with the number of messages that it has brought in.
+    pub bridges: Vec<(String, u64)>,
+    /// The limits of the queues of the configured bridges and streams, by Client Identifier.
+    pub worker_queues: BTreeMap<String, Amount>,
+    /// The limits of a client's queue that never drops, with its reserve.
+    pub reserved_queue: Amount,
+    /// The size of the largest record that the node has memory for.
+    pub record_bytes: u64,
 }
 
 /// The parts of a backup that a node has not restored.

@@ -182,6 +182,11 @@ impl Capture {
         event: Event,
         burst: &mut Burst,
     ) {
+        // The events of refused clients would fill the queues ahead of their restored contents.
+        if self.context.backup_watch.awaits_restore() {
+            self.context.metrics.dropped(DropReason::Offline).inc();
+            return;
+        }
         burst.links().promise_room(); // No publisher can be paused, and the event is already in memory.
         let mut offer = self.offer(event, None);
         for bridge in bridges {

@@ -282,10 +282,10 @@ impl Gatekeeper {
     /// Checks that the node takes clients.
     ///
     /// # Errors
-    /// 0x88 while it stops or restores a backup, and 0x9C while it drains.
+    /// 0x88 while it stops, restores a backup or waits for one, and 0x9C while it drains.
     #[doc(hidden)]
     pub fn check_not_stopping(&self) -> Result<(), ReasonCode> {
-        if self.clients.is_stopping() || self.context.backup_watch.is_restoring() {
+        if self.clients.is_stopping() || self.context.backup_watch.is_closed() {
             return Err(ReasonCode::ServerUnavailable);
         }
         if self.draining.load(Ordering::Relaxed) {

@@ -233,7 +233,7 @@ impl WorkerConnection {
     fn duty(&self) -> Result<Duty, SessionClosed> {
         match self.attached.client.duty(self.attached.generation) {
             Duty::Close | Duty::Part { .. } | Duty::TakeLastPackets => Err(SessionClosed),
-            _ if self.context().lacks_lease() => Err(SessionClosed),
+            _ if self.context().holds_workers() => Err(SessionClosed),
             duty => Ok(duty),
         }
     }

@@ -121,10 +121,12 @@ impl Supervisor {
     fn look(&mut self, now: Instant, flock: &FlockView<'_>, is_slow_tick: bool) {
         let Workers { context, clients, .. } = &*self.workers;
         let is_draining = context.cluster.as_ref().is_some_and(|it| it.membership().is_draining());
-        let may_start = !is_draining && !clients.is_stopping() && !context.lacks_lease();
+        let may_start = !is_draining && !clients.is_stopping() && !context.holds_workers();
         for watch in self.watches.values_mut() {
             let whereabouts = flock.whereabouts(&watch.bridge, &watch.worker().address);
-            if std::mem::replace(&mut watch.whereabouts, whereabouts) != whereabouts {
+            let has_changed = std::mem::replace(&mut watch.whereabouts, whereabouts) != whereabouts;
+            // The first node's head start begins when the restore ends.
+            if has_changed || context.backup_watch.is_closed() {
                 watch.since = now;
             }
             watch.share_fullness(&self.workers, flock);
@@ -144,7 +146,7 @@ impl Supervisor {
                     .spawn("worker", runner(watch).fetch_dead_letters(stop, ended.clone().drop_guard()));
                 watch.fetched = Some(ended);
             }
-            if context.lacks_lease() {
+            if context.holds_workers() {
                 watch.run.iter().for_each(|run| run.stop.cancel());
             } else if may_start && watch.is_due(now, &self.workers, flock) {
                 if whereabouts == Whereabouts::Missing && !flock.peers.is_empty() {

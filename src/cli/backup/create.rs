@@ -11,6 +11,7 @@ use flockmq_runtime::net::clock::{now, unix_ms};
 use super::contents::{Contents, Summary};
 use super::file::BackupWriter;
 use super::job::{Job, UNEXPECTED};
+use crate::config::Machine;
 
 /// Least number of attempts at a session that moves away each time.
 const ATTEMPTS_MIN: u32 = 3;
@@ -27,6 +28,7 @@ pub(super) async fn run(address: &str, path: &Path, patience: Duration) -> Resul
             sessions: BTreeSet::new(),
             hasher: RandomState::new(),
             topics: BTreeSet::new(),
+            memory: Machine::here(None).usable_memory(),
         };
         collector.collect().await?;
         Ok((nodes, warnings, collector.contents))
@@ -45,6 +47,7 @@ struct Collector<'a> {
     hasher: RandomState,
     /// The retained topics that are in the file, behind the last complete range of topics.
     topics: BTreeSet<String>,
+    memory: Option<u64>,
 }
 
 impl Collector<'_> {
@@ -174,7 +177,7 @@ impl Collector<'_> {
 
     /// Writes the records of one reading to the file.
     async fn read(&mut self, node: usize, mut step: ExportStep) -> Result<(), String> {
-        let mut records = RecordStream::default();
+        let mut records = RecordStream::new(self.memory);
         let (mut client, mut before) = ([0; 2], self.contents);
         loop {
             let BackupReply::Records(bytes, has_more) = self.ask(node, step).await? else {

@@ -1,10 +1,10 @@
 //! The backup file: a header, and the records in compressed blocks. docs/internals/backup.md has the bytes.
 
 use std::fs::{self, File};
-use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::io::{self, Read, Seek, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
-use flockmq_broker::backup::{BackupRecord, RecordStream};
+use flockmq_broker::backup::{BackupRecord, RecordError, RecordStream};
 use flockmq_runtime::files::sync_directory;
 
 const MAGIC: &[u8; 14] = b"FlockMQ backup";
@@ -163,9 +163,11 @@ fn unwritable(path: &Path, error: &io::Error) -> String {
 }
 
 /// Reads a backup's records. No byte is interpreted before the checksum of its block has matched.
-pub(super) struct BackupReader {
+pub(super) struct BackupReader<F = File> {
     name: String,
-    file: File,
+    file: F,
+    /// The memory of this process, if it is known.
+    memory: Option<u64>,
     cursor: Cursor,
     records: RecordStream,
     pub(super) size: u64,
@@ -173,7 +175,7 @@ pub(super) struct BackupReader {
 }
 
 impl BackupReader {
-    pub(super) fn open(path: &Path) -> Result<Self, String> {
+    pub(super) fn open(path: &Path, memory: Option<u64>) -> Result<Self, String> {
         let name = path.display().to_string();
         let unreadable = |error| format!("cannot read {name}: {error}");
         if !fs::metadata(path).map_err(unreadable)?.is_file() {
@@ -181,8 +183,15 @@ impl BackupReader {
         }
         let file = File::open(path).map_err(unreadable)?;
         let size = file.metadata().map_err(unreadable)?.len();
-        let (cursor, records) = (Cursor::default(), RecordStream::default());
-        let mut reader = Self { name, file, cursor, records, size, created_ms: 0 };
+        Self::new(name, file, size, memory)
+    }
+}
+
+impl<F: Read + Seek> BackupReader<F> {
+    /// Reads the header of a file of `size` bytes.
+    pub(super) fn new(name: String, file: F, size: u64, memory: Option<u64>) -> Result<Self, String> {
+        let (cursor, records) = (Cursor::default(), RecordStream::new(memory));
+        let mut reader = Self { name, file, memory, cursor, records, size, created_ms: 0 };
         reader.rewind()?;
         Ok(reader)
     }
@@ -190,7 +199,7 @@ impl BackupReader {
     /// Goes to the first record.
     pub(super) fn rewind(&mut self) -> Result<(), String> {
         self.file.rewind().map_err(|error| self.unreadable(&error))?;
-        (self.cursor, self.records) = Default::default();
+        (self.cursor, self.records) = (Cursor::default(), RecordStream::new(self.memory));
         if self.read_array()? != *MAGIC {
             return Err(format!("{} is damaged, or is no backup of FlockMQ", self.name));
         }
@@ -208,7 +217,11 @@ impl BackupReader {
     /// The next record; `None` at the end of a whole file.
     pub(super) fn next_record(&mut self) -> Result<Option<BackupRecord>, String> {
         loop {
-            if let Some(record) = self.records.pop().map_err(|problem| self.damaged(&problem))? {
+            let popped = self.records.pop().map_err(|error| match error {
+                RecordError::Malformed => self.damaged(&String::from(error)),
+                RecordError::TooLarge(_) => format!("cannot read {}: {}", self.name, String::from(error)),
+            });
+            if let Some(record) = popped? {
                 return Ok(Some(record));
             }
             let packed = self.read_block()?;
@@ -220,6 +233,11 @@ impl BackupReader {
                 zstd::bulk::decompress(&packed, BLOCK_BYTES).map_err(|it| self.damaged(&it.to_string()))?;
             self.records.push(&block);
         }
+    }
+
+    /// The size of the largest record so far.
+    pub(super) fn largest_record(&self) -> usize {
+        self.records.largest()
     }
 
     /// The part of the file that has been read.

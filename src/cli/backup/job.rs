@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use flockmq_broker::backup::{BackupReply, BackupStep, Blob, ExportStep, ImportStep};
+use flockmq_broker::backup::{BackupReply, BackupStep, Blob, ExportStep, ImportStep, UNKNOWN_STEP};
 use flockmq_runtime::net::ask::{Method, StatusCode};
 use flockmq_runtime::net::clock::now;
 use serde::Deserialize;
@@ -140,6 +140,18 @@ impl Job {
             replies.push(self.ask(node, step.clone()).await?);
         }
         Ok(replies)
+    }
+
+    /// Like [`Job::ask`], for a step that was added after 0.3.0. Returns `None` if the node does not know it.
+    pub(super) async fn ask_if_known(
+        &mut self,
+        node: usize,
+        step: ImportStep,
+    ) -> Result<Option<BackupReply>, String> {
+        match self.ask(node, BackupStep::Import(step)).await {
+            Err(error) if error.ends_with(UNKNOWN_STEP) => Ok(None),
+            outcome => outcome.map(Some),
+        }
     }
 
     /// Has a node take a step, and waits while the node does.

@@ -3,15 +3,20 @@
 mod contents;
 mod create;
 mod file;
+mod head_start;
 mod job;
 mod placement;
 mod restore;
 
+use std::io::Cursor;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Subcommand;
 use contents::Summary;
+use file::BackupReader;
+use flockmq_broker::backup::{BackupRecord, NodeCapacity};
+use placement::Placement;
 use serde_json::json;
 
 use super::api::Target;
@@ -49,7 +54,8 @@ The file has everything that was acknowledged before the command began. It holds
     #[command(after_help = "Examples:
   flockmq backup restore flock.backup --node node1:8080
 
-The whole file and the limits of the nodes are checked first. The nodes then refuse new clients until the end.")]
+Start the nodes with --wait-for-restore, so that no client and no bridge runs before the restore. The whole file and \
+the limits of the nodes are checked first.")]
     Restore {
         /// A file that flockmq backup create has written
         file: PathBuf,
@@ -78,6 +84,18 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
 /// Writes a backup with the default timeout, and returns its warnings.
 pub(super) async fn write(address: &str, file: &Path) -> Result<Vec<String>, String> {
     create::run(address, file, Duration::from_secs(60)).await.map(|summary| summary.warnings)
+}
+
+/// Reads a backup as a restore into one node checks it, in a process with so much memory. For the fuzz target.
+///
+/// # Errors
+/// The file is damaged, or has a record that is too large.
+pub fn read_backup(file: &[u8], memory: u64) -> Result<Vec<BackupRecord>, String> {
+    let mut file =
+        BackupReader::new("backup".to_owned(), Cursor::new(file), file.len() as u64, Some(memory))?;
+    let node = [NodeCapacity::default()];
+    let mut placement = Placement::new(&node, &[]);
+    std::iter::from_fn(|| restore::check_next(&mut file, &mut placement).transpose()).collect()
 }
 
 fn show(summary: &Summary, file: &Path, verb: &str, as_json: bool) -> Result<(), Failure> {

@@ -1,17 +1,20 @@
 //! `flockmq backup restore`: reads the file twice, first to check it and the nodes' limits, then to send it.
 
+use std::io::{Read, Seek};
 use std::path::Path;
 use std::time::Duration;
 
 use flockmq_broker::backup::{
-    BackupRecord, BackupReply, BackupStep, Blob, ImportStep, Moment, NodeCapacity, STEP_BYTES_MAX,
+    BackupRecord, BackupReply, BackupStep, Blob, Charge, ImportStep, Moment, NodeCapacity, STEP_BYTES_MAX,
 };
 use flockmq_runtime::net::clock;
 
 use super::contents::{Contents, Summary};
 use super::file::BackupReader;
+use super::head_start::HeadStart;
 use super::job::{Job, UNEXPECTED};
 use super::placement::Placement;
+use crate::config::Machine;
 
 /// Most bytes and most records in one step.
 const BATCH_BYTES: usize = STEP_BYTES_MAX / 2;
@@ -20,20 +23,31 @@ const BATCH_RECORDS: usize = 2_000;
 const UNCHANGED: &str = "nothing was changed";
 const PARTIAL: &str =
     "the flock may have only a part of the backup: stop all nodes, empty their data, and restore again";
+const UNANNOUNCED: &str = "the whole backup is restored: if nodes go on waiting for it, start them without \
+                           node.wait_for_restore";
 const DISORDER: &str = "a record is out of order";
 
 pub(super) async fn run(address: &str, path: &Path, patience: Duration) -> Result<Summary, String> {
-    let mut file = BackupReader::open(path).map_err(|error| format!("{error}; {UNCHANGED}"))?;
+    let memory = Machine::here(None).usable_memory();
+    let mut file = BackupReader::open(path, memory).map_err(|error| format!("{error}; {UNCHANGED}"))?;
     let mut aftermath = UNCHANGED;
     let restored = Job::run(address, "restore", patience, async |job: &mut Job| {
         let capacities = inspect(job).await?;
-        let contents = check(job, &mut file, &capacities).await?;
+        let checked = HeadStart::ask(job).await?;
+        let contents = check(job, &mut file, &capacities, &checked).await?;
         file.rewind()?;
         let stamp = capacities.iter().filter_map(|node| node.stamp).max();
         job.ask_all(BackupStep::Import(ImportStep::Begin(stamp))).await?;
+        // The bridges have run during the check, and are stopped now.
+        let mut head_start = HeadStart::ask(job).await?;
         aftermath = PARTIAL;
-        send(job, &mut file, &capacities).await?;
-        let (expired, warnings) = finish(job, &capacities).await?;
+        send(job, &mut file, Placement::new(&capacities, &checked.surveys), &mut head_start).await?;
+        let (expired, mut warnings) = finish(job, &capacities).await?;
+        aftermath = UNANNOUNCED;
+        for node in job.nodes() {
+            job.ask_if_known(node, ImportStep::End).await?;
+        }
+        warnings.extend(head_start.warnings(&job.names()));
         let (bytes, created_ms, nodes) = (file.size, file.created_ms, job.names());
         Ok(Summary { bytes, created_ms, nodes, contents, expired: Some(expired), warnings })
     })
@@ -54,19 +68,33 @@ async fn check(
     job: &mut Job,
     file: &mut BackupReader,
     capacities: &[NodeCapacity],
+    head_start: &HeadStart,
 ) -> Result<Contents, String> {
-    let (mut placement, mut contents) = (Placement::new(capacities), Contents::default());
-    let (now, unix_ms) = clock::both();
-    while let Some(record) = file.next_record()? {
-        let bytes = record.check(Moment { now, unix_ms }).map_err(|problem| file.damaged(&problem))?;
-        placement.place(&record, bytes as u64).ok_or_else(|| file.damaged(DISORDER))?;
+    let (mut placement, mut contents) =
+        (Placement::new(capacities, &head_start.surveys), Contents::default());
+    placement.keep_retained(&head_start.retained);
+    while let Some(record) = check_next(file, &mut placement)? {
         contents.add(&record);
         job.beat(|| format!("checking the file: {} %", file.percent())).await?;
     }
-    match placement.shortages(&job.names()).as_slice() {
+    match placement.shortages(&job.names(), file.largest_record()).as_slice() {
         [] => Ok(contents),
         shortages => Err(format!("the backup does not fit the limits: {}", shortages.join(", "))),
     }
+}
+
+/// Reads, parses and places the next record.
+pub(super) fn check_next(
+    file: &mut BackupReader<impl Read + Seek>,
+    placement: &mut Placement<'_>,
+) -> Result<Option<BackupRecord>, String> {
+    let Some(record) = file.next_record()? else {
+        return if placement.is_in_session() { Err(file.damaged("a session has no end")) } else { Ok(None) };
+    };
+    let (now, unix_ms) = clock::both();
+    let charge = record.check(Moment { now, unix_ms }).map_err(|problem| file.damaged(&problem))?;
+    placement.place(&record, charge).ok_or_else(|| file.damaged(DISORDER))?;
+    Ok(Some(record))
 }
 
 /// The records that wait for one node.
@@ -86,16 +114,23 @@ impl Batch {
     }
 }
 
-async fn send(job: &mut Job, file: &mut BackupReader, capacities: &[NodeCapacity]) -> Result<(), String> {
-    let (mut placement, mut batches) = (Placement::new(capacities), vec![Batch::default(); capacities.len()]);
-    let mut has_routes = false;
+async fn send(
+    job: &mut Job,
+    file: &mut BackupReader,
+    mut placement: Placement<'_>,
+    head_start: &mut HeadStart,
+) -> Result<(), String> {
+    let (mut batches, mut has_routes) = (vec![Batch::default(); job.nodes().len()], false);
     while let Some(record) = file.next_record()? {
+        if head_start.supersedes(&record) {
+            continue;
+        }
         // These messages may be published at once, so all subscriptions and rules must be in force.
         if !has_routes && matches!(record, BackupRecord::Shared(..) | BackupRecord::Delayed(..)) {
             flush(job, &mut batches, file.percent()).await?;
             has_routes = true;
         }
-        for node in placement.place(&record, 0).ok_or_else(|| file.damaged(DISORDER))? {
+        for node in placement.place(&record, Charge::default()).ok_or_else(|| file.damaged(DISORDER))? {
             let batch = &mut batches[node];
             record.encode(&mut batch.bytes)?;
             batch.records += 1;
@@ -117,7 +152,7 @@ async fn flush(job: &mut Job, batches: &mut [Batch], percent: u64) -> Result<(),
 /// Waits for the disks and the copies. Returns the part of the backup that has expired, and warnings.
 async fn finish(job: &mut Job, capacities: &[NodeCapacity]) -> Result<(Contents, Vec<String>), String> {
     let (mut expired, mut warnings) = (Contents::default(), job.warnings());
-    let is_spread = Placement::new(capacities).spreads_retained();
+    let is_spread = Placement::new(capacities, &[]).spreads_retained();
     for reply in job.ask_all(BackupStep::Import(ImportStep::Finish(capacities.len()))).await? {
         let BackupReply::Finished(left_out) = reply else { return Err(UNEXPECTED.to_owned()) };
         expired.sessions += left_out.sessions;

@@ -17,7 +17,7 @@ use crate::config::Config;
 use crate::node::doctor::{Diagnosis, shareable};
 
 /// The checks whose sentences may quote a file or the error of another system, and so a secret or a payload.
-const QUOTING_CHECKS: &[&str] = &["alarm", "configuration", "node"];
+const QUOTING_CHECKS: &[&str] = &["alarm", "bridge", "configuration", "dead_letter", "node", "source"];
 
 /// The names and contents of the archive's files.
 #[derive(Default)]

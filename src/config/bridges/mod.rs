@@ -1,6 +1,7 @@
 //! `[[bridge]]` and `[[webhook]]`.
 
 mod connection;
+mod digest;
 mod keys;
 mod own;
 mod proxy;
@@ -12,7 +13,6 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use flockmq_bridges::kinds::Form;
-use flockmq_bridges::marks::digest;
 use flockmq_bridges::rules::{is_reserved, parse_topic};
 use flockmq_bridges::settings::{BridgeKind, BridgeSettings};
 use flockmq_runtime::workers::QueueDrop;
@@ -32,9 +32,6 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 const TIMES: RangeInclusive<Duration> = Duration::from_millis(1)..=DAY;
 const QUEUE_DROPS: &[(&str, QueueDrop)] =
     &[("newest", QueueDrop::Newest), ("oldest", QueueDrop::Oldest), ("never", QueueDrop::Never)];
-/// The keys in which the nodes of a flock may differ, and `workers`, which counts only as it is in force.
-const NOT_IN_DIGEST: [&str; 9] =
-    ["cafile", "cert", "key", "password", "password_file", "proxy", "secret_file", "token_file", "workers"];
 
 /// One `[[bridge]]` or `[[webhook]]`.
 #[derive(Clone, Debug)]
@@ -134,20 +131,26 @@ impl Draft {
         reader.close(section);
     }
 
-    /// Gives each bridge the digest of its values as they are displayed, which is without secrets.
+    /// Gives each bridge the digest of its values, and the words that its errors must not show.
     pub(super) fn settle(mut self, values: &Values) -> Vec<ConfiguredBridge> {
-        let all: Vec<_> = values.iter().collect();
         for ConfiguredBridge { prefix, settings } in &mut self.bridges {
-            let own = all
-                .iter()
-                .filter_map(|(key, value, _)| Some([key.strip_prefix(&**prefix)?, value.trim_matches('"')]));
-            settings.digest = digest(own.filter(|[key, _]| !NOT_IN_DIGEST.contains(key)).flatten());
+            (settings.digest, settings.redactor) = (digest::of(values, prefix), values.redactor(prefix));
         }
         self.bridges
     }
 }
 
 impl ConfiguredBridge {
+    /// The warning for a bridge that publishes dead letters, which no longer have the protection of their own topics.
+    pub(crate) fn dead_letter_warning(&self) -> Option<String> {
+        let topic = self.settings.dead_letter.as_ref().filter(|_| self.settings.is_enabled)?;
+        Some(format!(
+            "whoever may subscribe to {topic:?} can read the failed messages of {}, whatever the ACL says about their \
+             original topics",
+            self.settings.name
+        ))
+    }
+
     /// The keys that every type has and that have a default, with their values in TOML syntax.
     pub(super) fn shared_values(&self) -> impl Iterator<Item = (String, String)> {
         let it = &self.settings;

@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{RawQuery, State as Shared};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use flockmq_cluster::{NodeId, QueryMethod};
 use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::clock;
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
 pub use self::finding::{Finding, Severity};
-use super::changes::Refusal;
+use super::changes::{Refusal, allow};
 use super::flock::{Audience, NODE, SCOPE, Unreachable};
 use super::node_labels::NodeLabels;
 use super::nodes::Vitals;
@@ -36,6 +37,9 @@ const UPGRADE: &str = "Finish the upgrade: restart the older nodes with the new 
 pub trait Examiner: Send + Sync + 'static {
     /// Checks the limits, the disk and the files of this node. It blocks.
     fn examine(&self) -> Vec<Finding>;
+
+    /// Tries the identity sources and the bridges. Only an operator may cause requests to the targets of bridges.
+    fn probe(&self, is_operator: bool) -> BoxFuture<'_, Vec<Finding>>;
 
     /// Measures the use of the machine. It blocks.
     fn vitals(&self) -> Vitals;
@@ -87,13 +91,15 @@ pub(super) fn register(routes: &mut Routes) {
     serve!(routes, diagnose);
 }
 
-/// Check the limits, disks, certificates, ports, clocks, versions and settings of all nodes.
+/// Check the limits, disks, certificates, ports, clocks, versions, settings, identity sources and bridges of all nodes.
 #[utoipa::path(get, path = "/api/v1/doctor", params(Scope),
     responses((status = 200, description = "The findings, each with a remedy.", body = Diagnosis)))]
 async fn diagnose(
-    Shared(state): Shared<State>,
+    Shared(mut state): Shared<State>,
+    headers: HeaderMap,
     RawQuery(query): RawQuery,
 ) -> Result<Json<Diagnosis>, Refusal> {
+    state.changes.allowed = allow(&state, &headers).is_ok();
     let query = Query::parse(query.as_deref().unwrap_or_default(), &[NODE, SCOPE]).map_err(Refusal::wrong)?;
     let audience = Audience::of(&state, &query)?;
     let busy = |_| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "too many checks are running: try again");
@@ -114,11 +120,18 @@ async fn diagnose(
 
 async fn examine_self(state: &State) -> (ExaminedNode, Vec<Finding>) {
     let (began_ms, examiner, name) = (clock::unix_ms(), state.examiner.clone(), &state.identity.name);
-    let (of_machine, mut findings) = tokio::join!(
+    let probes = async {
+        match &state.examiner {
+            Some(examiner) => examiner.probe(state.changes.allowed).await,
+            None => Vec::new(),
+        }
+    };
+    let (of_machine, mut findings, of_probes) = tokio::join!(
         state.tasks.compute("doctor", move || examiner.map(|it| it.examine())),
         ports::examine(state.cluster.as_deref()),
+        probes,
     );
-    findings.extend(of_machine.flatten().unwrap_or_default());
+    findings.extend(of_machine.flatten().into_iter().flatten().chain(of_probes));
     let (node_id, version) = (state.identity.id, VERSION.to_owned());
     let node = ExaminedNode { node: name.clone(), node_id, version, began_ms, ended_ms: clock::unix_ms() };
     let label = NodeLabels::new(state.cluster.as_deref()).of(node_id, name);

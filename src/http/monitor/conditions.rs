@@ -283,6 +283,11 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
         let remedy = "Free space on the disk, or repair it. The node then stores them by itself.";
         found.push(Condition::warning("storage_failing", own, text, remedy).about("access").critical());
     }
+    if let Some(reason) = state.broker.backups().obstacle() {
+        let text = format!("{name} takes no clients and runs no bridges until a backup is restored.");
+        let remedy = format!("Its state: {reason}.");
+        found.push(Condition::warning("awaiting_restore", own, text, remedy).critical());
+    }
     if status.copies.is_below() {
         let text = match (status.copies.present, status.copies.wanted) {
             (present, wanted) if present < wanted => {

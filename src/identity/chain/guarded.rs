@@ -286,7 +286,7 @@ impl GuardedSource {
     ) -> Result<T, String> {
         let (now, source) = (clock::now(), &*self.common().name);
         let is_outage = matches!(outcome, Err(SourceError::Unavailable(_)));
-        let outcome = outcome.map_err(|error| cause_of(&error));
+        let outcome = outcome.map_err(|error| self.common().redactor.apply(&cause_of(&error)));
         let mut health = self.health.lock();
         if is_outage {
             health.on_failure(now, name);
@@ -332,7 +332,7 @@ impl GuardedSource {
 
 /// Shortens an error, and explains the one TLS error that a usual `openssl req -x509` leads to. The clients of the
 /// databases pass that on only as text.
-fn cause_of(error: &SourceError) -> String {
+pub(super) fn cause_of(error: &SourceError) -> String {
     let plain =
         "the server's own certificate is marked as an authority: make it with basicConstraints=CA:FALSE";
     error

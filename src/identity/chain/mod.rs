@@ -4,6 +4,7 @@ mod cache;
 mod decision;
 mod guarded;
 mod health;
+mod probe;
 mod succession;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use flockmq_runtime::net::clock;
 use guarded::GuardedSource;
 pub use guarded::SourceStatus;
 pub use health::SourceState;
+pub use probe::SourceProbe;
 
 use crate::metrics::IdentityMetrics;
 use crate::settings::{Identity, OnError, Settings};
@@ -94,6 +96,11 @@ impl Chain {
     #[must_use]
     pub fn status(&self) -> Vec<SourceStatus> {
         self.all.iter().map(|source| source.status()).collect()
+    }
+
+    /// Tries all sources at once, each for at most `limit`.
+    pub async fn probe(&self, limit: Duration) -> Vec<SourceProbe> {
+        futures_util::future::join_all(self.all.iter().map(|source| probe::run(source, limit))).await
     }
 
     fn of(&self, listener: Option<&str>) -> &[Arc<GuardedSource>] {

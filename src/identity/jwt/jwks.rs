@@ -95,6 +95,13 @@ impl RemoteKeys {
         self.state.borrow().keys.as_ref()?.problem_of(token)
     }
 
+    /// Fetches the keys, and leaves those in use as they are.
+    pub(super) async fn probe(&self, facts: &Facts<'_>) -> Result<(), SourceError> {
+        let request = self.url.request(facts, "").and_then(|it| it.body(Bytes::new()).ok());
+        let fetched = self.fetch(request).await;
+        fetched.map(drop).map_err(|cause| SourceError::Unavailable(format!("jwks_url: {cause}")))
+    }
+
     /// Lets the next login fetch the keys.
     pub(super) fn outdate(&self) {
         self.state.send_modify(|state| (state.due_at, state.error) = (None, None));

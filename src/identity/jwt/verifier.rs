@@ -83,6 +83,13 @@ impl Source for TokenVerifier {
         }
     }
 
+    async fn probe(&self, facts: &Facts<'_>) -> Result<(), SourceError> {
+        match &self.keys {
+            Keys::Fixed(_) => Ok(()),
+            Keys::Remote(keys) => keys.probe(facts).await,
+        }
+    }
+
     fn refresh(&self) {
         if let Keys::Remote(keys) = &self.keys {
             keys.outdate();

@@ -3,11 +3,14 @@
 mod certificates;
 mod resources;
 mod settings;
+mod systems;
 mod vitals;
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_bridges::Bridges;
 use flockmq_broker::Broker;
 pub(crate) use flockmq_http::{Diagnosis, Finding, Severity};
 use flockmq_http::{Examiner, Vitals};
@@ -18,6 +21,7 @@ use tokio::net::TcpStream;
 
 pub(crate) use self::settings::shareable;
 use super::check;
+use super::identity_sources::ChainInForce;
 use super::reload::ConfigInForce;
 use crate::config::{Config, ConfigError, UncoveredLogin};
 
@@ -30,6 +34,8 @@ pub(super) struct NodeExaminer {
     pub(super) config: ConfigInForce,
     pub(super) broker: Arc<Broker>,
     pub(super) listeners: Listeners,
+    pub(super) chain: ChainInForce,
+    pub(super) bridges: Arc<Bridges>,
     pub(super) started: Instant,
 }
 
@@ -39,6 +45,10 @@ impl Examiner for NodeExaminer {
         let mut findings = examine_machine(Some(&config));
         findings.extend(examine_logins(&config, self.broker.grants().has_managed_users()));
         findings
+    }
+
+    fn probe(&self, is_operator: bool) -> Pin<Box<dyn Future<Output = Vec<Finding>> + Send + '_>> {
+        Box::pin(async move { systems::probe(&self.chain.get(), &self.bridges, is_operator).await })
     }
 
     fn vitals(&self) -> Vitals {
@@ -80,12 +90,16 @@ pub(crate) async fn examine_without_node(config: Option<&Result<Config, ConfigEr
             findings.push(try_seed(seed).await.about(seed));
         }
     }
+    if let Some(config) = valid {
+        findings.extend(systems::probe_without_node(config).await);
+    }
     findings.into_iter().map(|it| it.at("this machine")).collect()
 }
 
 fn examine_machine(config: Option<&Config>) -> Vec<Finding> {
     let mut findings = resources::examine(config);
     findings.extend(config.map(certificates::examine).unwrap_or_default());
+    findings.extend(config.into_iter().flat_map(systems::dead_letters));
     if clock::unix_ms() < CLOCK_SET_MS {
         let text = "The clock shows a time before this program was made.".to_owned();
         findings.push(Finding::new(

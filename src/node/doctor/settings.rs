@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use flockmq_http::{Finding, Severity};
+use flockmq_http::{Finding, Severity, VARIANT};
+use flockmq_runtime::secret::HIDDEN;
 use serde_json::Value;
 
 use crate::config::differences::{Difference, Node, differences};
@@ -41,7 +42,7 @@ pub(crate) fn shareable<'a>(key: &str, value: &'a str) -> &'a str {
     let is_kind = name == "type" && section.ends_with(|c: char| c.is_ascii_digit());
     let is_known = SHAREABLE_SECTIONS.contains(&section) || section.starts_with("listener.") || is_kind;
     // A variable can put a whole section, in braces, under one key.
-    if is_known && !value.contains('{') && !value.contains("://") { value } else { "(not shown)" }
+    if is_known && !value.contains('{') && !value.contains("://") { value } else { HIDDEN }
 }
 
 pub(super) fn compare(nodes: Vec<Value>) -> Vec<Finding> {
@@ -59,7 +60,11 @@ pub(super) fn compare(nodes: Vec<Value>) -> Vec<Finding> {
                 groups.entry(setting.map_or("", |it| &it.value)).or_default().push(&node.node);
             }
             let groups = groups.into_iter().map(|(value, names)| {
-                let value = if value.is_empty() { "not set" } else { shareable(key, value) };
+                let value = match value.rsplit_once(VARIANT) {
+                    Some((_, number)) => format!("variant {}", number.trim_end_matches(')')),
+                    None if value.is_empty() => "not set".to_owned(),
+                    None => shareable(key, value).to_owned(),
+                };
                 format!("{value} on {}", names.join(", "))
             });
             differing(key, format!("`{key}` differs: {}.", groups.collect::<Vec<_>>().join("; ")))
@@ -71,6 +76,11 @@ pub(super) fn compare(nodes: Vec<Value>) -> Vec<Finding> {
     if findings.is_empty() && 1 < nodes.len() {
         findings.push(Finding::passed("settings", format!("The settings of {} nodes agree.", nodes.len())));
     }
+    for Node { node, .. } in nodes.iter().filter(|node| node.secrets_compared == Some(false)) {
+        let text = "The node's secrets were not compared with those of the others.".to_owned();
+        let remedy = "That needs a release after 0.3.0, and `cluster.sessions = true`.";
+        findings.push(Finding::new("settings", Severity::Note, text, remedy).at(node));
+    }
     findings
 }
 
@@ -79,7 +89,8 @@ fn matters((key, settings): &Difference<'_>) -> bool {
         || (key.starts_with("auth.source.") && key.ends_with(".path"));
     // Linked nodes have proven the secret, whether it comes from a file or not.
     let is_secret = key.starts_with("cluster.") && key.contains("secret");
-    !(is_own_key(key) || is_secret || (is_file && settings.iter().all(Option::is_some)))
+    let is_only_path = is_file && settings.iter().all(|it| it.is_some_and(|it| !it.value.contains(VARIANT)));
+    !(is_own_key(key) || is_secret || is_only_path)
 }
 
 /// One finding for all keys of an entry, such as `listener.1`, that some nodes lack.

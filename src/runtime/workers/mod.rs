@@ -52,6 +52,11 @@ pub trait Bridge: Send + Sync + 'static {
         false
     }
 
+    /// The number of messages that it has brought to this node from the other system.
+    fn received(&self) -> u64 {
+        0
+    }
+
     /// Runs worker `number` until its session is closed. The broker may also drop the future at any time.
     async fn run(&self, number: u16, session: Arc<dyn WorkerSession>);
 

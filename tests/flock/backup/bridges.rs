@@ -1,12 +1,18 @@
-//! The queue of a web-hook, whose worker has its session before the restore begins.
+//! The state of bridges, on nodes whose workers have their sessions before the restore begins and on nodes that wait.
 
 use std::io::{BufReader, Write as _};
 use std::net::TcpListener;
 
-use super::{numbers, run, start, visitor};
+use serde_json::Value;
+
+use super::{leave, numbers, persistent, run, start, start_waiting, texts, visitor};
 use crate::support::flock::Flock;
+use crate::support::mqtt::Client;
+use crate::support::node::Node;
 use crate::support::ports::free_port;
+use crate::support::service::{Reply, Service};
 use crate::support::{PATIENCE, wait_for, wait_until};
+use crate::workers::{command, json};
 
 fn start_with_webhook(nodes: usize, port: u16) -> Flock {
     let webhook = format!(
@@ -48,4 +54,69 @@ fn queue_of_a_webhook_is_restored_into_its_running_worker() {
     let called = std::thread::spawn(move || [(); 10].map(|()| next_request(&listener)).to_vec());
     run("restore", &file, &target.nodes[0]);
     assert_eq!(called.join().unwrap(), numbers(10));
+}
+
+/// Waits until the bridge has one worker, with this state and so many queued messages and dead letters.
+#[track_caller]
+fn wait_bridge(node: &Node, state: &str, queued: u64, failed: u64) {
+    let is_wanted = |bridge: &Value| {
+        let (worker, second) = (&bridge["workers"][0], &bridge["workers"][1]);
+        worker["state"] == state
+            && worker["queued"] == queued
+            && bridge["failed"] == failed
+            && second.is_null()
+    };
+    wait_until(state, PATIENCE, || json(node, "/api/v1/bridges/hook")["bridges"][0].clone(), is_wanted);
+}
+
+#[test]
+fn pause_dead_letters_streams_and_full_queues_come_back() {
+    let service =
+        Service::start(|request| Reply::status(if request.field("payload") == "bad" { 422 } else { 200 }));
+    let sections = format!(
+        "[mqtt]\nmax_queue = 2\nqueue_drop = 'never'\n[sessions]\nmax_queued = 4\n\
+         [[stream]]\nname = 'past'\nsource = 'load'\non_subscribe = true\n\
+         [[webhook]]\nname = 'hook'\nurl = 'http://{}/'\nsource = 'load'\ndead_letter = 'failed'\nmax_queue = 8\n\
+         max_inflight = 2\n",
+        service.address
+    );
+    let source = start(1, &sections);
+    let (node, file) = (&source.nodes[0], source.directory().join("flock.backup"));
+    let mut publisher = visitor(node, "publisher");
+    // Messages that have been accepted go into the reserve of a queue that never drops.
+    leave(node, &persistent("sleeper"), "late");
+    numbers(6).iter().for_each(|number| publisher.publish("$delayed/1/late", number.as_bytes(), 1));
+    publisher.publish("load", b"bad", 1);
+    wait_bridge(node, "connected", 0, 1);
+    service.answer(|_| Reply::Hang);
+    numbers(10).iter().for_each(|number| publisher.publish("load", number.as_bytes(), 1));
+    command(node, &["bridges", "pause", "hook"]);
+    wait_bridge(node, "paused", 10, 1);
+    wait_until("the delays end", PATIENCE, || node.metric("flockmq_delayed"), |count| *count == 0.0);
+    run("create", &file, node);
+    drop(source);
+    service.answer(|_| Reply::status(200));
+
+    for waiting in [&[false][..], &[true, true]] {
+        let target = start_waiting(waiting, &sections);
+        let node = &target.nodes[0];
+        if !waiting[0] {
+            wait_bridge(node, "connected", 0, 0);
+        }
+        run("restore", &file, node);
+        wait_bridge(node, "paused", 10, 1);
+        let mut sleeper = Client::connect(node.mqtt(), &persistent("sleeper"));
+        assert_eq!(texts(&[(); 6].map(|()| sleeper.expect_message())), numbers(6));
+        let mut reader = visitor(node, "reader");
+        reader.subscribe("load", 1);
+        assert_eq!(texts(&[(); 11].map(|()| reader.expect_message()))[1..], numbers(10));
+        service.take_requests();
+        command(node, &["bridges", "resume", "hook"]);
+        wait_bridge(node, "connected", 0, 1);
+        command(node, &["bridges", "retry", "hook"]);
+        wait_bridge(node, "connected", 0, 0);
+        let posts = service.take_requests().into_iter().filter(|it| it.method == "POST");
+        let payloads: Vec<String> = posts.map(|it| it.field("payload").to_owned()).collect();
+        assert_eq!(payloads, [numbers(10), vec!["bad".to_owned()]].concat(), "{waiting:?}");
+    }
 }

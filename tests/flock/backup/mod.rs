@@ -4,6 +4,7 @@ mod bridges;
 mod contents;
 mod meanwhile;
 mod refusals;
+mod waiting;
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -34,6 +35,21 @@ fn configure(spec: &mut Spec, sections: &str) {
     // A busy machine must not make a node look dead.
     spec.cluster_lines.push_str("dead_after = \"30s\"\n");
     spec.auth_lines = sections.to_owned();
+}
+
+/// Starts a flock whose nodes wait for a restore, or only those that are `waiting`.
+fn start_waiting(waiting: &[bool], sections: &str) -> Flock {
+    let (mut flock, mut seeds) = (Flock::empty(), Vec::new());
+    for (number, waits) in waiting.iter().enumerate() {
+        let mut spec = Spec { in_cluster: 1 < waiting.len(), ..Spec::new(&format!("node{}", number + 1)) };
+        configure(&mut spec, sections);
+        seeds.push(spec.mesh_address());
+        spec.seeds.clone_from(&seeds);
+        spec.environment.push(("FLOCKMQ__NODE__WAIT_FOR_RESTORE".to_owned(), waits.to_string()));
+        flock.spawn(spec);
+    }
+    flock.wait_converged(waiting.len());
+    flock
 }
 
 fn command(verb: &str, file: &Path, at: SocketAddr, flags: &[&str]) -> Output {

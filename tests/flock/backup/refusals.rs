@@ -13,9 +13,10 @@ use super::{
 use crate::support::flock::Flock;
 use crate::support::mqtt::Client;
 use crate::support::{PATIENCE, wait_until};
+use crate::terminal::{Terminal, assert_has};
 
 /// A node with a queue of 12 messages, and its backup of several blocks.
-fn backed_up() -> (Flock, PathBuf) {
+pub(super) fn backed_up() -> (Flock, PathBuf) {
     let source = start(1, "");
     let (node, file) = (&source.nodes[0], source.directory().join("flock.backup"));
     leave(node, &persistent("sleeper"), "load");
@@ -79,6 +80,27 @@ fn limit_that_is_too_low_is_named_and_one_that_just_fits_drops_nothing() {
     run("restore", &file, &exact.nodes[0]);
     let mut client = Client::connect(exact.nodes[0].mqtt(), &persistent("sleeper"));
     assert_eq!(texts(&[(); 12].map(|()| client.expect_message())), numbers(12));
+}
+
+#[test]
+fn record_beyond_the_memory_is_refused_before_it_is_read() {
+    // A retained message of 1,000 MiB, as far as its first 200 blocks go.
+    let (mut file, mut checksum) =
+        (b"FlockMQ backup\0\x01\0\0\0\0\0\0\0\0".to_vec(), crc32fast::Hasher::new());
+    checksum.update(&file);
+    let [length, zeros] = [&(1_000_u32 << 20).to_be_bytes()[..], &vec![0; 1 << 20]]
+        .map(|contents| zstd::bulk::compress(contents, 1).unwrap());
+    for block in std::iter::once(&length).chain([&zeros; 200]) {
+        let framed = [&(block.len() as u32).to_be_bytes()[..], block].concat();
+        checksum.update(&framed);
+        file.extend(framed.into_iter().chain(checksum.clone().finalize().to_be_bytes()));
+    }
+    let (target, terminal) = (start(1, ""), Terminal::new());
+    fs::write(terminal.path("huge"), file).unwrap();
+    let limited = "TOKIO_WORKER_THREADS=1 prlimit --data=134217728";
+    let error =
+        terminal.fail(&format!("{limited} flockmq backup restore huge --node {}", target.nodes[0].http()));
+    assert_has(&error, "needs a process with 5000 MiB of memory; nothing was changed");
 }
 
 #[test]

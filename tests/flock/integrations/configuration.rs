@@ -93,7 +93,9 @@ fn the_shown_configuration_has_defaults_and_no_secrets() {
     );
     let (is_valid, output) = check_config(&text, &["--show"]);
     assert!(is_valid && !output.contains("s3cret"), "{output}");
-    for words in ["[::1]/write", "127.0.0.1/hook", "bridge.0.out.0.fields.a", "webhook.0.max_inflight"] {
+    for words in
+        ["@[::1]/(not shown)", "//127.0.0.1/(not shown)", "bridge.0.out.0.fields.a", "webhook.0.max_inflight"]
+    {
         assert!(output.contains(words), "{words}: {output}");
     }
 }

@@ -34,6 +34,10 @@ tls.key = "/run/flockmq/tls/tls.key"
   valueFrom: {fieldRef: {fieldPath: metadata.name}}
 - name: FLOCKMQ__NODE__ZONE
   valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+{{- if .Values.waitForRestore }}
+- name: FLOCKMQ__NODE__WAIT_FOR_RESTORE
+  value: "true"
+{{- end }}
 - name: FLOCKMQ__DATA_DIR
   value: /var/lib/flockmq
 - name: FLOCKMQ__CLUSTER__LISTEN

@@ -515,7 +515,11 @@ impl Rights {
     fn doubts(&self, by: Decider) -> bool {
         let is_local = matches!(
             by,
-            Decider::Rule(_) | Decider::Managed(_) | Decider::AclLine(_) | Decider::ListenerAclLine(_)
+            Decider::Rule(_)
+                | Decider::Managed(_)
+                | Decider::Imported(..)
+                | Decider::AclLine(_)
+                | Decider::ListenerAclLine(_)
         );
         let may_be_superuser = self.granted.as_ref().is_some_and(|(grant, _)| grant.doubted_since.is_some());
         by == Decider::Unreadable || (may_be_superuser && !is_local)

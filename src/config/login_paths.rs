@@ -25,6 +25,48 @@ impl UncoveredLogin {
     pub(crate) fn warning(&self) -> String {
         format!("{self}: set {}", Self::REMEDY)
     }
+
+    pub(crate) fn all_of(config: &Config, has_managed_users: bool) -> Vec<Self> {
+        let mut found: BTreeMap<(usize, String), Vec<String>> = BTreeMap::new();
+        for listener in config.server.listeners.iter().map(|it| &*it.name) {
+            let selected = config.identity.listeners.get(listener);
+            let is_asked = |it: &SourceSettings| {
+                selected.is_none_or(|all| all.iter().any(|name| **name == *it.common.name))
+            };
+            let sources =
+                Vec::from_iter(config.identity.sources.iter().enumerate().filter(|(_, it)| is_asked(it)));
+            let Some(&(number, _)) = sources.iter().find(|(_, it)| has_rules(it)) else { continue };
+            if config.auth.rules.denies_unmatched_at(listener)
+                || sources.iter().any(|(_, it)| it.binds_all() && has_rules(it))
+            {
+                continue;
+            }
+            let own = config.auth.listeners.get(listener).cloned().unwrap_or_default();
+            let takes_anonymous = own.allow_anonymous.unwrap_or(config.auth.allow_anonymous)
+                && !sources.iter().any(|(_, it)| it.own.duties().restricts_anonymous);
+            let local = [
+                (takes_anonymous, "anonymous clients"),
+                (own.has_certified_users, "clients that log in by certificate"),
+                (
+                    own.password_file.is_some() || config.auth.password_file.is_some(),
+                    "the users of the password file",
+                ),
+                (has_managed_users && own.password_file.is_none(), Self::MANAGED_USERS),
+            ];
+            let others = sources.iter().filter(|(_, it)| it.own.duties().logs_in && !has_rules(it));
+            let others = others
+                .map(|(_, it)| format!("the clients that source {} lets in without rules", it.common.name));
+            for clients in local.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()).chain(others) {
+                found.entry((number, clients)).or_default().push(listener.to_owned());
+            }
+        }
+        let login = |((number, clients), listeners)| Self {
+            source: format!("auth.source.{number}"),
+            clients,
+            listeners,
+        };
+        found.into_iter().map(login).collect()
+    }
 }
 
 impl fmt::Display for UncoveredLogin {
@@ -35,50 +77,6 @@ impl fmt::Display for UncoveredLogin {
             "the rules of {source} do not bind {clients}, who may use every topic (listener {})",
             listeners.join(", ")
         )
-    }
-}
-
-impl Config {
-    pub(crate) fn uncovered_logins(&self, has_managed_users: bool) -> Vec<UncoveredLogin> {
-        let mut found: BTreeMap<(usize, String), Vec<String>> = BTreeMap::new();
-        for listener in self.server.listeners.iter().map(|it| &*it.name) {
-            let selected = self.identity.listeners.get(listener);
-            let is_asked = |it: &SourceSettings| {
-                selected.is_none_or(|all| all.iter().any(|name| **name == *it.common.name))
-            };
-            let sources =
-                Vec::from_iter(self.identity.sources.iter().enumerate().filter(|(_, it)| is_asked(it)));
-            let Some(&(number, _)) = sources.iter().find(|(_, it)| has_rules(it)) else { continue };
-            if self.auth.rules.denies_unmatched_at(listener)
-                || sources.iter().any(|(_, it)| it.binds_all() && has_rules(it))
-            {
-                continue;
-            }
-            let own = self.auth.listeners.get(listener).cloned().unwrap_or_default();
-            let takes_anonymous = own.allow_anonymous.unwrap_or(self.auth.allow_anonymous)
-                && !sources.iter().any(|(_, it)| it.own.duties().restricts_anonymous);
-            let local = [
-                (takes_anonymous, "anonymous clients"),
-                (own.has_certified_users, "clients that log in by certificate"),
-                (
-                    own.password_file.is_some() || self.auth.password_file.is_some(),
-                    "the users of the password file",
-                ),
-                (has_managed_users && own.password_file.is_none(), UncoveredLogin::MANAGED_USERS),
-            ];
-            let others = sources.iter().filter(|(_, it)| it.own.duties().logs_in && !has_rules(it));
-            let others = others
-                .map(|(_, it)| format!("the clients that source {} lets in without rules", it.common.name));
-            for clients in local.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()).chain(others) {
-                found.entry((number, clients)).or_default().push(listener.to_owned());
-            }
-        }
-        let login = |((number, clients), listeners)| UncoveredLogin {
-            source: format!("auth.source.{number}"),
-            clients,
-            listeners,
-        };
-        found.into_iter().map(login).collect()
     }
 }
 

@@ -290,7 +290,7 @@ fn load_on(
         Some(config.places.error(&key, bridge.dead_letter_warning()?).to_string())
     }));
     warnings.append(&mut config.warnings);
-    warnings.extend(config.uncovered_logins(false).iter().map(UncoveredLogin::warning));
+    warnings.extend(UncoveredLogin::all_of(&config, false).iter().map(UncoveredLogin::warning));
     Ok(Config { warnings, ..config })
 }
 

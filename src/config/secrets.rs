@@ -19,8 +19,9 @@ const PLAIN_KEYS: &[(&str, &str)] = &[
         "auth.source",
         "acl_claim applies_to audience base_dn bind_dn cache cafile cert connections encoding groups_attribute \
          groups_claim hash hash_iterations hash_key_file hash_mac headers_file identity issuer jwks_refresh key layout \
-         leeway max_pending method name on_error password_file path public_key_file response salt_position \
-         secret_base64 secret_file stale starttls superuser_claim timeout token_from type user_attribute user_claim",
+         leeway max_pending method name on_error password_file path public_key_file require_exp response \
+         salt_position secret_base64 secret_file sentinel_password_file sentinel_user stale starttls superuser_claim \
+         timeout token_from type user_attribute user_claim",
     ),
     (
         "bridge",
@@ -54,7 +55,10 @@ const PLAIN_KEYS: &[(&str, &str)] = &[
     ("listener.tls", "cert chain client_ca client_cert crl key legacy_certificates min_version user_name"),
     ("listener.tls.sni", "cert key"),
     ("opentelemetry", "cafile sample_percent service_name"),
-    ("store", "assume_fsync cafile cert key password_file prefix timeout type"),
+    (
+        "store",
+        "assume_fsync cafile cert key password_file prefix sentinel_password_file sentinel_user timeout type",
+    ),
 ];
 
 /// The keys with URLs, of which the servers are safe to display.
@@ -66,7 +70,8 @@ const URL_KEYS: &[(&str, &str)] = &[
     ("store", "url"),
 ];
 /// The schemes whose path is the name of a database. Any other path may be a token.
-const DATABASE_SCHEMES: &str = "mariadb mysql postgres postgresql redis rediss";
+const DATABASE_SCHEMES: &str =
+    "mariadb mysql mysql2 postgres postgresql redis redis+sentinel rediss rediss+sentinel valkey valkeys";
 
 /// The secret keys with a statement, in which only the quoted texts can be secrets.
 const STATEMENT_KEYS: &[(&str, &str)] =
@@ -74,7 +79,10 @@ const STATEMENT_KEYS: &[(&str, &str)] =
 
 /// The keys that name a file whose contents all nodes must agree on.
 const SHARED_FILE_KEYS: &[(&str, &str)] = &[
-    ("auth.source", "hash_key_file headers_file password_file public_key_file secret_file"),
+    (
+        "auth.source",
+        "hash_key_file headers_file password_file public_key_file secret_file sentinel_password_file",
+    ),
     ("bridge", "password_file secret_file"),
     ("cluster.etcd", "password_file"),
 ];
@@ -164,7 +172,7 @@ fn masked_url(url: &str) -> Option<String> {
     let is_database = DATABASE_SCHEMES.split(' ').any(|it| it == name) && has_only(path, "/-_.");
     let path = if is_database || path.len() <= 1 { path.to_owned() } else { format!("/{HIDDEN}") };
     let query = if query.is_empty() { String::new() } else { format!("?{HIDDEN}") };
-    (has_only(name, "+") && has_only(server, "-_.:[],%"))
+    (has_only(name, "+:") && has_only(server, "-_.:[],%"))
         .then(|| format!("\"{scheme}{login}{server}{path}{query}\""))
 }
 
@@ -182,13 +190,13 @@ mod tests {
         let expected = [
             (
                 "auth.source",
-                "acl_command acl_params acl_query claims command filter hash_key headers params password query \
-                 secret superuser_query",
+                "acl acl_command acl_params acl_query claims command filter hash_key headers params password query \
+                 secret sentinel_password superuser_query",
             ),
             ("bridge", "body fields headers partition_key password sql tags time user when will"),
             ("cluster", "accepted_secret secret"),
             ("cluster.etcd", "password"),
-            ("store", "password"),
+            ("store", "password sentinel_password"),
         ];
         assert_eq!(hidden.filter(|key| !is_in(&expected, key)).collect::<Vec<_>>(), [""; 0]);
     }

@@ -340,7 +340,7 @@ impl Running<'_> {
         let Base { metrics, tasks, .. } = self.base;
         let listeners = server.start(Arc::clone(self.broker), Arc::clone(metrics), tasks, closing);
         // The other ways to log in are among the warnings of the configuration.
-        let uncovered = self.base.config.uncovered_logins(self.broker.grants().has_managed_users());
+        let uncovered = UncoveredLogin::all_of(&self.base.config, self.broker.grants().has_managed_users());
         for login in uncovered.iter().filter(|it| it.clients == UncoveredLogin::MANAGED_USERS) {
             warn!(target: LOG_TARGET, "{}", login.warning());
         }
@@ -414,7 +414,8 @@ impl Running<'_> {
         );
         let broker = Arc::clone(self.broker);
         let (chain, bridges, started) = (chain.clone(), Arc::clone(bridges), clock::now());
-        let examiner = NodeExaminer { config: Arc::clone(&config), broker, listeners, chain, bridges, started };
+        let examiner =
+            NodeExaminer { config: Arc::clone(&config), broker, listeners, chain, bridges, started };
         let state = state.with_examiner(Arc::new(examiner));
         match self.cluster.cloned().zip(changes.access.clone()) {
             Some((cluster, registry)) => {

@@ -87,6 +87,8 @@ fn the_store_and_a_source_follow_two_failovers_and_lose_no_message() {
     client.disconnect();
     check_uses(node, &first, "ann");
 
+    // A new replica gets no writes for up to a second.
+    wait_answer(second.port, "EXISTS flockmq:{a}:meta", "1");
     first.kill();
     check_uses(node, &second, "bob");
 

@@ -40,7 +40,8 @@ fields = { value = 1 }
 #[test]
 fn no_route_shows_a_viewer_a_secret() {
     let echo = Service::start(|request| {
-        Reply::Answer(500, String::new(), format!("cannot serve {}?{}", request.path, request.query))
+        let error = format!("cannot serve {}?{}", request.path, request.query);
+        Reply::Answer(500, String::new(), serde_json::json!({ "error": error }).to_string())
     });
     let flock = Flock::start_with(2, |number, spec| {
         spec.auth_lines =
@@ -132,7 +133,8 @@ fn doctor_probes_sources_and_bridges_and_notes_dead_letters() {
     let sources = json(node, "/api/v1/auth/status").to_string();
     assert_eq!(sources.matches("unused").count(), 3, "probes are not counted: {sources}");
 
-    let (terminal, file) = (Terminal::new(), node.config_path().display().to_string());
+    let (terminal, file) = (Terminal::new(), "node.toml");
+    std::fs::copy(node.config_path(), terminal.path(file)).unwrap();
     assert_has(&terminal.run(&format!("flockmq check-config {file}")), warning);
     assert_has(&node.log(), "can read the failed messages of hook");
     let without_node = terminal.output(&format!("flockmq doctor --json --node 127.0.0.1:{closed} -c {file}"));

@@ -13,7 +13,9 @@ use std::sync::Once;
 use std::{fs, panic};
 
 use chance::Chance;
-use targets::{backup, certificates, connection, identity, mosquitto, packets, reload, session, topics, transports};
+use targets::{
+    backup, certificates, connection, identity, mosquitto, packets, reload, session, topics, transports,
+};
 
 /// Fixed seed, so that failures are reproducible.
 const SEED: u64 = 0xF10C;

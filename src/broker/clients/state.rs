@@ -10,8 +10,10 @@ use flockmq_cluster::{MoveId, NodeId, Stamp, WillReplica};
 use flockmq_mqtt::codec::{Qos, ReasonCode};
 use flockmq_mqtt::message::MessageId;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
-use flockmq_mqtt::session::{Closing, Farewell, Lazy, Outbox, QueueRoom, Room, Session, Snapshot, Will};
-use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
+use flockmq_mqtt::session::{
+    Closing, Farewell, Gate, Lazy, Outbox, QueueRoom, Room, Session, Snapshot, Will,
+};
+use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::metrics::{Departure, Metrics};
 use flockmq_runtime::workers::EventKind;
 
@@ -24,6 +26,7 @@ use super::queue_metrics::QueueMetrics;
 use super::rare::Rare;
 use super::readers;
 use super::replays::{Replays, WHOLE};
+use super::withholding::Screen;
 use crate::events::is_of_worker;
 
 /// The state behind a client's lock. Rarely used fields are boxed, since there may be a million clients.
@@ -407,6 +410,57 @@ impl ClientState {
             listener: self.session.settings().listener.as_deref(),
             grant: self.rights.as_ref().and_then(|rights| rights.grant()),
         }
+    }
+
+    /// Sets the rights of a new connection and drops the queued messages that they do not allow.
+    pub(crate) fn withhold(&mut self, rights: Option<Arc<Rights>>) {
+        // Equal rights stay, because they know whether the subscriptions need filtering.
+        if self.rights != rights {
+            self.set_rights(rights);
+            self.drop_forbidden();
+        }
+    }
+
+    /// A gate stays until [`ClientState::drop_forbidden`] has judged the messages behind it.
+    pub(crate) fn set_rights(&mut self, rights: Option<Arc<Rights>>) {
+        self.replays.iter_mut().for_each(|replays| replays.set_rights(rights.clone()));
+        self.rights = rights;
+        if self.session.has_gate() || self.rights.as_ref().is_some_and(|rights| rights.is_in_doubt()) {
+            self.renew_gate();
+        }
+    }
+
+    /// Drops the queued messages that the client's rights deny.
+    pub(crate) fn drop_forbidden(&mut self) {
+        if self.rights.is_none() {
+            return;
+        }
+        let screen = Screen::new(self.rights.clone());
+        self.session.withhold(|message| screen.keeps(message), &mut self.outbox);
+        if let Some(kept) = &mut self.kept {
+            kept.holdings.withheld_through = self.session.spilled_through();
+        }
+        if screen.needs_gate() { self.close_gate() } else { self.session.set_gate(None) }
+    }
+
+    /// Must follow the use of a screen, before any of its messages can be sent.
+    pub(crate) fn close_gate_for(&mut self, screen: &Screen) {
+        if screen.needs_gate() {
+            self.close_gate();
+        }
+    }
+
+    pub(super) fn close_gate(&mut self) {
+        if !self.session.has_gate() {
+            self.renew_gate();
+        }
+    }
+
+    /// The gate stops denied messages too, since an answer changes before the queue is judged again.
+    fn renew_gate(&mut self) {
+        let gate =
+            self.rights.clone().map(|rights| Gate::new(move |topic| !rights.to_receive(topic).is_allowed));
+        self.session.set_gate(gate);
     }
 
     /// Returns the Will that peers must publish if this node dies now.

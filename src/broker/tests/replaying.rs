@@ -192,7 +192,7 @@ fn retained_message_beyond_the_limit_is_refused_or_only_delivered() {
     keep(&new, "b", "3", Qos::AtMostOnce);
     assert_eq!(keep(&old, "b", "4", Qos::AtLeastOnce), "Success");
     assert_eq!(watcher.consume(), ["a:1", "a:2", "b:3", "b:4"]);
-    assert_eq!(node.dropped(DropReason::RetainedFull), 2);
+    assert_eq!(node.dropped(DropReason::RetainedFull), 3);
     assert_eq!(keep(&new, "a", "", Qos::AtLeastOnce), "Success");
     assert_eq!(keep(&new, "b", "5", Qos::AtLeastOnce), "Success", "there is room again");
     assert_eq!(crate::BrokerMetrics::new(&node.metrics).retained.get(), 1);

@@ -134,6 +134,6 @@ fn sys_values_do_not_count_against_retained_limits() {
     assert_eq!(retain("b"), "NoMatchingSubscribers");
     assert_eq!(retain("c"), "QuotaExceeded");
     node.advance(secs(10));
-    assert_eq!(node.dropped(DropReason::RetainedFull), 0);
+    assert_eq!(node.dropped(DropReason::RetainedFull), 1, "only the refused message");
     assert_eq!(value(&node, "retained messages/count").as_deref(), Some("2"));
 }

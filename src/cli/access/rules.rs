@@ -24,7 +24,7 @@ const PAGE_ROWS: usize = 2_000;
   flockmq rules add deny --topic 'keys/#' --priority 10
   flockmq rules remove 5d1f09ab
 
-The first matching rule decides. These rules are checked in the listed order, and before those of the files.
+The first matching rule decides. These rules are checked in the listed order, and before those of the files. \
 `flockmq users import` adds the rules of many users or clients at once.")]
 pub(in crate::cli) struct Arguments {
     #[command(subcommand)]
@@ -56,7 +56,7 @@ enum Command {
   flockmq rules add allow --user admin --priority 10
   flockmq rules add deny --priority 1000 --comment 'everything else'
 
-A rule matches if all its conditions do. A condition that is given several times needs one match.
+A rule matches if all its conditions do. A condition that is given several times needs one match. \
 The command names the earlier rules that shadow the new one.")]
     Add(Box<Rule>),
     /// Remove a rule from all nodes

@@ -71,8 +71,9 @@ enum Command {
   flockmq users import devices.csv rules.csv
   flockmq users import emqx-users.csv --hash sha256 --salt-position suffix
 
-Users have the columns username or user_id, password or password_hash, and optionally salt and is_superuser.
+Users have the columns username or user_id, password or password_hash, and optionally salt and is_superuser. \
 Rules have username or clientid, permission, action, topic, and optionally qos and retain.
+
 Nothing changes if a row is bad. An import that was interrupted can be repeated.")]
     Import(import::Arguments),
 }

@@ -153,7 +153,7 @@ impl GuardedSource {
     ) -> Result<Fetched<Listed>, SourceFailure> {
         let request = async {
             let fetch = async |facts: &Facts<'_>| match self.source.rules(facts).await {
-                Err(error @ SourceError::BadAnswer(_)) => Ok(Err(cause_of(&error))),
+                Err(error @ SourceError::BadAnswer(_)) => Ok(Err(self.cause_of(&error))),
                 outcome => outcome.map(Ok),
             };
             let name = Arc::clone(&self.common().name);
@@ -241,7 +241,10 @@ impl GuardedSource {
             self.metrics.skipped_rules.inc_by(skipped.len() as u64);
             self.report(
                 facts,
-                &format!("{first}; it only allows, and is skipped"),
+                &format!(
+                    "{}; it only allows, and is skipped",
+                    self.common().redactor.apply(&first.to_string())
+                ),
                 "an identity source has an invalid rule",
             );
         }
@@ -286,7 +289,7 @@ impl GuardedSource {
     ) -> Result<T, String> {
         let (now, source) = (clock::now(), &*self.common().name);
         let is_outage = matches!(outcome, Err(SourceError::Unavailable(_)));
-        let outcome = outcome.map_err(|error| self.common().redactor.apply(&cause_of(&error)));
+        let outcome = outcome.map_err(|error| self.cause_of(&error));
         let mut health = self.health.lock();
         if is_outage {
             health.on_failure(now, name);
@@ -309,6 +312,15 @@ impl GuardedSource {
         outcome
     }
 
+    /// Shortens an error and removes secrets. It explains the one TLS error that a usual `openssl req -x509` leads to,
+    /// which the clients of the databases pass on only as text.
+    pub(super) fn cause_of(&self, error: &SourceError) -> String {
+        let plain =
+            "the server's own certificate is marked as an authority: make it with basicConstraints=CA:FALSE";
+        let cause = self.common().redactor.apply(&error.to_string());
+        cause.replace("Other(OtherError(CaUsedAsEndEntity))", plain).chars().take(CAUSE_CHARS_MAX).collect()
+    }
+
     fn key(&self, request: &str, facts: &Facts<'_>) -> CacheKey {
         let values: Vec<_> = self.duties.placeholders.iter().map(|it| facts.value(it)).collect();
         // A rule's topic may have the Common Name.
@@ -328,19 +340,6 @@ impl GuardedSource {
         digest.copy_from_slice(context.sign().as_ref());
         digest
     }
-}
-
-/// Shortens an error, and explains the one TLS error that a usual `openssl req -x509` leads to. The clients of the
-/// databases pass that on only as text.
-pub(super) fn cause_of(error: &SourceError) -> String {
-    let plain =
-        "the server's own certificate is marked as an authority: make it with basicConstraints=CA:FALSE";
-    error
-        .to_string()
-        .replace("Other(OtherError(CaUsedAsEndEntity))", plain)
-        .chars()
-        .take(CAUSE_CHARS_MAX)
-        .collect()
 }
 
 async fn check_password(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use flockmq_auth::external::{AccessQuestion, Login};
 use flockmq_mqtt::session::ClientId;
 
-use super::guarded::{GuardedSource, cause_of};
+use super::guarded::GuardedSource;
 use crate::source::SourceError;
 use crate::template::Facts;
 
@@ -32,7 +32,7 @@ pub(super) async fn run(source: &GuardedSource, limit: Duration) -> SourceProbe 
     SourceProbe {
         name: Arc::clone(&common.name),
         has_answered: !matches!(error, Some(SourceError::Unavailable(_))),
-        error: error.map(|error| common.redactor.apply(&cause_of(&error))),
+        error: error.map(|error| source.cause_of(&error)),
     }
 }
 

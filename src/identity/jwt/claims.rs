@@ -82,6 +82,7 @@ impl ClaimSettings {
             (Err(cause), _) | (_, Err(cause)) => return Ok(Finding::Deny(cause)),
         };
         Ok(Finding::Account(Account {
+            may_be_superuser: false,
             user: Some(user),
             hash: None,
             groups: values(claims, &self.groups).into_iter().map(Box::from).collect(),

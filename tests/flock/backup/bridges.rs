@@ -80,7 +80,7 @@ fn pause_dead_letters_streams_and_full_queues_come_back() {
          max_inflight = 2\n",
         service.address
     );
-    let source = start(1, &sections);
+    let mut source = start(1, &sections);
     let (node, file) = (&source.nodes[0], source.directory().join("flock.backup"));
     let mut publisher = visitor(node, "publisher");
     // Messages that have been accepted go into the reserve of a queue that never drops.
@@ -94,7 +94,7 @@ fn pause_dead_letters_streams_and_full_queues_come_back() {
     wait_bridge(node, "paused", 10, 1);
     wait_until("the delays end", PATIENCE, || node.metric("flockmq_delayed"), |count| *count == 0.0);
     run("create", &file, node);
-    drop(source);
+    source.nodes[0].kill();
     service.answer(|_| Reply::status(200));
 
     for waiting in [&[false][..], &[true, true]] {

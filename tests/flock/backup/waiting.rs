@@ -92,10 +92,8 @@ fn clients_and_bridges_wait_until_the_restore_and_never_again() {
 fn bridge_that_has_run_blocks_no_restore_and_is_reported() {
     let Outage { hub, bridge, file } = Outage::new();
     let site = start_waiting(&[false, true], &bridge);
-    assert_eq!(
-        [retained(&site.nodes[0], "site/up"), retained(&site.nodes[0], "commands/mode")],
-        ["1", "new"]
-    );
+    assert_eq!(retained(&site.nodes[0], "commands/mode"), "new");
+    wait_until("the bridge is up", PATIENCE, || retained(&site.nodes[0], "site/up"), |it| it == "1");
     let warnings = run("restore", &file, &site.nodes[1])["warnings"].to_string();
     for part in ["cloud ran before the restore", "that it brought in: 2", "node1 did not wait"] {
         assert_has(&warnings, part);

@@ -198,7 +198,7 @@ fn a_wrong_answer_lets_nobody_in() {
         Reply::body(json!({ "result": "yes" })),
         with("acl", json!([{ "permission": "deny", "action": "all", "topic": "a/#/b" }, rule])),
         with("acl", json!([{ "permission": "deny", "action": "all", "topic": "${zone}" }, rule])),
-        with("acl", json!([{ "permission": "allow", "action": "all" }])),
+        with("acl", json!([{ "permission": "deny", "action": "all" }, rule])),
         with("acl", json!(vec![&rule; 1_001])),
         with("expire_at", json!("soon")),
         with("padding", json!("x".repeat(1 << 20))),
@@ -211,6 +211,9 @@ fn a_wrong_answer_lets_nobody_in() {
         assert_eq!(["fin", "other"].map(|user| log_in(node, user, "x")), [UNAVAILABLE, ACCEPTED], "{index}");
     }
     line(node, &["an identity source fails", "source=http", "no complete HTTP answer"]);
+    let without_topic = with("acl", json!([{ "permission": "allow", "action": "all" }]));
+    service.answer(move |_| without_topic.clone());
+    assert_eq!(super::rights(&mut super::connect(node, "fin", "x"), "a"), (false, false));
 }
 
 #[test]

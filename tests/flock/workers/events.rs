@@ -96,7 +96,9 @@ fn a_disconnect_never_follows_the_next_connect() {
 fn a_refusal_is_counted_recorded_and_reported_for_every_kind_of_publisher() {
     let target = Target::start();
     let rules = "no_match = 'allow'\n[[auth.rule]]\npermission = 'deny'\ntopic = ['closed']\n[retained]\nmax_payload = 4\n";
-    let flock = alone(&format!("{rules}{}", target.hook("hook", "events = ['message_dropped']")));
+    let hook =
+        |name, source| target.hook(name, &format!("events = ['message_dropped']\nsource = '{source}'"));
+    let flock = alone(&format!("{rules}{}{}", hook("hook", "#"), hook("system", "$SYS/#")));
     let node = &flock.nodes[0];
     let post = |topic: &str, payload: &str| {
         let message = serde_json::json!({ "topic": topic, "payload": payload, "retain": true });

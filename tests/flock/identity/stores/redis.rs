@@ -46,10 +46,13 @@ fn check_emqx(site: &Site, server: &Server, config: &str) {
     server.run(r#"HSET mqtt_acl:ann one '{"action":"publish","qos":[1]}' zero '{"action":"all","qos":0}'"#);
     let mut ann = site.connect("ann");
     assert!(may_publish(&mut ann, "one") && !may_publish(&mut ann, "zero"));
+    for skipped in ["two sometimes", "two/#/b all"] {
+        server.run(&format!("DEL mqtt_acl:ann\nHSET mqtt_acl:ann one all {skipped}"));
+        let mut ann = site.connect("ann");
+        assert!(may_publish(&mut ann, "one") && !may_publish(&mut ann, "two"), "{skipped}");
+    }
     let many: String = (0..1_001).map(|n| format!(" t/{n} all")).collect();
     for wrong in [
-        "HSET mqtt_acl:ann one all two sometimes",
-        "HSET mqtt_acl:ann a/#/b all",
         "SET mqtt_acl:ann all",
         &format!("HSET mqtt_acl:ann{many}"),
         "EVAL \"redis.call('HSET', KEYS[1], 'one', string.rep(' ', 2000000))\" 1 mqtt_acl:ann",

@@ -4,7 +4,7 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use flockmq_runtime::{files, memory};
+use flockmq_runtime::{files, memory, secret};
 
 use super::credentials::{Credentials, Line, LineError, unknown_users_line, user_line};
 use super::user_name::UserName;
@@ -121,8 +121,7 @@ pub(super) fn read(path: &Path, file: File) -> Result<(String, Metadata), Passwo
     let Some(bytes) = files::read_opened(&file, FILE_BYTES_MAX).map_err(unreadable)? else {
         return Err(PasswordFileError::TooLarge { path: path.to_owned(), bytes: metadata.len() });
     };
-    let not_text = io::Error::new(io::ErrorKind::InvalidData, "stream did not contain valid UTF-8");
-    let mut text = String::from_utf8(bytes).map_err(|_| unreadable(not_text))?;
+    let mut text = secret::decode(bytes).map_err(unreadable)?;
     memory::check_room(text.len() as u64).map_err(unreadable)?;
     // Some editors write a byte order mark.
     if text.starts_with(BYTE_ORDER_MARK) {

@@ -7,6 +7,10 @@ use flockmq_identity::SourceSettings;
 
 use super::Config;
 
+const BIND_ALL: &str = "applies_to = \"all\" in that source, or auth.no_match = \"deny\"";
+/// For a source that the listener does not ask, or that has rules only in its answers to logins.
+const DENY_UNMATCHED: &str = "auth.no_match = \"deny\", with rules for these clients";
+
 /// A way to log in that gives a client every right, although a source has rules for its own clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UncoveredLogin {
@@ -15,19 +19,20 @@ pub(crate) struct UncoveredLogin {
     /// The clients, in words.
     pub(crate) clients: String,
     pub(crate) listeners: Vec<String>,
+    /// The keys to set.
+    pub(crate) remedy: &'static str,
 }
 
 impl UncoveredLogin {
-    pub(crate) const REMEDY: &str = "applies_to = \"all\" in that source, or auth.no_match = \"deny\"";
     /// The clients that no configuration shows.
     pub(crate) const MANAGED_USERS: &str = "the users of `flockmq users`";
 
     pub(crate) fn warning(&self) -> String {
-        format!("{self}: set {}", Self::REMEDY)
+        format!("{self}: set {}", self.remedy)
     }
 
     pub(crate) fn all_of(config: &Config, has_managed_users: bool) -> Vec<Self> {
-        let mut found: BTreeMap<(usize, String), Vec<String>> = BTreeMap::new();
+        let mut found: BTreeMap<(usize, String, &str), Vec<String>> = BTreeMap::new();
         for listener in config.server.listeners.iter().map(|it| &*it.name) {
             let selected = config.identity.listeners.get(listener);
             let is_asked = |it: &SourceSettings| {
@@ -35,7 +40,9 @@ impl UncoveredLogin {
             };
             let sources =
                 Vec::from_iter(config.identity.sources.iter().enumerate().filter(|(_, it)| is_asked(it)));
-            let Some(&(number, _)) = sources.iter().find(|(_, it)| has_rules(it)) else { continue };
+            let able = sources.iter().find(|(_, it)| has_rules(it)).map(|(number, _)| (*number, BIND_ALL));
+            let any = || Some((config.identity.sources.iter().position(restricts)?, DENY_UNMATCHED));
+            let Some((number, remedy)) = able.or_else(any) else { continue };
             if config.auth.rules.denies_unmatched_at(listener)
                 || sources.iter().any(|(_, it)| it.binds_all() && has_rules(it))
             {
@@ -53,17 +60,18 @@ impl UncoveredLogin {
                 ),
                 (has_managed_users && own.password_file.is_none(), Self::MANAGED_USERS),
             ];
-            let others = sources.iter().filter(|(_, it)| it.own.duties().logs_in && !has_rules(it));
+            let others = sources.iter().filter(|(_, it)| it.own.duties().logs_in && !restricts(it));
             let others = others
                 .map(|(_, it)| format!("the clients that source {} lets in without rules", it.common.name));
             for clients in local.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()).chain(others) {
-                found.entry((number, clients)).or_default().push(listener.to_owned());
+                found.entry((number, clients, remedy)).or_default().push(listener.to_owned());
             }
         }
-        let login = |((number, clients), listeners)| Self {
+        let login = |((number, clients, remedy), listeners)| Self {
             source: format!("auth.source.{number}"),
             clients,
             listeners,
+            remedy,
         };
         found.into_iter().map(login).collect()
     }
@@ -71,7 +79,7 @@ impl UncoveredLogin {
 
 impl fmt::Display for UncoveredLogin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { source, clients, listeners } = self;
+        let Self { source, clients, listeners, .. } = self;
         write!(
             f,
             "the rules of {source} do not bind {clients}, who may use every topic (listener {})",
@@ -83,4 +91,11 @@ impl fmt::Display for UncoveredLogin {
 fn has_rules(source: &SourceSettings) -> bool {
     let duties = source.own.duties();
     duties.lists_rules || duties.asks
+}
+
+/// An HTTP service may send rules with a login. Only `applies_to` shows that the operator counts on them.
+fn restricts(source: &SourceSettings) -> bool {
+    has_rules(source)
+        || source.own.duties().gives_rules
+        || (source.common.applies_to_all && source.common.type_name == "http")
 }

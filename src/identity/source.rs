@@ -42,6 +42,8 @@ pub struct Duties {
     pub looks_up: bool,
     /// Whether it answers [`Source::rules`].
     pub lists_rules: bool,
+    /// Whether it is configured to give rules with each login.
+    pub gives_rules: bool,
     /// Whether it has rules for anonymous clients too, for which [`Facts::name`] is empty.
     pub restricts_anonymous: bool,
     /// Whether it answers [`Source::ask`].
@@ -74,7 +76,7 @@ pub trait Source: Any + Send + Sync {
         self.log_in(facts).await
     }
 
-    /// Checks a client that was let in otherwise, by its verified name. Only the groups of an account count.
+    /// Checks a client that was let in otherwise, by its verified name. Only the groups and rules of an account count.
     async fn screen(&self, facts: &Facts<'_>) -> Result<Finding, SourceError> {
         self.look_up(facts).await
     }
@@ -167,6 +169,8 @@ pub struct Ruling {
     pub valid_for: Option<Duration>,
     /// Whether the answer may come from something else than the service, such as a proxy without a route.
     pub is_ambiguous: bool,
+    /// Whether it also says that there is no such resource, as the status 404 does.
+    pub is_not_found: bool,
 }
 
 /// The reason for which a source has no answer. The text is for operators, and has no password, hash or token.

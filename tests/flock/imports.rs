@@ -117,6 +117,8 @@ fn a_bad_row_is_named_and_nothing_changes() {
     check(b"fin,31337\n", "1: no row names the columns");
     check(b"fin,31337\nusername,password\n", "1: this row looks like data");
     check(b"username,password,enabled\nfin,31337,no\n", "2: the row is disabled");
+    check(b"username,password,status\nfin,31337,Blocked\n", "2: the row is disabled");
+    check(br#"{"data": [], "meta": {"hasnext": true}}"#, "1: the file ends with a page that is not the last");
     check(b"user_id,password_hash\nfin,31337\n", "2: user \"fin\": the hash is not SHA-256");
     check(b"fin:31337\n", "1: user \"fin\": the hash does not name its algorithm");
     check(
@@ -133,6 +135,7 @@ fn a_bad_row_is_named_and_nothing_changes() {
     rule("fin,deny,all,a/#/b,", "2: topic \"a/#/b\"");
     rule("fin,deny,all,${cert_common_name},", "2: topic: only");
     rule("fin,allow,all,a,10.0.0.1", "2: an imported rule cannot have ipaddr");
+    rule("fin,deny,all,\u{200b}a,", "2: the topic");
     rule("fin*,allow,all,a,", "2: \"fin*\" cannot have rules of its own");
     rule(&"fin,allow,all,a,\n".repeat(400), "317: the 316 rules of user:fin have more than");
     assert_eq!([column(node, "users", "name"), column(node, "rules", "id")], [[""; 0]; 2]);

@@ -91,6 +91,12 @@ impl GrantedRules {
         Self { problem: Some(problem), ..Self::new(source, Vec::new()) }
     }
 
+    /// A copy that each renewal of the grant fetches again.
+    #[must_use]
+    pub fn renewable(&self) -> Self {
+        Self::new(Arc::clone(&self.source), self.list.iter().cloned().collect())
+    }
+
     /// The reason for which the list cannot be read.
     #[must_use]
     pub fn problem(&self) -> Option<&str> {

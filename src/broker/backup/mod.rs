@@ -104,8 +104,8 @@ impl Backups {
             "this node waits for a restore that has begun and not ended: if the command has failed, stop all nodes, \
              empty their data, and restore again"
         } else {
-            "this node waits for a restore: run `flockmq backup restore FILE`, or start it without \
-             node.wait_for_restore"
+            "this node waits for a restore: run `flockmq backup restore FILE`; if the cluster has its data already, \
+             start the node without node.wait_for_restore"
         })
     }
 

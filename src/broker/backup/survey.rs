@@ -77,8 +77,11 @@ pub(super) fn capacity(parts: &Parts) -> NodeCapacity {
 pub(super) fn survey(parts: &Parts, record_bytes: usize) -> NodeSurvey {
     let (bridges, queues) = (parts.capture.bridges(), &parts.capture.queues);
     let most = |limits: &Settings| Amount::of(limits.queue_capacity().0, limits.queue_capacity().1);
+    let has_waited = parts.context.backup_watch.awaits_restore();
+    // On a node that waits, only a run before its last start can have connected the worker.
     let has_started = |it: &ConfiguredWorker| {
-        queues.find(&it.address).is_some() && !queues.is_subscribed(&it.address.paused)
+        let is_unused = has_waited && queues.is_provisional(&it.address);
+        queues.find(&it.address).is_some() && !is_unused && !queues.is_subscribed(&it.address.paused)
     };
     let has_run = |it: &&Arc<ConfiguredBridge>| {
         !it.is_stream() && (0 < it.bridge.received() || it.workers.iter().any(has_started))
@@ -87,8 +90,7 @@ pub(super) fn survey(parts: &Parts, record_bytes: usize) -> NodeSurvey {
         (it.client_id().as_str().to_owned(), most(&parts.clients.limits_of(it.client_id())))
     };
     let workers = bridges.iter().flat_map(|it| &it.workers);
-    let has_waited = parts.context.backup_watch.awaits_restore();
-    let early = bridges.iter().filter(|_| !has_waited).filter(has_run);
+    let early = bridges.iter().filter(has_run);
     NodeSurvey {
         has_waited,
         clients: parts.clients.connected().len() as u64,

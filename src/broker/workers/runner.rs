@@ -74,7 +74,19 @@ impl Runner {
         if matches!(whereabouts, Whereabouts::Moving | Whereabouts::Elsewhere) {
             return None;
         }
-        self.attach(&self.address, &self.bridge.limits, wire).await
+        let attached = self.attach(&self.address, &self.bridge.limits, wire).await?;
+        // A worker that is added to a paused bridge is paused too.
+        let queues = &capture.queues;
+        let is_paused = |it: &ConfiguredWorker| {
+            queues.is_subscribed(&it.address.paused) || !queues.holders(&it.address.paused).is_empty()
+        };
+        if matches!(whereabouts, Whereabouts::Missing | Whereabouts::Provisional)
+            && self.bridge.workers.iter().filter(|it| it.address.number != self.address.number).any(is_paused)
+        {
+            let _transaction = context.transaction();
+            queues.set_paused(&self.address, &attached.client, true);
+        }
+        Some(attached)
     }
 
     /// Gets the session with the worker's dead letters from the peer that has it.

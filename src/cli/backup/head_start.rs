@@ -53,7 +53,10 @@ impl HeadStart {
             clients += survey.clients;
         }
         let ran = |(name, received)| match received {
-            0 => format!("the bridge {name} ran before the restore"),
+            0 => format!(
+                "the bridge {name} ran before the restore; if it brought messages in before a node's last start, the \
+                 restored sessions and queues lack them"
+            ),
             _ => format!(
                 "the bridge {name} ran before the restore, and the restored sessions and queues lack the messages \
                  that it brought in: {received}"

@@ -21,6 +21,8 @@ pub(super) struct Placement<'a> {
     loads: Vec<Load>,
     sessions: usize,
     current: Option<Current>,
+    /// The messages in the queues of workers that no node has.
+    pub(super) orphaned: u64,
 }
 
 /// The part of the backup that one node gets.
@@ -63,7 +65,7 @@ enum Owner {
 impl<'a> Placement<'a> {
     pub(super) fn new(capacities: &'a [NodeCapacity], surveys: &'a [Option<NodeSurvey>]) -> Self {
         let loads = vec![Load::default(); capacities.len()];
-        Self { capacities, surveys, kept: None, loads, sessions: 0, current: None }
+        Self { capacities, surveys, kept: None, loads, sessions: 0, current: None, orphaned: 0 }
     }
 
     /// Counts the retained messages that the nodes have already, in place of those of the same topics in the backup.
@@ -188,7 +190,10 @@ impl<'a> Placement<'a> {
                 }
                 Amount::default()
             }
-            Owner::Orphan => queue,
+            Owner::Orphan => {
+                self.orphaned += queue.count;
+                queue
+            }
         };
         load.queues = combine(load.queues, counted, u64::saturating_add);
         load.all_queues = combine(load.all_queues, queue, u64::saturating_add);

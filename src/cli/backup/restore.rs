@@ -34,7 +34,7 @@ pub(super) async fn run(address: &str, path: &Path, patience: Duration) -> Resul
     let restored = Job::run(address, "restore", patience, async |job: &mut Job| {
         let capacities = inspect(job).await?;
         let checked = HeadStart::ask(job).await?;
-        let contents = check(job, &mut file, &capacities, &checked).await?;
+        let (contents, orphaned) = check(job, &mut file, &capacities, &checked).await?;
         file.rewind()?;
         let stamp = capacities.iter().filter_map(|node| node.stamp).max();
         job.ask_all(BackupStep::Import(ImportStep::Begin(stamp))).await?;
@@ -46,6 +46,11 @@ pub(super) async fn run(address: &str, path: &Path, patience: Duration) -> Resul
         aftermath = UNANNOUNCED;
         for node in job.nodes() {
             job.ask_if_known(node, ImportStep::End).await?;
+        }
+        if 0 < orphaned {
+            warnings.push(format!(
+                "messages for bridges or workers that no node is configured for stay queued: {orphaned}; see flockmq bridges"
+            ));
         }
         warnings.extend(head_start.warnings(&job.names()));
         let (bytes, created_ms, nodes) = (file.size, file.created_ms, job.names());
@@ -63,13 +68,13 @@ async fn inspect(job: &mut Job) -> Result<Vec<NodeCapacity>, String> {
     job.ask_all(BackupStep::Import(ImportStep::Inspect)).await?.into_iter().map(capacity).collect()
 }
 
-/// Reads the whole file without changing anything.
+/// Reads the whole file without changing anything. Also returns the number of messages that no worker will send.
 async fn check(
     job: &mut Job,
     file: &mut BackupReader,
     capacities: &[NodeCapacity],
     head_start: &HeadStart,
-) -> Result<Contents, String> {
+) -> Result<(Contents, u64), String> {
     let (mut placement, mut contents) =
         (Placement::new(capacities, &head_start.surveys), Contents::default());
     placement.keep_retained(&head_start.retained);
@@ -78,7 +83,7 @@ async fn check(
         job.beat(|| format!("checking the file: {} %", file.percent())).await?;
     }
     match placement.shortages(&job.names(), file.largest_record()).as_slice() {
-        [] => Ok(contents),
+        [] => Ok((contents, placement.orphaned)),
         shortages => Err(format!("the backup does not fit the limits: {}", shortages.join(", "))),
     }
 }

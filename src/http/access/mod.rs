@@ -119,6 +119,10 @@ async fn change<T>(
             None => spread.add(peer.id, &peer.name, is_supported, obstacle(peer, confirmation)),
         }
     }
+    spread.warn_if(
+        state.broker.backups().obstacle().is_some(),
+        "this node waits for a restore, which is refused while there are users or rules",
+    );
     spread.applied.sort_cold_by(|a, b| a.name.cmp(&b.name));
     spread.pending.sort_cold_by(|a, b| a.name.cmp(&b.name));
     let warning = "this node has met no peer since its start: other nodes get the change when they meet it";

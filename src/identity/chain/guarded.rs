@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::cache::{Cache, CacheKey, Digest, Fetched, Occasion, renewal_age_min};
+use super::control::Control;
 use super::decision::{Decision, Listed};
 use super::health::{Health, SourceState};
 use crate::LOG_TARGET;
@@ -27,6 +28,7 @@ const WORKING_FOR: Duration = Duration::from_secs(120);
 /// Longest cause of a failure, in characters.
 const CAUSE_CHARS_MAX: usize = 400;
 const NO_USABLE_ANSWER: &str = "an identity source has no usable answer for a client";
+const NO_ROUTE: &str = "acl_url is not found, also for a request that it has allowed before";
 
 /// The condition and the counts of one source.
 #[derive(Clone, Debug)]
@@ -58,6 +60,7 @@ pub(super) struct GuardedSource {
     health: Mutex<Health>,
     /// The last time at which it has allowed an action or named a superuser.
     allowed_at: Mutex<Option<Instant>>,
+    control: Control,
     metrics: SourceMetrics,
 }
 
@@ -79,6 +82,7 @@ impl GuardedSource {
             pending: Semaphore::new(settings.common.pending_max),
             health: Mutex::default(),
             allowed_at: Mutex::default(),
+            control: Control::default(),
             metrics,
             settings,
         }
@@ -172,7 +176,21 @@ impl GuardedSource {
 
     /// Asks about one action. The connection keeps the answer.
     pub(super) async fn ask(&self, facts: &Facts<'_>) -> Result<Ruling, SourceFailure> {
-        let ruling = self.call(facts, self.source.ask(facts)).await?;
+        let request = async {
+            let ruling = self.source.ask(facts).await?;
+            if ruling.is_not_found
+                && let Some(control) = self.control.question(clock::now())
+                && self.source.ask(&control.facts()).await?.is_not_found
+            {
+                // After a refusal, a publisher would not send its message again. A subscription is suspended instead.
+                if facts.question.is_some_and(|it| it.retain.is_some()) {
+                    return Err(SourceError::Declined(NO_ROUTE.to_owned()));
+                }
+                self.report(facts, NO_ROUTE, NO_USABLE_ANSWER);
+            }
+            Ok(ruling)
+        };
+        let ruling = self.call(facts, request).await?;
         let result = match ruling.permission {
             Some(Permission::Allow) => RequestResult::Allow,
             Some(Permission::Deny) => RequestResult::Deny,
@@ -181,6 +199,7 @@ impl GuardedSource {
         self.metrics.requests(result).inc();
         if ruling.permission == Some(Permission::Allow) {
             *self.allowed_at.lock() = Some(clock::now());
+            self.control.on_allowed(clock::now(), facts);
         }
         Ok(ruling)
     }

@@ -1,6 +1,7 @@
 //! Asks the sources in their order, and puts their answers together into a grant.
 
 mod cache;
+mod control;
 mod decision;
 mod guarded;
 mod health;
@@ -209,12 +210,16 @@ impl Chain {
                     Err(failure) => {
                         let old = old.ok_or_else(|| failure.clone())?;
                         let groups = old.groups[old.groups.len() - old.added_groups..].to_vec();
+                        let is_of_screen =
+                            |it: &&Arc<GrantedRules>| it.source() == name && !source.duties.lists_rules;
+                        let rules = old.rules.iter().filter(is_of_screen).cloned().collect();
                         (grant.failure, screened) =
-                            (Some(failure), Some(Grant { groups, ..Grant::default() }));
+                            (Some(failure), Some(Grant { groups, rules, ..Grant::default() }));
                     }
                 }
             }
-            for group in screened.into_iter().flat_map(|it| it.groups) {
+            let Grant { groups, rules, .. } = screened.unwrap_or_default();
+            for group in groups {
                 if !grant.groups.contains(&group) {
                     grant.groups.push(group);
                     grant.added_groups += 1;
@@ -228,6 +233,7 @@ impl Chain {
                 grant.rules.push(Arc::new(GrantedRules::new(Arc::clone(name), denial)));
                 continue;
             }
+            grant.rules.extend(rules.iter().map(|list| Arc::new(list.renewable())));
             grant.asks |= source.duties.asks;
             if source.duties.lists_rules {
                 let Fetched { value, at } = match source.rules(&facts, bare.user.as_ref(), occasion).await {

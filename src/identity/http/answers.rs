@@ -67,6 +67,7 @@ pub fn ruling(layout: HttpLayout, response: &Response<Bytes>) -> Result<Ruling, 
         permission: verdict(layout, response)?.0,
         valid_for,
         is_ambiguous: response.status().is_client_error(),
+        is_not_found: matches!(response.status().as_u16(), 404 | 405 | 410 | 421),
     })
 }
 

@@ -54,6 +54,7 @@ impl SourceType for HttpSettings {
             logs_in: self.login.is_some(),
             looks_up: self.superuser.is_some(),
             lists_rules,
+            gives_rules: false,
             restricts_anonymous: false,
             asks: self.acl.is_some() && !lists_rules,
             names_user: true,

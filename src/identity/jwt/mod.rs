@@ -73,7 +73,12 @@ impl KeySettings {
 
 impl SourceType for JwtSettings {
     fn duties(&self) -> Duties {
-        Duties { logs_in: true, names_user: true, ..Duties::default() }
+        Duties {
+            logs_in: true,
+            names_user: true,
+            gives_rules: !self.claims.rules.is_empty(),
+            ..Duties::default()
+        }
     }
 
     fn location(&self) -> String {

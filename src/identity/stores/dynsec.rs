@@ -90,10 +90,17 @@ impl DynamicSecurity {
 #[async_trait]
 impl Source for DynamicSecurity {
     async fn log_in(&self, facts: &Facts<'_>) -> Result<Finding, SourceError> {
+        Ok(match self.screen(facts).await? {
+            Finding::Account(Account { hash: None, .. }) => Finding::Deny("the user has no password".into()),
+            finding => finding,
+        })
+    }
+
+    /// A device with a certificate needs no password.
+    async fn screen(&self, facts: &Facts<'_>) -> Result<Finding, SourceError> {
         Ok(match self.clients.get(facts.name()) {
             None => Finding::Ignore,
             Some(Client { is_disabled: true, .. }) => Finding::Deny("the user is disabled".into()),
-            Some(Client { hash: None, .. }) => Finding::Deny("the user has no password".into()),
             Some(Client { client_id: Some(id), .. }) if id != facts.login.client_id.as_str() => {
                 Finding::Deny("the user is bound to another Client Identifier".into())
             }

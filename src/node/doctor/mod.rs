@@ -114,8 +114,7 @@ fn examine_machine(config: Option<&Config>) -> Vec<Finding> {
 
 fn examine_logins(config: &Config, has_managed_users: bool) -> impl Iterator<Item = Finding> + use<> {
     UncoveredLogin::all_of(config, has_managed_users).into_iter().map(|login| {
-        let (text, remedy) =
-            (format!("A login is unrestricted: {login}."), format!("Set {}.", UncoveredLogin::REMEDY));
+        let (text, remedy) = (format!("A login is unrestricted: {login}."), format!("Set {}.", login.remedy));
         Finding::new("configuration", Severity::Warning, text, &remedy).about(&login.source)
     })
 }

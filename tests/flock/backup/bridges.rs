@@ -120,3 +120,26 @@ fn pause_dead_letters_streams_and_full_queues_come_back() {
         assert_eq!(payloads, [numbers(10), vec!["bad".to_owned()]].concat(), "{waiting:?}");
     }
 }
+
+#[test]
+fn an_added_worker_of_a_paused_bridge_is_paused_and_a_queue_without_a_bridge_is_reported() {
+    let hook = format!("[[webhook]]\nname = 'hook'\nurl = 'http://127.0.0.1:{}/'\n", free_port());
+    let source = start(1, &hook);
+    let (node, file) = (&source.nodes[0], source.directory().join("flock.backup"));
+    wait_until(
+        "it has a worker",
+        PATIENCE,
+        || json(node, "/api/v1/bridges").to_string(),
+        |it| it.contains("number"),
+    );
+    command(node, &["bridges", "pause", "hook"]);
+    visitor(node, "publisher").publish("load", b"", 1);
+    run("create", &file, node);
+
+    let wider = start_waiting(&[true], &format!("{hook}workers = 3"));
+    run("restore", &file, &wider.nodes[0]);
+    let states = || json(&wider.nodes[0], "/api/v1/bridges/hook").to_string().matches("\"paused\"").count();
+    wait_until("all workers are paused", PATIENCE, states, |count| *count == 3);
+    let warnings = run("restore", &file, &start(1, "").nodes[0])["warnings"].to_string();
+    assert!(warnings.contains("no node is configured for stay queued: 1"), "{warnings}");
+}

@@ -105,6 +105,20 @@ fn bridge_that_has_run_blocks_no_restore_and_is_reported() {
 }
 
 #[test]
+fn bridge_that_has_run_before_the_node_began_to_wait_is_reported() {
+    let Outage { hub: _hub, bridge, file } = Outage::new();
+    let mut site = start(1, &bridge);
+    let node = &mut site.nodes[0];
+    assert_eq!(retained(node, "commands/mode"), "new");
+    node.terminate();
+    node.wait_exit();
+    node.spec.environment.push(("FLOCKMQ__NODE__WAIT_FOR_RESTORE".to_owned(), "true".to_owned()));
+    node.restart();
+    assert_waits(node, "flockmq backup restore");
+    assert_has(&run("restore", &file, node)["warnings"].to_string(), "cloud ran before the restore");
+}
+
+#[test]
 fn node_goes_on_waiting_after_a_failed_restore() {
     let (_source, file) = backed_up();
     let (mut target, mut writes) = (start_waiting(&[true], ""), 0);

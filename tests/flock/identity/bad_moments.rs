@@ -5,13 +5,14 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use serde_json::{Value, json};
 
-use super::grants::{NOT_AUTHORIZED, STAFF, fin, run, staff};
+use super::grants::{NOT_AUTHORIZED, STAFF, fin, publish_packet, run, staff};
 use super::service::{Reply, Service};
 use super::{ACCEPTED, NO_HOLD, UNAVAILABLE, connect, log_in, rights};
 use crate::managed_access::ask;
 use crate::narrowing::topics_before;
 use crate::refusals::{line, start};
-use crate::support::mqtt::{Client, Version};
+use crate::support::PATIENCE;
+use crate::support::mqtt::{Client, Silence, Version};
 use crate::support::node::Node;
 
 /// A service that lets everybody in and allows everything. About topics below `b/`, and about superusers, it answers with
@@ -143,4 +144,20 @@ fn an_invalid_rule_is_skipped_if_it_allows_and_suspends_its_users_if_it_denies()
     run(node, &["auth", "refresh"]);
     writer.publish("a/end", b"", 1);
     assert_eq!(topics_before(&mut lamp, "a/end"), ["a/kept", "a/other"]);
+}
+
+#[test]
+fn a_missing_route_acknowledges_no_message_and_a_refusal_by_404_closes_nothing() {
+    let (service, status) = service();
+    let flock = start(&service.source("url = 'URL'\nacl_url = 'URL'"));
+    let node = &flock.nodes[0];
+    let mut lamp = Client::connect(node.mqtt(), &fin(Version::V311));
+    lamp.publish("a/1", b"", 1);
+    status.store(404, Ordering::Relaxed);
+    lamp.publish("b/1", b"refused", 1);
+
+    service.answer(|_| Reply::status(404));
+    lamp.send(&publish_packet(Version::V311, "a/2", 1, ""));
+    assert_eq!(lamp.next_packet(PATIENCE), Err(Silence::Closed));
+    assert!(ask(node, "GET /api/v1/auth/status", &Value::Null).to_string().contains("acl_url is not found"));
 }

@@ -15,6 +15,7 @@ use crate::support::chance::Chance;
 use crate::support::mqtt::{Options, Version};
 use crate::support::node::flockmq;
 use crate::support::wire::{self, Packet};
+use crate::terminal::{Terminal, assert_has};
 
 /// Each way to log in, with its user.
 const PATHS: [(&str, &str); 5] =
@@ -98,15 +99,18 @@ fn serve(grants: &Grants, request: &Request) -> Reply {
     }
 }
 
+fn listener() -> String {
+    format!(
+        "[[listener]]\ntype = 'tls'\nbind = 'ADDRESS0'\n{TLS}client_ca = 'DIR/a/ca.crt'\nuser_name = 'cn'\n"
+    )
+}
+
 fn start(service: &Service, layout: &str, applies_to: &str) -> Door {
     let source = service.source(&format!(
         "layout = '{layout}'\nurl = 'URL/{layout}'\nacl_url = 'URL/{layout}/acl'\napplies_to = '{applies_to}'\n\
          params = {{ username = '${{username}}', password = '${{password}}', name = '${{cert_common_name}}' }}"
     ));
-    let listener = format!(
-        "[[listener]]\ntype = 'tls'\nbind = 'ADDRESS0'\n{TLS}client_ca = 'DIR/a/ca.crt'\nuser_name = 'cn'\n"
-    );
-    let door = Door::new().start(&format!("{TOKENS}{source}{listener}"));
+    let door = Door::new().start(&format!("{TOKENS}{source}{}", listener()));
     ask(door.node(), "POST /api/v1/users", &json!({ "name": "bob", "password": "feather" }));
     door
 }
@@ -206,4 +210,43 @@ fn each_login_path_that_escapes_the_rules_gets_a_warning() {
     door.wait_line(&[&warning("the users of `flockmq users`")]);
     assert!(door.reload(&[("applies_to = 'own'", "applies_to = 'all'")]).0);
     assert!(said(&door).iter().all(|text| !text.contains("do not bind")));
+}
+
+#[test]
+fn rules_that_cannot_bind_a_login_path_get_a_warning_too() {
+    let redis = "[[auth.source]]\ntype = 'redis'\napplies_to = 'all'\nurl = 'redis://127.0.0.1:1'\n";
+    let terminal = Terminal::new();
+    for lines in [
+        format!("[listener.auth]\nsources = []\n{redis}"),
+        format!("{TOKENS}acl = [{{ permission = 'allow', action = 'all', topic = 'a' }}]"),
+        "[[auth.source]]\ntype = 'http'\napplies_to = 'all'\nurl = 'http://127.0.0.1:1'".to_owned(),
+    ] {
+        terminal.save(
+            "node.toml",
+            &format!("[auth]\nallow_anonymous = true\n[[listener]]\nbind = '127.0.0.1:0'\n{lines}"),
+        );
+        assert_has(&terminal.run("flockmq check-config node.toml"), "do not bind anonymous clients");
+    }
+}
+
+#[test]
+fn a_certificate_gets_the_rules_of_its_login_answer_and_needs_no_password() {
+    let rule = json!({ "permission": "allow", "action": "all", "topic": "a" });
+    let service = Service::start(move |_| Reply::body(json!({ "result": "allow", "acl": [rule] })));
+    let role =
+        json!({ "rolename": "r", "acls": [{ "acltype": "publishClientSend", "topic": "a", "allow": true }] });
+    let dynsec =
+        json!({ "clients": [{ "username": "lamp", "roles": [{ "rolename": "r" }] }], "roles": [role] });
+    for source in [
+        service.source("url = 'URL'\nparams = { name = '${cert_common_name}' }"),
+        "[[auth.source]]\ntype = 'file'\nlayout = 'dynsec'\npath = 'DIR/dynsec.json'\n".to_owned(),
+    ] {
+        let door = Door::new();
+        std::fs::write(door.path("dynsec.json"), dynsec.to_string()).unwrap();
+        let door = door.start(&format!("{source}applies_to = 'all'\n{}", listener()));
+        let (mut lamp, code) = Device::connect(&door, ("certificate", "lamp"));
+        assert_eq!(code, 0, "{source}");
+        ask(door.node(), "POST /api/v1/auth/refresh", &json!({}));
+        assert_eq!(["a", "b"].map(|topic| lamp.may("publish", topic)), [true, false], "{source}");
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use flockmq_runtime::{files, memory};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::csv::Table;
@@ -130,9 +131,10 @@ fn read_json(
     ignored: &mut BTreeSet<String>,
     mut take: impl FnMut(usize, Record) -> Result<(), String>,
 ) -> Result<(), (usize, String)> {
-    let (mut line, mut counted, mut number) = (1, 0, 0);
+    let (mut line, mut counted, mut number, mut has_next_page) = (1, 0, 0, false);
     for value in serde_json::Deserializer::from_str(text).into_iter::<&RawValue>() {
         let value = value.map_err(|error| (error.line(), format!("the file is not JSON: {error}")))?;
+        has_next_page = serde_json::from_str::<Page>(value.get()).is_ok_and(|page| page.meta.hasnext);
         for entry in entries(value) {
             let start = entry.get().as_ptr().addr() - text.as_ptr().addr();
             line += text[counted..start].matches('\n').count();
@@ -141,7 +143,20 @@ fn read_json(
             taken.map_err(|problem| (line, format!("entry {number}: {problem}")))?;
         }
     }
-    Ok(())
+    let incomplete =
+        "the file ends with a page that is not the last: append the further pages, or raise the limit";
+    if has_next_page { Err((line, incomplete.to_owned())) } else { Ok(()) }
+}
+
+/// A page of EMQX's API.
+#[derive(Deserialize)]
+struct Page {
+    meta: Paging,
+}
+
+#[derive(Deserialize)]
+struct Paging {
+    hasnext: bool,
 }
 
 fn entries(value: &RawValue) -> Vec<&RawValue> {

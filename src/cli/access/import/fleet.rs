@@ -15,6 +15,8 @@ use super::record::{Column, Record};
 use crate::cli::console::Failure;
 
 const VERBATIM: &str = "correct it, or keep it with --verbatim";
+const INACTIVE: [&str; 8] =
+    ["disabled", "inactive", "blocked", "locked", "suspended", "revoked", "deleted", "retired"];
 
 /// Users and rules by name.
 pub(super) struct Fleet {
@@ -97,6 +99,9 @@ impl Fleet {
         let has_rules = has_rule || record.rules.is_some();
         if record.flag(Column::Enabled, "enabled")? == Some(false)
             || record.flag(Column::Disabled, "disabled")? == Some(true)
+            || record
+                .word(Column::Status)
+                .is_some_and(|it| INACTIVE.iter().any(|word| it.eq_ignore_ascii_case(word)))
         {
             return Err("the row is disabled, but everything imported is active: remove the row".to_owned());
         }
@@ -204,6 +209,9 @@ impl Fleet {
         };
         let id = RuleSetId::new(kind, name)?;
         self.check_intact(record, name, || format!("the name {name:?}"))?;
+        for topic in record.rules.iter().flatten().chain([record]).filter_map(|it| it.text(Column::Topic)) {
+            self.check_intact(record, topic, || format!("the topic {topic:?}"))?;
+        }
         let sets = if kind == RuleSetKind::User { &mut self.user_rules } else { &mut self.client_rules };
         let rules = sets.entry(name.to_owned()).or_default();
         if has_rule {

@@ -12,6 +12,7 @@ pub(super) enum Column {
     Superuser,
     Enabled,
     Disabled,
+    Status,
     Client,
     Permission,
     Action,
@@ -31,6 +32,7 @@ const NAMES: &[(Column, &[&str])] = &[
     (Column::Superuser, &["issuperuser", "superuser"]),
     (Column::Enabled, &["enabled", "isenabled", "active", "isactive"]),
     (Column::Disabled, &["disabled", "isdisabled"]),
+    (Column::Status, &["status", "state"]),
     (Column::Client, &["clientid"]),
     (Column::Permission, &["permission"]),
     (Column::Action, &["action"]),
@@ -40,6 +42,9 @@ const NAMES: &[(Column, &[&str])] = &[
     (
         Column::Condition,
         &[
+            "ip",
+            "peerhost",
+            "host",
             "ipaddr",
             "ipaddress",
             "address",

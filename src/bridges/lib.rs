@@ -1,7 +1,7 @@
 //! Bridges and web-hooks: the clients of other systems. This crate knows nothing of the broker or the cluster.
 //!
 //! The [`rules`] select events and turn them into [`record`]s by [`template`]s. Each type of bridge is a folder and one
-//! row of [`types`]. Most types implement [`connector::Connector`], and are driven by the [`pump`]s. A type
+//! row of `types`. Most types implement [`connector::Connector`], and are driven by the [`pump`]s. A type
 //! with a loop of its own implements [`connector::Driver`]. Both leave batches, retries and dead letters to `delivery`
 //! and `intake`, and so to one failure `policy`.
 

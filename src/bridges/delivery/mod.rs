@@ -1,4 +1,4 @@
-//! The direction `out` of a worker, apart from the wire: it renders events, applies the [`policy`](crate::policy), and
+//! The direction `out` of a worker, apart from the wire: it renders events, applies the [`policy`], and
 //! settles them. Every type's driver takes batches from a [`Delivery`], and reports their outcomes. Sans-io, except for
 //! [`Errands`].
 

@@ -1,7 +1,7 @@
 //! Connections to Redis, directly or through Sentinel. The library encodes and parses; the stream is ours, for TLS and
 //! for a limit on responses.
 //!
-//! The logic is written once, as futures. On the streams of [`blocking`] they never wait, so threads can use them too.
+//! The logic is written once, as futures. On the streams of `blocking` they never wait, so threads can use them too.
 
 mod blocking;
 mod connection;

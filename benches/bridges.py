@@ -126,7 +126,7 @@ def with_backlog(run: Run, megabytes: int) -> str:
     run.stack.callback(receiver.shutdown)
     wait_for_count(lambda: node.metric("bridge_sent_total"), sent)
     return (
-        f"peak memory while {sent * PAYLOAD_BYTES / 1e6:,.0f} MB queue for a web-hook: {filled} MiB\n"
+        f"peak memory while {sent * PAYLOAD_BYTES / 1e6:,.0f} MB queue for a webhook: {filled} MiB\n"
         f"peak memory until they are sent: {node.peak_mib()} MiB"
     )
 

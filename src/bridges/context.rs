@@ -26,7 +26,7 @@ pub struct BridgeContext {
     pub settings: BridgeSettings,
     /// The authorities, the certificate and the protocols of `alpn`; `None` if no server has TLS.
     pub tls: Option<Arc<ClientConfig>>,
-    /// The same for the servers with `verify-ca`, if there are any.
+    /// A copy of `tls` that skips the host name; `None` if no server has `verify-ca`.
     pub tls_for_any_name: Option<Arc<ClientConfig>>,
     /// The bridge's hash in `flockmq-via`.
     pub(crate) via: String,

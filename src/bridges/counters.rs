@@ -30,11 +30,11 @@ pub(crate) enum Skip {
     /// A `when` cannot be evaluated, and no other rule takes the message.
     ConditionFailed,
     Loop,
-    /// It has QoS 0, and too many incoming messages are waiting.
+    /// A message at QoS 0 that arrived while too many incoming messages were waiting.
     Overflow,
-    /// It is the other broker's retained value, and the local one is as new or newer.
+    /// A retained value of the other broker that is no newer than the local one.
     RetainedOutdated,
-    /// It is among the dead letters.
+    /// A message that has become a dead letter.
     Rejected,
 }
 

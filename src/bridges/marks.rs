@@ -25,13 +25,13 @@ const ID_BYTES_MAX: usize = 512;
 /// Stands for a bridge that the message passed with another payload. It counts as a hop, and is no bridge's hash.
 const EARLIER_HOP: &str = "0000000000000000";
 
-/// What the marks of a message say to a bridge.
+/// The result of checking a message's marks for a loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Passage {
     Free,
-    /// It has passed this bridge with the same payload.
+    /// The message has passed this bridge with the same payload.
     Loop,
-    /// It has passed too many bridges.
+    /// The message has passed too many bridges.
     TooLong,
 }
 

@@ -218,7 +218,7 @@ impl FastDigest {
         }
     }
 
-    /// The same HMAC with the other spelling of its key, if that has one.
+    /// Returns this HMAC with its key's byte order mark removed; `None` if the key has none.
     fn respelled(&self) -> Option<Self> {
         let Self::Hmac(sha, key) = self else { return None };
         Some(Self::Hmac(*sha, Secret::new(key.spellings().nth(1)?)))

@@ -26,7 +26,7 @@ use crate::streams::{self, CHECK_INTERVAL, POLL_WAIT};
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const FETCH_BYTES_MAX: i32 = 8 << 20;
-/// The same after a failure that may be due to a slow link. Kafka still sends a batch that is larger.
+/// Most bytes of a fetch after a failure that may be due to a slow link. Kafka still sends a larger batch.
 const SLOW_FETCH_BYTES_MAX: i32 = 256 << 10;
 /// The library discards the part of a fetch that exceeds this number, and fetches it again.
 const BUFFERED_RECORDS_MAX: i32 = 10_000;

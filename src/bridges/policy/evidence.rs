@@ -1,4 +1,4 @@
-//! What the attempts have shown about a destination, and the verdict on a message that it has refused.
+//! Records the outcomes at a destination, and decides whether a refused message is set aside.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use super::{Recovery, Settings};
 pub(crate) const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
 /// The time for which a rejected message waits for something to be compared with.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
-/// The same if the oldest messages of several clients are all rejected. That is nearly always an outage, but may be a
+/// The wait if the oldest messages of several clients are all rejected. That is nearly always an outage, but may be a
 /// fleet whose devices have each sent one bad message.
 pub(super) const LONG_PATIENCE: Duration = Duration::from_secs(600);
 /// The time after another lane's success in which its next message is worth waiting for, as a comparison.
@@ -24,7 +24,7 @@ const STRIKES_REJECTED: u32 = 2;
 const STRIKES_REFUSED: u32 = 4;
 const OFFENDERS_MAX: usize = 10_000;
 
-/// What a failure can say about a message.
+/// The kind of a failure, by how much it implicates the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
     /// Nothing: the target is away, silent or busy.

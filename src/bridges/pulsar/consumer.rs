@@ -25,7 +25,7 @@ use crate::streams::{self, CHECK_INTERVAL, POLL_WAIT};
 
 /// Most messages that wait in the library for each partition. As many again may be on their way.
 const PREFETCH_MAX: u16 = 250;
-/// The same after a failure that may be due to a slow link, on which other answers wait behind these messages.
+/// Most prefetched messages after a failure that may be due to a slow link, where responses wait behind them.
 const SLOW_PREFETCH_MAX: u16 = 20;
 /// The start of 2025, from which priorities count down for 68 years.
 const PRIORITY_EPOCH_S: u64 = 1_735_689_600;

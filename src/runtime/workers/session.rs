@@ -149,7 +149,7 @@ pub enum ToBroker {
 pub enum Settlement {
     /// The target has acknowledged it.
     Delivered,
-    /// It is among the dead letters, which is counted as `bridge_rejected`.
+    /// The message has become a dead letter, and is counted as `bridge_rejected`.
     Rejected,
     /// The message has QoS 0 and the target is away, which is counted as `offline`.
     Offline,

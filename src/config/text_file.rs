@@ -27,14 +27,8 @@ pub(super) fn read(path: &Path, bytes_max: u64) -> io::Result<String> {
 /// # Errors
 /// The number of the first line with invalid bytes outside a comment.
 pub(super) fn decode(bytes: &[u8]) -> Result<String, usize> {
-    let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
-        String::from_utf16(&units).map_err(|_| 1)
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => return wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => return wide(rest, u16::from_be_bytes),
-        _ => {}
+    if let Some(text) = flockmq_runtime::files::decode_utf16(bytes) {
+        return text.map_err(|_| 1);
     }
     let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
     if let Ok(text) = std::str::from_utf8(bytes) {

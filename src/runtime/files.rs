@@ -118,6 +118,23 @@ fn write_draft(draft: &Path, pieces: &[&[u8]], mode: FileMode) -> io::Result<()>
     file.sync_all()
 }
 
+/// A file that begins as UTF-16 has an odd length or half of a surrogate pair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DamagedUtf16;
+
+/// Decodes a file that begins with a byte order mark of UTF-16, as PowerShell and Excel write it; `None` for any other.
+#[must_use]
+pub fn decode_utf16(bytes: &[u8]) -> Option<Result<String, DamagedUtf16>> {
+    let (unit, rest): (fn([u8; 2]) -> u16, _) = match bytes {
+        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
+        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
+        _ => return None,
+    };
+    let (pairs, odd) = rest.as_chunks();
+    let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
+    Some(text.ok().filter(|_| odd.is_empty()).ok_or(DamagedUtf16))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -108,15 +108,7 @@ impl ServerPassword {
 /// # Errors
 /// The bytes are neither.
 pub fn decode(bytes: Vec<u8>) -> io::Result<String> {
-    let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| match bytes.as_chunks() {
-        (pairs, []) => char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok).collect(),
-        _ => None,
-    };
-    let text = match &bytes[..] {
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
-        _ => String::from_utf8(bytes).ok(),
-    };
+    let text = crate::files::decode_utf16(&bytes).map_or_else(|| String::from_utf8(bytes).ok(), Result::ok);
     text.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "stream did not contain valid UTF-8"))
 }
 

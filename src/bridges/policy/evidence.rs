@@ -37,6 +37,13 @@ pub(super) enum Class {
     Rejected,
 }
 
+impl Class {
+    /// Whether the failure may be the message's fault.
+    pub(super) fn is_refusal(self) -> bool {
+        matches!(self, Self::Refused | Self::Rejected)
+    }
+}
+
 /// The failures of the oldest job of a lane. Those of another class begin a new trial.
 pub(super) struct Trial {
     /// The job's number.

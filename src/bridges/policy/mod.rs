@@ -271,7 +271,7 @@ impl<T> Policy<T> {
 
     /// Whether a job was refused, and its destination has accepted nothing since.
     fn is_fresh(&self, trial: &Trial) -> bool {
-        matches!(trial.class, Class::Refused | Class::Rejected) && !self.has_passed_since(trial)
+        trial.class.is_refusal() && !self.has_passed_since(trial)
     }
 
     fn has_passed_since(&self, trial: &Trial) -> bool {

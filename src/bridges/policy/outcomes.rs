@@ -196,7 +196,7 @@ impl<T> Policy<T> {
         let is_own = self.lanes.trials.get(&lane).is_some_and(|it| it.number == job.number);
         let overcome = is_own.then(|| self.lanes.trials.remove(&lane)).flatten();
         let (trials, evidence) = (&self.lanes.trials, self.destinations.get_mut(&destination)?);
-        let is_refusal = |trial: &&Trial| matches!(trial.class, Class::Refused | Class::Rejected);
+        let is_refusal = |trial: &&Trial| trial.class.is_refusal();
         let passed = evidence.circuit.passed;
         let was_down = || {
             let failing = trials.values().filter(is_refusal);
@@ -282,7 +282,7 @@ impl<T> Policy<T> {
         let has_failing_peers =
             self.lanes.trials.iter().filter(|it| !self.lanes.is_storing(*it.0)).any(is_rival);
         let has_untried_peers = ended.has_unseen || self.lanes.has_untried(lane, destination);
-        let is_refusal = matches!(class, Class::Refused | Class::Rejected);
+        let is_refusal = class.is_refusal();
         if is_refusal {
             self.evidence(destination);
         }
@@ -315,7 +315,7 @@ impl<T> Policy<T> {
 
     fn begin_trial(&mut self, now: Instant, job: &Job<T>, class: Class, attempt: u64) {
         let earlier = self.lanes.trials.remove(&job.route.lane).filter(|it| it.number == job.number);
-        let is_refusal = matches!(class, Class::Refused | Class::Rejected) && earlier.is_none();
+        let is_refusal = class.is_refusal() && earlier.is_none();
         let first_refused = job.first_refused.filter(|it| is_refusal && self.explained < *it);
         let trial = Trial {
             number: job.number,

@@ -62,14 +62,10 @@ fn load(path: &Path) -> std::io::Result<Vec<u8>> {
 
 /// Returns the text of UTF-8, or of UTF-16 with a byte order mark, with `\n` for each line end.
 fn decode(bytes: Vec<u8>) -> Result<String, (usize, String)> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (units, odd) = bytes.as_chunks();
-        let text: Result<String, _> = char::decode_utf16(units.iter().copied().map(unit)).collect();
-        text.ok().filter(|_| odd.is_empty()).ok_or((1, "the file is damaged UTF-16".to_owned()))
-    };
     let text = match &bytes[..] {
-        [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
+        _ if let Some(text) = files::decode_utf16(&bytes) => {
+            text.map_err(|_| (1, "the file is damaged UTF-16".to_owned()))?
+        }
         [b'P', b'K', 3, 4, ..] | [0xD0, 0xCF, 0x11, 0xE0, ..] => {
             return Err((
                 1,

@@ -56,8 +56,6 @@ pub enum Wire {
     NegotiatedTls,
     /// HTTP requests, each of which carries the login.
     Http,
-    /// A client library dials, and takes no proxy.
-    Library,
 }
 
 /// The form of a type's messages.
@@ -129,22 +127,22 @@ static TYPES: [Traits; 6] = [
     Traits {
         name: "kafka",
         defaults: || TypeSettings::Kafka(StreamSettings::default()),
-        wire: Wire::Library,
+        wire: Wire::Stream,
         form: Form::Log,
         inflight_max: 1_000,
         schemes: &[plain("kafka", 9092), tls("kafka+ssl", 9093), tls("ssl", 9093), tls("tls", 9093)],
         has_independent_destinations: true,
-        open: with_feature!("kafka", |context| Ok(Box::new(Pumps(crate::kafka::Kafka::open(context)?)))),
+        open: with_feature!("kafka", |context| Ok(Box::new(Pumps(crate::kafka::Kafka::new(context))))),
     },
     Traits {
         name: "pulsar",
         defaults: || TypeSettings::Pulsar(StreamSettings::default()),
-        wire: Wire::Library,
+        wire: Wire::Stream,
         form: Form::Log,
         inflight_max: 1_000,
         schemes: &[plain("pulsar", 6650), tls("pulsar+ssl", 6651)],
         has_independent_destinations: true,
-        open: with_feature!("pulsar", |context| Ok(Box::new(Pumps(crate::pulsar::Pulsar::open(context)?)))),
+        open: with_feature!("pulsar", |context| Ok(Box::new(Pumps(crate::pulsar::Pulsar::new(context))))),
     },
     Traits {
         name: "postgres",

@@ -1,17 +1,12 @@
-//! The parts that the bridges to Kafka and Pulsar share. Sans-io, except for the reading of certificates.
+//! The parts that the bridges to Kafka and Pulsar share. Sans-io.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use flockmq_mqtt::codec::Qos;
-use flockmq_runtime::tls;
 use flockmq_runtime::workers::{Content, ContentProperties};
 
-use crate::context::BridgeError;
 use crate::record::Record;
 use crate::rules::{StartPosition, Target};
 use crate::settings::BridgeSettings;
@@ -22,9 +17,6 @@ pub(crate) const POLL_WAIT: Duration = Duration::from_millis(500);
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of topics from which a producer forgets those of earlier batches.
 pub(crate) const TOPICS_MAX: usize = 1_000;
-/// The error of both libraries for a self-signed certificate with `CA:TRUE`. They take no verifier of ours.
-pub(crate) const MARKED_AS_CA: &str = "CaUsedAsEndEntity";
-pub(crate) const MARKED_AS_CA_HINT: &str = "make the server's certificate with basicConstraints=CA:FALSE";
 
 /// The topics of the rules `in`. The first rule of a topic decides its start.
 pub(crate) fn sources(settings: &BridgeSettings) -> BTreeMap<String, StartPosition> {
@@ -60,15 +52,4 @@ pub(crate) fn request_timeout(timeout: Duration) -> Duration {
 pub(crate) fn content(topic: &str, payload: Bytes, headers: Vec<(String, String)>) -> Content {
     let properties = ContentProperties { user: headers, ..ContentProperties::default() };
     Content { topic: topic.to_owned(), payload, qos: Qos::AtLeastOnce, retain: false, properties }
-}
-
-/// Reads the certificates of a file, or the system's authorities, as the strict PEM that the libraries take.
-pub(crate) fn certificates_pem(key: &'static str, path: Option<&Path>) -> Result<Vec<u8>, BridgeError> {
-    let mut lines = Vec::new();
-    for certificate in tls::authorities(path).map_err(|error| BridgeError::new(key, error))? {
-        lines.push("-----BEGIN CERTIFICATE-----".to_owned());
-        lines.extend(certificate.chunks(48).map(|chunk| STANDARD.encode(chunk)));
-        lines.push("-----END CERTIFICATE-----\n".to_owned());
-    }
-    Ok(lines.join("\n").into_bytes())
 }

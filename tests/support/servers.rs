@@ -193,6 +193,18 @@ impl Server {
         self.run(reload);
     }
 
+    /// Has the running MariaDB show a certificate as `openssl req -x509` makes it by default. Returns its file.
+    pub(crate) fn show_self_signed_certificate(&self) -> PathBuf {
+        let request =
+            "openssl req -x509 -key server.key -subj /CN=localhost -addext subjectAltName=IP:127.0.0.1";
+        let output = Command::new("/bin/sh").args(["-ec", request]).current_dir(self.path("")).output();
+        let output = output.expect("a shell");
+        assert!(output.status.success(), "{output:?}");
+        fs::write(self.path("server.crt"), output.stdout).expect("a writable file");
+        self.run("FLUSH SSL");
+        self.path("server.crt")
+    }
+
     /// Starts a PgBouncer in front of this PostgreSQL, with one connection to it. If `resets`, it discards that
     /// connection's state after each transaction.
     pub(crate) fn start_pooler(&self, certificates: &Path, resets: bool) -> Self {

@@ -95,7 +95,7 @@ class Server(ABC):
 
     def make_certificate(self, cert: str, key: str) -> None:
         command = f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -out {cert} -keyout {key} -addext"
-        command += " subjectAltName=DNS:localhost,IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE"
+        command += " subjectAltName=DNS:localhost,IP:127.0.0.1"
         subprocess.run(command.split(), cwd=self.directory, check=True, capture_output=True)
 
     def start(self, lines: str = "") -> None:
@@ -592,6 +592,39 @@ def each_login_works(site: Site, server: Server) -> None:
     ]
     site.client(site.node("".join(bridges))).publish("out/a", [b""])
     same(len(server.read(topic, len(logins))), len(logins))
+
+
+@test
+def a_proxy_carries_both_directions_with_and_without_tls(site: Site, server: Server) -> None:
+    port, log = free_port(), site.directory / "proxy.txt"
+    (site.directory / "proxy.conf").write_text(f"Listen 127.0.0.1\nPort {port}\nBasicAuth site7 s3cret\n")
+    proxy = Process(site.stack, "tinyproxy", "-d", "-c", str(site.directory / "proxy.conf"), log=log)
+    proxy.start()
+    proxy.wait_until(lambda: "Accepting connections" in proxy.output(), TIMEOUT_S)
+    key, is_kafka = f"proxy = 'http://site7:s3cret@127.0.0.1:{port}'\n", isinstance(server, Kafka)
+    tls = f"cafile = '{server.cafile}'\nuser = 'flock'\npassword = 'secret'\n" + "sasl = 'plain'" * is_kafka
+    targets, sources = [server.create(), server.create()], [server.create(), server.create()]
+    plain = site.bridge(targets[0], sources[0], key)
+    node = site.node(plain + site.bridge(targets[1], sources[1], key + tls, "secure", server.secure), 2)
+    client, payloads = site.client(node), [*numbered(0, 200), b"x" * 500_000]
+    client.publish("out/a", payloads)
+    for target, source, first in zip(targets, sources, (0, 200), strict=True):
+        check_repeats(server.read(target, len(payloads)), payloads)
+        server.write(source, numbered(first, first + 200))
+    same(set(values(client.read(400))), set(numbered(0, 400)))
+    # Kafka advertises its IP address and Pulsar its name, so each has a broker that the configuration does not name.
+    advertised = f"127.0.0.1:{server.port + 1}" if is_kafka else f"localhost:{server.port}"
+    for address in (server.plain, server.secure, advertised):
+        assert f"CONNECT {address} " in proxy.output(), address
+    site.check_probes(plain, [(plain.replace("site7:s3cret@", ""), "step proxy", "407")])
+
+    proxy.kill()
+    client.publish("out/a", [b"later"])
+    wait_error(node, f"the proxy 127.0.0.1:{port}")
+    proxy.start()
+    for target in targets:
+        assert b"later" in values(server.read(target, len(payloads) + 1))
+    assert "s3cret" not in site.log()
 
 
 @test

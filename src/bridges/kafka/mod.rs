@@ -1,44 +1,40 @@
-//! The bridge to Apache Kafka: TLS, login and the probe. Each producer and consumer has connections of its own, which
+//! The bridge to Apache Kafka: login and the probe. Each producer and consumer has connections of its own, which
 //! end when it is dropped.
 
 mod consumer;
 mod producer;
+mod socks;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use flockmq_runtime::files::read_at_most;
-use krafka::KrafkaError;
 use krafka::admin::{AdminClient, DescribeTopicsOptions, ListConsumerGroupOffsetsOptions};
-use krafka::auth::{AuthConfig, TlsConfig};
+use krafka::auth::AuthConfig;
 use krafka::error::ErrorCode;
+use krafka::{KrafkaError, ProxyConfig};
 
 use self::consumer::KafkaSource;
 use self::producer::KafkaSink;
 use crate::connector::{Connector, Sink, Source};
-use crate::context::{BridgeContext, BridgeError, within};
+use crate::context::{BridgeContext, within};
 use crate::probe::{ProbeFailure, ProbeStep};
 use crate::record::Record;
 use crate::server::Server;
-use crate::settings::{Sasl, StreamSettings, TlsSettings};
+use crate::settings::{Sasl, StreamSettings};
 use crate::streams;
+use crate::transport::relay::{self, Relay, Relayed};
 use crate::transport::{Transport, cannot_connect};
-
-const KEY_BYTES_MAX: u64 = 1 << 20;
 
 pub(crate) struct Kafka {
     context: Arc<BridgeContext>,
     own: StreamSettings,
-    tls: Option<TlsConfig>,
 }
 
 impl Kafka {
-    /// Reads the TLS files, so it blocks.
-    pub(crate) fn open(context: Arc<BridgeContext>) -> Result<Self, BridgeError> {
-        let tls = context.tls.as_ref().map(|_| read_tls(&context.settings.tls)).transpose()?;
-        Ok(Self { own: context.settings.own.stream().cloned().unwrap_or_default(), context, tls })
+    pub(crate) fn new(context: Arc<BridgeContext>) -> Self {
+        Self { own: context.settings.own.stream().cloned().unwrap_or_default(), context }
     }
 
     async fn connect(&self, servers: &[Server], timeout: Duration) -> Result<Client, String> {
@@ -46,14 +42,21 @@ impl Kafka {
         let timeout = streams::request_timeout(timeout);
         let security = self.security().await?;
         let addresses: Vec<String> = servers.iter().map(Server::to_string).collect();
-        let builder = krafka::Kafka::builder(addresses.join(","))
+        let relay = Relay::open(&self.context, servers, timeout, socks::serve)?.map(Arc::new);
+        let mut builder = krafka::Kafka::builder(addresses.join(","))
             .client_id(format!("flockmq-{}", settings.name))
             .security(security)
             .connect_timeout(timeout)
             .request_timeout(timeout)
             .allow_auto_create_topics(true);
-        let kafka = builder.connect().await.map_err(|error| self.explain_login(&error))?;
-        Ok(Client { admin: kafka.admin().metrics_push(false).default_api_timeout(timeout), kafka })
+        if let Some(Relay { address, dialer, .. }) = relay.as_deref() {
+            builder =
+                builder.proxy(ProxyConfig::with_credentials(address.to_string(), "flockmq", &dialer.secret));
+        }
+        let kafka = builder.connect().await;
+        let kafka =
+            kafka.map_err(|error| self.explain_login(relay::explain(relay.as_deref(), describe(error))))?;
+        Ok(Client { admin: kafka.admin().metrics_push(false).default_api_timeout(timeout), kafka, relay })
     }
 
     /// A client keeps its token. When Kafka refuses that, the client fails, and the next one reads the file again.
@@ -61,28 +64,22 @@ impl Kafka {
         let secret = self.context.password().await?;
         let secret = secret.as_ref().map_or("", |it| it.expose());
         let user = self.context.settings.login.user.as_deref().unwrap_or_default();
-        let login = match self.own.sasl {
+        Ok(match self.own.sasl {
             None => AuthConfig::plaintext(),
             Some(Sasl::Plain) => AuthConfig::sasl_plain(user, secret),
             Some(Sasl::ScramSha256) => AuthConfig::sasl_scram_sha256(user, secret),
             Some(Sasl::ScramSha512) => AuthConfig::sasl_scram_sha512(user, secret),
             Some(Sasl::OAuthBearer) => AuthConfig::sasl_oauthbearer(secret),
-        };
-        Ok(match &self.tls {
-            Some(tls) => login.with_tls(tls.clone()),
-            None => login,
         })
     }
 
     /// Adds the likely cause, because a listener that expects TLS or SASL just closes the connection.
-    fn explain_login(&self, error: &KrafkaError) -> String {
-        let text = error.to_string();
+    fn explain_login(&self, text: String) -> String {
         let is_cut = ["closed", "reset", "eof", "frame", "size", "pipe"]
             .iter()
             .any(|word| text.to_lowercase().contains(word));
-        let hint = match (self.tls.is_some(), self.own.sasl.is_some()) {
+        let hint = match (self.context.tls.is_some(), self.own.sasl.is_some()) {
             _ if text.contains("IllegalSaslState") => "this port takes no login, so remove sasl",
-            _ if text.contains(streams::MARKED_AS_CA) => streams::MARKED_AS_CA_HINT,
             _ if text.contains("fatal alert") => "check cert and key",
             (false, false) if is_cut => "check that this port is Kafka's, and whether it needs TLS or sasl",
             (false, true) if is_cut => "check that this port is Kafka's, and whether it needs TLS",
@@ -93,13 +90,18 @@ impl Kafka {
     }
 
     /// Only asks, so it creates no topic and joins no group.
-    async fn probe_targets(&self, client: &Client, sample: Option<&Record>) -> Result<(), String> {
+    async fn probe_targets(
+        &self,
+        client: &Client,
+        seed: &Server,
+        sample: Option<&Record>,
+    ) -> Result<(), String> {
         let settings = &self.context.settings;
         let reader = client.kafka.consumer_without_group().metrics_push(false).build().await;
         let reader = reader.map_err(describe)?;
         for broker in reader.fetch_metadata(None).await.map_err(describe)?.brokers {
-            let (server, _) = Server::parse(settings.own.kind(), broker.address(), false)?;
-            let dialed = within(settings.timeout, Transport::new(&self.context, &server).tcp()).await;
+            let server = relay::route(&self.context, seed, broker.address())?;
+            let dialed = within(settings.timeout, Transport::new(&self.context, &server).connect()).await;
             dialed.and_then(|it| it.map_err(|failure| cannot_connect(failure).cause)).map_err(|error| {
                 format!("Kafka sends its clients to {server}, as its advertised.listeners says: {error}")
             })?;
@@ -118,13 +120,15 @@ impl Connector for Kafka {
     async fn sink(&self, timeout: Duration) -> Result<Box<dyn Sink>, String> {
         let settings = &self.context.settings;
         let client = self.connect(&settings.servers, timeout).await?;
-        Ok(Box::new(KafkaSink::open(client, settings, self.own.compression, timeout).await?))
+        let relay = client.relay.clone();
+        Ok(Relayed::new(KafkaSink::open(client, settings, self.own.compression, timeout).await, relay)?)
     }
 
     async fn source(&self, worker: u16, timeout: Duration) -> Result<Box<dyn Source>, String> {
         let (settings, group) = (&self.context.settings, self.own.group.as_deref().unwrap_or_default());
         let client = self.connect(&settings.servers, timeout).await?;
-        Ok(Box::new(KafkaSource::open(client, settings, group, worker, timeout).await?))
+        let relay = client.relay.clone();
+        Ok(Relayed::new(KafkaSource::open(client, settings, group, worker, timeout).await, relay)?)
     }
 
     async fn probe(&self, server: Option<&Server>, sample: Option<&Record>) -> Result<(), ProbeFailure> {
@@ -137,7 +141,8 @@ impl Connector for Kafka {
                 let step = if cause.contains("fatal alert") { ProbeStep::Tls } else { ProbeStep::Login };
                 step.failure(cause)
             })?;
-        self.probe_targets(&client, sample).await.map_err(|cause| ProbeStep::Target.failure(cause))
+        let probed = self.probe_targets(&client, server, sample).await;
+        probed.map_err(|cause| ProbeStep::Target.failure(relay::explain(client.relay.as_deref(), cause)))
     }
 }
 
@@ -145,6 +150,7 @@ impl Connector for Kafka {
 struct Client {
     kafka: krafka::Kafka,
     admin: AdminClient,
+    relay: Option<Arc<Relay>>,
 }
 
 impl Client {
@@ -211,18 +217,6 @@ fn is_about_topic(code: ErrorCode) -> bool {
             | UnsupportedForMessageFormat
             | UnsupportedCompressionType
     )
-}
-
-fn read_tls(settings: &TlsSettings) -> Result<TlsConfig, BridgeError> {
-    let config = TlsConfig::new()
-        .with_ca_cert_pem(streams::certificates_pem("cafile", settings.cafile.as_deref())?)
-        .with_alpn_protocols(settings.alpn.iter().map(|name| name.clone().into_bytes()).collect());
-    let Some(pair) = &settings.key_pair else { return Ok(config) };
-    let key = read_at_most(&pair.key, KEY_BYTES_MAX).map_err(|error| BridgeError::new("key", error))?;
-    let key = key.and_then(|bytes| String::from_utf8(bytes).ok());
-    let key = key.ok_or_else(|| BridgeError::new("key", "the client of Kafka takes a key only as PEM"))?;
-    let chain = streams::certificates_pem("cert", Some(pair.cert.as_path()))?;
-    Ok(config.with_client_cert_pem(chain, key.replace('\u{feff}', "").into_bytes()))
 }
 
 fn describe(error: KrafkaError) -> String {

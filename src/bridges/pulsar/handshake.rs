@@ -26,6 +26,7 @@ pub(super) async fn run(context: &BridgeContext, server: &Server) -> Result<usiz
     let login = super::credentials(context).await?;
     let transport = Transport::new(context, server);
     let stream = transport.tcp().await.map_err(|failure| cannot_connect(failure).cause)?;
+    let stream = transport.tunnel(stream).await.map_err(|failure| failure.cause)?;
     let stream = transport.tls(stream).await;
     exchange(stream.map_err(|failure| format!("the TLS handshake has failed: {}", failure.cause))?, login)
         .await

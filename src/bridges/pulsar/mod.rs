@@ -1,7 +1,8 @@
-//! The bridge to Apache Pulsar: TLS, login and the probe.
+//! The bridge to Apache Pulsar: login and the probe.
 
 mod consumer;
 mod executor;
+mod forwarding;
 mod handshake;
 mod producer;
 
@@ -17,12 +18,13 @@ use self::consumer::PulsarSource;
 use self::executor::ClientTasks;
 use self::producer::PulsarSink;
 use crate::connector::{Connector, Sink, Source};
-use crate::context::{BridgeContext, BridgeError};
+use crate::context::BridgeContext;
 use crate::probe::{ProbeFailure, ProbeStep};
 use crate::record::Record;
 use crate::server::Server;
 use crate::settings::{StreamCompression, StreamSettings};
 use crate::streams;
+use crate::transport::relay::{self, Relay, Relayed};
 
 /// The library's own retries cover only a topic's move to another broker. The pumps do the rest.
 const RETRIES_MAX: u32 = 4;
@@ -31,24 +33,20 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 pub(crate) struct Pulsar {
     context: Arc<BridgeContext>,
     own: StreamSettings,
-    authorities_pem: Option<Vec<u8>>,
 }
 
 impl Pulsar {
-    /// Reads the authorities, so it blocks.
-    pub(crate) fn open(context: Arc<BridgeContext>) -> Result<Self, BridgeError> {
-        let cafile = context.settings.tls.cafile.as_deref();
-        let authorities_pem =
-            context.tls.as_ref().map(|_| streams::certificates_pem("cafile", cafile)).transpose()?;
-        Ok(Self { own: context.settings.own.stream().cloned().unwrap_or_default(), context, authorities_pem })
+    pub(crate) fn new(context: Arc<BridgeContext>) -> Self {
+        Self { own: context.settings.own.stream().cloned().unwrap_or_default(), context }
     }
 
     async fn connect(&self, server: &Server, timeout: Duration) -> Result<Client, String> {
         let message_bytes_max = handshake::run(&self.context, server).await?;
         let (keep_alive, timeout) = (timeout, streams::request_timeout(timeout));
         let (tasks, guard) = ClientTasks::new();
-        let scheme = if server.is_tls { "pulsar+ssl" } else { "pulsar" };
-        let mut builder = pulsar::Pulsar::builder(format!("{scheme}://{server}"), tasks)
+        let relay = open_relay(&self.context, server, timeout)?.map(Arc::new);
+        let address = relay.as_ref().map_or_else(|| server.to_string(), |it| it.address.to_string());
+        let mut builder = pulsar::Pulsar::builder(format!("pulsar://{address}"), tasks)
             .with_connection_retry_options(ConnectionRetryOptions {
                 max_retries: 0,
                 connection_timeout: timeout,
@@ -60,19 +58,28 @@ impl Pulsar {
                 retry_delay: RETRY_DELAY,
                 max_retries: Some(RETRIES_MAX),
             });
-        if let Some(login) = credentials(&self.context).await? {
-            let account = Account { method: login.name, context: Arc::clone(&self.context) };
-            builder = builder.with_auth_provider(Box::new(account));
+        let secret = relay.as_ref().map(|it| it.dialer.secret.clone());
+        let method: String =
+            secret.into_iter().chain(credentials(&self.context).await?.map(|it| it.name)).collect();
+        if !method.is_empty() {
+            builder =
+                builder.with_auth_provider(Box::new(Account { method, context: Arc::clone(&self.context) }));
         }
-        if let Some(pem) = &self.authorities_pem {
-            builder = builder.with_certificate_chain(pem.clone());
-        }
-        let pulsar = builder.build().await.map_err(|error| match error.to_string() {
-            text if text.contains(streams::MARKED_AS_CA) => format!("{text}; {}", streams::MARKED_AS_CA_HINT),
-            text => text,
-        })?;
-        Ok(Client { pulsar, server: server.clone(), message_bytes_max, _tasks: guard })
+        let pulsar =
+            builder.build().await.map_err(|error| relay::explain(relay.as_deref(), error.to_string()))?;
+        Ok(Client { pulsar, server: server.clone(), message_bytes_max, relay, _tasks: guard })
     }
+}
+
+fn open_relay(
+    context: &Arc<BridgeContext>,
+    server: &Server,
+    timeout: Duration,
+) -> Result<Option<Relay>, String> {
+    let has_pulsar_proxy = Arc::default();
+    Relay::open(context, std::slice::from_ref(server), timeout, move |local, dialer| {
+        forwarding::serve(local, dialer, Arc::clone(&has_pulsar_proxy))
+    })
 }
 
 #[async_trait]
@@ -84,13 +91,18 @@ impl Connector for Pulsar {
 
     async fn sink(&self, timeout: Duration) -> Result<Box<dyn Sink>, String> {
         let client = self.context.first_server(|server| self.connect(server, timeout)).await?;
-        Ok(Box::new(PulsarSink::new(client, Arc::clone(&self.context), self.own.compression)?))
+        let relay = client.relay.clone();
+        Ok(Relayed::new(PulsarSink::new(client, Arc::clone(&self.context), self.own.compression), relay)?)
     }
 
     async fn source(&self, worker: u16, timeout: Duration) -> Result<Box<dyn Source>, String> {
         let client = self.context.first_server(|server| self.connect(server, timeout)).await?;
         let group = self.own.group.as_deref().unwrap_or_default();
-        Ok(Box::new(PulsarSource::open(client, &self.context.settings, group, worker, timeout).await?))
+        let relay = client.relay.clone();
+        Ok(Relayed::new(
+            PulsarSource::open(client, &self.context.settings, group, worker, timeout).await,
+            relay,
+        )?)
     }
 
     async fn probe(&self, server: Option<&Server>, sample: Option<&Record>) -> Result<(), ProbeFailure> {
@@ -100,7 +112,9 @@ impl Connector for Pulsar {
             .await
             .map_err(|cause| ProbeStep::Login.failure(cause))?;
         for topic in streams::probed_topics(&self.context.settings, sample) {
-            client.partitions(&topic).await.map_err(|cause| ProbeStep::Target.failure(cause))?;
+            let found = client.partitions(&topic).await;
+            found
+                .map_err(|cause| ProbeStep::Target.failure(relay::explain(client.relay.as_deref(), cause)))?;
         }
         Ok(())
     }
@@ -111,6 +125,7 @@ struct Client {
     pulsar: pulsar::Pulsar<ClientTasks>,
     server: Server,
     message_bytes_max: usize,
+    relay: Option<Arc<Relay>>,
     _tasks: DropGuard,
 }
 

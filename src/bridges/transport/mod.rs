@@ -1,7 +1,9 @@
-//! Dials a server: DNS, TCP, the proxy's tunnel, TLS and WebSocket, in this order. The clients of Kafka and Pulsar dial
-//! by themselves, and so does that of PostgreSQL without a proxy.
+//! Dials a server: DNS, TCP, the proxy's tunnel, TLS and WebSocket, in this order. The clients of Kafka and Pulsar get
+//! here through a relay if they need TLS or a proxy. That of PostgreSQL dials by itself without a proxy.
 
 mod progress;
+#[cfg(any(feature = "kafka", feature = "pulsar"))]
+pub(crate) mod relay;
 mod tunnel;
 mod websocket;
 

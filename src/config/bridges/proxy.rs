@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use flockmq_bridges::kinds::Wire;
 use flockmq_bridges::server::{Proxy, Server};
 use flockmq_bridges::settings::BridgeSettings;
 use ipnet::IpNet;
@@ -16,10 +15,6 @@ use crate::config::section::Section;
 pub(super) fn read(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
     let place = section.place_of("proxy");
     let Some(url) = optional(section, "proxy", text)? else { return Ok(()) };
-    let kind = settings.own.kind();
-    if kind.traits().wire == Wire::Library {
-        return Err(place.error(format!("the client of the type {:?} cannot use an HTTP proxy", kind.name())));
-    }
     if url.trim() == "env" {
         settings.takes_proxy_from_environment = true;
         return Ok(());

@@ -331,13 +331,9 @@ impl GuardedSource {
         outcome
     }
 
-    /// Shortens an error and removes secrets. It explains the one TLS error that a usual `openssl req -x509` leads to,
-    /// which the clients of the databases pass on only as text.
+    /// Shortens an error and removes secrets.
     pub(super) fn cause_of(&self, error: &SourceError) -> String {
-        let plain =
-            "the server's own certificate is marked as an authority: make it with basicConstraints=CA:FALSE";
-        let cause = self.common().redactor.apply(&error.to_string());
-        cause.replace("Other(OtherError(CaUsedAsEndEntity))", plain).chars().take(CAUSE_CHARS_MAX).collect()
+        self.common().redactor.apply(&error.to_string()).chars().take(CAUSE_CHARS_MAX).collect()
     }
 
     fn key(&self, request: &str, facts: &Facts<'_>) -> CacheKey {

@@ -10,6 +10,7 @@ pub mod mesh;
 pub mod names;
 pub mod places;
 pub mod seeds;
+pub mod splice;
 pub mod turns;
 
 use std::io;

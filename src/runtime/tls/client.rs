@@ -30,7 +30,7 @@ pub fn client_config(
         .map_err(|error| FileError::new(ca.unwrap_or(Path::new("")), error))?;
     let builder = match ca {
         Some(ca) => builder.dangerous().with_custom_certificate_verifier(Arc::new(ServerVerifier::read(ca)?)),
-        None => builder.with_root_certificates(files::roots(Path::new(""), &authorities(None)?)?),
+        None => builder.with_root_certificates(files::roots(Path::new(""), &system_authorities()?)?),
     };
     Ok(Arc::new(match own {
         Some(own) => {
@@ -52,14 +52,8 @@ pub fn without_name_check(config: &ClientConfig, ca: &Path) -> Result<Arc<Client
     Ok(Arc::new(config))
 }
 
-/// Reads the authorities in `ca`, or else the usable ones of the system.
-///
-/// # Errors
-/// The file cannot be used.
-pub fn authorities(ca: Option<&Path>) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    if let Some(ca) = ca {
-        return files::read_certificates(ca);
-    }
+/// Reads the usable CAs of the system.
+fn system_authorities() -> Result<Vec<CertificateDer<'static>>, FileError> {
     let bundle = SYSTEM_BUNDLES.into_iter().find(|path| Path::new(path).exists());
     let bundle = PathBuf::from(bundle.unwrap_or(SYSTEM_BUNDLES[0]));
     let mut certificates = files::read_certificates(&bundle)?;

@@ -55,7 +55,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
         "loop",
     ),
     ("[[webhook]]", "name = 'a'; url = 'file:a'; !method = 'PUT'", "no meaning for a file"),
-    (KAFKA, "!proxy = 'env'", "cannot use an HTTP proxy"),
+    (KAFKA, "!proxy = 'socks5://127.0.0.1:1'", "expected http://"),
     (KAFKA, "!sasl = 'plain'", "needs user"),
     (POSTGRES, "[[bridge.out]]; source = 'a'; !sql = \"SELECT '${topic}'\"", "in quotes"),
     (POSTGRES, "[[bridge.in]]; !source = 'a'", "only sends"),

@@ -6,6 +6,8 @@ mod ldap;
 mod ldap_relay;
 #[cfg(feature = "mysql")]
 mod mysql;
+#[cfg(feature = "mysql")]
+mod mysql_relay;
 mod pool;
 #[cfg(feature = "postgres")]
 mod postgres;

@@ -1,18 +1,18 @@
 //! Connections to MySQL and MariaDB.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
 
 use async_trait::async_trait;
-use flockmq_databases::with_tls_hint;
+use flockmq_databases::{Address, with_tls_hint};
 use flockmq_runtime::secret::ServerPassword;
-use flockmq_runtime::tls;
 use mysql_async::consts::ColumnType;
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{ClientIdentity, Conn, DriverError, Error, OptsBuilder, Row, SslOpts, Value};
+use mysql_async::{Conn, DriverError, Error, OptsBuilder, Row, Value};
+use rustls::ClientConfig;
 
 use super::pool::Protocol;
 use super::sql::{BoundQuery, SqlReply};
-use super::{WIRE_BYTES_MAX, too_large, unusable};
+use super::{WIRE_BYTES_MAX, mysql_relay, too_large, unusable};
 use crate::source::{OpenError, SourceError};
 use crate::stores::ServerSettings;
 use crate::stores::layouts::{Record, Rows};
@@ -21,25 +21,18 @@ use crate::template::Placeholder;
 /// The errors for a parameter with characters that its column cannot hold.
 const CHARACTER_SET_ERRORS: [u16; 6] = [1267, 1270, 1271, 1300, 3854, 3988];
 const ACCESS_DENIED: u16 = 1045;
-/// The library skips the name by looking for this word in the text of rustls's error, which no longer has it. That text
-/// does quote the expected name, and only after the chain has been verified. So the word is given as the name.
-const ANY_NAME: &str = "NotValidForName";
 
 pub(super) struct MySql {
     /// Everything but the password.
     options: OptsBuilder,
     password: ServerPassword,
-    /// For `verify-ca`. These options send no true SNI, so they are used only for a certificate of another name.
-    any_name: Option<SslOpts>,
-    has_other_name: AtomicBool,
+    address: Address,
+    tls: Option<Arc<ClientConfig>>,
 }
 
 impl MySql {
     pub(super) fn new(server: &ServerSettings) -> Result<Self, OpenError> {
-        let tls = tls_options(server)?;
-        let any_name = tls.clone().filter(|_| server.skips_name()).map(|tls| {
-            tls.with_danger_skip_domain_validation(true).with_danger_tls_hostname_override(Some(ANY_NAME))
-        });
+        let tls = server.client_config().map_err(unusable)?.filter(|_| server.socket.is_none());
         let options = OptsBuilder::default()
             .ip_or_hostname(&server.host)
             .tcp_port(server.port)
@@ -48,38 +41,18 @@ impl MySql {
             .prefer_socket(false)
             .user(server.user.as_ref())
             .db_name(server.database.as_ref())
-            .max_allowed_packet(Some(WIRE_BYTES_MAX))
-            .ssl_opts(tls);
+            .max_allowed_packet(Some(WIRE_BYTES_MAX));
         let password = ServerPassword::new(server.password.clone());
-        Ok(Self { options, password, any_name, has_other_name: AtomicBool::new(false) })
+        Ok(Self { options, password, address: server.address(), tls })
     }
 
     async fn log_in(&self, password: &str) -> Result<Conn, Error> {
         let options = self.options.clone().pass(Some(password).filter(|it| !it.is_empty()));
-        if !self.has_other_name.load(Ordering::Relaxed) {
-            match Conn::new(options.clone()).await {
-                Err(error) if self.any_name.is_some() && has_text(&error, "not valid for name") => {
-                    self.has_other_name.store(true, Ordering::Relaxed);
-                }
-                outcome => return outcome,
-            }
+        match &self.tls {
+            Some(tls) => mysql_relay::connect(&self.address, tls, options).await,
+            None => Conn::new(options).await,
         }
-        Conn::new(options.ssl_opts(self.any_name.clone())).await
     }
-}
-
-fn tls_options(server: &ServerSettings) -> Result<Option<SslOpts>, OpenError> {
-    // The library makes its own configuration when it connects. This reports a bad file at once.
-    if server.client_config().map_err(unusable)?.is_none() {
-        return Ok(None);
-    }
-    let authorities = tls::authorities(server.cafile.as_deref()).map_err(unusable)?;
-    let identity = server.key_pair.clone().map(|pair| ClientIdentity::new(pair.cert.into(), pair.key.into()));
-    let options = SslOpts::default()
-        .with_disable_built_in_roots(true)
-        .with_root_certs(authorities.iter().map(|it| it.to_vec().into()).collect())
-        .with_client_identity(identity);
-    Ok(Some(options))
 }
 
 #[async_trait]

@@ -250,6 +250,20 @@ impl Site {
         assert_has(&String::from_utf8_lossy(&checked.stderr), "verify-ca does not check the host name");
     }
 
+    /// Checks that a self-signed server is trusted by its own certificate, and by no other.
+    fn check_self_signed(&self, server: &Server, config: &str) {
+        let own = format!("cafile = '{}'", server.show_self_signed_certificate().display());
+        let config = self.lines(config).replace(HEAD, "");
+        let config = config.replace(&format!(":{}/", self.port), &format!(":{}/", server.tls_port));
+        let config = with(&config, "cert = 'DIR/a/lamp.crt'\nkey = 'DIR/a/lamp.key'");
+        for (authority, expected) in
+            [("cafile = 'DIR/a/ca.crt'", UNAVAILABLE), ("", UNAVAILABLE), (&own, None)]
+        {
+            self.configure(&with(&config, authority));
+            assert_eq!(self.refusal("fin", "feather"), expected, "{authority}");
+        }
+    }
+
     /// Checks that the node's password may come from a file with a byte order mark.
     fn check_marked_password(&self, config: &str) {
         self.save("marked", &format!("\u{feff}{SERVER_PASSWORD}\r\n"));

@@ -107,6 +107,9 @@ fn check_database(product: Product, check_own_ways: fn(&Site, &Server, &str)) {
         _ => ["ssl-mode=VERIFY_CA", "ssl-mode=REQUIRED"],
     };
     site.check_verify_ca(&server, &config.replace("/mqtt", "/mqtt?ANY_NAME"), modes);
+    if product == Product::MariaDb {
+        site.check_self_signed(&server, &config.replace("/mqtt", "/mqtt?ssl-mode=VERIFY_IDENTITY"));
+    }
     site.check_outages(&mut server, config);
     site.check_revocation(&server, config, ["DELETE FROM mqtt_acl", "DELETE FROM mqtt_user"]);
     site.check_secrecy(config);

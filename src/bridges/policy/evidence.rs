@@ -61,6 +61,9 @@ pub(super) struct Trial {
     pub(super) timeouts: u32,
     /// The earliest time of the next attempt.
     pub(super) due: Instant,
+    /// A pause that begins only when another job passes. A job that ends its connection would otherwise be due again, and
+    /// go first, on each new one.
+    pub(super) deferred_pause: Option<Duration>,
     /// The job's own pauses, while others pass.
     pub(super) backoff: Backoff,
 }

@@ -306,10 +306,9 @@ impl<T> Policy<T> {
                 Class::Unavailable => failing.get(&destination).is_none_or(|count| *count < DOWN_LANES),
                 _ => destination == trial.destination,
             };
-            trial.class != Class::Held
-                && 1 < trial.failures
-                && !self.has_passed_since(trial)
-                && self.lanes.ready().any(is_rival)
+            let is_uncompared =
+                trial.class != Class::Held && 1 < trial.failures && !self.has_passed_since(trial);
+            (is_uncompared || trial.deferred_pause.is_some()) && self.lanes.ready().any(is_rival)
         };
         let due = self.lanes.trials.iter().filter(|(lane, trial)| {
             self.due_at(trial).is_some_and(|at| at <= now) && self.lanes.is_at_rest(**lane) && !yields(trial)

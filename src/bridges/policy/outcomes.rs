@@ -179,6 +179,9 @@ impl<T> Policy<T> {
         self.outage.take_if(|since| *since < ended.attempt);
         if !jobs.is_empty() && self.outage.is_none() {
             self.link.on_pass(ended.attempt);
+            for trial in self.lanes.trials.values_mut().filter(|it| it.last_attempt < ended.attempt) {
+                trial.due = trial.deferred_pause.take().map_or(trial.due, |pause| ended.now + pause);
+            }
         }
         for job in &jobs {
             let recovery = self.on_passed(ended, job);
@@ -301,6 +304,7 @@ impl<T> Policy<T> {
                 _ if ended.is_retest => trial.backoff.next_pause(),
                 _ => Duration::ZERO,
             };
+        trial.deferred_pause = (class == Class::Unavailable && ended.is_retest).then(|| trial.due - now);
         let Some(evidence) = self.destinations.get_mut(&destination).filter(|_| is_refusal) else {
             return false;
         };
@@ -329,6 +333,7 @@ impl<T> Policy<T> {
             strikes: 0,
             timeouts: 0,
             due: now,
+            deferred_pause: None,
             backoff: earlier.map_or_else(|| self.settings.backoff(job.number), |it| it.backoff),
         };
         self.lanes.trials.insert(job.route.lane, trial);

@@ -368,3 +368,30 @@ fn every_message_ends_at_the_target_in_the_queue_or_among_the_dead_letters() {
         }
     }
 }
+
+#[test]
+fn a_message_that_ends_each_connection_does_not_starve_the_others() {
+    let mut world = World::new(BROKER, false);
+    world.push([1], 1);
+    world.push([2], 1);
+    world.run(SECOND, |(lane, _)| (lane == 1).then_some(Fault::Unavailable));
+    world
+        .open
+        .drain(..)
+        .collect::<Vec<_>>()
+        .into_iter()
+        .for_each(|(_, it)| world.finish(it, Outcome::Withdrawn));
+    world.push([2], 100);
+    for _connection in 0..3 {
+        // Connecting takes longer than any pause of the message.
+        world.now += 60 * SECOND;
+        while let Some(batch) = world.policy.next(world.now, |_, _| true) {
+            if batch.jobs[0].item.0 == 1 {
+                world.finish(batch, Outcome::Failed(Fault::Unavailable));
+                break;
+            }
+            world.finish(batch, Outcome::Answered(Vec::new(), ROUND_TRIP));
+        }
+    }
+    assert_eq!((world.delivered.len(), world.set_aside.len(), world.policy.load().0), (101, 0, 1));
+}

@@ -35,6 +35,7 @@ pub(super) struct PulsarSource {
     partitions: Vec<Partition>,
     partition_counts: BTreeMap<String, usize>,
     next_check: Instant,
+    timeout: Duration,
 }
 
 struct Partition {
@@ -44,6 +45,21 @@ struct Partition {
     consumer: Consumer<Vec<u8>, ClientTasks>,
     /// The entries whose messages have all been returned.
     unacknowledged: Vec<MessageIdData>,
+    /// The time of its latest message, or of the latest proof that Pulsar knows the consumer.
+    heard_at: Instant,
+}
+
+impl Partition {
+    /// Proves that a quiet consumer still exists. The library can miss the end of its connection, and then waits forever.
+    async fn check(&mut self, timeout: Duration) -> Result<(), String> {
+        if self.heard_at + CHECK_INTERVAL <= clock::now() {
+            let asked = tokio::time::timeout(timeout, self.consumer.get_last_message_id()).await;
+            let silent = |_| format!("the consumer of {} gets no answer", self.name);
+            asked.map_err(silent)?.map_err(|error| unusable(&self.name, &error))?;
+            self.heard_at = clock::now();
+        }
+        Ok(())
+    }
 }
 
 impl PulsarSource {
@@ -84,12 +100,18 @@ impl PulsarSource {
                 subscribing.push(async move {
                     let consumer =
                         builder.build::<Vec<u8>>().await.map_err(|error| unusable(&name, &error))?;
-                    Ok::<_, String>(Partition { source, name, consumer, unacknowledged: Vec::new() })
+                    Ok::<_, String>(Partition {
+                        source,
+                        name,
+                        consumer,
+                        unacknowledged: Vec::new(),
+                        heard_at: clock::now(),
+                    })
                 });
             }
         }
         let partitions = try_join_all(subscribing).await?;
-        Ok(Self { client, partitions, partition_counts, next_check: clock::now() + CHECK_INTERVAL })
+        Ok(Self { client, partitions, partition_counts, next_check: clock::now() + CHECK_INTERVAL, timeout })
     }
 
     /// Takes the messages that have arrived, beginning with another partition each time.
@@ -109,6 +131,7 @@ impl PulsarSource {
                 if ends_entry(id.batch_index, message.metadata().num_messages_in_batch) {
                     partition.unacknowledged.push(id.clone());
                 }
+                partition.heard_at = clock::now();
                 batch.push(decode(&partition.source, message)?);
             }
         }
@@ -132,7 +155,12 @@ impl Source for PulsarSource {
             self.next_check = clock::now() + CHECK_INTERVAL;
         }
         let batch = poll_fn(|context| self.poll_batch(context, count_max));
-        tokio::time::timeout(POLL_WAIT, batch).await.unwrap_or(Ok(Vec::new()))
+        let batch = tokio::time::timeout(POLL_WAIT, batch).await.unwrap_or(Ok(Vec::new()))?;
+        // The library answers only while it has room for messages, which it has after a batch that is not full.
+        if batch.len() < count_max {
+            try_join_all(self.partitions.iter_mut().map(|it| it.check(self.timeout))).await?;
+        }
+        Ok(batch)
     }
 
     /// Pulsar does not answer an acknowledgement. It sends the message again if one is lost.

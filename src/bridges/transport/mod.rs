@@ -100,7 +100,17 @@ impl Transport {
     pub(crate) async fn tls(&self, connection: Connection) -> Result<Connection, ProbeFailure> {
         let Some(config) = self.tls.clone() else { return Ok(connection) };
         let stream = dial_tls_over(config, &self.server.to_string(), connection).await;
-        Ok(Box::new(stream.map_err(|error| ProbeStep::Tls.failure(error))?))
+        let explained = |error: std::io::Error| {
+            let is_untrusted =
+                ["UnknownIssuer", "CaUsedAsEndEntity"].iter().any(|it| error.to_string().contains(it));
+            let hint = if is_untrusted {
+                "; set cafile to the server's CA, or to its self-signed certificate"
+            } else {
+                ""
+            };
+            ProbeStep::Tls.failure(format!("{error}{hint}"))
+        };
+        Ok(Box::new(stream.map_err(explained)?))
     }
 
     pub(crate) async fn websocket(&self, connection: Connection) -> Result<Connection, ProbeFailure> {

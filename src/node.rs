@@ -4,17 +4,20 @@ mod access_log;
 mod backing;
 mod bridges;
 mod check;
+mod cluster_config;
 mod cluster_credentials;
 pub(crate) mod doctor;
 mod http_files;
 mod identity_api;
 mod identity_sources;
 mod invitation;
+mod machine_metrics;
 mod managed_access;
 mod queue_limits;
 #[cfg(feature = "redis")]
 mod redis;
 mod reload;
+mod restart;
 mod start;
 mod start_notes;
 mod stopped_store;
@@ -34,7 +37,7 @@ use flockmq_broker::{Broker, DrainOrder, DrainReport, LAST_PACKETS_WAIT_MAX, Rem
 pub(crate) use flockmq_cluster::AccessEntry;
 pub use flockmq_cluster::Renewal;
 use flockmq_cluster::{Cluster, NodeId, Sessions as _, VoteHandover};
-pub(crate) use flockmq_http::{ArchiveKind, Archiver, LocalApi};
+pub(crate) use flockmq_http::{ArchiveKind, Archiver, LocalApi, UserFile, UserFileContents, UserFileReader};
 use flockmq_mqtt::session::{self, ClientId};
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::clock;
@@ -77,12 +80,14 @@ pub struct Node {
     readiness: Arc<dyn flockmq_http::Readiness>,
     /// Cancelled when an operator asks the node to leave.
     leave: CancellationToken,
+    /// Cancelled when an operator asks for a restart.
+    restart: CancellationToken,
     drain: Arc<DrainOrder>,
     reloader: Option<Reloader>,
     /// Closed when nothing is to be written any more.
     store: Option<Arc<Store>>,
     /// Held until the node has stopped.
-    _backing: Option<backing::Backing>,
+    backing: Option<backing::Backing>,
 }
 
 impl Node {
@@ -125,6 +130,11 @@ impl Node {
         self.leave.cancelled().await;
     }
 
+    /// Waits until an operator asks for a restart of the process.
+    pub(crate) async fn restart_requested(&self) {
+        self.restart.cancelled().await;
+    }
+
     /// Waits until the node must restart to rejoin its cluster, because it was forgotten or sealed, or another process
     /// has its identity.
     pub async fn renewal(&self) -> Renewal {
@@ -145,9 +155,18 @@ impl Node {
     /// Hands this node's unreplicated state to peers, within the configured timeout. Returns false if any remains,
     /// unless the whole flock is stopping and the data directory keeps it.
     pub async fn drain(&self) -> bool {
-        let Some(cluster) = self.cluster.as_ref().filter(|it| !it.drain_timeout().is_zero()) else {
-            return true;
-        };
+        self.drain_within(self.cluster.as_ref().map(|it| it.drain_timeout()).unwrap_or_default()).await
+    }
+
+    /// Like [`Node::drain`], without a timeout. A node that keeps its state only in memory also waits for a peer.
+    pub(crate) async fn drain_for_restart(&self) {
+        while !self.drain_within(Duration::MAX).await && self.backing.is_none() {
+            tokio::time::sleep(STOP_GRACE).await;
+        }
+    }
+
+    async fn drain_within(&self, timeout: Duration) -> bool {
+        let Some(cluster) = self.cluster.as_ref().filter(|_| !timeout.is_zero()) else { return true };
         info!("stopping: draining");
         self.drain.give();
         let is_empty = |report: &DrainReport| Remains { vote: false, ..report.remains }.is_nothing();
@@ -162,7 +181,7 @@ impl Node {
             }
         };
         // When the time is up the report says what is left.
-        _ = tokio::time::timeout(cluster.drain_timeout(), ended).await;
+        _ = tokio::time::timeout(timeout, ended).await;
         self.drain.on_end_known();
         let report = self.drain.report();
         if cluster.raft().is_some_and(|raft| raft.vote_handover() != VoteHandover::Done) {
@@ -373,6 +392,7 @@ pub fn all_metrics() -> Metrics {
     flockmq_http::HttpMetrics::new(&metrics);
     flockmq_bridges::BridgeMetrics::new(&metrics);
     flockmq_identity::IdentityMetrics::new(&metrics);
+    machine_metrics::MachineMetrics::register(&metrics);
     metrics
 }
 

@@ -280,3 +280,31 @@ groups:
             {{ $labels.instance }} has repaired a route table that differed from its owner's.
           remedy: >-
             This is a bug. Please report it with the log. A restart of the node ends the alert.
+
+  # Every alarm of `flockmq alarms` becomes an alert, unless a rule above has the same condition.
+  - name: flockmq-alarms
+    rules:
+      - alert: FlockmqCriticalAlarm
+        expr: |
+          max without (instance) (
+            flockmq_alarm{severity="critical", name!~"auth_source_down|ledger_difference|raft_no_quorum"}
+          )
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            {{ $labels.node }} has the alarm {{ $labels.name }} {{ $labels.subject }}.
+          remedy: >-
+            `flockmq alarms` gives the cause and the remedy.
+
+      - alert: FlockmqWarningAlarm
+        expr: max without (instance) (flockmq_alarm{severity="warning", name!~"copies_below|bridge_dead_letters"})
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.node }} has the alarm {{ $labels.name }} {{ $labels.subject }}.
+          remedy: >-
+            `flockmq alarms` gives the cause and the remedy.

@@ -135,6 +135,10 @@ impl Bridge for ActiveBridge {
         (if skip == Some(Skip::ConditionFailed) { Selection::Undecided } else { Selection::Skip }, None)
     }
 
+    fn is_local(&self) -> bool {
+        self.opened.context.settings.own.webhook().is_some_and(|it| it.file.is_some())
+    }
+
     fn rules(&self) -> Vec<u64> {
         self.opened.context.rule_ids.clone()
     }
@@ -145,6 +149,16 @@ impl Bridge for ActiveBridge {
 
     fn skip(&self, number: u16) {
         self.workers.get(usize::from(number)).inspect(|worker| worker.skips.notify_waiters());
+    }
+
+    fn target(&self) -> String {
+        let settings = &self.opened.context.settings;
+        let file = settings.own.webhook().and_then(|it| it.file.as_ref()).map(|it| it.display().to_string());
+        file.or_else(|| settings.servers.first().map(ToString::to_string)).unwrap_or_default()
+    }
+
+    fn sent(&self) -> u64 {
+        self.counters.sent.get()
     }
 
     fn received(&self) -> u64 {

@@ -146,11 +146,20 @@ pub(crate) async fn check(
 
 /// Tests every server of a bridge, and renders a sample of a topic and a payload.
 pub async fn run(bridge: &OpenedBridge, sample: Option<(String, Bytes)>) -> ProbeReport {
+    examine(bridge, sample, true).await
+}
+
+/// Renders a sample, and connects to nothing.
+pub async fn preview(bridge: &OpenedBridge, sample: (String, Bytes)) -> ProbeReport {
+    examine(bridge, Some(sample), false).await
+}
+
+async fn examine(bridge: &OpenedBridge, sample: Option<(String, Bytes)>, connects: bool) -> ProbeReport {
     let (context, mut report) = (&bridge.context, ProbeReport::default());
     let rendered = sample.map(|(topic, payload)| render(context, &topic, payload));
     let record = rendered.as_ref().and_then(|it| it.as_ref().ok());
     let servers = &context.settings.servers;
-    for server in servers.iter().map(Some).chain(servers.is_empty().then_some(None)) {
+    for server in servers.iter().map(Some).chain(servers.is_empty().then_some(None)).filter(|_| connects) {
         let failure = try_server(bridge, server, record.map(|(_, record)| record)).await.err();
         let is_remote = server.is_some_and(|server| !server.is_socket());
         for (step, applies) in [

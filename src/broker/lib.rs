@@ -58,6 +58,9 @@ pub use admin::{
     RetainedAdmin, RetainedListing, RetainedQuery, RetainedReport, SessionCounts, SessionListing,
     SessionQuery, SessionReport, SubscriptionListing, SubscriptionQuery, TreeChild, TreeLevel, TreeRest,
 };
+pub use admin::{
+    AffectedClients, ClientLoad, ClientRank, ClientTraffic, RebalanceMoves, Rebalancer, TrafficCounts,
+};
 pub use admin::{AffectedSubscription, AffectedSubscriptions, RuleEffect};
 pub use admin::{
     MessageListing, SessionDetails, TopicBrowser, TopicContents, TopicPage, TopicReport, TopicSelection,
@@ -311,6 +314,8 @@ impl Broker {
         self.backpressure.on_serving(now);
         self.publish.admission.capacity.full_queues.on_tick(now);
         self.shedding.on_tick(now);
+        self.admin().rebalancer.on_tick(now);
+        self.context.metrics.traffic.on_tick();
         let in_doubt = self.wall_clock.doubted_before(now).is_some();
         let expired = self.retained.expire(now, in_doubt);
         if expired > 0 {

@@ -344,6 +344,7 @@ fn admin(tables: &Tables, delivery: &Delivery, sessions: &SessionKeeping, grants
     let Delivery { dispatcher, fan_out, delayed, publish, .. } = delivery;
     let backlogs = Arc::new(Backlogs::new(context, clients));
     Admin {
+        rebalancer: crate::admin::Rebalancer::new(context, clients),
         publisher: AdminPublisher::new(context, &publish.admission, fan_out, delayed),
         explainer: Explainer::new(
             context,

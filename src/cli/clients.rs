@@ -17,6 +17,7 @@ use super::serve::runtime;
   flockmq clients                                  connected clients of all nodes
   flockmq clients --id 'meter-*' --user shop
   flockmq clients --slow                           subscribers that do not keep up
+  flockmq clients --sort rate --limit 10           the ten that publish most
   flockmq clients meter-7                          details of one client, connected or not
   flockmq clients meter-7 --kick                   disconnect it; --session also ends its session
   flockmq clients --on node2 --json | jq '.clients[].client'
@@ -25,11 +26,14 @@ Every live node is asked. One that does not answer is named, and then the exit c
 #[command(mut_arg("login", without_user_flag))]
 pub(super) struct Arguments {
     /// Show this one client; if there is none, the clients of the user with this name
-    #[arg(value_name = "ID", conflicts_with_all = ["id", "user", "slow"])]
+    #[arg(value_name = "ID", conflicts_with_all = ["id", "user", "slow", "sort"])]
     client: Option<String>,
     /// Only slow subscribers: clients for which messages have waited for 5 seconds without a break
     #[arg(long)]
     slow: bool,
+    /// Highest first: messages or bytes published in a second, or messages queued or dropped for the client
+    #[arg(long, value_name = "FIGURE", value_parser = ["rate", "bytes", "queued", "dropped"], conflicts_with = "slow")]
+    sort: Option<String>,
     /// Disconnect the client; this is a change, like a ban
     #[arg(long, requires = "client")]
     kick: bool,
@@ -108,6 +112,16 @@ struct Session {
     slow_seconds: Option<u64>,
     connection: Option<Connection>,
     copies: Option<Copies>,
+    #[serde(default)]
+    traffic: Traffic,
+}
+
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+struct Traffic {
+    rate: u64,
+    byte_rate: u64,
+    delivery_rate: u64,
+    dropped: u64,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -130,7 +144,7 @@ struct Kicked {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let Arguments { client, slow, kick, session, pattern, scope } = arguments;
+    let Arguments { client, slow, sort, kick, session, pattern, scope } = arguments;
     runtime()?.block_on(async {
         match client {
             Some(client) if *kick => send_away(client, *session, scope).await,
@@ -138,6 +152,13 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             None if *slow => {
                 let ([client, user], yes) = (pattern.filters(), true.to_string());
                 scope.list("clients", &[client, user, ("slow", Some(&yes))]).await?.show(scope, show_slow)
+            }
+            None if sort.is_some() => {
+                let [client, user] = pattern.filters();
+                scope
+                    .list("clients", &[client, user, ("sort", sort.as_ref())])
+                    .await?
+                    .show(scope, show_traffic)
             }
             None => scope.list("clients", &pattern.filters()).await?.show(scope, show_clients),
         }
@@ -190,6 +211,18 @@ fn show_clients(rows: Vec<Session>) -> Result<(), Failure> {
             row.queued.to_string(),
             epoch,
         ]
+    };
+    say_list(&header, rows.into_iter().map(cells).collect(), "no such client is connected")
+}
+
+fn show_traffic(rows: Vec<Session>) -> Result<(), Failure> {
+    let header =
+        ["node", "client", "user", "address", "received/s", "bytes/s", "sent/s", "queued", "dropped"];
+    let cells = |row: Session| {
+        let Traffic { rate, byte_rate, delivery_rate, dropped } = row.traffic;
+        let address = row.connection.and_then(|it| it.address).unwrap_or_default();
+        let figures = [rate, byte_rate, delivery_rate, row.queued, dropped].map(|it| it.to_string());
+        [row.node, row.client, row.user.unwrap_or_default(), address].into_iter().chain(figures).collect()
     };
     say_list(&header, rows.into_iter().map(cells).collect(), "no such client is connected")
 }

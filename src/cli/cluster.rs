@@ -12,9 +12,12 @@ use serde_json::Value;
 
 use super::api::{Target, get, is_turned_away, parse, parse_host_port, post, send};
 use super::console::{Failure, Progress, say, say_json, say_list, say_table, visible};
+use super::convergence::Moment;
 use super::drain;
 use super::plan;
 use super::raft;
+use super::rebalance;
+use super::restart;
 use super::seeds;
 use super::serve::runtime;
 use super::status::{Status, get_status, not_ready, status, yes};
@@ -114,6 +117,22 @@ timeout the node continues to drain: the same command shows its progress, and `c
         #[arg(long, value_name = "S", default_value = "5m", value_parser = parse_seconds)]
         timeout: Duration,
     },
+    /// Even out the connected clients and the offline sessions between the nodes
+    #[command(after_help = "Examples:
+  flockmq cluster rebalance --dry-run
+  flockmq cluster rebalance --rate 100
+
+Nodes with more than their share disconnect clients, which the load balancer sends to other nodes. Persistent \
+sessions move with their clients. The rebalance ends when this command does.")]
+    Rebalance(rebalance::Arguments),
+    /// Restart all nodes, one at a time, with their installed binaries
+    #[command(after_help = "Examples:
+  flockmq cluster restart --dry-run
+  flockmq cluster restart
+
+Each node checks its configuration, hands over its clients and runs its binary again. The next one follows when all are \
+ready and have complete replicas. The command stops at the first failure, and ends with a rebalance.")]
+    Restart(restart::Arguments),
     /// Show the effect of a change without making it
     #[command(
         subcommand,
@@ -164,6 +183,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             Command::Drain { whom, timeout } => {
                 drain::run(&address, whom.as_deref(), *timeout, arguments.json).await
             }
+            Command::Rebalance(own) => rebalance::run(&address, own, arguments.json).await,
+            Command::Restart(own) => restart::run(&address, own, arguments.json).await,
             Command::Plan(command) => plan::run(&address, command, arguments.json).await,
             Command::Raft(command) => raft::run(&address, command, arguments.json).await,
             Command::Forget { whom, force } => forget(&address, whom, *force, arguments.json).await,
@@ -337,7 +358,7 @@ pub(super) struct Goal {
     /// Until the asked node takes clients; also for a node without a cluster
     #[arg(long, group = "wanted")]
     pub(super) ready: bool,
-    /// Until every live node has the routes of every live node
+    /// Until every live node has the routes that every live node had when this command began
     #[arg(long, group = "wanted")]
     pub(super) converged: bool,
     /// Until exactly this many nodes are live
@@ -359,10 +380,16 @@ pub(super) fn parse_seconds(text: &str) -> Result<Duration, String> {
 /// Polls until the goal is reached, and returns the final status.
 pub(super) async fn wait(address: &str, goal: &Goal) -> Result<Value, Failure> {
     let deadline = now() + goal.timeout;
-    let mut progress = Progress::new();
+    let (mut progress, mut moment) = (Progress::new(), Moment::default());
     loop {
-        let left = deadline.saturating_duration_since(now());
-        let asked = tokio::time::timeout(left.max(POLL_INTERVAL), get_status(address)).await;
+        let left = || deadline.saturating_duration_since(now()).max(POLL_INTERVAL);
+        let mut asked = tokio::time::timeout(left(), get_status(address)).await;
+        if let Ok(Ok((status, value))) = &mut asked
+            && goal.converged
+            && tokio::time::timeout(left(), moment.is_reached(address, status)).await == Ok(true)
+        {
+            (status.converged, value["converged"]) = (true, true.into());
+        }
         let missing = match asked {
             Ok(Ok((status, value))) => match goal.missing(&status) {
                 None if goal.ready && !status.ready => not_ready(address).await,

@@ -12,6 +12,7 @@ use super::serve::runtime;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   flockmq invite                        a line to run on the new machine
+  flockmq invite --service              a file for the packaged service there
   flockmq invite --for 2h --json
 
 The line works once. Keep it private until then: its holder gets the flock's settings and its secret. You may add \
@@ -20,6 +21,9 @@ pub(super) struct Arguments {
     /// Time for which the line works, at most 24h
     #[arg(long = "for", value_name = "TIME", default_value = "15m", value_parser = humantime::parse_duration)]
     lifetime: Duration,
+    /// Print the contents of /etc/flockmq/flockmq.toml for the packaged service, instead of the line
+    #[arg(long, conflicts_with = "json")]
+    service: bool,
     /// Print JSON instead of the line
     #[arg(long)]
     json: bool,
@@ -30,6 +34,8 @@ pub(super) struct Arguments {
 #[derive(Deserialize)]
 struct Invitation {
     command: String,
+    #[serde(default)]
+    arguments: Vec<String>,
     notes: Vec<String>,
 }
 
@@ -40,9 +46,18 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     if arguments.json {
         return say_json(&answer);
     }
-    let Invitation { command, notes } = parse(&address, answer)?;
+    let Invitation { command, arguments: words, notes } = parse(&address, answer)?;
     let lifetime = humantime::format_duration(arguments.lifetime);
     complain(&format!("note: the line works once, within {lifetime}; keep it private until then"));
-    notes.iter().for_each(|note| complain(&format!("note: {note}")));
-    say(visible(&command))
+    let is_for_line = |note: &&String| arguments.service && note.contains(" --");
+    notes.iter().filter(|it| !is_for_line(it)).for_each(|note| complain(&format!("note: {note}")));
+    match words.iter().skip_while(|word| *word != "--invitation").nth(1).filter(|_| arguments.service) {
+        Some(invitation) => {
+            complain(
+                "note: save this as /etc/flockmq/flockmq.toml on the new machine, and run `systemctl restart flockmq`",
+            );
+            say(format_args!("data_dir = \"/var/lib/flockmq\"\ninvitation = {:?}", visible(invitation)))
+        }
+        None => say(visible(&command)),
+    }
 }

@@ -17,12 +17,14 @@ mod clients;
 mod cluster;
 mod configuration;
 mod console;
+mod convergence;
 mod demo;
 mod doctor;
 mod drain;
 mod explain;
 mod health;
 mod import;
+mod installed;
 mod invite;
 mod ledger;
 mod listing;
@@ -37,7 +39,9 @@ mod probe_tls;
 mod prompt;
 mod publish;
 mod raft;
+mod rebalance;
 mod reload;
+mod restart;
 mod retained;
 mod seeds;
 mod serve;
@@ -100,7 +104,7 @@ enum Command {
     Cert(cert::Arguments),
     /// Have a running node read its configuration again
     Reload(reload::Arguments),
-    /// Show the configuration of a running node, or compare those of a cluster
+    /// Show, compare or change the configuration of a running cluster
     Config(configuration::Arguments),
     /// Show or change the log level of all nodes
     Log(log::Arguments),

@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::api::{Target, parse, post};
+use super::configuration::changes::{NodeOutcome, conclude, names};
 use super::console::{Failure, complain, say, say_json};
 use super::serve::runtime;
 
@@ -12,11 +13,15 @@ use super::serve::runtime;
 #[command(after_help = "Examples:
   flockmq passwd /etc/flockmq/passwords fin && flockmq reload
   flockmq reload --config /etc/flockmq/node.toml
+  flockmq reload --all
 
-Users, rules, certificates, the log level, rewrites, automatic subscriptions and most limits are in force at once; \
+Listeners, users, rules, certificates, the log level, rewrites, automatic subscriptions and most limits are in force at once; \
 clients that are no longer allowed are disconnected. Other keys that have changed are named: they are read at the next \
 start. When anything is wrong nothing changes. SIGHUP does the same.")]
 pub(super) struct Arguments {
+    /// Reload every node of the cluster, once all have found their configurations valid
+    #[arg(long)]
+    all: bool,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -36,6 +41,9 @@ struct Answer {
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     runtime()?.block_on(async {
         let address = arguments.target.address()?;
+        if arguments.all {
+            return reload_all(&address, arguments.json).await;
+        }
         let value = post(&address, "/api/v1/reload", &json!({})).await?;
         if arguments.json {
             return say_json(&value);
@@ -55,4 +63,27 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
         }
         Ok(())
     })
+}
+
+#[derive(Deserialize)]
+struct AllReloaded {
+    reloaded: Vec<NodeOutcome>,
+    failed: Vec<NodeOutcome>,
+    absent: Vec<NodeOutcome>,
+    applied: Vec<String>,
+    warnings: Vec<String>,
+}
+
+async fn reload_all(address: &str, json: bool) -> Result<(), Failure> {
+    let answer = post(address, "/api/v1/cluster/reload", &json!({})).await?;
+    let AllReloaded { reloaded, failed, absent, applied, warnings } = parse(address, answer.clone())?;
+    if json {
+        say_json(&answer)?;
+    } else {
+        say(format_args!("reloaded: {}", names(&reloaded)))?;
+        if !applied.is_empty() {
+            say(format_args!("in force now: {}", visible(&applied.join(", "))))?;
+        }
+    }
+    conclude(&reloaded, &absent, &failed, &warnings)
 }

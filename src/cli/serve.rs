@@ -1,5 +1,6 @@
 //! `flockmq serve`.
 
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::{Arc, Weak};
@@ -11,13 +12,15 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::console::{Failure, complain};
+use super::installed::{CHECK_PASSED, Installed};
 use super::logging;
 use super::service_manager::ServiceManager;
 use super::signal::{HangUp, HangUps, StopSignals};
 use crate::config::{self, Basis, Config, ConfigError, Machine, Overrides};
-use crate::node::{AccessEntry, Archiver, Invited, Node, Process, Renewal};
+use crate::node::{AccessEntry, Archiver, Invited, Node, Process, Renewal, UserFileReader};
 
 const FAILED: &str = "the node failed: its log says why";
+const NOT_STORED: &str = "an invitation works once, and no data directory has the settings that it brought";
 /// The name that the documentation gives a configuration file.
 const USUAL_FILE: &str = "flockmq.toml";
 /// Time that startup may continue after a stop signal, so that a nearly started node shuts down gracefully
@@ -67,6 +70,9 @@ pub(super) struct Arguments {
     /// Keep clients and bridges waiting until `flockmq backup restore` has succeeded
     #[arg(long)]
     wait_for_restore: bool,
+    /// Check the configuration, with these flags, and exit
+    #[arg(long)]
+    check: bool,
     /// error, warn, info, debug or trace, or per module: info,flockmq::cluster=debug
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<String>,
@@ -95,22 +101,47 @@ impl Arguments {
 }
 
 pub(super) fn run(mut arguments: Arguments) -> Result<(), Failure> {
-    let invitation = arguments.invitation.take();
+    let refused = |error: ConfigError| Failure::new(error.to_string());
+    // An error in the file is reported by the start, which also writes it to the log.
+    let in_file = arguments.config.as_deref().and_then(config::InvitationFile::read);
+    if let Some(config::InvitationFile { invitation, data_dir }) = in_file {
+        arguments.invitation = Some(invitation);
+        arguments.data_dir.get_or_insert(data_dir.display().to_string());
+    }
+    let (invitation, is_check) = (arguments.invitation.take(), arguments.check);
     let (file, overrides) = arguments.overrides();
     let (data_dir, flags) = (overrides.data_dir(environment()), overrides.clone().of_invited());
+    let stored = || data_dir.as_deref().and_then(Invited::stored);
     let invited = match invitation {
+        Some(_) if is_check => Some(stored().ok_or_else(|| Failure::new(NOT_STORED))?),
         Some(invitation) => {
             let accepted = Invited::accept(&invitation, data_dir.as_deref(), environment().collect(), &flags);
             Some(runtime()?.block_on(accepted).map_err(Failure::new)?)
         }
-        None => data_dir.as_deref().filter(|_| file.is_none()).and_then(Invited::stored),
+        None => file.is_none().then(stored).flatten(),
     };
-    let Some(invited) = invited.map(Arc::new) else { return run_checked(file, overrides, || Ok(())) };
-    invited.notes.iter().for_each(|note| complain(&format!("note: {note}")));
-    run_from(
-        Sources { file: Some(invited.file()), overrides: flags, invited: Arc::downgrade(&invited) },
-        || Ok(()),
-    )
+    let (invited, installed) = (invited.map(Arc::new), Installed::find().ok());
+    let sources = match &invited {
+        Some(invited) => {
+            invited.notes.iter().for_each(|note| complain(&format!("note: {note}")));
+            Sources {
+                file: Some(file.unwrap_or_else(|| invited.file())),
+                overrides: flags,
+                invited: Arc::downgrade(invited),
+                installed,
+            }
+        }
+        None => Sources { file, overrides, invited: Weak::new(), installed },
+    };
+    if is_check {
+        let config =
+            config::load_for(Machine::here, sources.file.as_deref(), environment(), &sources.overrides);
+        return config
+            .and_then(|config| crate::node::check(&config))
+            .map(|_| complain(CHECK_PASSED))
+            .map_err(refused);
+    }
+    run_from(sources, || Ok(()))
 }
 
 /// Runs a node. `check` is called once when it serves, and stops it by failing.
@@ -119,7 +150,7 @@ pub(super) fn run_checked(
     overrides: Overrides,
     check: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    run_from(Sources { file, overrides, invited: Weak::new() }, check)
+    run_from(Sources { file, overrides, invited: Weak::new(), installed: None }, check)
 }
 
 fn run_from(sources: Sources, check: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
@@ -157,14 +188,34 @@ fn run_from(sources: Sources, check: impl FnOnce() -> Result<(), Failure>) -> Re
         }
         let reloader = node.reloader();
         match runtime.block_on(serve(node, is_asked_to_stop, &mut signals, &mut hang_ups, &manager))? {
-            Some(renewal) => {
+            Next::Renew(renewal) => {
                 // The node comes back with what it has reloaded meanwhile.
                 let config = reloader.map_or(config, |reloader| Box::new(reloader.in_force()));
                 start = Start::Again(config, renewal);
             }
-            None => return Ok(()),
+            Next::Restart => return source.installed.as_ref().map_or(Ok(()), restart),
+            Next::Exit => return Ok(()),
         }
     }
+}
+
+/// The step after a node has stopped.
+enum Next {
+    Exit,
+    /// Start again within this process, to rejoin the cluster.
+    Renew(Renewal),
+    /// Run the installed binary.
+    Restart,
+}
+
+/// Returns only if the binary cannot be run. A service manager then sees a failure, and starts the node.
+fn restart(installed: &Installed) -> Result<(), Failure> {
+    info!(binary = %installed.path().display(), "restarting");
+    logging::finish(None);
+    let error = installed.execute();
+    // The queue in front of stderr has ended.
+    _ = writeln!(std::io::stderr(), "flockmq: cannot run {}: {error}", installed.path().display());
+    std::process::exit(1)
 }
 
 /// The file and the flags that the node was started with.
@@ -173,6 +224,8 @@ struct Sources {
     overrides: Overrides,
     /// Weak, so that the temporary files of an invitation go when the command ends.
     invited: Weak<Invited>,
+    /// `None` for a command that must not run twice.
+    installed: Option<Installed>,
 }
 
 impl Sources {
@@ -202,6 +255,14 @@ impl Process for Sources {
 
     fn set_log_level(&self, level: &str) {
         logging::set_level(level);
+    }
+
+    fn check_restart(&self) -> Result<(), String> {
+        self.installed.as_ref().ok_or("it was not started by `flockmq serve`")?.check()
+    }
+
+    fn user_file_reader(&self) -> Option<UserFileReader> {
+        Some(super::access::read_upload)
     }
 
     fn archiver(&self) -> Option<Archiver> {
@@ -266,15 +327,14 @@ async fn started(
     }
 }
 
-/// Runs the node until it is asked to stop, leaves or fails, then stops it. Returns the renewal if it must
-/// restart.
+/// Runs the node until it is asked to stop, leaves or fails, then stops it.
 async fn serve(
     node: Node,
     is_asked_to_stop: bool,
     signals: &mut StopSignals,
     hang_ups: &mut HangUps,
     manager: &ServiceManager,
-) -> Result<Option<Renewal>, Failure> {
+) -> Result<Next, Failure> {
     let reloader = node.reloader();
     let reloading = async move {
         while hang_ups.next().await == HangUp::Reload {
@@ -292,7 +352,15 @@ async fn serve(
             () = reloading => true,
             never = manager.report_readiness(|| node.obstacles(), node.awaits_restore()) => match never {},
             code = node.unavailable() => return exit_unavailable(node, code, signals).await,
-            renewal = node.renewal() => return stop_to_start_again(node, renewal, signals).await,
+            renewal = node.renewal() => return stop_to_start_again(node, Next::Renew(renewal), signals).await,
+            () = node.restart_requested() => {
+                // Unlike a stop, a restart has no deadline. A signal turns it into a stop.
+                tokio::select! {
+                    () = node.drain_for_restart() => return stop_to_start_again(node, Next::Restart, signals).await,
+                    () = signals.requested() => true,
+                    () = node.failed() => false,
+                }
+            }
         };
     manager.stopping();
     let drained = tokio::select! {
@@ -302,7 +370,7 @@ async fn serve(
     };
     tokio::select! {
         whole = node.stop() => match (whole, drained) {
-            (true, true) => Ok(None),
+            (true, true) => Ok(Next::Exit),
             (true, false) => Err(Failure::new("stopped before all state was handed over: the log lists the remainder")),
             (false, _) => Err(Failure::new(FAILED)),
         },
@@ -312,11 +380,7 @@ async fn serve(
 }
 
 /// Stops a node that `[cluster.health]` has given up, and ends the process with the configured code.
-async fn exit_unavailable(
-    node: Node,
-    code: u8,
-    signals: &mut StopSignals,
-) -> Result<Option<Renewal>, Failure> {
+async fn exit_unavailable(node: Node, code: u8, signals: &mut StopSignals) -> Result<Next, Failure> {
     tokio::select! {
         _ = node.stop() => {}
         () = signals.requested() => {}
@@ -326,17 +390,17 @@ async fn exit_unavailable(
 }
 
 /// Stops the node for a restart. A stop signal meanwhile cancels the restart.
-async fn stop_to_start_again(
-    node: Node,
-    renewal: Renewal,
-    signals: &mut StopSignals,
-) -> Result<Option<Renewal>, Failure> {
+async fn stop_to_start_again(node: Node, next: Next, signals: &mut StopSignals) -> Result<Next, Failure> {
     let mut stopping = pin!(node.stop());
     let (whole, is_asked_to_stop) = tokio::select! {
         whole = &mut stopping => (whole, false),
         () = signals.requested() => (stopping.await, true),
     };
-    if whole { Ok(Some(renewal).filter(|_| !is_asked_to_stop)) } else { Err(Failure::new(FAILED)) }
+    match (whole, is_asked_to_stop) {
+        (false, _) => Err(Failure::new(FAILED)),
+        (true, true) => Ok(Next::Exit),
+        (true, false) => Ok(next),
+    }
 }
 
 /// The environment variables that are valid UTF-8, which includes all of ours.

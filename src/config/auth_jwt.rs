@@ -10,11 +10,9 @@ use flockmq_identity::template::{Placeholder, Placeholders, Template};
 
 use super::auth_sources::{endpoint, named_values, refuse_unused_tls, take_secret};
 use super::error::ConfigError;
-use super::kind::{Fit, boolean, duration, entries, list, path, text, word};
+use super::kind::{Fit, entries, list, path, text, word};
 use super::section::Section;
 use super::tree::{Node, Value};
-
-const DAY: Duration = Duration::from_secs(24 * 3_600);
 
 pub(super) fn read(
     section: &mut Section,
@@ -29,9 +27,9 @@ pub(super) fn read(
     };
     section.fill("acl_claim", text, &mut claims.acl)?;
     section.fill("acl", list(rule), &mut claims.rules)?;
-    section.fill("require_exp", boolean, &mut claims.requires_exp)?;
+    section.set("require_exp", &mut claims.requires_exp)?;
     section.fill("groups_claim", text, &mut claims.groups)?;
-    section.fill("leeway", duration(Duration::ZERO..=DAY), &mut claims.leeway)?;
+    section.set("leeway", &mut claims.leeway)?;
     section.fill("issuer", texts, &mut claims.issuers)?;
     let audience = section.fill("audience", texts, &mut claims.audiences)?;
     section.fill("claims", |node| named_values(node, claim), &mut claims.required)?;
@@ -48,8 +46,8 @@ pub(super) fn read(
 
 fn take_keys(section: &mut Section) -> Result<KeySettings, ConfigError> {
     let (mut is_base64, mut age_max) = (false, Duration::from_secs(300));
-    section.fill("secret_base64", boolean, &mut is_base64)?;
-    section.fill("jwks_refresh", duration(Duration::from_millis(100)..=7 * DAY), &mut age_max)?;
+    section.set("secret_base64", &mut is_base64)?;
+    section.set("jwks_refresh", &mut age_max)?;
     let secret = take_secret(section, "secret", "secret_file")?;
     match (
         secret,

@@ -1,7 +1,6 @@
 //! `[[auth.source]]`: the keys that every type has, and the table of the types.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use flockmq_auth::RulesSettings;
 use flockmq_identity::source::SourceType;
@@ -9,17 +8,15 @@ use flockmq_identity::template::{Placeholders, Template};
 use flockmq_identity::{CommonSettings, Endpoint, Identity, OnError, Secret, Settings, SourceSettings};
 
 use super::error::ConfigError;
-use super::kind::{Fit, duration, integer, name, parsed, path, table, text, word};
+use super::kind::{Fit, name, parsed, path, table, text, word};
 use super::section::{Place, Placed, Reader, Section};
 use super::tree::Node;
 use super::{auth_http, auth_jwt, auth_stores, text_file};
 
 const AUTH_SOURCE: &str = "auth.source";
 const SOURCES_MAX: usize = 64;
-const WEEK: Duration = Duration::from_secs(7 * 24 * 3_600);
 
-/// Reads the keys of one type, `layout` among them. It takes all its keys before it reports a missing one, because it
-/// also runs on an empty section, and without its cargo feature, to make the keys known.
+/// Reads the keys of one type, `layout` among them.
 type ReadType = fn(&mut Section, &CommonSettings) -> Result<Arc<dyn SourceType>, ConfigError>;
 
 /// Each type with whether it is built in. A type's cargo feature has the type's name.
@@ -41,23 +38,14 @@ pub(super) fn read(
     auth: &mut Section,
 ) -> Result<Vec<Placed<SourceSettings>>, ConfigError> {
     let mut sources = Vec::new();
-    let mut known = reader.stand_in(AUTH_SOURCE, format!("{AUTH_SOURCE}.0"));
-    known.take("type", text)?;
-    let common = read_common(&mut known, "", &[])?;
-    for (_, _, read_type) in TYPES {
-        // The section is empty, so the only possible error is a missing key.
-        let _ = read_type(&mut known, &common);
-    }
-    for mut section in auth.sections("source", AUTH_SOURCE)?.unwrap_or_default() {
-        // An unknown key may be a misspelling of a missing one, and is reported instead.
-        if section.has_only_keys_of(&known) {
+    let sections = auth.sections("source", AUTH_SOURCE)?.unwrap_or_default();
+    // An unknown key may be a misspelling of a missing one, and is reported instead.
+    if reader.screen(&sections) {
+        for mut section in sections {
             sources.push(read_source(&mut section, &sources)?);
-        } else {
-            section.drop_keys_of(&known);
+            reader.close(section);
         }
-        reader.close(section);
     }
-    reader.close(known);
     Ok(sources)
 }
 
@@ -115,14 +103,10 @@ fn read_common(
     }
     section.fill("identity", word(Identity::WORDS), &mut common.identity)?;
     section.fill("applies_to", word(CommonSettings::APPLIES_TO), &mut common.applies_to_all)?;
-    section.fill(
-        "timeout",
-        duration(Duration::from_millis(1)..=Duration::from_secs(600)),
-        &mut common.timeout,
-    )?;
-    section.fill("max_pending", integer(1..=1_000_000_usize), &mut common.pending_max)?;
-    section.fill("cache", duration(Duration::ZERO..=WEEK), &mut common.cache)?;
-    section.fill("stale", duration(Duration::ZERO..=WEEK), &mut common.stale)?;
+    section.set("timeout", &mut common.timeout)?;
+    section.set("max_pending", &mut common.pending_max)?;
+    section.set("cache", &mut common.cache)?;
+    section.set("stale", &mut common.stale)?;
     section.fill("on_error", word(OnError::WORDS), &mut common.on_error)?;
     common.tls.cafile = section.take("cafile", path)?.map(|placed| placed.value);
     common.tls.key_pair = super::tls::take_client_key_pair(section)?;

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use flockmq_identity::hashes::{HashScheme, ITERATIONS_MAX, SaltPosition, Sha};
+use flockmq_identity::hashes::{HashScheme, SaltPosition, Sha};
 use flockmq_identity::source::SourceType;
 use flockmq_identity::stores::layouts::Layout;
 use flockmq_identity::stores::{
@@ -16,7 +16,7 @@ use flockmq_identity::{CommonSettings, Identity};
 use super::auth_sources::{required, take_secret};
 use super::databases::{SentinelKeys, warn_of_skipped_name};
 use super::error::ConfigError;
-use super::kind::{boolean, integer, name, parsed, path, text, word};
+use super::kind::{name, parsed, path, text, word};
 use super::section::{Placed, Section};
 
 type Read = Result<Arc<dyn SourceType>, ConfigError>;
@@ -110,7 +110,7 @@ pub(super) fn read_ldap(section: &mut Section, common: &CommonSettings) -> Read 
     let template = |text: &str| Template::parse(&by_identity(text, common), Placeholders::CLIENT);
     let (mut starttls, mut filter, mut groups_attribute) =
         (false, "(uid=${username})".to_owned(), "memberOf".to_owned());
-    let starttls_place = section.fill("starttls", boolean, &mut starttls)?;
+    let starttls_place = section.set("starttls", &mut starttls)?;
     let filter_place = section.fill("filter", text, &mut filter)?;
     section.fill("groups_attribute", name, &mut groups_attribute)?;
     let user_attribute = value(section.take("user_attribute", name)?);
@@ -174,7 +174,7 @@ fn read_server(
 ) -> Result<ServerSettings, ConfigError> {
     let url = section.take("url", parsed(|text| ServerSettings::parse(kind, text)))?;
     let password = value(take_secret(section, "password", "password_file")?);
-    let connections = value(section.take("connections", integer(1..=1_024_usize))?);
+    let connections = value(section.get::<usize>("connections")?);
     let sentinel =
         if kind == ServerKind::Redis { SentinelKeys::take(section)? } else { SentinelKeys::default() };
     let Placed { value: mut server, place } = required(section, "url", url)?;
@@ -230,7 +230,7 @@ fn read_hash(section: &mut Section) -> Result<HashScheme, ConfigError> {
         value(section.take("salt_position", word(SALT_POSITIONS))?).unwrap_or(SaltPosition::Suffix);
     let mut key = take_secret(section, "hash_key", "hash_key_file")?;
     let mut mac = section.take("hash_mac", word(Sha::NAMES))?;
-    let mut iterations = section.take("hash_iterations", integer(1..=ITERATIONS_MAX))?;
+    let mut iterations = section.get::<u32>("hash_iterations")?;
     let scheme = match name {
         HashName::Auto => HashScheme::Auto,
         HashName::Plain => HashScheme::Plain(position),

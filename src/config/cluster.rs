@@ -1,22 +1,15 @@
 //! `[cluster]`: the node's cluster settings. A node without this section runs standalone.
 
 use std::net::SocketAddr;
-use std::num::NonZeroU32;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use flockmq_cluster::{Consistency, Secret, Settings, SubackMode};
 use flockmq_discovery::Seed;
 
 use super::error::ConfigError;
-use super::kind::{
-    boolean, duration, duration_or_never, host_port, integer, list, name, path, socket_address, word,
-};
+use super::kind::{host_port, list, name, path, socket_address, word};
 use super::section::{Place, Placed, Reader, Section};
 use super::{discovery, raft, text_file, tls};
-
-const MS: Duration = Duration::from_millis(1);
-const HOUR: Duration = Duration::from_secs(3_600);
 
 /// The section's values, each validated individually; [`Draft::settle`] cross-checks them.
 pub(super) struct Draft {
@@ -75,35 +68,28 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
         text: section.take_secret("accepted_secret")?,
         file: section.take("accepted_secret_file", path)?,
     };
-    section.fill("gossip_interval", duration(10 * MS..=60_000 * MS), &mut settings.gossip_interval)?;
-    let dead_after = section.fill("dead_after", duration(100 * MS..=HOUR), &mut settings.dead_after)?;
-    section.fill("heartbeat_interval", duration(10 * MS..=60_000 * MS), &mut settings.heartbeat_interval)?;
+    section.set("gossip_interval", &mut settings.gossip_interval)?;
+    let dead_after = section.set("dead_after", &mut settings.dead_after)?;
+    section.set("heartbeat_interval", &mut settings.heartbeat_interval)?;
     settings.persistent_suback_waits = !section.has("suback") && !section.has("suback_timeout");
     let modes = &[("reachable", SubackMode::Reachable), ("local", SubackMode::Local)];
     section.fill("suback", word(modes), &mut settings.suback)?;
-    section.fill("suback_timeout", duration(MS..=60_000 * MS), &mut settings.suback_timeout)?;
-    section.fill("sessions", boolean, &mut settings.sessions)?;
-    section.fill("session_timeout", duration(10 * MS..=60_000 * MS), &mut settings.session_timeout)?;
-    let nodes = |node: &_| integer(2..=1_024i64)(node).map(|nodes| nodes.unsigned_abs() as usize);
-    section.fill("directory_min_nodes", nodes, &mut settings.directory_nodes_min)?;
-    section.fill_size("max_held_will_bytes", 0..=1 << 40, &mut settings.held_will_bytes_max)?;
-    section.fill_size("link_buffer", 64 << 10..=16 << 30, &mut settings.link_buffer_bytes)?;
-    section.fill("forward_timeout", duration(10 * MS..=60_000 * MS), &mut settings.forward_timeout)?;
-    section.fill_size("max_spool_bytes", 0..=1 << 40, &mut settings.spool_bytes_max)?;
-    section.fill_size("max_spool_disk_bytes", 0..=1 << 50, &mut settings.spool_disk_bytes_max)?;
-    section.fill("max_spool_age", duration(1_000 * MS..=10_000 * HOUR), &mut settings.spool_age_max)?;
-    let route_log = |node: &_| integer(16..=1i64 << 30)(node).map(|changes| changes.unsigned_abs() as usize);
-    section.fill("route_log", route_log, &mut settings.route_log_max)?;
-    let autoclean = duration_or_never(1_000 * MS..=10_000 * HOUR);
-    section.fill("autoclean", autoclean, &mut settings.autoclean)?;
-    let rate = |node: &_| {
-        integer(1..=1_000_000i64)(node)
-            .map(|clients| NonZeroU32::new(clients as u32).unwrap_or(NonZeroU32::MIN))
-    };
-    section.fill("drain_rate", rate, &mut settings.drain_rate)?;
-    section.fill("drain_timeout", duration(Duration::ZERO..=24 * HOUR), &mut settings.drain_timeout)?;
-    section.fill("join_grace", duration(Duration::ZERO..=HOUR), &mut settings.join_grace)?;
-    section.fill("join_required", boolean, &mut settings.join_required)?;
+    section.set("suback_timeout", &mut settings.suback_timeout)?;
+    section.set("sessions", &mut settings.sessions)?;
+    section.set("session_timeout", &mut settings.session_timeout)?;
+    section.set("directory_min_nodes", &mut settings.directory_nodes_min)?;
+    section.set_limit("max_held_will_bytes", &mut settings.held_will_bytes_max)?;
+    section.set_limit("link_buffer", &mut settings.link_buffer_bytes)?;
+    section.set("forward_timeout", &mut settings.forward_timeout)?;
+    section.set_limit("max_spool_bytes", &mut settings.spool_bytes_max)?;
+    section.set_limit("max_spool_disk_bytes", &mut settings.spool_disk_bytes_max)?;
+    section.set("max_spool_age", &mut settings.spool_age_max)?;
+    section.set("route_log", &mut settings.route_log_max)?;
+    section.set("autoclean", &mut settings.autoclean)?;
+    section.set("drain_rate", &mut settings.drain_rate)?;
+    section.set("drain_timeout", &mut settings.drain_timeout)?;
+    section.set("join_grace", &mut settings.join_grace)?;
+    section.set("join_required", &mut settings.join_required)?;
     let discovery = flockmq_discovery::Settings::default();
     Ok(Draft {
         settings,

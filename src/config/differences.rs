@@ -5,20 +5,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 
 use super::effective::{CHOSEN, is_same_value};
-
-/// The keys in which nodes are meant to differ, besides the `bind` addresses.
-const OWN_KEYS: &[&str] = &[
-    "data_dir",
-    "store.url",
-    "node.name",
-    "node.zone",
-    "node.wait_for_restore",
-    "cluster.listen",
-    "cluster.advertise",
-    "cluster.server_reference",
-    "cluster.node_address",
-    "cluster.raft.founders",
-];
+use super::keys::is_own_key;
 
 /// One entry of `nodes` in `GET /api/v1/config`.
 #[derive(Deserialize)]
@@ -53,13 +40,14 @@ pub(crate) fn differences(nodes: &[Node], all: bool) -> Vec<Difference<'_>> {
             [Some(a), Some(b)] => is_same_value(&a.value, &b.value),
             _ => pair.iter().all(Option::is_none),
         });
-        let is_address = key.ends_with(".bind") && settings.iter().all(Option::is_some);
+        // A listener that a node lacks shows by its address.
+        let is_own = is_own_key(key) && (!key.ends_with(".bind") || settings.iter().all(Option::is_some));
         let is_chosen = settings.iter().all(|it| it.is_some_and(|it| it.from == CHOSEN));
         // Releases differ in the defaults that they list.
         let is_unset = settings.iter().any(Option::is_none)
             && settings.iter().flatten().all(|it| it.from == "default")
             && !key.ends_with(".bind");
-        !is_same && (all || !(OWN_KEYS.contains(key) || is_address || is_chosen || is_unset))
+        !is_same && (all || !(is_own || is_chosen || is_unset))
     };
     rows.filter(is_wanted).collect()
 }

@@ -1,7 +1,6 @@
 //! The keys by which nodes find each other: the seeds, the sections of their sources, and `cluster.advertise`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::time::Duration;
 
 use flockmq_discovery::{
     AddressType, EtcdSettings, KubernetesSettings, MulticastSettings, Seed, ServerUrl, Settings,
@@ -9,9 +8,7 @@ use flockmq_discovery::{
 
 use super::auth_sources::take_secret;
 use super::error::ConfigError;
-use super::kind::{
-    Fit, boolean, duration, host_name, host_port, integer, list, name, path, socket_address, text, word,
-};
+use super::kind::{Fit, host_name, host_port, list, name, path, socket_address, text, word};
 use super::section::{Reader, Section};
 use super::tree::Node;
 
@@ -33,11 +30,7 @@ pub(super) fn read(reader: &mut Reader, cluster: &mut Section) -> Result<Setting
 }
 
 fn read_etcd(section: &mut Section, settings: &mut EtcdSettings) -> Result<(), ConfigError> {
-    section.fill(
-        "ttl",
-        duration(Duration::from_secs(1)..=Duration::from_secs(24 * 3_600)),
-        &mut settings.ttl,
-    )?;
+    section.set("ttl", &mut settings.ttl)?;
     settings.user = section.take("user", text)?.map(|placed| placed.value);
     settings.password = take_secret(section, "password", "password_file")?.map(|placed| placed.value);
     settings.cafile = section.take("cafile", path)?.map(|placed| placed.value);
@@ -60,8 +53,8 @@ fn read_kubernetes(section: &mut Section, settings: &mut KubernetesSettings) -> 
 fn read_multicast(section: &mut Section, settings: &mut MulticastSettings) -> Result<(), ConfigError> {
     settings.listen = section.take("listen", socket_address)?.map(|placed| placed.value);
     section.fill("interface", interface, &mut settings.interface)?;
-    section.fill("ttl", integer(0..=255), &mut settings.ttl)?;
-    section.fill("loop", boolean, &mut settings.loops_back)?;
+    section.set("ttl", &mut settings.ttl)?;
+    section.set("loop", &mut settings.loops_back)?;
     Ok(())
 }
 

@@ -3,16 +3,34 @@
 use flockmq_runtime::tls::MinVersion;
 use flockmq_server::{Carrier, Listener};
 
-use super::Config;
+use super::Basis;
 use super::kind::parse_bytes;
 use super::values::{DEFAULT, Values};
+use super::{Config, keys};
 
-/// Describes every key, with the defaults.
-const REFERENCE: &str = include_str!("../../config/flockmq.toml");
 /// The source of an automatic limit.
 pub const CHOSEN: &str = "chosen for this machine";
 
 impl Config {
+    /// Whether the node's identity and state outlive its process, in a data directory or in `[store]`.
+    #[must_use]
+    pub fn is_durable(&self) -> bool {
+        self.data_dir.is_some() || self.store.is_some()
+    }
+
+    /// The facts from which this configuration's automatic limits were derived.
+    #[must_use]
+    pub fn basis(&self) -> Basis {
+        let own = self.server.listeners.iter().filter_map(|listener| listener.session.as_ref());
+        let sizes = own.chain([&self.session]).map(|limits| limits.packet_size_max as usize);
+        Basis {
+            packet_size_max: sizes.max().unwrap_or_default(),
+            machine: self.machine,
+            has_data_dir: self.data_dir.is_some(),
+            is_in_cluster: self.cluster.is_some(),
+        }
+    }
+
     /// The configured values, the automatic limits and the defaults of all other keys. A key that is overruled by
     /// another has the value in force, and the reason as its source.
     #[must_use]
@@ -97,35 +115,17 @@ pub(super) fn items(value: &str) -> Vec<&str> {
     list.split(',').map(|item| item.trim().trim_matches('"')).collect()
 }
 
-/// The section, key and value of each default in the reference. Examples are left out.
-fn described() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
-    let mut section = "";
-    REFERENCE.lines().filter_map(move |line| {
-        let bare = line.strip_prefix('#').unwrap_or(line);
-        if bare.starts_with('[') {
-            section = bare.trim_matches(['[', ']']);
-            return None;
-        }
-        let is_default = !bare.starts_with([' ', '#']) && !bare.ends_with("# no default");
-        let (key, value) = bare.split_once('=').filter(|_| is_default)?;
-        Some((section, key.trim(), value.trim()))
-    })
-}
-
 /// Every key that has a default, except those in and below repeatable sections.
 fn defaults() -> impl Iterator<Item = (String, &'static str)> {
-    let headers = REFERENCE.lines().filter_map(|line| line.strip_prefix("#[[")?.strip_suffix("]]"));
-    let repeatable: Vec<String> = headers.map(|section| format!("{section}.")).collect();
-    described().filter_map(move |(section, key, value)| {
-        let key = if section.is_empty() { key.to_owned() } else { format!("{section}.{key}") };
-        repeatable.iter().all(|prefix| !key.starts_with(prefix)).then_some((key, value))
-    })
+    let single = keys::sections().filter(|it| !it.is_in_list()).flat_map(keys::Section::keys);
+    single.filter_map(|it| Some((it.dotted(), it.key.default_value()?)))
 }
 
 /// The defaults of a listener; a later entry replaces an earlier one. Its session limits are those of `[mqtt]`.
 fn listener_defaults(listener: &Listener) -> Vec<(&'static str, String)> {
-    let common = described().filter(|(section, key, _)| *section == "listener" && *key != "mqtt");
-    let mut defaults: Vec<_> = common.map(|(_, key, value)| (key, value.to_owned())).collect();
+    let common = keys::all().filter(|it| it.section.name == "listener" && it.key.name != "mqtt");
+    let mut defaults: Vec<_> =
+        common.filter_map(|it| Some((it.key.name, it.key.default_value()?.to_owned()))).collect();
     defaults.extend([("name", quoted(&listener.name)), ("bind", quoted(&listener.bind.to_string()))]);
     if let Carrier::Unix { mode, .. } = &listener.carrier {
         defaults.push(("mode", quoted(&format!("{mode:o}"))));

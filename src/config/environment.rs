@@ -3,23 +3,13 @@
 use flockmq_mqtt::sorting::SortCold as _;
 
 use super::error::{ConfigError, Origin};
+use super::keys::{self, Form};
 use super::tree::{Table, overlay};
 
 const PREFIX: &str = "FLOCKMQ__";
 
 /// Variables that are not keys of the configuration.
 const OTHERS: &[&str] = &["FLOCKMQ_PASSWORD", "FLOCKMQ_TOKEN_FILE"];
-/// Sections in double brackets. Their variables carry the number of the entry.
-const LISTS: &[&str] = &[
-    "listener.",
-    "auth.rule.",
-    "auth.source.",
-    "rewrite.",
-    "auto_subscribe.",
-    "bridge.",
-    "webhook.",
-    "stream.",
-];
 
 /// Returns a warning for a variable that would name a key if it had `__` where it has `_`.
 pub(super) fn misnamed(name: &str, keys: &[String]) -> Option<String> {
@@ -32,7 +22,8 @@ pub(super) fn misnamed(name: &str, keys: &[String]) -> Option<String> {
     let listener_limits =
         keys.iter().filter(|key| key.starts_with("mqtt.")).map(|key| format!("listener.{key}"));
     let mut key = keys.iter().cloned().chain(listener_limits).find(|key| plain(key) == written)?;
-    if let Some(list) = LISTS.iter().find(|list| key.starts_with(**list)) {
+    let mut lists = keys::sections().filter(|it| it.form == Form::Repeated).map(|it| format!("{}.", it.name));
+    if let Some(list) = lists.find(|list| key.starts_with(list)) {
         key.insert_str(list.len(), &format!("{}.", numbers.first().unwrap_or(&"0")));
     }
     let meant = format!("{PREFIX}{}", key.replace('.', "__").to_ascii_uppercase());

@@ -37,7 +37,7 @@ impl ConfigError {
     pub fn line(&self) -> Option<usize> {
         match self.origin {
             Origin::File { line, .. } => line,
-            Origin::Default | Origin::Environment(_) | Origin::Flag(_) => None,
+            Origin::Default | Origin::Cluster(_) | Origin::Environment(_) | Origin::Flag(_) => None,
         }
     }
 }
@@ -49,6 +49,8 @@ pub(super) enum Origin {
     Default,
     /// The file; without a line when the file as a whole is meant.
     File { path: Arc<str>, line: Option<usize> },
+    /// This entry of the cluster configuration, which sets only what no other source does.
+    Cluster(Arc<str>),
     /// This environment variable.
     Environment(Arc<str>),
     /// This command-line flag.
@@ -60,7 +62,7 @@ impl Origin {
     pub(super) fn rank(&self) -> u8 {
         match self {
             Self::Default => 0,
-            Self::File { .. } => 1,
+            Self::File { .. } | Self::Cluster(_) => 1,
             Self::Environment(_) => 2,
             Self::Flag(_) => 3,
         }
@@ -74,6 +76,7 @@ impl fmt::Display for Origin {
             Self::Default => Ok(()),
             Self::File { path, line: Some(line) } => write!(f, "{path}:{line}: "),
             Self::File { path, line: None } => write!(f, "{path}: "),
+            Self::Cluster(name) => write!(f, "cluster ({name}): "),
             Self::Environment(name) => write!(f, "{name}: "),
             Self::Flag(name) => write!(f, "{name}: "),
         }

@@ -5,12 +5,12 @@ use std::net::{SocketAddr, SocketAddrV6};
 use flockmq_server::{Carrier, Listener};
 
 use super::error::ConfigError;
-use super::kind::{boolean, text};
+use super::kind::text;
 use super::section::{Placed, Section};
 
 /// Reads both keys, and replaces a wildcard in `bind` by the interface's first address of that family.
 pub(super) fn read(section: &mut Section, listener: &mut Listener) -> Result<(), ConfigError> {
-    let place = section.fill("ipv6_only", boolean, &mut listener.is_ipv6_only)?;
+    let place = section.set("ipv6_only", &mut listener.is_ipv6_only)?;
     let bind = listener.bind;
     if listener.is_ipv6_only && (bind.is_ipv4() || listener.carrier != Carrier::Tcp) {
         return Err(place.error("needs a TCP port on an IPv6 address, such as bind = \"[::]:1883\""));

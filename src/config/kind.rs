@@ -178,12 +178,7 @@ where
 /// The largest size that a setting holds, so that the sum of two cannot overflow. With 32 bits it is 2 GiB.
 pub(super) const SIZE_MAX: usize = usize::MAX / 2;
 
-/// Like [`bytes()`], but lowers the value to [`SIZE_MAX`], so that 32-bit and 64-bit machines accept the same files.
-pub(super) fn capped_bytes(range: RangeInclusive<u64>) -> impl Fn(&Node) -> Fit<usize> {
-    let bytes = bytes(range);
-    move |node| bytes(node).map(capped)
-}
-
+/// Lowers a size to [`SIZE_MAX`].
 pub(super) fn capped(size: u64) -> usize {
     usize::try_from(size).unwrap_or(SIZE_MAX).min(SIZE_MAX)
 }

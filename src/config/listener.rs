@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::num::NonZeroU32;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use flockmq_auth::{ListenerSettings, RulesSettings, Settings as AuthSettings};
 use flockmq_identity::{Settings as IdentitySettings, SourceSettings};
@@ -12,8 +10,8 @@ use flockmq_mqtt::session::{Mountpoint, Settings as SessionSettings};
 use flockmq_server::{Carrier, Listener, Settings as ServerSettings};
 
 use super::error::{ConfigError, Origin};
-use super::kind::{boolean, duration, integer, list, name, parsed, path};
-use super::mqtt::{self, count};
+use super::kind::{boolean, list, name, parsed, path};
+use super::mqtt;
 use super::rules::{read_auth_rules, take_acl_file};
 use super::section::{Place, Placed, Reader, Section};
 use super::{auth_sources, transport};
@@ -38,9 +36,12 @@ struct ListenerDraft {
 }
 
 /// Reads the listeners; the default is one on loopback. Limits that a listener does not set come from
-/// `session`.
-pub(super) fn read(reader: &mut Reader, session: &SessionSettings) -> Result<Listeners, ConfigError> {
-    // Without any, read an empty section, so that its keys are known for suggestions and listings.
+/// `session`. `open` are the listeners of a running node.
+pub(super) fn read(
+    reader: &mut Reader,
+    session: &SessionSettings,
+    open: &[Listener],
+) -> Result<Listeners, ConfigError> {
     let sections = reader.sections("listener")?;
     let sections = sections.unwrap_or_else(|| vec![reader.stand_in("listener", "listener.0".to_owned())]);
     let mut listeners = Vec::with_capacity(sections.len());
@@ -48,12 +49,13 @@ pub(super) fn read(reader: &mut Reader, session: &SessionSettings) -> Result<Lis
         listeners.push(read_one(reader, &mut section, session)?);
         reader.close(section);
     }
-    give_names(&mut listeners)?;
+    give_names(&mut listeners, open)?;
     Ok(Listeners(listeners))
 }
 
-/// Names each unnamed listener after its type: `tls`, `tls-2`, and so on.
-fn give_names(listeners: &mut [ListenerDraft]) -> Result<(), ConfigError> {
+/// Names each unnamed listener after its type: `tls`, `tls-2`, and so on. One that is `open` keeps its name, to which
+/// its clients are bound.
+fn give_names(listeners: &mut [ListenerDraft], open: &[Listener]) -> Result<(), ConfigError> {
     let mut taken = BTreeSet::from(["http", "cluster"].map(str::to_owned));
     for listener in listeners.iter() {
         let name = &listener.value.name;
@@ -61,10 +63,17 @@ fn give_names(listeners: &mut [ListenerDraft]) -> Result<(), ConfigError> {
             return Err(place.error(format!("{name:?} is taken by another listener, or by the node itself")));
         }
     }
-    for listener in listeners.iter_mut().filter(|listener| listener.named_at.is_none()) {
-        let kind = listener.value.kind();
+    let mut unnamed: Vec<&mut Listener> =
+        listeners.iter_mut().filter(|it| it.named_at.is_none()).map(|it| &mut it.value).collect();
+    unnamed.retain_mut(|new| {
+        let same = open.iter().filter(|it| it.kind() == new.kind() && it.shown_bind() == new.shown_bind());
+        let name = same.map(|it| &it.name).find(|name| taken.insert((*name).clone()));
+        name.map(|name| new.name.clone_from(name)).is_none()
+    });
+    for listener in unnamed {
+        let kind = listener.kind();
         let mut names = (1_usize..).map(|n| if n == 1 { kind.to_owned() } else { format!("{kind}-{n}") });
-        listener.value.name = names.find(|name| taken.insert(name.clone())).unwrap_or_default();
+        listener.name = names.find(|name| taken.insert(name.clone())).unwrap_or_default();
     }
     Ok(())
 }
@@ -81,16 +90,13 @@ fn read_one(
         place
     });
     settings.mountpoint = section.take("mountpoint", parsed(Mountpoint::parse))?.map(|it| it.value);
-    section.fill("max_connections", count(1..=10_000_000), &mut settings.connections_max)?;
+    section.set("max_connections", &mut settings.connections_max)?;
     settings.connection_group = section.take("connection_group", name)?.map(|it| it.value);
-    section.fill("max_handshakes", count(1..=10_000_000), &mut settings.handshakes_max)?;
-    let rate = |node: &_| integer(0..=10_000_000)(node).map(NonZeroU32::new);
-    section.fill("max_connect_rate", rate, &mut settings.connect_rate_max)?;
-    let wait = Duration::ZERO..=Duration::from_secs(60);
-    section.fill("connect_wait", duration(wait), &mut settings.connect_wait_max)?;
-    let patience = Duration::from_millis(100)..=Duration::from_secs(3_600);
-    section.fill("connect_timeout", duration(patience), &mut settings.connect_timeout)?;
-    if let Some(mut limits) = section.inner(mqtt::SECTION)? {
+    section.set("max_handshakes", &mut settings.handshakes_max)?;
+    section.set("max_connect_rate", &mut settings.connect_rate_max)?;
+    section.set("connect_wait", &mut settings.connect_wait_max)?;
+    section.set("connect_timeout", &mut settings.connect_timeout)?;
+    if let Some(mut limits) = section.inner(mqtt::SECTION, mqtt::SECTION)? {
         mqtt::fill(&mut limits, settings.session.insert(session.clone()))?;
         reader.close(limits);
     }
@@ -135,7 +141,7 @@ pub(super) fn read_auth(reader: &mut Reader) -> Result<AuthDraft, ConfigError> {
     let allow_anonymous = section.take("allow_anonymous", boolean)?.map(|placed| placed.value);
     let password_file = section.take("password_file", path)?;
     let mut binds_sessions = AuthSettings::default().binds_sessions;
-    section.fill("bind_sessions", boolean, &mut binds_sessions)?;
+    section.set("bind_sessions", &mut binds_sessions)?;
     let (rules, asking) = read_auth_rules(reader, &mut section)?;
     let sources = auth_sources::read(reader, &mut section)?;
     reader.close(section);

@@ -7,7 +7,7 @@ use tracing_subscriber::EnvFilter;
 
 use super::environment::overlay_environment;
 use super::error::ConfigError;
-use super::kind::{Fit, boolean, bytes, integer, path, text, word};
+use super::kind::{Fit, bytes, path, text, word};
 use super::section::{Place, Reader};
 use super::tree::{Node, salvage_file};
 use super::{FILE_BYTES_MAX, Overrides, text_file};
@@ -59,10 +59,10 @@ pub(super) fn read(reader: &mut Reader) -> Result<(Settings, Place), ConfigError
     let mut section = reader.section("log")?;
     section.fill("level", level, &mut settings.level)?;
     section.fill("format", word(FORMATS), &mut settings.format)?;
-    section.fill("connections", boolean, &mut settings.connections)?;
+    section.set("connections", &mut settings.connections)?;
     let file = section.fill("file", |node| path(node).map(Some), &mut settings.file)?;
     section.fill("rotation", rotation, &mut settings.rotation)?;
-    section.fill("keep", integer(1..=1_000), &mut settings.keep)?;
+    section.set("keep", &mut settings.keep)?;
     reader.close(section);
     Ok((settings, file))
 }

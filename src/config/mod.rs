@@ -1,7 +1,7 @@
 //! The configuration: one TOML file, environment variables over it, flags over those.
 //!
 //! It fills the `Settings` that each module owns and checks what they must agree on. Nothing else reads the
-//! file or the environment. `config/flockmq.toml` describes every key.
+//! file or the environment. `keys` declares every key.
 
 mod auth_http;
 mod auth_jwt;
@@ -20,16 +20,20 @@ mod hints;
 mod http;
 mod inheritance;
 mod interface;
+mod invitation_file;
+mod keys;
 mod kind;
 mod limits;
 mod listener;
 pub mod log;
 mod login_paths;
 mod machine;
+pub(crate) mod managed;
 mod mqtt;
 mod opentelemetry;
 mod places;
 mod raft;
+mod rate_limits;
 mod reloadable;
 mod rules;
 mod secrets;
@@ -40,20 +44,22 @@ mod text_file;
 mod tls;
 mod transport;
 mod tree;
+mod typed;
 mod values;
 
 pub(crate) use login_paths::UncoveredLogin;
 use std::net::SocketAddr;
-use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 pub use bridges::ConfiguredBridge;
 pub use effective::{CHOSEN, is_same_value};
 pub use error::ConfigError;
 use error::Origin;
 pub use http::{CliSettings, cli_settings};
-pub(crate) use inheritance::{Heir, Inheritance, is_own_key};
+pub(crate) use inheritance::{Heir, Inheritance};
+pub(crate) use invitation_file::InvitationFile;
+pub(crate) use keys::is_own_key;
+pub use keys::{reference, schema};
 pub use limits::Basis;
 use limits::{Defaults, Needs};
 pub use machine::Machine;
@@ -68,7 +74,6 @@ pub use values::Values;
 
 /// Size limit of a configuration file. Real ones are a page or two, so anything larger is the wrong file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-const FLUSH_INTERVALS: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(60);
 
 /// Everything that a node needs to know to start; every value has been checked.
 #[derive(Clone, Debug)]
@@ -83,12 +88,16 @@ pub struct Config {
     pub node_name: String,
     /// Whether clients and bridges wait until a backup has been restored into the cluster.
     pub waits_for_restore: bool,
+    /// Whether the node takes the cluster configuration.
+    pub takes_cluster_config: bool,
     /// Cluster settings; `None` for a standalone node.
     pub cluster: Option<flockmq_cluster::Settings>,
     /// The settings of the sources that the cluster's seeds name.
     pub discovery: flockmq_discovery::Settings,
     /// The MQTT listeners.
     pub server: flockmq_server::Settings,
+    /// The rates of single clients and users.
+    pub rate_limits: Vec<flockmq_server::RateLimitSettings>,
     /// Limits of one client's session, where its listener has none of its own.
     pub session: flockmq_mqtt::session::Settings,
     /// Node-wide limits and broker settings.
@@ -119,27 +128,6 @@ pub struct Config {
     pub machine: Machine,
     /// The automatic limits, each as `section.key=value`.
     pub chosen_limits: Vec<String>,
-}
-
-impl Config {
-    /// Whether the node's identity and state outlive its process, in a data directory or in `[store]`.
-    #[must_use]
-    pub fn is_durable(&self) -> bool {
-        self.data_dir.is_some() || self.store.is_some()
-    }
-
-    /// The facts from which this configuration's automatic limits were derived.
-    #[must_use]
-    pub fn basis(&self) -> Basis {
-        let own = self.server.listeners.iter().filter_map(|listener| listener.session.as_ref());
-        let sizes = own.chain([&self.session]).map(|limits| limits.packet_size_max as usize);
-        Basis {
-            packet_size_max: sizes.max().unwrap_or_default(),
-            machine: self.machine,
-            has_data_dir: self.data_dir.is_some(),
-            is_in_cluster: self.cluster.is_some(),
-        }
-    }
 }
 
 /// Values from command-line flags, which override all other sources.
@@ -266,21 +254,46 @@ fn load_on(
     flags: &Overrides,
 ) -> Result<Config, ConfigError> {
     let environment: Vec<(String, String)> = environment.into_iter().collect();
-    let names: Vec<String> = environment.iter().map(|(name, _)| name.clone()).collect();
-    let api_server = discovery::api_server_of_pod(&environment);
     let (root, host_name) = read_sources(file, environment.clone(), flags)?;
+    build(basis, Inputs { root, environment, host_name, ..Inputs::default() }, &[])
+}
+
+/// The sources of a configuration. A running node keeps them, so that a change of the cluster configuration does not
+/// bring in edits of its file.
+#[derive(Clone, Default)]
+struct Inputs {
+    /// The file, the variables and the flags.
+    root: Table,
+    environment: Vec<(String, String)>,
+    host_name: Option<String>,
+    managed: managed::Entries,
+    /// The entries of `managed` that have no effect, because `root` has them too.
+    overridden: Vec<managed::Overridden>,
+}
+
+/// `open` are the listeners of a running node.
+fn build(
+    basis: impl FnOnce(&Draft) -> Basis,
+    mut inputs: Inputs,
+    open: &[flockmq_server::Listener],
+) -> Result<Config, ConfigError> {
+    let (mut root, environment, host_name) =
+        (inputs.root.clone(), inputs.environment.clone(), inputs.host_name.clone());
+    inputs.overridden = managed::overlay(&mut root, &inputs.managed)?;
+    let api_server = discovery::api_server_of_pod(&environment);
     let mut reader = Reader::new(root.clone());
-    let draft = Draft::read(&mut reader, Defaults::default())?;
-    let keys = reader.finish()?;
+    let draft = Draft::read(&mut reader, Defaults::default(), open)?;
+    reader.finish()?;
+    let keys = keys();
     let mut warnings: Vec<String> =
-        names.iter().filter_map(|name| environment::misnamed(name, &keys)).collect();
+        environment.iter().filter_map(|(name, _)| environment::misnamed(name, &keys)).collect();
     // The automatic defaults depend on configured values, so read the sources again with those defaults.
     let Basis { machine, has_data_dir, is_in_cluster, packet_size_max } = basis(&draft);
     let defaults =
         limits::choose(&machine, Needs { has_data_dir, is_in_cluster, packet_size_max, ..draft.needs() });
-    let values = Values::of(&root).with_files();
+    let values = Values::of(&root).with_files().with_inputs(inputs);
     let mut reader = Reader::new(root);
-    let draft = Draft::read(&mut reader, defaults)?;
+    let draft = Draft::read(&mut reader, defaults, open)?;
     warnings.append(&mut reader.take_warnings());
     let mut config = draft.settle(machine, host_name, values)?;
     config.discovery.kubernetes.server = config.discovery.kubernetes.server.or(api_server);
@@ -324,11 +337,7 @@ pub fn http_token(
 /// Every key there is, as `section.key`, sorted.
 #[must_use]
 pub fn keys() -> Vec<String> {
-    let mut reader = Reader::new(Table::new());
-    let read = Draft::read(&mut reader, Defaults::default());
-    let keys = read.and_then(|_| reader.finish());
-    assert!(keys.is_ok(), "an empty configuration is right: {keys:?}");
-    keys.unwrap_or_default()
+    keys::all().map(keys::Declared::dotted).collect::<std::collections::BTreeSet<_>>().into_iter().collect()
 }
 
 /// The merged tree of all sources, and `HOSTNAME` from the environment if set.
@@ -338,7 +347,7 @@ fn read_sources(
     flags: &Overrides,
 ) -> Result<(Table, Option<String>), ConfigError> {
     let mut root = match file {
-        Some(file) => read_file(file)?,
+        Some(file) => invitation_file::read_file(file)?,
         None => Table::new(),
     };
     let mut host_name = None;
@@ -352,7 +361,8 @@ fn read_sources(
     Ok((root, host_name))
 }
 
-fn read_file(file: &Path) -> Result<Table, ConfigError> {
+/// Reads a configuration file in any usual encoding.
+pub(crate) fn read_text(file: &Path) -> Result<String, ConfigError> {
     let path = file.display().to_string();
     let whole = Origin::File { path: path.as_str().into(), line: None };
     let unreadable = |error: std::io::Error| ConfigError::new(&whole, "", format!("cannot read: {error}"));
@@ -362,11 +372,10 @@ fn read_file(file: &Path) -> Result<Table, ConfigError> {
         return Err(ConfigError::new(&whole, "", problem));
     }
     let bytes = text_file::read_bytes(file, FILE_BYTES_MAX).map_err(unreadable)?;
-    let text = text_file::decode(&bytes).map_err(|line| {
+    text_file::decode(&bytes).map_err(|line| {
         let origin = Origin::File { path: path.as_str().into(), line: Some(line) };
         ConfigError::new(&origin, "", "a character is not UTF-8: save the file as UTF-8")
-    })?;
-    tree::parse_file(&path, &text)
+    })
 }
 
 /// The configured values, each validated individually.
@@ -376,6 +385,8 @@ struct Draft {
     storage: flockmq_storage::Settings,
     node_name: Option<String>,
     waits_for_restore: bool,
+    takes_cluster_config: bool,
+    rate_limits: Vec<flockmq_server::RateLimitSettings>,
     cluster: Option<cluster::Draft>,
     session: flockmq_mqtt::session::Settings,
     broker: flockmq_broker::Settings,
@@ -392,19 +403,27 @@ struct Draft {
 
 impl Draft {
     /// Reads all sections; `defaults` apply to unset keys.
-    fn read(reader: &mut Reader, defaults: Defaults) -> Result<Self, ConfigError> {
-        let mut root = reader.root(&["data_dir", "durability", "flush_interval", "disk_reserve"]);
+    fn read(
+        reader: &mut Reader,
+        defaults: Defaults,
+        open: &[flockmq_server::Listener],
+    ) -> Result<Self, ConfigError> {
+        let mut root = reader.root();
         let data_dir = root.take("data_dir", kind::path)?;
         let mut storage = flockmq_storage::Settings::default();
         root.fill("durability", kind::word(flockmq_storage::Durability::WORDS), &mut storage.durability)?;
-        root.fill("flush_interval", kind::duration(FLUSH_INTERVALS), &mut storage.flush_interval)?;
-        storage.disk_reserve = root.take("disk_reserve", kind::bytes(0..=u64::MAX))?.map(|it| it.value);
+        root.set("flush_interval", &mut storage.flush_interval)?;
+        storage.disk_reserve = root.get("disk_reserve")?.map(|it| it.value);
         reader.close(root);
         let mut node = reader.section("node")?;
         let node_name = node.take("name", kind::name)?.map(|placed| placed.value);
         let zone = node.take("zone", kind::zone)?.map(|placed| placed.value);
         let mut waits_for_restore = false;
-        node.fill("wait_for_restore", kind::boolean, &mut waits_for_restore)?;
+        node.set("wait_for_restore", &mut waits_for_restore)?;
+        let mut takes_cluster_config = true;
+        node.set("cluster_config", &mut takes_cluster_config)?;
+        // `managed` reads it from the tree.
+        node.take("files_dir", kind::path)?;
         reader.close(node);
         let cluster = cluster::read(reader, flockmq_cluster::Settings { zone, ..defaults.cluster })?;
         let store = store::read(reader, data_dir.as_ref().map(|it| &it.place), node_name.is_some())?;
@@ -414,7 +433,8 @@ impl Draft {
         let mut broker = mqtt::read_broker(reader, broker)?;
         broker.rewrite = rules::read_rewrites(reader)?;
         broker.auto_subscribe = rules::read_auto_subscribe(reader)?;
-        let listeners = listener::read(reader, &session)?;
+        let listeners = listener::read(reader, &session, open)?;
+        let rate_limits = rate_limits::read(reader)?;
         let auth = listener::read_auth(reader)?;
         let bridges = bridges::read(reader)?;
         let streams = streams::read(reader)?;
@@ -431,6 +451,8 @@ impl Draft {
             storage,
             node_name,
             waits_for_restore,
+            takes_cluster_config,
+            rate_limits,
             cluster,
             session,
             broker,
@@ -520,6 +542,8 @@ impl Draft {
             storage: flockmq_storage::Settings { retained_memory_max, ..self.storage },
             node_name: self.node_name.unwrap_or_else(|| default_name(host_name)),
             waits_for_restore: self.waits_for_restore,
+            takes_cluster_config: self.takes_cluster_config,
+            rate_limits: self.rate_limits,
             cluster,
             discovery,
             server,

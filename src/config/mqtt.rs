@@ -1,15 +1,11 @@
 //! `[mqtt]` and `[listener.mqtt]`: the limits of one client's session. `[sessions]`, `[retained]`,
 //! `[delayed]` and `[flapping]`: node-wide limits.
 
-use std::time::Duration;
-
 use flockmq_broker::{Overlapping, RetainedMode, Settings as BrokerSettings, SharedStrategy};
 use flockmq_mqtt::session::Settings;
 
 use super::error::ConfigError;
-use super::kind::{
-    Fit, boolean, bytes, capped_bytes, duration, duration_or_never, entries, integer, text, word,
-};
+use super::kind::{Fit, entries, text, word};
 use super::section::{Reader, Section};
 use super::tree::Node;
 
@@ -28,15 +24,15 @@ pub(super) fn read(reader: &mut Reader, mut settings: Settings) -> Result<Settin
 
 /// Applies the section's keys to `settings`.
 pub(super) fn fill(section: &mut Section, settings: &mut Settings) -> Result<(), ConfigError> {
-    section.fill("receive_maximum", integer(1..=u16::MAX), &mut settings.receive_maximum)?;
-    section.fill("max_inflight", integer(1..=u16::MAX), &mut settings.inflight_max)?;
-    section.fill_size("max_inflight_bytes", 0..=1 << 40, &mut settings.inflight_bytes_max)?;
+    section.set("receive_maximum", &mut settings.receive_maximum)?;
+    section.set("max_inflight", &mut settings.inflight_max)?;
+    section.set_limit("max_inflight_bytes", &mut settings.inflight_bytes_max)?;
     // Only an automatic limit may be exceeded.
-    section.fill_count("max_queue", 0..=10_000_000, &mut settings.queue_len_max)?;
+    section.set_limit("max_queue", &mut settings.queue_len_max)?;
     if section.has_set("max_queue") {
         settings.queue_overflow_len = 0;
     }
-    section.fill_size("max_queue_bytes", 0..=1 << 40, &mut settings.queue_bytes_max)?;
+    section.set_limit("max_queue_bytes", &mut settings.queue_bytes_max)?;
     if section.has_set("max_queue_bytes") {
         settings.queue_overflow_bytes = 0;
     }
@@ -44,61 +40,57 @@ pub(super) fn fill(section: &mut Section, settings: &mut Settings) -> Result<(),
     let drops = &[("newest", (false, false)), ("oldest", (true, false)), ("never", (false, true))];
     section.fill("queue_drop", word(drops), &mut drop)?;
     (settings.queue_drops_oldest, settings.queue_never_drops) = drop;
-    section.fill("max_outbox_bytes", capped_bytes(4 << 10..=1 << 40), &mut settings.outbox_bytes_max)?;
-    let holds = Duration::ZERO..=Duration::from_secs(600);
-    section.fill("max_connect_hold", duration(holds), &mut settings.connect_hold_max)?;
+    section.set("max_outbox_bytes", &mut settings.outbox_bytes_max)?;
+    section.set("max_connect_hold", &mut settings.connect_hold_max)?;
     let answers = &[("refuse", false), ("close", true)];
     section.fill("when_unavailable", word(answers), &mut settings.closes_when_unavailable)?;
-    let expiry = Duration::ZERO..=Duration::from_secs(u64::from(u32::MAX) - 1);
-    let place =
-        section.fill("session_expiry_max", duration_or_never(expiry), &mut settings.session_expiry_max)?;
+    let place = section.set("session_expiry_max", &mut settings.session_expiry_max)?;
     if settings.session_expiry_max.is_some_and(|max| max.subsec_nanos() != 0) {
         return Err(place.error("MQTT counts whole seconds here"));
     }
-    let place = section.fill("min_keep_alive", integer(0..=u16::MAX), &mut settings.keep_alive_min)?;
-    section.fill("max_keep_alive", integer(1..=u16::MAX), &mut settings.keep_alive_max)?;
+    let place = section.set("min_keep_alive", &mut settings.keep_alive_min)?;
+    section.set("max_keep_alive", &mut settings.keep_alive_max)?;
     if settings.keep_alive_max < settings.keep_alive_min {
         let (min, max) = (settings.keep_alive_min, settings.keep_alive_max);
         return Err(place.error(format!("{min} is more than max_keep_alive, {max}")));
     }
     let mut packet_size_max = settings.packet_size_max;
-    section.fill("max_packet_size", bytes(128..=Settings::PACKET_SIZE_MAX), &mut packet_size_max)?;
+    section.set("max_packet_size", &mut packet_size_max)?;
     settings.set_packet_size_max(packet_size_max);
-    section.fill("topic_alias_maximum", integer(0..=u16::MAX), &mut settings.topic_alias_maximum)?;
-    section.fill("max_topic_aliases_made", integer(0..=u16::MAX), &mut settings.topic_aliases_made_max)?;
+    section.set("topic_alias_maximum", &mut settings.topic_alias_maximum)?;
+    section.set("max_topic_aliases_made", &mut settings.topic_aliases_made_max)?;
     let mut information = settings.response_information.take().unwrap_or_default().into_string();
     section.fill("response_information", mqtt_text, &mut information)?;
     settings.response_information = (!information.is_empty()).then(|| information.into());
-    section.fill("payload_format_check", boolean, &mut settings.payload_format_check)?;
-    section.fill("max_subscriptions_per_client", count(1..=10_000_000), &mut settings.subscriptions_max)?;
-    section.fill("max_topic_levels", count(1..=65_535), &mut settings.topic_levels_max)?;
-    section.fill("max_topic_len", count(1..=65_535), &mut settings.topic_len_max)?;
-    section.fill("max_client_id_len", count(23..=65_535), &mut settings.client_id_len_max)?;
+    section.set("payload_format_check", &mut settings.payload_format_check)?;
+    section.set("max_subscriptions_per_client", &mut settings.subscriptions_max)?;
+    section.set("max_topic_levels", &mut settings.topic_levels_max)?;
+    section.set("max_topic_len", &mut settings.topic_len_max)?;
+    section.set("max_client_id_len", &mut settings.client_id_len_max)?;
     let refused = &mut settings.control_characters_refused;
-    section.fill("refuse_control_characters", boolean, refused)?;
-    section.fill("max_message_rate", integer(0..=u32::MAX), &mut settings.message_rate_max)?;
-    section.fill("max_byte_rate", bytes(0..=1 << 40), &mut settings.byte_rate_max)?;
+    section.set("refuse_control_characters", refused)?;
+    section.set("max_message_rate", &mut settings.message_rate_max)?;
+    section.set("max_byte_rate", &mut settings.byte_rate_max)?;
     let mut qos_max = settings.qos_max as u8;
-    section.fill("max_qos", integer(0..=2_u8), &mut qos_max)?;
+    section.set("max_qos", &mut qos_max)?;
     settings.set_qos_max(qos_max);
-    section.fill("retain_available", boolean, &mut settings.retain_available)?;
-    section.fill("refuse_unavailable_retain", boolean, &mut settings.unavailable_retain_refused)?;
-    section.fill("shared_available", boolean, &mut settings.shared_available)?;
-    section.fill("exclusive_available", boolean, &mut settings.exclusive_available)?;
-    section.fill("wildcard_available", boolean, &mut settings.wildcard_available)?;
-    section.fill("subscription_ids_available", boolean, &mut settings.subscription_ids_available)?;
+    section.set("retain_available", &mut settings.retain_available)?;
+    section.set("refuse_unavailable_retain", &mut settings.unavailable_retain_refused)?;
+    section.set("shared_available", &mut settings.shared_available)?;
+    section.set("exclusive_available", &mut settings.exclusive_available)?;
+    section.set("wildcard_available", &mut settings.wildcard_available)?;
+    section.set("subscription_ids_available", &mut settings.subscription_ids_available)?;
     fill_restrictions(section, settings)
 }
 
 /// Applies the keys that restrict versions, payloads and Client Identifiers.
 fn fill_restrictions(section: &mut Section, settings: &mut Settings) -> Result<(), ConfigError> {
     section.fill("versions", entries(word(Settings::VERSION_WORDS)), &mut settings.versions)?;
-    let sizes = 0..=Settings::PACKET_SIZE_MAX as usize;
-    section.fill("max_payload_size", bytes(sizes), &mut settings.payload_size_max)?;
-    section.fill("refuse_longer_keep_alive", boolean, &mut settings.longer_keep_alive_refused)?;
-    section.fill("use_username_as_clientid", boolean, &mut settings.user_name_is_client_id)?;
-    section.fill("allow_zero_length_clientid", boolean, &mut settings.empty_client_id_allowed)?;
-    section.fill("mount_client_ids", boolean, &mut settings.mounts_client_ids)?;
+    section.set("max_payload_size", &mut settings.payload_size_max)?;
+    section.set("refuse_longer_keep_alive", &mut settings.longer_keep_alive_refused)?;
+    section.set("use_username_as_clientid", &mut settings.user_name_is_client_id)?;
+    section.set("allow_zero_length_clientid", &mut settings.empty_client_id_allowed)?;
+    section.set("mount_client_ids", &mut settings.mounts_client_ids)?;
     section.fill("client_id_prefix", mqtt_text, &mut settings.client_id_prefix)?;
     let place = section.fill("assigned_id_prefix", mqtt_text, &mut settings.assigned_id_prefix)?;
     if ASSIGNED_PREFIX_BYTES_MAX < settings.assigned_id_prefix.len() {
@@ -122,9 +114,8 @@ pub(super) fn read_broker(
     mut settings: BrokerSettings,
 ) -> Result<BrokerSettings, ConfigError> {
     let mut section = reader.section("sys")?;
-    let interval = Duration::ZERO..=Duration::from_secs(24 * 60 * 60);
-    section.fill("interval", duration(interval), &mut settings.sys_interval)?;
-    section.fill("client_topics", boolean, &mut settings.has_client_topics)?;
+    section.set("interval", &mut settings.sys_interval)?;
+    section.set("client_topics", &mut settings.has_client_topics)?;
     reader.close(section);
     let mut section = reader.section("subscriptions")?;
     section.fill("overlapping", word(Overlapping::WORDS), &mut settings.overlapping)?;
@@ -134,50 +125,38 @@ pub(super) fn read_broker(
     reader.close(section);
     let sessions = &mut settings.sessions;
     let mut section = reader.section("sessions")?;
-    section.fill_count("max_sessions", 1..=u32::MAX, &mut sessions.sessions_max)?;
-    section.fill("max_connections", count(0..=u32::MAX), &mut sessions.connections_max)?;
-    section.fill_size("max_will_bytes", 0..=1 << 40, &mut sessions.will_bytes_max)?;
-    section.fill_count("max_queued", 0..=u32::MAX, &mut sessions.queued_max)?;
-    section.fill_size("max_overflow_bytes", 0..=1 << 50, &mut sessions.overflow_bytes_max)?;
-    section.fill_size("max_queued_bytes", 0..=1 << 50, &mut sessions.queued_bytes_max)?;
-    section.fill_size("max_outbox_memory", 0..=1 << 40, &mut sessions.outbox_memory_max)?;
-    section.fill_size("max_queue_memory", 0..=1 << 40, &mut sessions.queue_memory_max)?;
-    section.fill("copies", count(1..=3), &mut sessions.copies)?;
-    section.fill_size("max_copy_bytes", 0..=1 << 40, &mut sessions.copy_bytes_max)?;
-    let pause = Duration::ZERO..=Duration::from_secs(60 * 60);
-    section.fill("will_after_restart", duration(pause), &mut sessions.will_after_restart)?;
+    section.set_limit("max_sessions", &mut sessions.sessions_max)?;
+    section.set("max_connections", &mut sessions.connections_max)?;
+    section.set_limit("max_will_bytes", &mut sessions.will_bytes_max)?;
+    section.set_limit("max_queued", &mut sessions.queued_max)?;
+    section.set_limit("max_overflow_bytes", &mut sessions.overflow_bytes_max)?;
+    section.set_limit("max_queued_bytes", &mut sessions.queued_bytes_max)?;
+    section.set_limit("max_outbox_memory", &mut sessions.outbox_memory_max)?;
+    section.set_limit("max_queue_memory", &mut sessions.queue_memory_max)?;
+    section.set("copies", &mut sessions.copies)?;
+    section.set_limit("max_copy_bytes", &mut sessions.copy_bytes_max)?;
+    section.set("will_after_restart", &mut sessions.will_after_restart)?;
     reader.close(section);
     let retained = &mut settings.retained;
     let mut section = reader.section("retained")?;
     section.fill("mode", word(RetainedMode::WORDS), &mut retained.mode)?;
-    section.fill(
-        "window",
-        duration(Duration::from_millis(1)..=Duration::from_secs(60)),
-        &mut retained.window,
-    )?;
-    section.fill_count("max_messages", 0..=u32::MAX, &mut retained.messages_max)?;
-    section.fill_size("max_payload", 0..=u64::from(Settings::PACKET_SIZE_MAX), &mut retained.payload_max)?;
-    section.fill_size("max_bytes", 0..=1 << 40, &mut retained.bytes_max)?;
-    section.fill_size("max_memory", 0..=1 << 40, &mut retained.memory_max)?;
+    section.set("window", &mut retained.window)?;
+    section.set_limit("max_messages", &mut retained.messages_max)?;
+    section.set_limit("max_payload", &mut retained.payload_max)?;
+    section.set_limit("max_bytes", &mut retained.bytes_max)?;
+    section.set_limit("max_memory", &mut retained.memory_max)?;
     reader.close(section);
     let delayed = &mut settings.delayed;
     let mut section = reader.section("delayed")?;
-    section.fill("max_messages", count(0..=u32::MAX), &mut delayed.messages_max)?;
-    section.fill_size("max_bytes", 0..=1 << 40, &mut delayed.bytes_max)?;
-    section.fill("max_seconds", integer(0..=u32::MAX), &mut delayed.seconds_max)?;
+    section.set("max_messages", &mut delayed.messages_max)?;
+    section.set_limit("max_bytes", &mut delayed.bytes_max)?;
+    section.set("max_seconds", &mut delayed.seconds_max)?;
     reader.close(section);
     let flapping = &mut settings.flapping;
     let mut section = reader.section("flapping")?;
-    let times = Duration::from_secs(1)..=Duration::from_secs(365 * 24 * 60 * 60);
-    section.fill("max_connects", integer(0..=u32::MAX), &mut flapping.connects_max)?;
-    section.fill("window", duration(times.clone()), &mut flapping.window)?;
-    section.fill("ban_time", duration(times), &mut flapping.ban_time)?;
+    section.set("max_connects", &mut flapping.connects_max)?;
+    section.set("window", &mut flapping.window)?;
+    section.set("ban_time", &mut flapping.ban_time)?;
     reader.close(section);
     Ok(settings)
-}
-
-/// A count within the range.
-pub(super) fn count(range: std::ops::RangeInclusive<u32>) -> impl Fn(&Node) -> Fit<usize> {
-    let integer = integer(range);
-    move |node| integer(node).map(|count| count as usize)
 }

@@ -3,7 +3,7 @@
 use flockmq_spans::Settings;
 
 use super::error::ConfigError;
-use super::kind::{Fit, integer, name, path, text};
+use super::kind::{Fit, name, path, text};
 use super::section::{Place, Reader};
 use super::tree::Node;
 
@@ -14,7 +14,7 @@ pub(super) fn read(reader: &mut Reader) -> Result<(Settings, Place), ConfigError
     let place = section.fill("endpoint", endpoint, &mut settings.endpoint)?;
     section.fill("cafile", |node| path(node).map(Some), &mut settings.cafile)?;
     section.fill("service_name", name, &mut settings.service_name)?;
-    section.fill("sample_percent", integer(0..=100), &mut settings.sample_percent)?;
+    section.set("sample_percent", &mut settings.sample_percent)?;
     reader.close(section);
     Ok((settings, place))
 }

@@ -6,11 +6,10 @@ use flockmq_cluster::{Compression, HealthSettings, Isolated, RaftSettings};
 use humantime::format_duration;
 
 use super::error::ConfigError;
-use super::kind::{boolean, bytes, duration, integer, list, name, word};
+use super::kind::{boolean, list, name, word};
 use super::section::{Place, Reader, Section};
 
 const MS: Duration = Duration::from_millis(1);
-const MINUTE: Duration = Duration::from_secs(60);
 
 const ALWAYS_ON: &str = "This protects the flock from nodes that were cut off and cannot be switched off.";
 
@@ -63,18 +62,12 @@ pub(super) fn read(
         word(&[("serve", Isolated::Serve), ("close", Isolated::Close)]),
         &mut settings.isolated,
     )?;
-    section.fill("timeout", duration(100 * MS..=MINUTE), &mut settings.timeout)?;
-    section.fill("try_lock_timeout", duration(100 * MS..=MINUTE), &mut settings.claim_timeout)?;
+    section.set("timeout", &mut settings.timeout)?;
+    section.set("try_lock_timeout", &mut settings.claim_timeout)?;
     let election = read_ticks(&mut section, settings)?;
-    section.fill(
-        "snapshot_interval",
-        duration(1_000 * MS..=24 * 60 * MINUTE),
-        &mut settings.snapshot_interval,
-    )?;
-    section.fill("max_size_per_msg", bytes(4 << 10..=512 << 10), &mut settings.message_bytes_max)?;
-    let commands =
-        |node: &_| integer(1..=RaftSettings::COMMANDS_MAX as u32)(node).map(|count| count as usize);
-    section.fill("proposal_batch_size", commands, &mut settings.batch_max)?;
+    section.set("snapshot_interval", &mut settings.snapshot_interval)?;
+    section.set("max_size_per_msg", &mut settings.message_bytes_max)?;
+    section.set("proposal_batch_size", &mut settings.batch_max)?;
     let methods = &[
         ("lz4", Compression::Lz4),
         ("zstd", Compression::Zstd),
@@ -99,14 +92,12 @@ pub(super) fn read(
 
 /// Reads the times of the protocol, which are multiples of `heartbeat`.
 fn read_ticks(section: &mut Section, settings: &mut RaftSettings) -> Result<Place, ConfigError> {
-    let (mut tick, mut heartbeat, mut election) = (50 * MS, 3, 6);
-    let ticks = || integer(1..=10_000_u32);
-    section.fill("heartbeat", duration(MS..=MINUTE), &mut tick)?;
-    section.fill("heartbeat_tick", ticks(), &mut heartbeat)?;
-    let place = section.fill("election_tick", ticks(), &mut election)?;
+    let (mut tick, mut heartbeat, mut election) = (50 * MS, 3_u32, 6_u32);
+    section.set("heartbeat", &mut tick)?;
+    section.set("heartbeat_tick", &mut heartbeat)?;
+    let place = section.set("election_tick", &mut election)?;
     // RMQTT writes 0 for a bound that follows from `election_tick`.
-    let mut bound =
-        |key| Ok::<_, ConfigError>(section.take(key, integer(0..=10_000_u32))?.filter(|it| 0 < it.value));
+    let mut bound = |key| Ok::<_, ConfigError>(section.get::<u32>(key)?.filter(|it| 0 < it.value));
     let (min, max) = (bound("min_election_tick")?, bound("max_election_tick")?);
     let (min, min_place) = min.map_or((election, place), |it| (it.value, it.place));
     let (max, max_place) = max.map_or((2 * min, min_place.clone()), |it| (it.value, it.place));
@@ -147,16 +138,13 @@ pub(super) fn read_health(
     settings: &mut HealthSettings,
 ) -> Result<(), ConfigError> {
     let mut section = cluster.subsection("health", "cluster.health")?;
-    section.fill("exit_on_node_unavailable", boolean, &mut settings.exits)?;
+    section.set("exit_on_node_unavailable", &mut settings.exits)?;
     // RMQTT's default is -1, which a process reports as 255.
-    let code = |node: &_| integer(-1..=255_i64)(node).map(|code| u8::try_from(code).unwrap_or(u8::MAX));
-    section.fill("exit_code", code, &mut settings.exit_code)?;
-    section.fill(
-        "max_continuous_unavailable_count",
-        integer(1..=1_000_000_u32),
-        &mut settings.failures_max,
-    )?;
-    section.fill("unavailable_check_interval", duration(10 * MS..=60 * MINUTE), &mut settings.interval)?;
+    if let Some(code) = section.get::<i64>("exit_code")? {
+        settings.exit_code = u8::try_from(code.value).unwrap_or(u8::MAX);
+    }
+    section.set("max_continuous_unavailable_count", &mut settings.failures_max)?;
+    section.set("unavailable_check_interval", &mut settings.interval)?;
     reader.close(section);
     Ok(())
 }

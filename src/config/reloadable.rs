@@ -1,36 +1,7 @@
 //! The keys that a running node can take from a new configuration.
 
 use super::Config;
-
-/// The keys that a reload applies. An entry that ends with a dot stands for a whole section. [`Config::adopt`]
-/// copies the settings of exactly these keys, and docs/configuration.md lists them.
-const RELOADABLE: &[&str] = &[
-    "auth.",
-    "auto_subscribe.",
-    "black_box.",
-    "bridge.",
-    "delayed.",
-    "flapping.",
-    "http.token_file",
-    "http.users_file",
-    "listener.",
-    "log.connections",
-    "log.level",
-    "mqtt.",
-    "retained.max_bytes",
-    "retained.max_messages",
-    "retained.max_payload",
-    "rewrite.",
-    "sessions.max_connections",
-    "sessions.max_outbox_memory",
-    "sessions.max_overflow_bytes",
-    "sessions.max_queued",
-    "sessions.max_queued_bytes",
-    "sessions.max_sessions",
-    "sessions.max_will_bytes",
-    "stream.",
-    "webhook.",
-];
+use super::keys::is_reloadable;
 
 /// The keys in which a new configuration differs from the one in force, sorted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,7 +19,10 @@ impl Config {
         // A section that cannot always be adopted decides for itself, and tells which keys it has applied.
         let of_cluster = adopt_credentials(self.cluster.as_mut(), new.cluster.as_ref());
         let is_applied_by_http = adopt_http(&mut self.http, &new.http);
-        let is_applied_by_mqtt = self.adopt_mqtt(new);
+        self.adopt_listeners(new);
+        self.auth.clone_from(&new.auth);
+        self.identity.clone_from(&new.identity);
+        self.rate_limits.clone_from(&new.rate_limits);
         self.log.level.clone_from(&new.log.level);
         self.log.connections = new.log.connections;
         self.black_box.clone_from(&new.black_box);
@@ -59,7 +33,6 @@ impl Config {
             Some("cluster") => of_cluster.contains(&key),
             Some("http") => is_applied_by_http(key),
             Some("bridge" | "webhook") => waiting_workers.iter().all(|waiting| waiting != key),
-            Some("auth" | "listener" | "mqtt") => is_applied_by_mqtt(key),
             _ => is_reloadable(key),
         };
 
@@ -71,34 +44,14 @@ impl Config {
         Changed { applied, needs_restart }
     }
 
-    /// Takes `[auth]`, `[mqtt]` and the listeners. Returns the test of whether one of their keys was applied.
-    fn adopt_mqtt(&mut self, new: &Self) -> fn(&str) -> bool {
-        let old_auth = std::mem::replace(&mut self.auth, new.auth.clone());
-        // Keys name a listener by its position, and its limits include those of `[mqtt]`.
-        if self.server.can_become(&new.server) {
-            self.adopt_listeners(new);
-            self.identity.clone_from(&new.identity);
-            return is_reloadable;
-        }
-        // A login that the new file drops may be needless only for ports that wait for the restart.
-        self.auth.listeners = old_auth.listeners;
-        self.auth.rules.listener_acl_files = old_auth.rules.listener_acl_files;
-        self.auth.allow_anonymous = old_auth.allow_anonymous;
-        self.auth.password_file = old_auth.password_file;
-        |key| {
-            let is_login = matches!(key, "auth.allow_anonymous" | "auth.password_file")
-                || key.starts_with("auth.source");
-            key.split('.').next() == Some("auth") && !is_login && is_reloadable(key)
-        }
-    }
-
     /// Keeps the largest packet sizes, from which the buffers of links and queues were sized at the start.
     fn adopt_listeners(&mut self, new: &Self) {
         let packet_size_max = self.session.packet_size_max;
         self.session = flockmq_mqtt::session::Settings { packet_size_max, ..new.session.clone() };
-        for (own, new) in self.server.listeners.iter_mut().zip(&new.server.listeners) {
-            let own_size = own.session.as_ref().map_or(packet_size_max, |limits| limits.packet_size_max);
-            own.clone_from(new);
+        let old = std::mem::replace(&mut self.server.listeners, new.server.listeners.clone());
+        for own in &mut self.server.listeners {
+            let limits = old.iter().find(|it| it.name == own.name).and_then(|it| it.session.as_ref());
+            let own_size = limits.map_or(packet_size_max, |limits| limits.packet_size_max);
             if own.session.is_some() || own_size != packet_size_max {
                 own.session.get_or_insert_with(|| self.session.clone()).packet_size_max = own_size;
             }
@@ -162,6 +115,7 @@ fn adopt_broker(own: &mut flockmq_broker::Settings, new: &flockmq_broker::Settin
     own.retained.payload_max = new.retained.payload_max;
     own.rewrite.clone_from(&new.rewrite);
     own.sessions.connections_max = new.sessions.connections_max;
+    own.sessions.mountpoints.clone_from(&new.sessions.mountpoints);
     own.sessions.outbox_memory_max = new.sessions.outbox_memory_max;
     own.sessions.queued_max = new.sessions.queued_max;
     own.sessions.queued_bytes_max = new.sessions.queued_bytes_max;
@@ -170,20 +124,10 @@ fn adopt_broker(own: &mut flockmq_broker::Settings, new: &flockmq_broker::Settin
     own.sessions.will_bytes_max = new.sessions.will_bytes_max;
 }
 
-fn is_reloadable(key: &str) -> bool {
-    if key.ends_with("mqtt.max_packet_size") {
-        return false;
-    }
-    RELOADABLE.iter().any(|entry| match entry.strip_suffix('.') {
-        // A variable can set a whole array of sections under the section's own name.
-        Some(section) => key == section || key.starts_with(entry),
-        None => key == *entry,
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::keys::Reload;
     use crate::config::{Overrides, keys, load};
 
     #[test]
@@ -195,12 +139,13 @@ mod tests {
             Some(section) => format!("{}.", section.trim_matches(['[', ']'])),
             None => code.to_owned(),
         };
-        let mut listed: Vec<String> =
-            cells.flat_map(|it| it.split('`').skip(1).step_by(2)).map(name).collect();
-        // These are applied only if the node was started with their kind.
-        listed.retain(|key| key != "http.tls." && !key.starts_with("cluster."));
-        listed.sort();
-        assert_eq!(listed, RELOADABLE);
+        let listed: Vec<String> = cells.flat_map(|it| it.split('`').skip(1).step_by(2)).map(name).collect();
+        for declared in crate::config::keys::all() {
+            let key = declared.dotted();
+            let is_listed = listed.iter().any(|it| *it == key || (it.ends_with('.') && key.starts_with(it)));
+            let is_exception = key == "mqtt.max_packet_size";
+            assert_eq!(is_listed && !is_exception, declared.reload() != Reload::Restart, "{key}");
+        }
     }
 
     /// Both files protect each port, but half of the one and half of the other would not.
@@ -219,11 +164,11 @@ mod tests {
             let new = config(&format!("[auth]\nallow_anonymous = true\n{listeners}\n[http]\n{http}"));
             let mut in_force = old.clone();
             let Changed { applied, needs_restart } = in_force.adopt(&new);
-            assert_eq!((&in_force.auth, &in_force.http.users_file), (&old.auth, &old.http.users_file));
-            assert!(applied.is_empty(), "{applied:?}");
-            for key in ["auth.allow_anonymous", "auth.password_file", "http.users_file"] {
-                assert!(needs_restart.iter().any(|it| it == key), "{key}");
-            }
+            assert_eq!(in_force.http.users_file, old.http.users_file);
+            assert!(needs_restart.iter().any(|it| it == "http.users_file"));
+            // The MQTT ports change together with their logins.
+            assert_eq!((&in_force.auth, &in_force.server), (&new.auth, &new.server));
+            assert!(applied.iter().any(|it| it == "auth.allow_anonymous"), "{applied:?}");
         }
     }
 

@@ -157,10 +157,10 @@ fn add_auto_subscription(
 ) -> Result<(), ConfigError> {
     let filter = required(section, "filter")?;
     let (mut qos, mut no_local, mut retain_as_published, mut retain_handling) = (0, false, false, 0);
-    section.fill("qos", integer(0..=2_u8), &mut qos)?;
-    let no_local_place = section.fill("no_local", boolean, &mut no_local)?;
-    section.fill("retain_as_published", boolean, &mut retain_as_published)?;
-    section.fill("retain_handling", integer(0..=2_u8), &mut retain_handling)?;
+    section.set("qos", &mut qos)?;
+    let no_local_place = section.set("no_local", &mut no_local)?;
+    section.set("retain_as_published", &mut retain_as_published)?;
+    section.set("retain_handling", &mut retain_handling)?;
     let Some(filter) = filter else { return Ok(()) };
     let added = settings.add(&filter.value, qos, no_local, retain_as_published, retain_handling);
     added.map_err(|(key, problem)| {

@@ -1,105 +1,24 @@
-//! Decides which configured values may be displayed. A key that is not listed here counts as a secret.
+//! Decides which configured values may be displayed. A key that is not declared counts as a secret.
 
 use flockmq_runtime::secret::HIDDEN;
 
-use super::section::unnumbered;
+use super::keys::{self, Secrecy};
 
-/// The sections that have only limits, switches, names and topics.
-const PLAIN_SECTIONS: &str = "auth.rule auto_subscribe black_box cluster.health cluster.raft delayed flapping \
-                              listener.mqtt log mqtt node retained rewrite sessions shared stream subscriptions sys";
-
-/// The other keys that are safe to display, by section. `bridge` stands for its rules and for web-hooks too.
-const PLAIN_KEYS: &[(&str, &str)] = &[
-    ("", "data_dir disk_reserve durability flush_interval"),
-    (
-        "auth",
-        "acl_file allow_anonymous bind_sessions deny_action forbidden_will no_match password_file subscribe",
-    ),
-    (
-        "auth.source",
-        "acl_claim applies_to audience base_dn bind_dn cache cafile cert connections encoding groups_attribute \
-         groups_claim hash hash_iterations hash_key_file hash_mac headers_file identity issuer jwks_refresh key layout \
-         leeway max_pending method name on_error password_file path public_key_file require_exp response \
-         salt_position secret_base64 secret_file sentinel_password_file sentinel_user stale starttls superuser_claim \
-         timeout token_from type user_attribute user_claim",
-    ),
-    (
-        "bridge",
-        "alpn batch cafile cert clean_start client_id compression dead_letter enabled events format group integers \
-         keep_alive key max_inflight max_message_rate max_packet_size max_queue max_queue_bytes max_retry_delay method \
-         name password_file qos queue_drop queue_qos0 retain sasl secret_file session_expiry skip_levels source start \
-         start_delay state_topic target timeout token_file try_private type version workers",
-    ),
-    ("bridge.will", "qos retain topic"),
-    (
-        "cluster",
-        "accepted_secret_file advertise autoclean consistency dead_after directory_min_nodes drain_rate drain_timeout \
-         forward_timeout gossip_interval heartbeat_interval join_grace join_required link_buffer listen \
-         max_held_will_bytes max_spool_age max_spool_bytes max_spool_disk_bytes name node_address route_log secret_file \
-         server_reference session_timeout sessions suback suback_timeout",
-    ),
-    ("cluster.dns", "servers"),
-    ("cluster.etcd", "cafile cert key password_file ttl user"),
-    ("cluster.k8s", "address_type cafile port_name suffix token_file"),
-    ("cluster.mcast", "interface listen loop ttl"),
-    ("cluster.tls", "ca cert key"),
-    ("http", "allow_changes bind host_names token_file users_file"),
-    ("http.tls", "cert key"),
-    (
-        "listener",
-        "allowed_origins bind connect_timeout connect_wait connection_group forwarded_from forwarded_header interface \
-         ipv6_only max_connect_rate max_connections max_handshakes max_record_size mode mountpoint name path \
-         proxy_protocol_from proxy_require proxy_user_name type",
-    ),
-    ("listener.auth", "acl_file allow_anonymous password_file sources"),
-    ("listener.tls", "cert chain client_ca client_cert crl key legacy_certificates min_version user_name"),
-    ("listener.tls.sni", "cert key"),
-    ("opentelemetry", "cafile sample_percent service_name"),
-    (
-        "store",
-        "assume_fsync cafile cert key password_file prefix sentinel_password_file sentinel_user timeout type",
-    ),
-];
-
-/// The keys with URLs, of which the servers are safe to display.
-const URL_KEYS: &[(&str, &str)] = &[
-    ("auth.source", "acl_url jwks_url superuser_url url"),
-    ("bridge", "proxy servers url"),
-    ("cluster.k8s", "server"),
-    ("opentelemetry", "endpoint"),
-    ("store", "url"),
-];
 /// The schemes whose path is the name of a database. Any other path may be a token.
 const DATABASE_SCHEMES: &str =
     "mariadb mysql mysql2 postgres postgresql redis redis+sentinel rediss rediss+sentinel valkey valkeys";
 
-/// The secret keys with a statement, in which only the quoted texts can be secrets.
-const STATEMENT_KEYS: &[(&str, &str)] =
-    &[("auth.source", "acl_query query superuser_query"), ("bridge", "sql when")];
-
-/// The keys that name a file whose contents all nodes must agree on.
-const SHARED_FILE_KEYS: &[(&str, &str)] = &[
-    (
-        "auth.source",
-        "hash_key_file headers_file password_file public_key_file secret_file sentinel_password_file",
-    ),
-    ("bridge", "password_file secret_file"),
-    ("cluster.etcd", "password_file"),
-];
-
 /// Returns a value in TOML syntax as it may be displayed, if that differs from the value.
 pub(crate) fn masked(key: &str, value: &str) -> Option<String> {
-    let key = general(key);
-    let is_below = |section| key.strip_prefix(section).is_some_and(|it| it.is_empty() || it.starts_with('.'));
-    if PLAIN_SECTIONS.split(' ').any(is_below) || is_in(PLAIN_KEYS, &key) || is_placeholder(value) {
+    if keys::is_plain(key) || is_placeholder(value) {
         return None;
     }
-    let shown = is_in(URL_KEYS, &key).then(|| masked_urls(value)).flatten();
+    let shown = has_secrecy(key, Secrecy::Url).then(|| masked_urls(value)).flatten();
     Some(shown.unwrap_or_else(|| HIDDEN.to_owned())).filter(|shown| shown != value)
 }
 
 pub(super) fn is_shared_file(key: &str) -> bool {
-    is_in(SHARED_FILE_KEYS, &general(key))
+    keys::find(key).is_some_and(|it| it.key.is_compared)
 }
 
 /// The parts of a hidden value that could be a password or a token. Ordinary words are left out, because errors have
@@ -107,7 +26,7 @@ pub(super) fn is_shared_file(key: &str) -> bool {
 pub(super) fn secret_words<'a>(key: &str, value: &'a str) -> Vec<&'a str> {
     const WORD_BYTES_MIN: usize = 8;
     const ORDINARY_BYTES_MAX: usize = 15;
-    let texts: Vec<&str> = match is_in(STATEMENT_KEYS, &general(key)) {
+    let texts: Vec<&str> = match has_secrecy(key, Secrecy::Statement) {
         true => value.split('\'').skip(1).step_by(2).collect(),
         false => vec![value.trim_matches('"')],
     };
@@ -126,20 +45,12 @@ pub(super) fn secret_words<'a>(key: &str, value: &'a str) -> Vec<&'a str> {
     words
 }
 
-/// A key as the tables have it.
-fn general(key: &str) -> String {
-    let key = unnumbered(key);
-    let of_bridge = ["bridge.out.", "bridge.in.", "webhook."].iter().find_map(|it| key.strip_prefix(it));
-    of_bridge.map_or_else(|| key.clone(), |rest| format!("bridge.{rest}"))
-}
-
-fn is_in(table: &[(&str, &str)], key: &str) -> bool {
-    let (section, name) = key.rsplit_once('.').unwrap_or(("", key));
-    table.iter().any(|(own, names)| *own == section && names.split(' ').any(|it| it == name))
+fn has_secrecy(key: &str, secrecy: Secrecy) -> bool {
+    keys::find(key).is_some_and(|it| it.key.secrecy == secrecy)
 }
 
 /// Whether a value is one variable of a template, such as `"${json.temp}"`.
-fn is_placeholder(value: &str) -> bool {
+pub(super) fn is_placeholder(value: &str) -> bool {
     let name = value.strip_prefix("\"${").and_then(|it| it.strip_suffix("}\""));
     name.is_some_and(|name| name.chars().all(|c| c.is_ascii_alphanumeric() || "._[]".contains(c)))
 }
@@ -180,7 +91,25 @@ fn masked_url(url: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// A new key must be put into a table above, or into this list.
+    fn general(key: &str) -> String {
+        let of_bridge = ["bridge.out.", "bridge.in.", "webhook."].iter().find_map(|it| key.strip_prefix(it));
+        of_bridge.map_or_else(|| key.to_owned(), |rest| format!("bridge.{rest}"))
+    }
+
+    fn is_in(table: &[(&str, &str)], key: &str) -> bool {
+        let (section, name) = key.rsplit_once('.').unwrap_or(("", key));
+        table.iter().any(|(own, names)| *own == section && names.split(' ').any(|it| it == name))
+    }
+
+    #[test]
+    fn every_key_whose_name_suggests_a_secret_is_hidden() {
+        let suggests =
+            |key: &String| ["password", "secret", "hash_key", "headers"].iter().any(|it| key.ends_with(it));
+        let shown: Vec<String> =
+            crate::config::keys().into_iter().filter(suggests).filter(|it| keys::is_plain(it)).collect();
+        assert_eq!(shown, [""; 0]);
+    }
+
     #[test]
     fn only_these_keys_are_hidden() {
         let keys = crate::config::keys();

@@ -1,21 +1,22 @@
-//! Consumes the tree section by section. Requesting a key registers it as known; any key left over is an
-//! error, with the nearest known name as a suggestion.
+//! Consumes the tree section by section. Any key left over is an error, with the nearest declared name as a
+//! suggestion.
 
 use std::any::TypeId;
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use super::error::{ConfigError, Origin};
 use super::hints::counterpart;
-use super::kind::{Fit, SIZE_MAX, capped_bytes, integer, or_auto, show_bytes, table, text};
+use super::keys::{self, Type};
+use super::kind::{Fit, SIZE_MAX, show_bytes, table, text};
 use super::tree::{Node, Table, Value, parse_value};
+use super::typed::Typed;
 
 /// The part of the tree that has not been consumed yet.
 pub(super) struct Reader {
     root: Table,
-    /// Every key that was asked for, with its section; array entries count as one section.
+    /// The declared keys, by their sections.
     known: BTreeMap<String, Vec<&'static str>>,
     unknown: Vec<Unknown>,
     /// The automatic limits, each as `section.key=value`.
@@ -53,7 +54,9 @@ impl Reader {
     pub(super) fn new(root: Table) -> Self {
         Self {
             root,
-            known: BTreeMap::new(),
+            known: keys::sections()
+                .map(|it| (it.name.to_owned(), it.keys().map(|it| it.key.name).collect()))
+                .collect(),
             unknown: Vec::new(),
             left: Vec::new(),
             warnings: Vec::new(),
@@ -70,9 +73,9 @@ impl Reader {
         std::mem::take(&mut self.warnings)
     }
 
-    /// Takes these top-level keys as a section.
-    pub(super) fn root(&mut self, keys: &[&'static str]) -> Section {
-        let table = keys.iter().filter_map(|key| self.root.remove_entry(*key)).collect();
+    /// Takes the top-level keys as a section.
+    pub(super) fn root(&mut self) -> Section {
+        let table = self.known[""].iter().filter_map(|key| self.root.remove_entry(*key)).collect();
         Section::new("", String::new(), table, Origin::Default)
     }
 
@@ -108,7 +111,7 @@ impl Reader {
         &self.left
     }
 
-    /// Records a section's requested keys as known and its leftover keys as unknown.
+    /// Records a section's leftover keys as unknown.
     pub(super) fn close(&mut self, mut section: Section) {
         self.warnings.append(&mut section.warnings);
         self.forms.append(&mut section.forms);
@@ -116,55 +119,39 @@ impl Reader {
         if section.path == section.name {
             self.left.append(&mut section.left);
         }
-        let known = self.known.entry(section.name.to_owned()).or_default();
-        for key in section.asked {
-            if !known.contains(&key) {
-                known.push(key);
-            }
-        }
         for (key, node) in section.table {
             let (section, path) = (section.name.to_owned(), section.path.clone());
             self.unknown.push(Unknown { section, path, key, origin: node.origin });
         }
     }
 
-    /// Records `keys` as those of `[[name]]`, and all other keys of these sections as unknown. Returns whether there
-    /// are no others.
-    pub(super) fn screen(
-        &mut self,
-        name: &'static str,
-        keys: Vec<&'static str>,
-        sections: &[Section],
-    ) -> bool {
+    /// Records the undeclared keys of these sections as unknown. Returns whether there are none.
+    pub(super) fn screen(&mut self, sections: &[Section]) -> bool {
         let unknown_before = self.unknown.len();
         for section in sections {
             let mut rest = section.table.clone();
-            rest.retain(|key, _| !keys.contains(&key.as_str()));
-            self.close(Section::new(name, section.path.clone(), rest, Origin::Default));
+            rest.retain(|key, _| section.declared(key).is_none());
+            self.close(Section::new(section.name, section.path.clone(), rest, Origin::Default));
         }
-        self.known.insert(name.to_owned(), keys);
         self.unknown.len() == unknown_before
     }
 
-    /// Returns every known key, as `section.key`.
-    ///
     /// # Errors
     /// The first unknown key, in line order.
-    pub(super) fn finish(mut self) -> Result<Vec<String>, ConfigError> {
+    pub(super) fn finish(mut self) -> Result<(), ConfigError> {
         for (key, node) in std::mem::take(&mut self.root) {
             let (section, path) = (String::new(), String::new());
             self.unknown.push(Unknown { section, path, key, origin: node.origin });
         }
         let line = |unknown: &Unknown| match &unknown.origin {
             Origin::File { line, .. } => line.unwrap_or(0),
-            Origin::Default | Origin::Environment(_) | Origin::Flag(_) => usize::MAX,
+            Origin::Default | Origin::Cluster(_) | Origin::Environment(_) | Origin::Flag(_) => usize::MAX,
         };
         if let Some(unknown) = self.unknown.iter().min_by_key(|unknown| line(unknown)) {
             let problem = format!("unknown key{}", self.remedy(unknown).unwrap_or_default());
             return Err(ConfigError::new(&unknown.origin, join(&unknown.path, &unknown.key), problem));
         }
-        let known = self.known.iter();
-        Ok(known.flat_map(|(section, keys)| keys.iter().map(move |key| join(section, key))).collect())
+        Ok(())
     }
 
     /// The text that follows "unknown key", if the likely mistake is known.
@@ -173,7 +160,7 @@ impl Reader {
         if let Some(setting) = counterpart(section, key) {
             return Some(format!(", use {setting}"));
         }
-        let is_in_file = matches!(origin, Origin::File { .. });
+        let is_in_file = matches!(origin, Origin::File { .. } | Origin::Cluster(_));
         if let Some(nearest) = self.nearest(unknown) {
             let belongs_on_top = is_in_file && nearest == *key && self.known.get("")?.contains(&key.as_str());
             return Some(match belongs_on_top {
@@ -271,7 +258,6 @@ pub(super) struct Section {
     table: Table,
     origin: Origin,
     present: bool,
-    asked: Vec<&'static str>,
     /// As in [`Reader`].
     left: Vec<String>,
     warnings: Vec<String>,
@@ -286,7 +272,6 @@ impl Section {
             table,
             origin,
             present: true,
-            asked: Vec::new(),
             left: Vec::new(),
             warnings: Vec::new(),
             forms: BTreeMap::new(),
@@ -298,14 +283,22 @@ impl Section {
         !self.table.is_empty()
     }
 
-    /// Whether all unconsumed keys were requested from `other`.
-    pub(super) fn has_only_keys_of(&self, other: &Self) -> bool {
-        self.table.keys().all(|key| other.asked.contains(&key.as_str()))
+    fn declared(&self, key: &str) -> Option<keys::Declared> {
+        keys::section(self.name)?.key(key)
     }
 
-    /// Discards the keys that were requested from `other`.
-    pub(super) fn drop_keys_of(&mut self, other: &Self) {
-        self.table.retain(|key, _| !other.asked.contains(&key.as_str()));
+    /// The source location of each declared key, which for an unset one is that of the section.
+    pub(super) fn places(&self) -> Vec<Place> {
+        keys::section(self.name)
+            .into_iter()
+            .flat_map(keys::Section::keys)
+            .map(|it| self.place_of(it.key.name))
+            .collect()
+    }
+
+    /// Fails with this sentence if a key is set that an entry of this `type` does not have.
+    pub(super) fn refuse_other_types(&self, own: &str, sentence: &str) -> Result<(), ConfigError> {
+        self.refuse(|key| !self.declared(key).is_some_and(|it| it.key.is_of_type(own)), sentence)
     }
 
     /// Whether any source has the section, even if empty.
@@ -319,7 +312,7 @@ impl Section {
         key: &'static str,
         fit: impl Fn(&Node) -> Fit<T>,
     ) -> Result<Option<Placed<T>>, ConfigError> {
-        self.asked.push(key);
+        debug_assert!(self.declared(key).is_some(), "{}.{key} is not declared", self.name);
         let Some(node) = self.table.remove(key) else {
             return Ok(None);
         };
@@ -372,34 +365,36 @@ impl Section {
         }
     }
 
-    /// Like `fill`, for a count that the node chooses if it is unset or `"auto"`.
-    pub(super) fn fill_count(
-        &mut self,
-        key: &'static str,
-        range: RangeInclusive<u32>,
-        setting: &mut usize,
-    ) -> Result<(), ConfigError> {
-        let count = |node: &Node| integer(range.clone())(node).map(|count| count as usize);
-        self.fill_or_leave(key, count, usize::to_string, setting)
+    /// Like `take`, with the declared type and range.
+    pub(super) fn get<T: Typed>(&mut self, key: &'static str) -> Result<Option<Placed<T>>, ConfigError> {
+        let kind = self.type_of(key);
+        self.take(key, |node| T::parse(kind, node))
     }
 
-    /// Like `fill_count`, for a size in bytes.
-    pub(super) fn fill_size(
-        &mut self,
-        key: &'static str,
-        range: RangeInclusive<u64>,
-        setting: &mut usize,
-    ) -> Result<(), ConfigError> {
-        let automatic = self.left.len();
-        self.fill_or_leave(key, capped_bytes(range), |bytes| show_bytes(*bytes as u64), setting)?;
-        let is_set = self.left.len() == automatic;
-        if is_set && *setting == SIZE_MAX {
-            let place = self.place(key);
-            self.warn(
-                &place,
-                &format!("is lowered to {SIZE_MAX} bytes, the most for a {}-bit program", usize::BITS),
-            );
+    /// Like `fill`, with the declared type and range.
+    pub(super) fn set<T: Typed>(&mut self, key: &'static str, setting: &mut T) -> Result<Place, ConfigError> {
+        let kind = self.type_of(key);
+        self.fill(key, |node| T::parse(kind, node), setting)
+    }
+
+    fn type_of(&self, key: &str) -> Type {
+        self.declared(key).map_or(Type::Text, |it| it.key.kind)
+    }
+
+    /// Like `set`, for a count or a size that the node chooses if it is unset or `"auto"`.
+    pub(super) fn set_limit(&mut self, key: &'static str, setting: &mut usize) -> Result<(), ConfigError> {
+        let is_size = matches!(self.type_of(key), Type::Auto(Type::Size(..)));
+        let Some(limit) = self.get::<Option<usize>>(key)?.and_then(|placed| placed.value) else {
+            let shown = if is_size { show_bytes(*setting as u64) } else { setting.to_string() };
+            self.left.push(format!("{}={shown}", join(&self.path, key)));
+            return Ok(());
+        };
+        if is_size && limit == SIZE_MAX {
+            let problem =
+                format!("is lowered to {SIZE_MAX} bytes, the most for a {}-bit program", usize::BITS);
+            self.warn(&self.place(key), &problem);
         }
+        *setting = limit;
         Ok(())
     }
 
@@ -408,27 +403,16 @@ impl Section {
         !self.left.last().is_some_and(|left| left.starts_with(&format!("{}=", join(&self.path, key))))
     }
 
-    fn fill_or_leave(
+    /// Takes the table of the key `inner`, with the keys of the section `name`; `None` if it is absent or empty.
+    pub(super) fn inner(
         &mut self,
-        key: &'static str,
-        fit: impl Fn(&Node) -> Fit<usize>,
-        show: impl Fn(&usize) -> String,
-        setting: &mut usize,
-    ) -> Result<(), ConfigError> {
-        match self.take(key, or_auto(fit))?.and_then(|placed| placed.value) {
-            Some(value) => *setting = value,
-            None => self.left.push(format!("{}={}", join(&self.path, key), show(setting))),
-        }
-        Ok(())
-    }
-
-    /// Takes `[name.inner]`; `None` if it is absent or empty. Its keys are registered under the top-level
-    /// section `inner`, which has the same keys.
-    pub(super) fn inner(&mut self, inner: &'static str) -> Result<Option<Section>, ConfigError> {
+        inner: &'static str,
+        name: &'static str,
+    ) -> Result<Option<Self>, ConfigError> {
         let Some(Placed { value: table, place }) = self.take(inner, table)? else {
             return Ok(None);
         };
-        Ok((!table.is_empty()).then(|| Section::new(inner, place.key, table, place.origin)))
+        Ok((!table.is_empty()).then(|| Self::new(name, place.key, table, place.origin)))
     }
 
     /// Takes `[name.inner]`, which has keys of its own; empty if it is absent. The argument `name` is the full
@@ -474,7 +458,7 @@ impl Section {
         Place { key: join(&self.path, key), origin: origin.clone() }
     }
 
-    /// Fails with this sentence if a key is set that `fits`. Such keys do not count as known.
+    /// Fails with this sentence if a key is set that `fits`.
     pub(super) fn refuse(&self, fits: impl Fn(&str) -> bool, sentence: &str) -> Result<(), ConfigError> {
         let found = self.table.iter().find(|(key, _)| fits(key));
         found.map_or(Ok(()), |(key, node)| {

@@ -9,7 +9,7 @@ use flockmq_identity::TlsSettings;
 use super::auth_sources::{required, take_secret};
 use super::databases::{SentinelKeys, warn_of_skipped_name};
 use super::error::ConfigError;
-use super::kind::{boolean, duration, name, parsed, path, word};
+use super::kind::{boolean, name, parsed, path, word};
 use super::section::{Place, Placed, Reader};
 use super::tls::take_client_key_pair;
 
@@ -73,7 +73,7 @@ pub(super) fn read(
     let sentinel = SentinelKeys::take(&mut section)?;
     let cafile = section.take("cafile", path)?.map(|placed| placed.value);
     let tls = TlsSettings { cafile, key_pair: take_client_key_pair(&mut section)? };
-    let timeout = section.take("timeout", duration(Duration::from_millis(100)..=Duration::from_secs(600)))?;
+    let timeout = section.get::<Duration>("timeout")?;
     let assume_fsync = section.take("assume_fsync", boolean)?;
     // The reader reports a misspelt key, which says more than the missing one would.
     if !section.is_present() || section.has_rest() {

@@ -1,6 +1,4 @@
 //! `[[stream]]`.
-
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use flockmq_broker::StreamSettings;
@@ -8,12 +6,11 @@ use flockmq_mqtt::topic::TopicFilter;
 
 use super::auth_sources::required;
 use super::error::ConfigError;
-use super::kind::{Fit, boolean, capped_bytes, duration_or_never, or_auto, parsed, text};
+use super::kind::{Fit, parsed, text};
 use super::section::{Place, Reader, Section};
 use super::tree::Node;
 
 const SECTION: &str = "stream";
-const KEYS: [&str; 5] = ["name", "source", "max_age", "max_bytes", "on_subscribe"];
 /// The defaults in TOML syntax, for display.
 pub(super) const DEFAULTS: [(&str, &str); 3] =
     [("max_age", "\"24h\""), ("max_bytes", "\"auto\""), ("on_subscribe", "false")];
@@ -21,10 +18,6 @@ pub(super) const DEFAULTS: [(&str, &str); 3] =
 const STREAMS_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 64;
 const AGE_DEFAULT: Duration = Duration::from_secs(24 * 3_600);
-/// From a second to 100 years.
-const AGES: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(100 * 31_557_600);
-/// A stream drops up to 64 KiB at a time, which must be a small part of it.
-const SIZES: RangeInclusive<u64> = 1 << 20..=1 << 50;
 /// First levels that are instructions to the broker, and so are in the topic of no delivered message.
 const PREFIXES: [&str; 6] = ["$bridge", "$delayed", "$exclusive", "$queue", "$share", "$stream"];
 
@@ -38,7 +31,7 @@ pub(super) struct Draft {
 pub(super) fn read(reader: &mut Reader) -> Result<Draft, ConfigError> {
     let (sections, mut draft) = (reader.sections(SECTION)?.unwrap_or_default(), Draft::default());
     // An unknown key may be a misspelling of a missing one, and is reported instead.
-    if reader.screen(SECTION, KEYS.to_vec(), &sections) {
+    if reader.screen(&sections) {
         for mut section in sections {
             draft.add(&mut section)?;
             reader.close(section);
@@ -54,9 +47,9 @@ impl Draft {
         let source = section.take("source", source)?;
         let source = required(section, "source", source)?.value;
         let (mut age_max, mut bytes_max, mut on_subscribe) = (Some(AGE_DEFAULT), None, false);
-        section.fill("max_age", duration_or_never(AGES), &mut age_max)?;
-        section.fill("max_bytes", or_auto(capped_bytes(SIZES)), &mut bytes_max)?;
-        section.fill("on_subscribe", boolean, &mut on_subscribe)?;
+        section.set("max_age", &mut age_max)?;
+        section.set("max_bytes", &mut bytes_max)?;
+        section.set("on_subscribe", &mut on_subscribe)?;
         let age_max = age_max.unwrap_or(Duration::MAX);
         self.streams.push(StreamSettings { name: name.value, source, age_max, bytes_max, on_subscribe });
         self.places.push(name.place);

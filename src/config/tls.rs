@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use flockmq_runtime::tls::{ClientCertSettings, KeyPairSettings, MinVersion, Settings, UserNameField};
 
 use super::error::ConfigError;
-use super::kind::{boolean, path, word};
+use super::kind::{path, word};
 use super::section::{Place, Placed, Reader, Section};
 
 /// Most certificates of one server. Each handshake searches them.
@@ -34,7 +34,7 @@ pub(super) fn read_listener(
     let chain = section.take("chain", path)?.map(|it| it.value);
     let client_cert = read_client_cert(&mut section)?;
     let mut admits_legacy_certificates = false;
-    let legacy_place = section.fill("legacy_certificates", boolean, &mut admits_legacy_certificates)?;
+    let legacy_place = section.set("legacy_certificates", &mut admits_legacy_certificates)?;
     if admits_legacy_certificates && client_cert.is_none() {
         return Err(legacy_place.error(NEEDS_CA));
     }

@@ -8,7 +8,7 @@ use flockmq_server::{
 };
 
 use super::error::ConfigError;
-use super::kind::{Fit, bytes, entries, list, network, path, socket_address, text, word};
+use super::kind::{Fit, entries, list, network, path, socket_address, text, word};
 use super::section::{Place, Placed, Reader, Section};
 use super::tls;
 use super::tree::{Node, Value};
@@ -82,7 +82,7 @@ pub(super) fn read(
             type_place.error("needs [listener.tls] with cert and key; `flockmq cert demo` makes them")
         );
     }
-    let record_size = section.take("max_record_size", bytes(256..=16_384_u16))?;
+    let record_size = section.get::<u16>("max_record_size")?;
     listener.record_bytes_max = only_if(matches!(kind, Type::Tls | Type::Wss), "tls or wss", record_size)?;
 
     read_proxy_protocol(section, &mut listener)?;

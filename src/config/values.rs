@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use flockmq_runtime::secret::{Redactor, Secret};
 
@@ -11,8 +12,8 @@ use super::error::Origin;
 use super::http::CLI;
 use super::kind::{self, parse_bytes};
 use super::secrets::{is_shared_file, masked, secret_words};
-use super::text_file;
 use super::tree::{Branch, Node, Table, Value};
+use super::{Inputs, text_file};
 
 /// The source of a value that no source sets.
 pub(super) const DEFAULT: &str = "default";
@@ -20,8 +21,16 @@ pub(super) const DEFAULT: &str = "default";
 const COMPARED_BYTES_MAX: u64 = 1 << 20;
 
 /// Keys with their values, as `section.key`, entries of lists with their numbers.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct Values(BTreeMap<String, Set>);
+#[derive(Clone, Default)]
+pub struct Values(BTreeMap<String, Set>, Arc<Inputs>);
+
+impl PartialEq for Values {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0
+    }
+}
+
+impl Eq for Values {}
 
 #[derive(Clone, Debug)]
 struct Set {
@@ -61,7 +70,16 @@ impl Values {
         add(&mut values, String::new(), &[], root);
         // A node has none of these in force.
         values.retain(|key, _| key.split('.').next() != Some(CLI));
-        Self(values)
+        Self(values, Arc::default())
+    }
+
+    pub(super) fn with_inputs(self, inputs: Inputs) -> Self {
+        Self(self.0, Arc::new(inputs))
+    }
+
+    /// The sources as they were read last.
+    pub(super) fn inputs(&self) -> &Inputs {
+        &self.1
     }
 
     /// Keeps the contents of the files with secrets, because the files may change before a reload puts that in force.
@@ -114,15 +132,19 @@ impl Values {
 
     /// Copies the wanted keys from `other`, removing those that it lacks.
     pub(super) fn take(&mut self, other: &Self, is_wanted: impl Fn(&str) -> bool) {
+        self.1 = Arc::clone(&other.1);
         self.0.retain(|key, _| !is_wanted(key));
         let wanted = other.0.iter().filter(|(key, _)| is_wanted(key));
         self.0.extend(wanted.map(|(key, set)| (key.clone(), set.clone())));
     }
 
-    /// The tree of the values that the sources set. After a reload it has only those that are in force.
+    /// The tree of the values that the node's own sources set. After a reload it has only those that are in force.
     pub(super) fn tree(&self) -> Table {
         let mut root = Node { value: Value::Table(Table::new()), origin: Origin::Default };
-        self.0.values().filter_map(|set| set.leaf.as_ref()).for_each(|(way, leaf)| root.graft(way, leaf));
+        let leaves = self.0.values().filter_map(|set| set.leaf.as_ref());
+        leaves
+            .filter(|(_, leaf)| !matches!(leaf.origin, Origin::Cluster(_)))
+            .for_each(|(way, leaf)| root.graft(way, leaf));
         kind::table(&root).unwrap_or_default()
     }
 

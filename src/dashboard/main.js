@@ -12,6 +12,7 @@ import * as overview from "./pages/flock.js";
 import * as node from "./pages/node.js";
 import * as nodes from "./pages/nodes.js";
 import * as settings from "./pages/settings.js";
+import * as streams from "./pages/streams.js";
 import * as subscriptions from "./pages/subscriptions.js";
 import * as topics from "./pages/topics.js";
 import * as traces from "./pages/traces.js";
@@ -35,6 +36,7 @@ const PAGES = new Map(
     subscriptions,
     nodes,
     bridges,
+    streams,
     alarms,
     traces,
     access,

@@ -9,6 +9,7 @@ use axum::extract::State as Shared;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use flockmq_cluster::{Concern, CopiesStatus, NodeStatus, Status};
+use flockmq_runtime::net::clock;
 use serde::Serialize;
 use serde_json::json;
 use utoipa::ToSchema;
@@ -55,6 +56,7 @@ fn register(routes: &mut Routes) {
     super::monitor::register(routes);
     super::nodes::register(routes);
     super::openapi::register(routes);
+    super::operations::register(routes);
     super::publish::register(routes);
     super::raft::register(routes);
     super::seeds::register(routes);
@@ -144,13 +146,29 @@ pub(super) async fn while_starting(path: &str, obstacle: &str) -> Response {
 }
 
 /// Check that the node takes clients.
-#[utoipa::path(get, path = "/health/ready", responses(
+#[utoipa::path(get, path = "/health/ready",
+    params(("rebalance" = Option<String>, Query, pattern = "^404$",
+        description = "With `404`, that is the status of a ready node that a rebalance wants no new clients at.")),
+    responses(
     (status = 200, description = "The node is ready.", body = ReadinessReport),
+    (status = 400, description = "`rebalance` has another value."),
+    (status = 404, description = "The node is ready, and has its share of the clients.", body = ReadinessReport),
     (status = 503, description = "The node is not ready.", body = ReadinessReport)))]
-async fn ready(Shared(state): Shared<State>) -> Response {
+async fn ready(Shared(state): Shared<State>, uri: Uri) -> Response {
     let obstacles = state.readiness.obstacles();
     let ready = obstacles.is_empty();
-    let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let mut options =
+        uri.query().unwrap_or_default().split('&').filter_map(|it| it.strip_prefix("rebalance="));
+    let is_full = match (options.next(), options.next()) {
+        (None, _) => false,
+        (Some("404"), None) => state.broker.admin().rebalancer.is_full(clock::now()),
+        (Some(_), _) => return refuse(StatusCode::BAD_REQUEST, "rebalance is 404"),
+    };
+    let status = match (ready, is_full) {
+        (false, _) => StatusCode::SERVICE_UNAVAILABLE,
+        (true, true) => StatusCode::NOT_FOUND,
+        (true, false) => StatusCode::OK,
+    };
     // Cluster problems are reported but do not affect readiness: both sides of a partition keep serving.
     let flock = state.cluster.as_ref().map(|cluster| cluster.admin().status());
     let body = ReadinessReport {
@@ -170,9 +188,8 @@ async fn ready(Shared(state): Shared<State>) -> Response {
 #[utoipa::path(get, path = "/metrics", responses((status = 200, description = "The metrics.",
     content((String = "application/openmetrics-text"), (String = "text/plain")))))]
 async fn metrics(Shared(state): Shared<State>, headers: HeaderMap) -> Response {
-    let (broker, metrics) = (&state.broker, &state.metrics);
-    broker.workers().update_gauges();
-    broker.streams().update_gauges();
+    super::scrape::update_metrics(&state).await;
+    let metrics = &state.metrics;
     let (encoded, kind) = match wants_plain_metrics(&headers) {
         true => (metrics.encode_plain(), PLAIN_METRICS_TYPE),
         false => (metrics.encode(), METRICS_TYPE),

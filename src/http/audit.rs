@@ -12,7 +12,7 @@ use super::logins::Caller;
 /// The fields of a request's body that name the object of a change. Payloads and properties are not among them.
 const SUBJECTS: &[&str] = &[
     "who", "seconds", "topic", "retain", "node", "force", "address", "client", "level", "module", "filter",
-    "kind",
+    "kind", "key", "file", "revision", "prune", "dry_run",
 ];
 /// The fields that name a user, a rule or a key. Passwords and hashes are not among them.
 const ACCESS_SUBJECTS: &[&str] =

@@ -55,6 +55,7 @@ enum BridgeAction {
     Resume,
     Purge,
     Move,
+    Unpin,
     Retry,
     Skip,
     PurgeFailed,
@@ -67,6 +68,7 @@ impl BridgeAction {
             Self::Resume => "resume",
             Self::Purge => "purge",
             Self::Move => "move",
+            Self::Unpin => "unpin",
             Self::Retry => "retry",
             Self::Skip => "skip",
             Self::PurgeFailed => "purge_failed",
@@ -175,7 +177,8 @@ async fn failed(
 
 /// Give an order to the workers of a bridge.
 ///
-/// `pause`, `resume`, `move` and `purge` apply to the workers and their queues. `skip` sets aside the messages that are
+/// `pause`, `resume`, `move` and `purge` apply to the workers and their queues, and `unpin` lets moved ones spread out
+/// again. `skip` sets aside the messages that are
 /// failing now, `retry` sends the dead letters again, and `purge_failed` drops them.
 #[utoipa::path(post, path = "/api/v1/bridges/{name}/{action}", request_body = BridgeOrder,
     params(("name" = String, Path, description = "The bridge's name.", example = "cloud"),
@@ -231,7 +234,11 @@ async fn order(
             outcome.retried += parts.iter().map(|it| it.retried).sum::<u64>();
             outcome.workers.extend(parts.into_iter().flat_map(|it| it.workers));
             for node in unreachable.iter_mut().filter(|it| it.reason.contains("unknown variant")) {
-                node.reason = "its version keeps no dead letters: upgrade it, or move the worker".to_owned();
+                node.reason = match action {
+                    BridgeAction::Unpin => "its version does not spread workers: upgrade it",
+                    _ => "its version keeps no dead letters: upgrade it, or move the worker",
+                }
+                .to_owned();
             }
             outcome.unreachable = unreachable;
         }
@@ -272,6 +279,7 @@ async fn carry_out(
                 (Vec::new(), workers.purge_dead_letters(&name, id.as_deref()).await)
             }
             (BridgeAction::Retry, None) => workers.retry(&name, id.as_deref()).await,
+            (BridgeAction::Unpin, None) => (workers.unpin(&name).await, 0),
             (BridgeAction::Skip, None) => (workers.skip(&name), 0),
             (_, None) => (workers.set_paused(&name, action == BridgeAction::Pause).await, 0),
         };
@@ -321,9 +329,12 @@ async fn gather(state: &State, audience: &Audience) -> BridgeList {
     let mut bridges = BTreeMap::new();
     for mut report in reports {
         let (nodes, workers) = (std::mem::take(&mut report.nodes), std::mem::take(&mut report.workers));
-        let failed = std::mem::take(&mut report.failed);
+        let [failed, sent, received] =
+            [&mut report.failed, &mut report.sent, &mut report.received].map(std::mem::take);
         let bridge = bridges.entry(report.name.clone()).or_insert(report);
         bridge.failed += failed;
+        bridge.sent += sent;
+        bridge.received += received;
         bridge.nodes.extend(nodes);
         bridge.workers.extend(workers);
         bridge.workers.sort_cold_by_key(|it| it.number);

@@ -61,6 +61,11 @@ pub struct Changes {
 pub trait Reload: fmt::Debug + Send + Sync + 'static {
     /// Applies all reloadable settings. On error, returns the problem and changes nothing.
     fn reload(&self) -> Pin<Box<dyn Future<Output = Result<Reloaded, String>> + Send>>;
+
+    /// Finds the problem that a reload would have, and changes nothing.
+    fn check(&self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send>> {
+        Box::pin(async { Err("it cannot check its configuration without applying it".to_owned()) })
+    }
 }
 
 /// The outcome of a configuration reload.

@@ -1,11 +1,13 @@
 //! The metrics that only this crate changes. Their names and units are part of the outside contract.
 
-use flockmq_runtime::metrics::{Counter, Family, ReasonLabel};
+use flockmq_runtime::metrics::{Counter, Family, Gauge, ReasonLabel};
 
 flockmq_runtime::metrics! {
     /// The metrics of the HTTP server.
     pub struct HttpMetrics {
         http_logins_refused: Family<ReasonLabel, Counter> = "http_logins_refused",
             "HTTP requests that were refused for their credentials";
+        alarm: Family<[(&'static str, String); 4], Gauge> = "alarm", "1 for each alarm that this node has raised";
+        alarms: Family<[(&'static str, &'static str); 1], Gauge> = "alarms", "Alarms that this node has raised";
     }
 }

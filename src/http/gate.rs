@@ -15,6 +15,7 @@ use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 
+use super::access::user_file;
 use super::answer::{Routers, refuse};
 use super::audit::Entry;
 use super::backups::STEP_BODY_BYTES_MAX;
@@ -65,9 +66,12 @@ impl Gate {
             );
             return refuse(StatusCode::FORBIDDEN, &error);
         }
-        // Only the steps of a backup have this method. Their handler checks the role before it reads the body.
-        let body_bytes_max =
-            if request.method() == Method::PUT { STEP_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
+        // The handlers of this method check the role before they read the body.
+        let body_bytes_max = match (request.method(), request.uri().path()) {
+            (&Method::PUT, user_file::PATH) => user_file::BODY_BYTES_MAX,
+            (&Method::PUT, _) => STEP_BODY_BYTES_MAX,
+            _ => BODY_BYTES_MAX,
+        };
         if request.body().size_hint().lower() > body_bytes_max as u64 {
             return too_large();
         }

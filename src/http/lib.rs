@@ -39,10 +39,12 @@ mod monitor;
 mod node_labels;
 mod nodes;
 mod openapi;
+mod operations;
 mod origin;
 mod publish;
 mod query;
 mod raft;
+mod ranking;
 mod readers;
 mod recheck;
 mod remote_query;
@@ -50,6 +52,7 @@ mod retained;
 mod retained_tree;
 mod route_views;
 mod routes;
+mod scrape;
 mod search;
 mod seeds;
 mod settings;
@@ -64,6 +67,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+pub use access::user_file::{UserFile, UserFileContents, UserFileReader};
 pub use archives::{ArchiveKind, Archiver, LocalApi};
 pub use changes::{Changes, Reload, Reloaded};
 pub use configuration::{Configuration, Setting};
@@ -80,6 +84,10 @@ pub use identity_sources::{IdentitySources, SourceReport, TrialAccess, TrialClie
 pub use invitations::{Inviter, IssuedInvitation};
 pub use logins::Accounts;
 pub use nodes::{ListenerVitals, Vitals};
+pub use operations::{
+    CheckedChange, ClusterConfig, ConfigChange, ConfigDifference, ConfigEntry, ConfigExport, ConfigProblem,
+    ConfigRevision, ConfigTest, ConfigTestReport, ConfigTestStep, Restart,
+};
 use readers::Readers;
 use remote_query::HttpQueryHandler;
 pub use settings::Settings;
@@ -137,7 +145,9 @@ impl Server {
 
     /// Answers until the tasks are asked to stop.
     pub fn start(self, state: State, tasks: &Tasks) {
-        let state = State { readers: Readers::new(tasks.clone()), tasks: tasks.clone(), ..state };
+        let is_on_loopback = self.address.ip().is_loopback();
+        let state =
+            State { readers: Readers::new(tasks.clone()), tasks: tasks.clone(), is_on_loopback, ..state };
         tasks.spawn("monitor", monitor::run(state.clone()));
         let routers = answer::Routers::new(&state);
         if let Some(cluster) = &state.cluster {

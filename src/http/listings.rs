@@ -21,6 +21,7 @@ use super::flock::{Audience, NODE, Reply, SCOPE, Unreachable};
 use super::merge::{Part, merge};
 use super::openapi::{Paging, Routes, Scope, serve};
 use super::query::Query;
+use super::ranking;
 use super::shapes::{ClientPage, RetainedPage, SessionPage, SubscriptionPage};
 use super::state::State;
 
@@ -58,6 +59,8 @@ pub(super) fn register(routes: &mut Routes) {
     params(Scope, Paging,
         ("client" = Option<String>, Query, min_length = 1, max_length = 256,
             description = "A pattern for the Client Identifier."),
+        ("sort" = Option<String>, Query, pattern = "^(rate|bytes|queued|dropped)$",
+            description = "Lists the clients with the highest figures, on one page. The measurement takes a second."),
         ("slow" = Option<bool>, Query, description = "Selects the slow subscribers, or all other clients."),
         ("user" = Option<String>, Query, min_length = 1, max_length = 256,
             description = "A pattern for the user name.")),
@@ -73,6 +76,8 @@ async fn clients(state: Shared<State>, headers: HeaderMap, query: RawQuery) -> R
     params(Scope, Paging,
         ("client" = Option<String>, Query, min_length = 1, max_length = 256,
             description = "A pattern for the Client Identifier."),
+        ("sort" = Option<String>, Query, pattern = "^(rate|bytes|queued|dropped)$",
+            description = "Lists the clients with the highest figures, on one page. The measurement takes a second."),
         ("slow" = Option<bool>, Query, description = "Selects the slow subscribers, or all other clients."),
         ("user" = Option<String>, Query, min_length = 1, max_length = 256,
             description = "A pattern for the user name."),
@@ -126,8 +131,8 @@ impl Kind {
 
     fn parameters(self) -> &'static [&'static str] {
         match self {
-            Self::Clients => &["client", "user", "slow", "limit", "after", NODE, SCOPE],
-            Self::Sessions => &["client", "user", "connected", "slow", "limit", "after", NODE, SCOPE],
+            Self::Clients => &["client", "user", "slow", "sort", "limit", "after", NODE, SCOPE],
+            Self::Sessions => &["client", "user", "connected", "slow", "sort", "limit", "after", NODE, SCOPE],
             Self::Subscriptions => &["client", "filter", "topic", "share", "limit", "after", NODE, SCOPE],
             Self::Retained => &["filter", "payload", "limit", "after", NODE, SCOPE],
         }
@@ -238,12 +243,15 @@ async fn list(
     if wanted.has_payloads() {
         allow(state, headers)?;
     }
-    let page = page(&query)?;
+    let (page, rank) = (page(&query)?, ranking::of(&query)?);
     let audience = Audience::of(state, &query)?;
     let limit = page.limit();
     let own = async {
         if !audience.is_here {
             return Ok(None);
+        }
+        if let (Some(rank), Wanted::Sessions(wanted)) = (rank, &wanted) {
+            return ranking::measure(state, wanted.clone(), rank, limit).await.map(Some);
         }
         let (broker, owner) = (Arc::clone(&state.broker), state.identity.clone());
         state.readers.read(move || wanted.read(&broker, &page, &owner)).await?.map(Some)
@@ -253,7 +261,9 @@ async fn list(
     let mut parts: Vec<Part> = own?.into_iter().collect();
     for mut reply in replies {
         // This node has checked the query, so a peer that finds fault with it lacks the parameter.
-        if reply.status == StatusCode::BAD_REQUEST && query.get("slow").is_some() {
+        if reply.status == StatusCode::BAD_REQUEST && rank.is_some() {
+            reply.value = json!({ "error": "it runs an earlier release, which does not sort clients" });
+        } else if reply.status == StatusCode::BAD_REQUEST && query.get("slow").is_some() {
             reply.value = json!({ "error": "it runs an earlier release, which finds no slow subscribers" });
         }
         match peer_part(kind, &reply) {
@@ -261,7 +271,10 @@ async fn list(
             None => unreachable.push(Unreachable::refused(&reply)),
         }
     }
-    let (mut rows, next) = merge(parts, |row| kind.key(row), limit);
+    let (mut rows, next) = match rank {
+        Some(rank) => (ranking::merge(parts, rank, limit), None),
+        None => merge(parts, |row| kind.key(row), limit),
+    };
     if kind == Kind::Retained && audience.is_flock {
         rows = one_for_all(rows);
         // Every node has all retained messages, except those that each node generates under `$`.

@@ -169,7 +169,7 @@ fn complete(mut operation: Value, method: &str, path: &str) -> Value {
 }
 
 /// Corrects utoipa's schemas of two types. Unsigned integers get `int32` and `int64`, which exclude their upper half,
-/// and tuples get no least length.
+/// and tuples get no least length and `"items": false`, which generators of clients reject.
 fn mend_schemas(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(mend_schemas),
@@ -181,7 +181,8 @@ fn mend_schemas(value: &mut Value) {
                 format.insert(0, 'u');
             }
             if let Some(length) = fields.get("prefixItems").and_then(Value::as_array).map(Vec::len) {
-                fields.insert("minItems".to_owned(), length.into());
+                fields.remove("items");
+                fields.extend(["minItems", "maxItems"].map(|name| (name.to_owned(), length.into())));
             }
             fields.values_mut().for_each(mend_schemas);
         }

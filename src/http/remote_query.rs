@@ -21,7 +21,7 @@ use super::flock::{PEER_ANSWER_BYTES_MAX, ask_one, parts};
 use super::openapi::{Routes, serve};
 use super::settings::{ANSWER_TIME_MAX, PEER_QUESTIONS_MAX};
 use super::state::State;
-use super::{backups, fingerprints};
+use super::{backups, fingerprints, operations};
 
 /// Path prefix of requests proxied to another node, followed by its id.
 pub(super) const PREFIX: &str = "/api/v1/at/";
@@ -61,6 +61,20 @@ impl QueryHandler for HttpQueryHandler {
                     Ok(body) => Answer { status: StatusCode::OK.as_u16(), body },
                     Err(refused) => refusal(refused.status(), &refused.into_reason()),
                 });
+                drop(place);
+            });
+        }
+        if query.path.starts_with(operations::PEER_PREFIX) {
+            let state = self.state.clone();
+            return self.tasks.spawn("peer-operation", async move {
+                reply(
+                    match operations::answer_peer(&state, query.may_change && takes_changes, query).await {
+                        Ok(body) => {
+                            Answer { status: StatusCode::OK.as_u16(), body: body.to_string().into_bytes() }
+                        }
+                        Err(reason) => refusal(StatusCode::CONFLICT, &reason),
+                    },
+                );
                 drop(place);
             });
         }

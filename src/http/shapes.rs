@@ -64,6 +64,9 @@ pub(super) struct SessionRow {
     /// The copies of that node's sessions; only for a single persistent session that has standbys.
     #[schema(nullable = false)]
     copies: Option<CopiesStatus>,
+    /// Its rates; only in a sorted list.
+    #[schema(nullable = false)]
+    traffic: Option<flockmq_broker::ClientTraffic>,
     #[serde(flatten)]
     row: SessionListing,
 }

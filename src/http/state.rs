@@ -13,12 +13,15 @@ use flockmq_runtime::tls::Watcher;
 use flockmq_runtime::trace::Tracer;
 use tokio::sync::Semaphore;
 
+use super::access::user_file::UserFileReader;
 use super::archives::{Archiver, Archives};
 use super::changes::Changes;
 use super::doctor::Examiner;
 use super::invitations::Inviter;
 use super::monitor::Monitor;
+use super::operations::{ClusterConfig, Restart};
 use super::readers::Readers;
+use super::scrape::Scrape;
 use super::settings::{EXAMINATIONS_MAX, QUESTIONS_MAX};
 use super::stream::Streams;
 use super::traces::Traces;
@@ -46,6 +49,15 @@ pub struct State {
     pub(super) archives: Archives,
     pub(super) examinations: Arc<Semaphore>,
     pub(super) inviter: Option<Arc<dyn Inviter>>,
+    /// `None` if the node does not take the cluster configuration.
+    pub(super) cluster_config: Option<Arc<dyn ClusterConfig>>,
+    pub(super) config_schema: fn() -> serde_json::Value,
+    /// `None` if the node is embedded in a program.
+    pub(super) restart: Option<Arc<dyn Restart>>,
+    pub(super) scrape: Scrape,
+    pub(super) user_file_reader: Option<UserFileReader>,
+    /// Whether only this machine reaches the HTTP port.
+    pub(super) is_on_loopback: bool,
     /// The source of alarms about TLS files.
     pub(super) certificates: Watcher,
     pub(super) monitor: Arc<Monitor>,
@@ -80,6 +92,12 @@ impl State {
             archives: Archives::default(),
             examinations: Arc::new(Semaphore::new(EXAMINATIONS_MAX)),
             inviter: None,
+            cluster_config: None,
+            config_schema: || serde_json::json!({}),
+            restart: None,
+            user_file_reader: None,
+            scrape: Scrape::default(),
+            is_on_loopback: false,
             questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
             readers: Readers::new(Tasks::new()),
         }
@@ -114,6 +132,34 @@ impl State {
     #[must_use]
     pub fn with_inviter(self, inviter: Arc<dyn Inviter>) -> Self {
         Self { inviter: Some(inviter), ..self }
+    }
+
+    /// Serves the schema of the configuration file, and the cluster configuration if the node takes it.
+    #[must_use]
+    pub fn with_cluster_config(
+        self,
+        config_schema: fn() -> serde_json::Value,
+        cluster_config: Option<Arc<dyn ClusterConfig>>,
+    ) -> Self {
+        Self { cluster_config, config_schema, ..self }
+    }
+
+    /// Lets operators upload files of users, if there is a reader.
+    #[must_use]
+    pub fn with_user_file_reader(self, user_file_reader: Option<UserFileReader>) -> Self {
+        Self { user_file_reader, ..self }
+    }
+
+    /// Lets operators restart the node's process.
+    #[must_use]
+    pub fn with_restart(self, restart: Option<Arc<dyn Restart>>) -> Self {
+        Self { restart, ..self }
+    }
+
+    /// Sets the function that updates the metrics of the machine before each scrape. It may block.
+    #[must_use]
+    pub fn with_measurement(self, measure: Arc<dyn Fn() + Send + Sync>) -> Self {
+        Self { scrape: Scrape::new(measure), ..self }
     }
 
     /// Serves the traces of this tracer.

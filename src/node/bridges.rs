@@ -28,7 +28,7 @@ pub async fn probe_bridge(
     Ok(probe::run(&open_one(config, bridge)?, sample).await)
 }
 
-fn open_one(config: &Config, bridge: &ConfiguredBridge) -> Result<OpenedBridge, ConfigError> {
+pub(super) fn open_one(config: &Config, bridge: &ConfiguredBridge) -> Result<OpenedBridge, ConfigError> {
     let wrong = |key: &str, problem: &str| config.places.error(&format!("{}{key}", bridge.prefix), problem);
     // A reload cannot change `cluster.sessions`, so this is checked against the configuration in force.
     if config.cluster.as_ref().is_some_and(|cluster| !cluster.sessions) {

@@ -9,23 +9,23 @@ use flockmq_http::{IdentitySources, SourceReport, TrialAccess, TrialClient, Tria
 use flockmq_identity::{SourceState, SourceStatus};
 use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::net::clock;
-use flockmq_server::{GrantKeepers, LoginTrial};
+use flockmq_server::{GrantKeepers, Listeners, LoginTrial};
 
 use super::identity_sources::ChainInForce;
 
-type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub(super) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 pub(super) struct IdentityApi {
     pub(super) chain: ChainInForce,
     pub(super) grants: GrantKeepers,
-    /// The names of the listeners, which only a restart changes.
-    pub(super) listeners: Vec<String>,
+    pub(super) listeners: Listeners,
 }
 
 impl IdentityApi {
     fn login(&self, client: TrialClient) -> Result<Login, String> {
-        if let Some(name) = client.listener.as_ref().filter(|name| !self.listeners.contains(name)) {
-            return Err(format!("there is no listener {name:?}; there are: {}", self.listeners.join(", ")));
+        let listeners = self.listeners.names();
+        if let Some(name) = client.listener.as_ref().filter(|name| !listeners.contains(name)) {
+            return Err(format!("there is no listener {name:?}; there are: {}", listeners.join(", ")));
         }
         let client_id = ClientId::parse(&client.client_id, u16::MAX.into())
             .map_err(|error| format!("client: {error}"))?;
@@ -36,7 +36,7 @@ impl IdentityApi {
             user_name: client.user.filter(|user| !user.is_empty()).map(Arc::from),
             password: client.password.map(|password| password.into_bytes().into()),
             address: Some(client.address),
-            listener: client.listener.or_else(|| self.listeners.first().cloned()).map(Arc::from),
+            listener: client.listener.or_else(|| listeners.first().cloned()).map(Arc::from),
             ..Login::new(client_id)
         })
     }

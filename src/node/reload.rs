@@ -15,12 +15,12 @@ use flockmq_auth::Authenticator;
 use flockmq_bridges::{Bridges, OpenedBridge};
 use flockmq_broker::{Broker, Burst, ChangedUsers};
 use flockmq_cluster::{AccessEntry, Keyring};
-use flockmq_http::{Accounts, Configuration, Reload, Reloaded};
+use flockmq_http::{Accounts, CheckedChange, Configuration, Reload, Reloaded};
 use flockmq_identity::OpenedSources;
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::tasks::Tasks;
-use flockmq_runtime::tls::{Certificates, Loaded};
+use flockmq_runtime::tls::{Certificates, Loaded, Watcher};
 use flockmq_runtime::{info, warn};
 use flockmq_server::{self as server, Listeners};
 use parking_lot::Mutex;
@@ -29,6 +29,7 @@ use tokio::sync::oneshot;
 use super::http_files::{self, HttpFiles};
 use super::identity_sources::{self, ChainInForce};
 use super::{authenticator, cluster_credentials, offered, queue_limits};
+use crate::config::managed::{Entries, Overridden};
 use crate::config::{Basis, Changed, Config, ConfigError};
 
 /// Number of clients rechecked before yielding.
@@ -36,9 +37,6 @@ pub(super) const CLIENTS_AT_ONCE: usize = 200;
 /// Longest time for which a reload waits until the sources have renewed the grants of connected clients.
 const GRANTS_WAIT_MAX: Duration = Duration::from_secs(2);
 const STOPPING: &str = "the node is stopping";
-const LISTENERS_DIFFER: &str = "the listeners are not those that are open, so all changes of [[listener]], [mqtt], \
-                                [[auth.source]], auth.allow_anonymous and auth.password_file wait: \
-                                restart the node";
 
 /// The process around a node, which has the sources of the configuration and the log.
 pub trait Process: Send + Sync + 'static {
@@ -54,6 +52,21 @@ pub trait Process: Send + Sync + 'static {
     /// Takes the users, rules and keys that an invitation has brought for the first start.
     fn take_inherited_access(&self) -> Vec<AccessEntry> {
         Vec::new()
+    }
+
+    /// Checks that the process could replace itself by its installed binary. May block.
+    ///
+    /// # Errors
+    /// The reason for which it cannot.
+    #[doc(hidden)]
+    fn check_restart(&self) -> Result<(), String> {
+        Err("it is embedded in another program: restart that program".to_owned())
+    }
+
+    /// The function that reads an uploaded file of users.
+    #[doc(hidden)]
+    fn user_file_reader(&self) -> Option<flockmq_http::UserFileReader> {
+        None
     }
 
     /// The function that writes a backup or the doctor's bundle for the dashboard.
@@ -81,14 +94,20 @@ struct Prepared {
 }
 
 impl Prepared {
-    /// Reads files, so it blocks.
-    fn read(process: &dyn Process, mut config: Config) -> Result<Self, ConfigError> {
-        let mut new = process.read_config(config.basis())?;
-        if !config.server.can_become(&new.server) {
-            new.warnings.push(LISTENERS_DIFFER.to_owned());
-        }
+    /// Takes new `managed` entries, or else reads the node's own sources again. Reads files and opens ports, so it blocks.
+    fn read(parts: &Parts, managed: Option<Entries>) -> Result<Self, ConfigError> {
+        let mut config = parts.in_force.lock().clone();
+        let is_of_files = managed.is_none();
+        let new = match managed {
+            Some(entries) => config.successor(&config, &entries)?,
+            None => match parts.process.read_config(config.basis())? {
+                own if config.managed().is_empty() && config.server.can_become(&own.server) => own,
+                own => config.successor(&own, config.managed())?,
+            },
+        };
         let changed = config.adopt(&new);
         config.places = new.places;
+        let known = std::mem::replace(&mut config.warnings, new.warnings.clone());
         super::streams::check(&config)?;
         let (listeners, session) =
             offered(config.server.clone(), config.session.clone(), config.cluster.is_none());
@@ -96,13 +115,15 @@ impl Prepared {
             authenticator: authenticator(&config)?,
             sources: identity_sources::open(&config)?,
             bridges: super::bridges::open(&config)?,
-            listeners: Listeners::prepare(listeners, session)
+            listeners: parts
+                .listeners
+                .prepare_change(&listeners, session)
                 .map_err(|it| config.places.error(&it.key, &it))?,
             http: HttpFiles::read(&config)?,
             cluster: cluster_credentials::read(&config)?,
             config,
             changed,
-            warnings: new.warnings,
+            warnings: new.warnings.into_iter().filter(|it| is_of_files || !known.contains(it)).collect(),
         })
     }
 }
@@ -117,6 +138,8 @@ pub(super) struct Parts {
     pub(super) bridges: Arc<Bridges>,
     pub(super) http_accounts: Accounts,
     pub(super) http_certificates: Option<Arc<Certificates>>,
+    pub(super) watcher: Watcher,
+    pub(super) tasks: Tasks,
     pub(super) keyring: Option<Keyring>,
     pub(super) configuration: Configuration,
     pub(super) in_force: Mutex<Config>,
@@ -148,7 +171,7 @@ impl Parts {
         self.chain.replace(sources, &self.metrics, &mut authenticator);
         let changed_users =
             self.broker.admin().access_reload.renew_access(authenticator, config.auth.rules.clone());
-        self.listeners.apply(listeners);
+        self.renew_listeners(listeners, &config);
         let before = self.in_force.lock().clone();
         queue_limits::renew(&self.broker, &before, &config);
         self.http_accounts.renew(config.http.token.clone(), http.users);
@@ -160,6 +183,20 @@ impl Parts {
         http_files::show(&config, needs_restart.clone(), &self.configuration);
         *self.in_force.lock() = config;
         (Reloaded { users, http_users, applied, needs_restart, warnings }, changed_users)
+    }
+
+    fn renew_listeners(&self, listeners: server::Prepared, config: &Config) {
+        let before = self.listeners.certificates();
+        self.listeners.apply(listeners);
+        self.listeners.set_rate_limits(&config.rate_limits);
+        let after = self.listeners.certificates();
+        let lacks =
+            |all: &[Arc<Certificates>], one: &Arc<Certificates>| !all.iter().any(|it| Arc::ptr_eq(it, one));
+        before.iter().filter(|it| lacks(&after, it)).for_each(|it| self.watcher.remove(it));
+        for added in after.iter().filter(|it| lacks(&before, it)) {
+            self.watcher.add(added);
+            self.watcher.start(&self.tasks);
+        }
     }
 }
 
@@ -180,7 +217,6 @@ pub(super) async fn recheck_clients(broker: &Broker, mut changed_users: ChangedU
 #[derive(Clone)]
 pub struct Reloader {
     parts: Arc<Parts>,
-    tasks: Tasks,
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -191,8 +227,8 @@ impl std::fmt::Debug for Reloader {
 }
 
 impl Reloader {
-    pub(super) fn new(parts: Parts, tasks: Tasks) -> Self {
-        Self { parts: Arc::new(parts), tasks, turn: Arc::default() }
+    pub(super) fn new(parts: Parts) -> Self {
+        Self { parts: Arc::new(parts), turn: Arc::default() }
     }
 
     /// The configuration of the start, with the changes of all reloads since.
@@ -206,23 +242,49 @@ impl Reloader {
     /// # Errors
     /// The first problem in the configuration or in a file that it names. Nothing is changed then.
     pub async fn reload(&self) -> Result<Reloaded, String> {
+        self.reload_with(None).await.inspect_err(|error| {
+            warn!(%error, "the configuration is not read again: nothing has changed");
+        })
+    }
+
+    /// Replaces the cluster configuration, and keeps the node's own as it was read last.
+    pub(super) async fn apply_managed(&self, entries: Entries) -> Result<(), String> {
+        self.reload_with(Some(entries)).await.map(drop)
+    }
+
+    /// Finds out what [`Reloader::apply_managed`] would do. Also returns the entries that would have no effect.
+    pub(super) async fn check_managed(
+        &self,
+        entries: Entries,
+    ) -> Result<(CheckedChange, Vec<Overridden>), String> {
+        let _turn = self.turn.lock().await;
+        let Prepared { config, changed, warnings, .. } = self.prepare(Some(entries)).await?;
+        Ok((CheckedChange { needs_restart: changed.needs_restart, warnings }, config.overridden().to_vec()))
+    }
+
+    pub(super) fn overridden(&self) -> Vec<Overridden> {
+        self.parts.in_force.lock().overridden().to_vec()
+    }
+
+    async fn reload_with(&self, managed: Option<Entries>) -> Result<Reloaded, String> {
         let turn = Arc::clone(&self.turn).lock_owned().await;
         let (this, (tell, told)) = (self.clone(), oneshot::channel());
         // A task of its own finishes the reload even if the requester hangs up.
-        self.tasks.spawn("reload", async move {
-            _ = tell.send(this.run().await);
+        self.parts.tasks.spawn("reload", async move {
+            _ = tell.send(this.run(managed).await);
             drop(turn);
         });
         told.await.unwrap_or_else(|_| Err(STOPPING.to_owned()))
     }
 
-    async fn run(&self) -> Result<Reloaded, String> {
-        let (process, in_force) = (Arc::clone(&self.parts.process), self.in_force());
-        let read = self.tasks.compute("reload", move || Prepared::read(&*process, in_force)).await;
-        let prepared = read.ok_or(STOPPING)?.map_err(|error| {
-            warn!(%error, "the configuration is not read again: nothing has changed");
-            error.to_string()
-        })?;
+    async fn prepare(&self, managed: Option<Entries>) -> Result<Prepared, String> {
+        let parts = Arc::clone(&self.parts);
+        let read = self.parts.tasks.compute("reload", move || Prepared::read(&parts, managed)).await;
+        read.ok_or(STOPPING)?.map_err(|error| error.to_string())
+    }
+
+    async fn run(&self, managed: Option<Entries>) -> Result<Reloaded, String> {
+        let prepared = self.prepare(managed).await?;
         let (reloaded, changed_users) = self.parts.apply(prepared);
         recheck_clients(&self.parts.broker, changed_users).await;
         // After the wait the renewals go on in the background.
@@ -243,5 +305,13 @@ impl Reload for Reloader {
     fn reload(&self) -> Pin<Box<dyn Future<Output = Result<Reloaded, String>> + Send>> {
         let this = self.clone();
         Box::pin(async move { Self::reload(&this).await })
+    }
+
+    fn check(&self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send>> {
+        let this = self.clone();
+        Box::pin(async move {
+            let _turn = this.turn.lock().await;
+            this.prepare(None).await.map(drop)
+        })
     }
 }

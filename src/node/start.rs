@@ -22,17 +22,19 @@ use flockmq_storage::{EngineError, Incarnation, Recovered, Store, Writer};
 use tokio_util::sync::CancellationToken;
 
 use super::backing::Backing;
+use super::cluster_config::{self, Follower, Started};
 use super::doctor::NodeExaminer;
 use super::http_files::{self, HttpFiles};
 use super::identity_api::IdentityApi;
 use super::identity_sources::{self, ChainInForce};
 use super::invitation::{NodeInviter, keep_members, recorded_members};
+use super::machine_metrics::MachineMetrics;
 use super::managed_access::ManagedAccess;
 use super::reload::{self, ConfigInForce, Process, Reloader};
+use super::restart::RestartOrders;
 use super::start_notes::{self, LOG_TARGET};
 use super::{Drained, Node, all_metrics, authenticator, cluster_credentials, moment, offered, span_exporter};
-use crate::config::UncoveredLogin;
-use crate::config::{Config, ConfigError};
+use crate::config::{self, Config, ConfigError, UncoveredLogin};
 
 /// Interval at which the broker checks for due Wills, session expiries and delayed messages.
 const BROKER_TICK: Duration = Duration::from_millis(200);
@@ -55,10 +57,13 @@ impl Node {
         renewal: Option<Renewal>,
         process: Option<Arc<dyn Process>>,
     ) -> Result<Self, ConfigError> {
-        super::streams::check(&config)?;
+        let mut inputs = Inputs::read(&config)?;
+        let (mut base, access) = Base::open(config, renewal).await?;
+        let registry = Arc::clone(&access.registry);
+        registry.inherit(process.as_ref().map(|it| it.take_inherited_access()).unwrap_or_default());
+        let started = base.add_cluster_config(&registry, process.as_deref(), &mut inputs);
         let Inputs { mut authenticator, sources, bridges, http_files, exporter, cluster_certificates } =
-            Inputs::read(&config)?;
-        let (base, access) = Base::open(config, renewal).await?;
+            inputs;
         let Base { config, identity, tasks, metrics, .. } = &base;
         let (server, away_limits) = bind_listeners(config)?;
         let watcher = Watcher::new(metrics);
@@ -71,8 +76,7 @@ impl Node {
 
         base.chain.replace(sources, metrics, &mut authenticator);
         let broker = base.build_broker(authenticator, cluster.clone(), store.clone(), away_limits);
-        let (accounts, registry) = (http::Accounts::default(), Arc::clone(&access.registry));
-        registry.inherit(process.as_ref().map(|it| it.take_inherited_access()).unwrap_or_default());
+        let accounts = http::Accounts::default();
         access.start(&broker, &accounts, tasks).await;
         base.prepare_restore(&broker, &registry);
         broker.workers().configure(base.bridges.replace(bridges));
@@ -92,8 +96,8 @@ impl Node {
         let (mqtt_addresses, http_address) = (server.addresses(), http.address());
         let running = Running { base: &base, broker: &broker, cluster: cluster.as_ref() };
         running.start_cluster(http_address, &registry);
-        let closing = CancellationToken::new();
-        let listeners = running.start_listeners(server, &closing);
+        let (configured, closing) = (CancellationToken::new(), CancellationToken::new());
+        let listeners = running.start_listeners(server, &configured, &closing);
         running.start_intake();
         let tracer = listeners.tracer();
         http_certificates
@@ -101,15 +105,34 @@ impl Node {
             .chain(&cluster_certificates)
             .for_each(|certificates| watcher.add(certificates));
         accounts.renew(config.http.token.clone(), http_files.users);
-        let mut changes = base.changes(accounts, registry, &listeners);
+        let mut changes = base.changes(accounts, Arc::clone(&registry), &listeners);
         let archiver = process.as_ref().and_then(|process| process.archiver());
-        let reloader = process
-            .map(|process| running.reloader(process, listeners.clone(), &changes, http_certificates.clone()));
+        let user_file_reader = process.as_ref().and_then(|process| process.user_file_reader());
+        let restart = CancellationToken::new();
+        let orders = process.clone().map(|process| {
+            let (tasks, ordered) = (tasks.clone(), restart.clone());
+            Arc::new(RestartOrders { process, tasks, ordered, checking: Arc::default() })
+                as Arc<dyn http::Restart>
+        });
+        let reloader = process.map(|process| {
+            running.reloader(process, listeners.clone(), &changes, http_certificates.clone(), &watcher)
+        });
         changes.reload = reloader.clone().map(|reloader| Arc::new(reloader) as Arc<dyn http::Reload>);
         running.start_drainer(&changes, closing);
         let (leave, drain) = (changes.leave.clone(), Arc::clone(&changes.drain));
         let state = running.http_state(reloader.clone(), &changes, listeners);
-        let state = state.with_archiver(archiver).with_changes(changes).with_tracer(tracer);
+        let state = state
+            .with_user_file_reader(user_file_reader)
+            .with_restart(orders)
+            .with_archiver(archiver)
+            .with_changes(changes)
+            .with_tracer(tracer);
+        let state = running.follow_cluster_config(
+            state,
+            started.map(|it| (registry, it)),
+            reloader.clone(),
+            configured,
+        );
         let readiness = state.readiness();
         http.start(state.with_certificates(watcher.clone()), tasks);
         watcher.start(tasks);
@@ -124,10 +147,11 @@ impl Node {
             http_address,
             readiness,
             leave,
+            restart,
             drain,
             reloader,
             store,
-            _backing: base.backing,
+            backing: base.backing,
         })
     }
 }
@@ -144,6 +168,7 @@ struct Inputs {
 
 impl Inputs {
     fn read(config: &Config) -> Result<Self, ConfigError> {
+        super::streams::check(config)?;
         let authenticator = authenticator(config)?;
         if let Some(users) = authenticator.users() {
             info!(target: LOG_TARGET, users, "credentials read");
@@ -202,6 +227,25 @@ impl Base {
             },
             access,
         ))
+    }
+
+    /// Adds the stored cluster configuration before anything uses the settings. Returns `None` if the node takes none.
+    fn add_cluster_config(
+        &mut self,
+        registry: &AccessRegistry,
+        process: Option<&dyn Process>,
+        inputs: &mut Inputs,
+    ) -> Option<Started> {
+        let process = process.filter(|_| self.config.takes_cluster_config)?;
+        let (started, changed) =
+            cluster_config::at_start(&self.config, registry, self.identity.id, Inputs::read);
+        if let Some(changed) = changed {
+            (self.config, *inputs) = changed;
+            process.set_log_level(&self.config.log.level);
+            self.metrics.incidents.tell_connections(self.config.log.connections);
+            self.metrics.black_box.configure(&self.config.black_box);
+        }
+        Some(started)
     }
 
     /// Opens the ports of the cluster, and gives it its files in the data directory. A standalone node has none.
@@ -310,7 +354,7 @@ impl Base {
             identity: Some(Arc::new(IdentityApi {
                 chain: self.chain.clone(),
                 grants: listeners.grants(),
-                listeners: self.config.server.listeners.iter().map(|it| it.name.clone()).collect(),
+                listeners: listeners.clone(),
             })),
             ..http::Changes::default()
         }
@@ -335,10 +379,17 @@ impl Running<'_> {
         }
     }
 
-    /// Starts the listeners, which accept until `closing` is cancelled, and the timers of traces and of the broker.
-    fn start_listeners(&self, server: Server, closing: &CancellationToken) -> Listeners {
+    /// Starts the listeners, which accept from `configured` until `closing`, and the timers of traces and of the broker.
+    fn start_listeners(
+        &self,
+        server: Server,
+        configured: &CancellationToken,
+        closing: &CancellationToken,
+    ) -> Listeners {
         let Base { metrics, tasks, .. } = self.base;
-        let listeners = server.start(Arc::clone(self.broker), Arc::clone(metrics), tasks, closing);
+        let listeners =
+            server.start_after(configured, Arc::clone(self.broker), Arc::clone(metrics), tasks, closing);
+        listeners.set_rate_limits(&self.base.config.rate_limits);
         // The other ways to log in are among the warnings of the configuration.
         let uncovered = UncoveredLogin::all_of(&self.base.config, self.broker.grants().has_managed_users());
         for login in uncovered.iter().filter(|it| it.clients == UncoveredLogin::MANAGED_USERS) {
@@ -370,6 +421,7 @@ impl Running<'_> {
         listeners: Listeners,
         changes: &http::Changes,
         http_certificates: Option<Arc<Certificates>>,
+        watcher: &Watcher,
     ) -> Reloader {
         let parts = reload::Parts {
             process,
@@ -380,11 +432,39 @@ impl Running<'_> {
             bridges: Arc::clone(&self.base.bridges),
             http_accounts: changes.accounts.clone(),
             http_certificates,
+            watcher: watcher.clone(),
+            tasks: self.base.tasks.clone(),
             keyring: self.cluster.map(|cluster| cluster.keyring().clone()),
             configuration: changes.configuration.clone(),
             in_force: self.base.config.clone().into(),
         };
-        Reloader::new(parts, self.base.tasks.clone())
+        Reloader::new(parts)
+    }
+
+    /// Has the node follow the cluster configuration if it takes one, and keeps it unready until `configured`.
+    fn follow_cluster_config(
+        &self,
+        state: http::State,
+        stored: Option<(Arc<AccessRegistry>, Started)>,
+        reloader: Option<Reloader>,
+        configured: CancellationToken,
+    ) -> http::State {
+        let Some((stored, reloader)) = stored.zip(reloader) else {
+            configured.cancel();
+            return state.with_cluster_config(config::schema, None);
+        };
+        // A standalone node has no peer to wait for.
+        if self.cluster.is_none() && matches!(stored.1, Started::Current(_)) {
+            configured.cancel();
+        }
+        let (identity, broker) = (self.base.identity.clone(), Arc::clone(self.broker));
+        let follower = Follower::start(identity, stored, broker, reloader, configured, &self.base.tasks);
+        let (others, own) = (state.readiness(), Arc::clone(&follower));
+        let readiness = move || match others.obstacles() {
+            obstacles if obstacles.is_empty() => Vec::from_iter(own.obstacle()),
+            obstacles => obstacles,
+        };
+        state.with_readiness(Arc::new(readiness)).with_cluster_config(config::schema, Some(follower))
     }
 
     /// Starts the task that drains a member of a cluster when that is ordered.
@@ -416,7 +496,9 @@ impl Running<'_> {
         let (chain, bridges, started) = (chain.clone(), Arc::clone(bridges), clock::now());
         let examiner =
             NodeExaminer { config: Arc::clone(&config), broker, listeners, chain, bridges, started };
-        let state = state.with_examiner(Arc::new(examiner));
+        let (machine, data_dir) = (MachineMetrics::new(metrics), self.base.config.data_dir.clone());
+        let measure = move || machine.measure(data_dir.as_deref());
+        let state = state.with_examiner(Arc::new(examiner)).with_measurement(Arc::new(measure));
         match self.cluster.cloned().zip(changes.access.clone()) {
             Some((cluster, registry)) => {
                 state.with_inviter(Arc::new(NodeInviter { config, cluster, registry }))

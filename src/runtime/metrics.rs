@@ -12,6 +12,7 @@ mod ledger;
 mod level;
 mod spans;
 mod tls;
+mod traffic;
 
 use std::any::Any;
 use std::collections::BTreeSet;
@@ -27,7 +28,7 @@ pub use ledger::{Account, Arrival, Departure, Ledger, PageReport, Place};
 pub use level::{Fullness, Level};
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::encoding::text::encode;
+use prometheus_client::encoding::text::{encode_eof, encode_registry};
 pub use prometheus_client::metrics::counter::Counter;
 pub use prometheus_client::metrics::family::Family;
 pub use prometheus_client::metrics::gauge::Gauge;
@@ -35,6 +36,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Metric;
 pub use spans::{Spans, Traced};
 pub use tls::{CertificateLabels, ServerLabel, TlsMetrics};
+pub use traffic::TrafficMetrics;
 
 use crate::black_box::BlackBox;
 use crate::incidents::Incidents;
@@ -74,6 +76,12 @@ pub struct KindLabel {
     pub kind: &'static str,
 }
 
+/// Makes any text the value of a label. The metrics library writes these unescaped.
+#[must_use]
+pub fn label_value(text: &str) -> String {
+    flockmq_mqtt::visible::visible(text).replace('\\', "/").replace('"', "'")
+}
+
 /// The metrics of one node. The fields are those that several crates use; each crate registers its own beside them.
 #[derive(Debug)]
 pub struct Metrics {
@@ -90,6 +98,8 @@ pub struct Metrics {
     pub tls: TlsMetrics,
     /// Slow subscribers.
     pub backlogs: BacklogMetrics,
+    /// Packets by QoS, and the latency of deliveries.
+    pub traffic: TrafficMetrics,
     /// Connected MQTT clients.
     pub connections: Gauge,
     /// CONNECTs that were accepted.
@@ -171,6 +181,7 @@ impl Metrics {
             tls: TlsMetrics::new(&mut catalog.registry),
             extension: OnceLock::new(),
             backlogs: BacklogMetrics::new(&mut catalog.registry),
+            traffic: TrafficMetrics::new(&mut catalog),
             connections: catalog.register("connections", "Connected MQTT clients"),
             connects: catalog.register("connects", "CONNECTs that were accepted"),
             connections_refused: catalog.register(
@@ -227,6 +238,7 @@ impl Metrics {
     }
 
     /// Returns a handle of the metric with this name, which lacks the prefix `flockmq_`. The first call registers it.
+    /// The standard names, which begin with `process_`, get no prefix.
     ///
     /// # Panics
     /// The name belongs to a metric of another type.
@@ -252,7 +264,10 @@ impl Metrics {
     /// Never in practice: only when formatting into a `String` fails.
     pub fn encode(&self) -> Result<String, std::fmt::Error> {
         let mut text = String::new();
-        encode(&mut text, &self.catalog.lock().registry)?;
+        let catalog = self.catalog.lock();
+        encode_registry(&mut text, &catalog.registry)?;
+        encode_registry(&mut text, &catalog.process)?;
+        encode_eof(&mut text)?;
         Ok(text)
     }
 

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 
 use super::connection::Connection;
 use super::conversation::{Conversation, Entrance};
+use super::counters::ListenerMetrics;
 use super::gate::{Gate, Turn};
 use super::parking::Parking;
 use super::settings::{Carrier, Listener};
@@ -68,10 +69,12 @@ impl Acceptor {
     #[must_use]
     pub fn new(shared: Arc<Shared>, settings: Listener, session: &Arc<session::Settings>) -> Self {
         let handshakes = Places::new(settings.handshakes_max);
+        let listener = shared.counters.of_listener(&settings.name);
         let in_force = Arc::new(ArcSwap::from_pointee(InForce::new(&shared, settings, session)));
         let (all, metrics) = (Arc::clone(&shared.open), Arc::clone(&shared.metrics));
         let counters = Arc::new(Counters {
-            own: AtomicUsize::new(0),
+            own: Arc::default(),
+            listener,
             all,
             metrics,
             tracer: Arc::clone(&shared.tracer),
@@ -87,17 +90,32 @@ impl Acceptor {
         Self { certificates, ..self }
     }
 
-    /// Counts the connections together with those of the other listeners of its `connection_group`.
-    pub(super) fn grouped_with(self, others: &[Self]) -> Self {
-        let group = self.listener().connection_group.clone();
-        match others.iter().find(|it| group.is_some() && it.listener().connection_group == group) {
-            Some(other) => Self { counters: Arc::clone(&other.counters), ..self },
+    /// Counts the connections together with those of the other listeners of its `connection_group`, or else with
+    /// those of its predecessor.
+    pub(super) fn grouped_with(mut self, others: &[Self]) -> Self {
+        let own = self.listener();
+        let is_with = |it: &Listener| {
+            it.connection_group == own.connection_group
+                && (own.connection_group.is_some() || it.name == own.name)
+        };
+        match others.iter().find(|it| is_with(&it.listener())) {
+            Some(other) => {
+                // No connection shares the counters yet.
+                if let Some(counters) = Arc::get_mut(&mut self.counters) {
+                    counters.own = Arc::clone(&other.counters.own);
+                }
+                self
+            }
             None => self,
         }
     }
 
     pub(super) fn connections(&self) -> usize {
         self.counters.own.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn certificates(&self) -> Option<&Arc<Certificates>> {
+        self.certificates.as_ref()
     }
 
     pub(super) fn listener(&self) -> Arc<Listener> {
@@ -226,8 +244,9 @@ impl Acceptor {
 /// The counters that all connections of a listener share, behind one pointer to keep each connection small.
 struct Counters {
     /// Open connections of the listener, and of all listeners.
-    own: AtomicUsize,
+    own: Arc<AtomicUsize>,
     all: Arc<AtomicUsize>,
+    listener: ListenerMetrics,
     metrics: Arc<Metrics>,
     tracer: Arc<Tracer>,
     parking: Arc<Parking>,
@@ -242,7 +261,19 @@ impl Place {
     fn take(counters: &Arc<Counters>) -> Self {
         counters.own.fetch_add(1, Ordering::Relaxed);
         counters.all.fetch_add(1, Ordering::Relaxed);
+        counters.listener.connections.inc();
+        counters.listener.accepted.inc();
         Self(Arc::clone(counters))
+    }
+
+    pub(super) fn on_read(&self, bytes: usize) {
+        self.0.metrics.bytes_received.inc_by(bytes as u64);
+        self.0.listener.bytes_received.inc_by(bytes as u64);
+    }
+
+    pub(super) fn on_written(&self, bytes: usize) {
+        self.0.metrics.bytes_sent.inc_by(bytes as u64);
+        self.0.listener.bytes_sent.inc_by(bytes as u64);
     }
 
     pub(super) fn metrics(&self) -> &Metrics {
@@ -264,6 +295,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
+        self.0.listener.connections.dec();
         self.0.own.fetch_sub(1, Ordering::Relaxed);
         self.0.all.fetch_sub(1, Ordering::Relaxed);
     }

@@ -182,14 +182,14 @@ impl Connection {
     pub(super) fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.socket.try_read(into)?;
         self.activity.on_traffic();
-        self.place.metrics().bytes_received.inc_by(read as u64);
+        self.place.on_read(read);
         Ok(read)
     }
 
     /// Reads without waiting, even if the runtime has not yet seen the socket become readable.
     pub(super) fn read_arrived(&self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.socket.read_arrived(into)?;
-        self.place.metrics().bytes_received.inc_by(read as u64);
+        self.place.on_read(read);
         Ok(read)
     }
 
@@ -208,7 +208,7 @@ impl Connection {
         // A trace that starts later must know where a packet begins.
         let is_cut = Slices::MAX <= pieces.len() || written < pieces.iter().map(|piece| piece.len()).sum();
         self.is_cut.store(is_cut, Ordering::Relaxed);
-        self.place.metrics().bytes_sent.inc_by(written as u64);
+        self.place.on_written(written);
         self.activity.on_traffic();
         if !self.activity.is_busy() && self.activity.is_parked() {
             self.place.parking().on_written(&self.activity);

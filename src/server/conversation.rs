@@ -14,7 +14,6 @@ use std::cell::OnceCell;
 use std::cell::RefCell;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use flockmq_broker::external::{Login, without_token};
@@ -435,20 +434,6 @@ impl Conversation {
         }
     }
 
-    /// Takes the listener's new rates after a reload.
-    fn follow_reload(&mut self) {
-        let reloads = self.shared.reloads.load(Ordering::Acquire);
-        if reloads == self.reloads || self.attached().is_none() || self.held_until().is_some() {
-            return;
-        }
-        self.reloads = reloads;
-        let limits =
-            self.settings.listener.as_ref().and_then(|name| self.shared.limits.lock().get(name).cloned());
-        if let Some(limits) = limits {
-            self.throttle = Throttle::new(clock::now(), &limits).map(Box::new);
-        }
-    }
-
     /// Whether a PUBLISH is within the client's rate. If not, it waits.
     fn may_publish(&mut self, now: Instant) -> bool {
         let may = self.throttle.as_mut().is_none_or(|throttle| throttle.take_message(now));
@@ -463,7 +448,9 @@ impl Conversation {
     /// large flush also lets another thread poll the network.
     fn read_burst(&mut self, now: Instant) -> (Burst, Result<(), End>, bool) {
         let (is_shared, mut burst) = (turns::begin(), Burst::default());
-        self.follow_reload();
+        if let Err(end) = self.follow_reload() {
+            return (burst, Err(end), false);
+        }
         self.set_being_read(true);
         let read = SCRATCH.with_borrow_mut(|scratch| self.read_all(now, scratch, &mut burst));
         self.set_being_read(false);

@@ -34,7 +34,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, AtomicUsize};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 pub use acceptor::Acceptor;
 use connect_queue::ConnectQueue;
@@ -43,13 +43,10 @@ pub use counters::ServerMetrics;
 use flockmq_broker::Broker;
 use flockmq_mqtt::session;
 use flockmq_runtime::metrics::Metrics;
-use flockmq_runtime::net::backoff::Backoff;
 use flockmq_runtime::net::{self, clock};
 use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::tls::{Certificates, Loaded};
 use flockmq_runtime::trace::Tracer;
-use flockmq_runtime::{info, warn};
-use futures_util::FutureExt as _;
 pub use grants::{AccessTrial, GrantKeepers, GrantsRenewed, LoginTrial};
 pub use listeners::{Listeners, Prepared};
 use newcomers::Newcomers;
@@ -58,7 +55,8 @@ use parking_lot::Mutex;
 use password_checks::PasswordChecks;
 use port::Port;
 pub use settings::{
-    Carrier, ForwardedHeader, ForwardedSettings, Listener, ProxyRequirement, Settings, WebSocketSettings,
+    Carrier, ForwardedHeader, ForwardedSettings, Limited, Listener, ProxyRequirement, RateLimitSettings,
+    Settings, WebSocketSettings,
 };
 pub use socket::Socket;
 use tokio_util::sync::CancellationToken;
@@ -108,6 +106,7 @@ pub struct Shared {
     /// The session limits in force, by the name of the listener, and the number of reloads that replaced them.
     limits: Mutex<BTreeMap<Arc<str>, Arc<session::Settings>>>,
     reloads: AtomicU32,
+    rate_limits: Mutex<throttle::RateLimits>,
 }
 
 /// A scheduled timeout check. Ignored if the connection's timeout has changed since, because a newer entry
@@ -123,24 +122,10 @@ impl Server {
     /// # Errors
     /// The first address or certificate that cannot be used.
     pub fn bind(settings: Settings, session: session::Settings) -> Result<Self, BindError> {
-        let tcp = settings.listeners.iter().filter(|listener| listener.carrier == Carrier::Tcp);
-        let binds: Vec<SocketAddr> = tcp.map(|listener| listener.bind).collect();
         let mut listeners = Vec::with_capacity(settings.listeners.len());
-        for (number, listener) in settings.listeners.into_iter().enumerate() {
-            let bind = listener.bind;
-            // If both the IPv4 and the IPv6 wildcard are configured on a port, each serves only its own
-            // address family.
-            let is_split = bind.ip().is_unspecified()
-                && binds
-                    .iter()
-                    .any(|it| it.is_ipv4() && it.ip().is_unspecified() && it.port() == bind.port());
-            let certificates =
-                read_certificates(number, &listener)?.map(|it| Certificates::new(&listener.name, it));
-            let port = Port::bind(&listener, is_split, certificates.as_ref()).map_err(|error| BindError {
-                key: format!("listener.{number}.bind"),
-                problem: format!("cannot listen on {}: {error}", listener.shown_bind()),
-            })?;
-            listeners.push((port, listener, certificates));
+        for (number, listener) in settings.listeners.iter().enumerate() {
+            let (port, certificates) = bind(&settings, number, &[])?;
+            listeners.push((port, listener.clone(), certificates));
         }
         Ok(Self { listeners, session: Arc::new(session), bound_at: clock::now() })
     }
@@ -165,20 +150,40 @@ impl Server {
         tasks: &Tasks,
         closing: &CancellationToken,
     ) -> Listeners {
-        let shared = Shared::start(broker, metrics, tasks);
-        let mut acceptors = Vec::new();
-        for (port, listener, certificates) in self.listeners {
-            let acceptor = Acceptor::new(Arc::clone(&shared), listener, &self.session)
-                .with_certificates(certificates)
-                .grouped_with(&acceptors);
-            tasks.spawn_essential(
-                "listener",
-                listen(Arc::clone(&shared), port, self.bound_at, acceptor.clone(), closing.clone()),
-            );
-            acceptors.push(acceptor);
-        }
-        Listeners { shared, acceptors }
+        let configured = CancellationToken::new();
+        configured.cancel();
+        self.start_after(&configured, broker, metrics, tasks, closing)
     }
+
+    /// Like [`Server::start`], but also waits until `configured` is cancelled.
+    pub fn start_after(
+        self,
+        configured: &CancellationToken,
+        broker: Arc<Broker>,
+        metrics: Arc<Metrics>,
+        tasks: &Tasks,
+        closing: &CancellationToken,
+    ) -> Listeners {
+        let listeners = Listeners::new(Shared::start(broker, metrics, tasks), configured, closing);
+        listeners.start(self.listeners, &self.session, self.bound_at);
+        listeners
+    }
+}
+
+/// Opens the port of the listener with this number, whose address may overlap those of `closing`.
+fn bind(
+    settings: &Settings,
+    number: usize,
+    closing: &[Arc<Port>],
+) -> Result<(Port, Option<Arc<Certificates>>), BindError> {
+    let listener = &settings.listeners[number];
+    let certificates = read_certificates(number, listener)?.map(|it| Certificates::new(&listener.name, it));
+    let port = Port::bind(listener, settings.is_split(listener.bind), certificates.as_ref(), closing);
+    let port = port.map_err(|error| BindError {
+        key: format!("listener.{number}.bind"),
+        problem: format!("cannot listen on {}: {error}", listener.shown_bind()),
+    })?;
+    Ok((port, certificates))
 }
 
 /// Reads the TLS files of the listener with this number, if it has any.
@@ -217,6 +222,7 @@ impl Shared {
             open_max: net::descriptors::for_clients(),
             limits: Mutex::default(),
             reloads: AtomicU32::new(0),
+            rate_limits: Mutex::default(),
         });
         tasks.spawn_essential("silence", watch_silence(Arc::clone(&shared)));
         tasks.spawn_essential("parking", Resumer(Arc::clone(&shared)).run());
@@ -238,63 +244,6 @@ impl Shared {
             silent.add(connection.overdue_at_ms(silence_max_ms), watch);
         }
     }
-}
-
-async fn listen(
-    shared: Arc<Shared>,
-    port: Port,
-    bound_at: Instant,
-    acceptor: Acceptor,
-    closing: CancellationToken,
-) {
-    let stopping = shared.tasks.stopping().clone();
-    tokio::select! {
-        () = shared.broker.caught_up() => {}
-        () = stopping.cancelled() => return,
-        () = closing.cancelled() => {}
-    }
-    let listener = acceptor.listener();
-    let bind = listener.shown_bind();
-    info!(%bind, name = %listener.name, transport = %listener.kind(), "listening for MQTT");
-    // These connections have waited for the start, so their clients may be at another node by now.
-    for _ in 0..net::BACKLOG {
-        let Some(Ok(accepted)) = tokio::task::unconstrained(port.accept()).now_or_never() else { break };
-        shared.metrics.sockets.inc();
-        if let Some((socket, address)) = accepted {
-            acceptor.accept_waiting(socket, address, Some(bound_at));
-        }
-        tokio::task::coop::consume_budget().await;
-    }
-    let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1), 0);
-    // Made once, so that a connection does not cost two registrations.
-    let (mut stopped, mut closed) =
-        (std::pin::pin!(stopping.cancelled()), std::pin::pin!(closing.cancelled()));
-    loop {
-        let accepted = tokio::select! {
-            accepted = port.accept() => accepted,
-            () = &mut stopped => return,
-            () = &mut closed => break,
-        };
-        match accepted {
-            Ok(accepted) => {
-                backoff.reset();
-                shared.metrics.sockets.inc();
-                if let Some((socket, address)) = accepted {
-                    acceptor.accept(socket, address);
-                }
-            }
-            Err(error) => {
-                // Out of descriptors or memory: existing connections continue, new ones wait.
-                warn!(%error, "cannot accept a connection");
-                shared.count_refused("accept_error");
-                tokio::time::sleep(backoff.next_pause()).await;
-            }
-        }
-    }
-    // Close the port; established connections continue.
-    drop(port);
-    info!(%bind, "not listening any more");
-    stopping.cancelled().await;
 }
 
 /// Closes connections whose idle timeout has expired and, at shutdown, those still in the handshake.

@@ -23,15 +23,27 @@ pub(super) enum Port {
 }
 
 impl Port {
-    /// With `is_split`, an IPv6 port leaves IPv4 to another listener.
+    /// With `is_split`, an IPv6 port leaves IPv4 to another listener. The address may overlap those of `closing`.
     pub(super) fn bind(
         listener: &Listener,
         is_split: bool,
         certificates: Option<&Arc<Certificates>>,
+        closing: &[Arc<Self>],
     ) -> io::Result<Self> {
         match (&listener.carrier, certificates) {
             (Carrier::Tcp, _) => {
-                net::listen_in(listener.bind, is_split || listener.is_ipv6_only).map(Self::Tcp)
+                let (bind, is_split) = (listener.bind, is_split || listener.is_ipv6_only);
+                let same_port =
+                    closing.iter().filter(|it| it.address().is_some_and(|it| it.port() == bind.port()));
+                let own: Vec<_> = same_port
+                    .filter_map(|it| if let Self::Tcp(it) = &**it { Some(it) } else { None })
+                    .collect();
+                if own.is_empty() {
+                    net::listen_in(bind, is_split)
+                } else {
+                    net::listen_over(&own, bind, is_split)
+                }
+                .map(Self::Tcp)
             }
             #[cfg(unix)]
             (Carrier::Unix { path, mode }, _) => unix::Port::bind(path, *mode).map(Self::Unix),
@@ -51,6 +63,17 @@ impl Port {
             Self::Unix(_) => None,
             #[cfg(feature = "quic")]
             Self::Quic(port) => port.address().ok(),
+        }
+    }
+
+    /// Gives a Unix socket the permissions of new settings.
+    pub(super) fn renew(listener: &Listener) -> io::Result<()> {
+        match &listener.carrier {
+            #[cfg(unix)]
+            Carrier::Unix { path, mode } => {
+                std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(*mode))
+            }
+            _ => Ok(()),
         }
     }
 

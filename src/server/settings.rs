@@ -185,8 +185,20 @@ impl Listener {
         self.trusts_proxied_name || self.tls.as_ref().is_some_and(|tls| tls.user_name().is_some())
     }
 
-    /// Whether a reload can turn this listener into `other`.
-    fn can_become(&self, other: &Self) -> bool {
+    /// Whether `other` can use this listener's open socket.
+    pub(super) fn has_socket_for(&self, other: &Self) -> bool {
+        let is_same_port = self.carrier == other.carrier && self.is_ipv6_only == other.is_ipv6_only;
+        match (&self.carrier, &other.carrier) {
+            (Carrier::Unix { path, .. }, Carrier::Unix { path: other, .. }) => path == other,
+            // Each listener with port 0 has a port of its own.
+            _ => {
+                is_same_port && self.bind == other.bind && (self.bind.port() != 0 || self.name == other.name)
+            }
+        }
+    }
+
+    /// Whether `other` differs only in settings that a running acceptor can take.
+    pub(super) fn can_become(&self, other: &Self) -> bool {
         let fixed = |it: &Self| {
             (
                 it.name.clone(),
@@ -204,12 +216,39 @@ impl Listener {
 }
 
 impl Settings {
-    /// Whether `other` has the same listeners in the same order, with only such differences as a reload can apply.
+    /// Whether an IPv6 wildcard address has to leave IPv4 to another listener on the same port.
+    pub(super) fn is_split(&self, bind: SocketAddr) -> bool {
+        let mut tcp = self.listeners.iter().filter(|it| it.carrier == Carrier::Tcp).map(|it| it.bind);
+        bind.ip().is_unspecified()
+            && tcp.any(|it| it.is_ipv4() && it.ip().is_unspecified() && it.port() == bind.port())
+    }
+
+    /// Whether `other` has the same listeners in the same order, so that a reload opens and closes no port.
     #[must_use]
     pub fn can_become(&self, other: &Self) -> bool {
         self.listeners.len() == other.listeners.len()
             && self.listeners.iter().zip(&other.listeners).all(|(old, new)| old.can_become(new))
     }
+}
+
+/// The rates of one client or user, in place of those of its listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RateLimitSettings {
+    /// The connections to which they apply, each by itself.
+    pub whom: Limited,
+    /// PUBLISH packets per second; 0 is unlimited, and `None` keeps the listener's rate.
+    pub message_rate_max: Option<u32>,
+    /// Bytes per second, likewise.
+    pub byte_rate_max: Option<u64>,
+}
+
+/// The subject of a rate limit.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Limited {
+    /// The client with this Client Identifier.
+    Client(String),
+    /// The clients of this authenticated user.
+    User(String),
 }
 
 impl Default for Settings {

@@ -4,12 +4,14 @@
 //! pause does not count towards the client's Keep Alive timeout. The pause is cut short only if the client
 //! closes during it: see `Conversation::on_hung_up`.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::session::Settings;
 
 use super::bucket::Bucket;
+use super::settings::{Limited, RateLimitSettings};
 
 /// A throttled client resumes with 1/`PORTIONS` of a second's worth of tokens, rather than one packet or byte
 /// at a time.
@@ -41,6 +43,41 @@ struct Held {
     until: Instant,
 }
 
+/// The rates of single clients and users.
+#[derive(Default)]
+pub(super) struct RateLimits(BTreeMap<Limited, RateLimitSettings>);
+
+impl RateLimits {
+    pub(super) fn new(limits: &[RateLimitSettings]) -> Self {
+        Self(limits.iter().map(|it| (it.whom.clone(), it.clone())).collect())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The throttle of a client, with its own rates or else those of its listener.
+    pub(super) fn throttle(
+        &self,
+        now: Instant,
+        listener: &Settings,
+        client: &str,
+        user: Option<&str>,
+    ) -> Option<Throttle> {
+        if self.is_empty() {
+            return Throttle::new(now, listener);
+        }
+        let names = [Some(Limited::Client(client.to_owned())), user.map(|it| Limited::User(it.to_owned()))];
+        let own = || names.iter().flatten().filter_map(|name| self.0.get(name));
+        let messages = own().find_map(|it| it.message_rate_max).unwrap_or(listener.message_rate_max);
+        Throttle::with_rates(
+            now,
+            messages,
+            own().find_map(|it| it.byte_rate_max).unwrap_or(listener.byte_rate_max),
+        )
+    }
+}
+
 impl Limit {
     /// The label value in metrics.
     pub(super) fn name(self) -> &'static str {
@@ -53,10 +90,13 @@ impl Limit {
 
 impl Throttle {
     /// Returns `None` for a client without limits, which then has no overhead.
-    pub(super) fn new(now: Instant, settings: &Settings) -> Option<Self> {
+    fn new(now: Instant, settings: &Settings) -> Option<Self> {
+        Self::with_rates(now, settings.message_rate_max, settings.byte_rate_max)
+    }
+
+    fn with_rates(now: Instant, messages: u32, bytes: u64) -> Option<Self> {
         let bucket = |rate| NonZeroU64::new(rate).map(|rate| Bucket::new(now, rate));
-        let messages = bucket(u64::from(settings.message_rate_max));
-        let bytes = bucket(settings.byte_rate_max);
+        let (messages, bytes) = (bucket(messages.into()), bucket(bytes));
         let is_limited = messages.is_some() || bytes.is_some();
         is_limited.then_some(Self { messages, bytes, held: None })
     }

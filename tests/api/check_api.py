@@ -7,8 +7,10 @@ schemathesis sends generated requests, valid and invalid. A field that the docum
 import argparse
 import base64
 import http.client
+import importlib
 import json
 import re
+import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -34,6 +36,8 @@ GENERATED_CHANGES = {
     "/api/v1/clients/{id}/subscriptions",
     "/api/v1/cluster/invitations",
     "/api/v1/cluster/raft/{command}",
+    "/api/v1/cluster/reload",
+    "/api/v1/config/unset",
     "/api/v1/keys",
     "/api/v1/log",
     "/api/v1/publish",
@@ -46,6 +50,7 @@ GENERATED_CHANGES = {
     "/api/v1/traces",
     "/api/v1/traces/{id}",
     "/api/v1/users",
+    "/api/v1/users/file",
     "/api/v1/users/import",
     "/api/v1/users/password",
 }
@@ -61,6 +66,12 @@ WRITTEN_ONLY = {
     "/api/v1/cluster/forget",
     "/api/v1/cluster/join",
     "/api/v1/cluster/leave",
+    "/api/v1/cluster/rebalance",
+    "/api/v1/cluster/restart",
+    "/api/v1/config/apply",
+    "/api/v1/config/rollback",
+    "/api/v1/config/set",
+    "/api/v1/config/test",
 }
 
 
@@ -302,6 +313,40 @@ def manage_access(api: Api) -> None:
     api.ask("DELETE /api/v1/keys?name=grafana")
 
 
+def operate_the_cluster(api: Api) -> None:
+    hook = f"{{ url = 'http://{api.address}/health/live', source = 't' }}"
+    assert api.ask("POST /api/v1/config/test", {"key": "webhook.app", "value": hook, "topic": "t"})["steps"]
+    assert api.ask("POST /api/v1/config/apply", {"toml": "mqtt.max_inflight = 70"})["revision"] == 1
+    assert api.ask("GET /api/v1/config/export")["entries"]
+    api.ask("POST /api/v1/config/set", {"key": "mqtt.max_inflight", "value": "71"})
+    api.ask("POST /api/v1/config/rollback", {})
+    api.ask("POST /api/v1/config/unset", {"key": "mqtt.max_inflight"})
+    assert api.ask("GET /api/v1/config/history")["revisions"][0]["changes"]
+    api.ask("POST /api/v1/cluster/reload", {})
+    api.ask("POST /api/v1/cluster/rebalance", {"dry_run": True})
+    api.until("GET /api/v1/cluster", lambda status: status["copies"]["present"] == 2)
+    assert len(api.ask("POST /api/v1/cluster/restart", {})["nodes"]) == 2
+    assert api.ask("GET /api/v1/clients?sort=rate")["clients"][0]["traffic"]
+    file = {"name": "users.csv", "base64": base64.b64encode(b"username,password\nfern,green").decode()}
+    api.ask("POST /api/v1/users/import", api.ask("PUT /api/v1/users/file", file)["batches"][0])
+    api.ask("DELETE /api/v1/users?name=fern")
+
+
+def use_a_generated_client(api: Api) -> None:
+    """Has openapi-python-client generate a client, without any warning, and applies a change with that."""
+    Path("whole.json").write_text(json.dumps(api.document.open))
+    Path("generator.json").write_text('{"post_hooks": []}')
+    words = "generate --path whole.json --config generator.json --meta none --output-path client --fail-on-warning"
+    subprocess.run([sys.executable, "-m", "openapi_python_client", *words.split()], check=True)
+    sys.path.insert(0, ".")
+    client = importlib.import_module("client").Client(f"http://{api.address}")
+    order = importlib.import_module("client.models").ApplyOrder(toml="mqtt.max_inflight = 72")
+    outcome = importlib.import_module("client.api.config.post_config_apply").sync(client=client, body=order)
+    assert sorted(node.name for node in outcome.applied) == ["node1", "node2"], outcome
+    assert "max_inflight = 72" in api.ask("GET /api/v1/config/export")["toml"]
+    api.ask("POST /api/v1/config/rollback", {})
+
+
 def open_a_backup(api: Api) -> None:
     job, keep_alive = api.ask("POST /api/v1/backups", {"action": "create"}), {"step": "AQA="}
     api.ask("POST /api/v1/backups", {"action": "restore"}, 409)
@@ -400,6 +445,8 @@ def main() -> None:
     watch_the_flock(api)
     browse_the_flock(api)
     manage_access(api)
+    operate_the_cluster(api)
+    use_a_generated_client(api)
     open_a_backup(api)
     trace_and_log(api)
     provoke_errors(api, options)

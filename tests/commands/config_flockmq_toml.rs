@@ -39,6 +39,9 @@ impl Entry {
         let needed = match self.key().as_str() {
             "cluster.etcd.cert" => "key = \"k\"",
             "cluster.etcd.key" => "cert = \"c\"",
+            "rate_limit.name" => "user = \"u\"\nmax_message_rate = 1",
+            "rate_limit.client_id" | "rate_limit.user" => "name = \"n\"\nmax_message_rate = 1",
+            "rate_limit.max_message_rate" | "rate_limit.max_byte_rate" => "name = \"n\"\nuser = \"u\"",
             "listener.interface" => "bind = \"0.0.0.0:1883\"",
             "listener.path" | "listener.allowed_origins" => "type = \"ws\"",
             "listener.mode" => "type = \"unix\"\nbind = \"mqtt.sock\"",
@@ -95,6 +98,13 @@ fn every_key_of_the_code_is_described_and_every_described_key_exists() {
     let known: BTreeSet<String> = keys().into_iter().collect();
     assert_eq!(described, known);
     assert_eq!(described.len(), entries().len(), "a key is described twice");
+}
+
+#[test]
+fn the_file_is_what_the_declarations_give() {
+    let text = std::fs::read_to_string(shipped("flockmq.toml")).unwrap();
+    let is_current = text.trim_end() == flockmq::config::reference().trim_end();
+    assert!(is_current, "run `flockmq config reference > config/flockmq.toml`");
 }
 
 #[test]

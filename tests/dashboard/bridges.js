@@ -37,7 +37,7 @@ export async function checkBridges({ all, page, nodes, photograph }) {
   const bridge = async () => (await nodes[0].get("bridges")).bridges[0];
 
   await visit(page, "bridges");
-  await sees(page, "pre", "[[webhook]]");
+  await sees(page, "button", "Add a webhook…");
   await photograph("bridges");
   configure(
     `\n[[webhook]]\nname = "shop"\nurl = "http://127.0.0.1:${port}/"\nsource = "orders"\nmax_retry_delay = "1s"`,

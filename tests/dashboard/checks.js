@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer, request } from "node:http";
 import { checkBridges } from "./bridges.js";
+import { checkBridgeForms, checkOtherForms, checkUserUpload } from "./forms.js";
 import { DESKTOP, PHONE, audit, confirm, openTab, sees, visit } from "./browser.js";
 import { CLIMATE, HOSTILE, HOSTILE_TOPIC, SCENE } from "./greenhouse.js";
 import { until } from "./nodes.js";
@@ -21,6 +22,7 @@ export const VIEWS = [
   ["why", { topic: SCENE, from: "panel-hall", client: "lamp-2-07" }, ".below:has(.levels) td", /ha(s|ve) it/],
   ["subscriptions", { client: "l" }, "td", "$share/log/glass/+/lamp/all/#"],
   ["bridges", {}, "h1", "No bridge is set up."],
+  ["streams", {}, "h1", "No stream is set up."],
   ["alarms", {}, "td", "heron"],
   ["traces", {}, "h1", /trace runs/],
   ["access", { tab: "bans" }, "h1", /Nobody is banned/],
@@ -92,6 +94,12 @@ export const CHECKS = {
   },
 
   "a bridge shows its backlog, error and dead letters, and takes orders": checkBridges,
+
+  "forms add, test, preview and change bridges, and the history undoes that": checkBridgeForms,
+
+  "forms set streams, identity sources and limits": checkOtherForms,
+
+  "a spreadsheet's file of users is uploaded": checkUserUpload,
 
   async "hostile names and payloads stay text"({ page }) {
     /** @type {[string, Record<string, string>, string, string][]} */

@@ -59,12 +59,12 @@ fn an_http_port_for_the_network_warns_and_explains_a_refused_reload() {
 }
 
 #[test]
-fn a_reload_says_why_a_limit_waits_for_the_restart() {
+fn a_reload_applies_a_limit_together_with_a_new_listener() {
     let flock = start("");
     edit(&flock, &flock.nodes[0], |it| it + "[mqtt]\nmax_qos = 1\n[[listener]]\nbind = '127.0.0.1:0'");
     let said = terminal_at(&flock.nodes[0]).run("flockmq reload");
-    assert_has(&said, "at the next start: listener.1.bind, mqtt.max_qos");
-    assert_has(&said, "the listeners are not those that are open");
+    assert_has(&said, "in force now: listener.1.bind, mqtt.max_qos");
+    assert!(!said.contains("next start"), "{said}");
 }
 
 #[test]

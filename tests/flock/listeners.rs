@@ -197,7 +197,7 @@ fn mountpoint_keeps_a_listeners_clients_below_it() {
 }
 
 #[test]
-fn reload_applies_a_listeners_limits_and_leaves_its_address() {
+fn reload_applies_a_listeners_limits_and_moves_its_address() {
     let door = Door::new().start(
         "[[listener]]\nbind = \"ADDRESS0\"\nmax_connections = 9\n[listener.mqtt]\nmax_message_rate = 0\n",
     );
@@ -210,13 +210,17 @@ fn reload_applies_a_listeners_limits_and_leaves_its_address() {
     early.publish_many("x", 8);
     assert!(0.0 < door.node().metric_of("flockmq_throttled_total", "messages"));
 
-    // A moved listener keeps all its old settings, its authentication too.
     let (is_done, said) = door.reload(&[
         ("ADDRESS0", "ADDRESS1"),
         ("rate = 5", "rate = 5\n[listener.auth]\nallow_anonymous = false"),
     ]);
-    assert!(is_done && said.contains("next start") && said.contains("listener.1.bind"), "{said}");
-    early.ping();
+    assert!(is_done && !said.contains("next start") && said.contains("listener.1.bind"), "{said}");
+    assert!(early.wait_closed(PATIENCE), "anonymous clients are no longer allowed");
+    let refusal = || Client::try_connect(door.at[1], &options("late")).err().map(|it| it.kind());
+    assert!(refusal().is_some_and(|it| it != std::io::ErrorKind::ConnectionRefused));
+    crate::support::wait_for("the old port is closed", PATIENCE, || {
+        std::net::TcpStream::connect(door.at[0]).err()
+    });
 }
 
 #[cfg(feature = "quic")]

@@ -77,6 +77,7 @@ mod network;
 mod node_loss;
 mod odd_clients;
 mod openapi;
+mod operations;
 mod order;
 mod overflow;
 mod oversized_files;

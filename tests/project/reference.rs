@@ -33,7 +33,9 @@ fn the_monitoring_page_has_exactly_the_metrics_of_the_code() {
     for declaration in captures(r"(?s)metrics! \{(.*?)\n\}", &code) {
         registered.extend(captures(r#"=\s+"(\w+)",\s+""#, &declaration));
     }
-    let documented = captures(r"\n\| `flockmq_(\w+?)(?:_total)?` \|", &read("docs/monitoring.md"));
+    let page = read("docs/monitoring.md");
+    let mut documented = captures(r"\n\| `flockmq_(\w+?)(?:_total)?` \|", &page);
+    documented.extend(captures(r"\n\| `(process_\w+?)(?:_total)?` \|", &page));
     assert_same(&registered, &documented);
 }
 

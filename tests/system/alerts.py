@@ -282,6 +282,16 @@ def bad_message(stage: Stage) -> Action:
     return lambda: publish(node, "t")
 
 
+def dead_bridge(stage: Stage) -> Action:
+    hook = f"{{ url = 'http://127.0.0.1:{free_port()}', source = 't' }}"
+    node = stage.node()
+    return lambda: node.api("config/set", "POST", {"key": "webhook.app", "value": hook})
+
+
+def stopped_node(stage: Stage) -> Action:
+    return stage.pair()[1].stop
+
+
 def fast_publisher(stage: Stage) -> Action:
     stream = stage.stack.enter_context(send_connect(stage.node("mqtt.max_message_rate = 5").mqtt))
     return lambda: stage.repeat(lambda: stream.sendall(mqtt.publish("t") * 20))
@@ -359,6 +369,8 @@ FAULTS: dict[Callable[[Stage], Action], list[str]] = {
     failing_disk: ["FlockmqStorageFailing"],
     full_queue: ["FlockmqMessagesLost"],
     bad_message: ["FlockmqDeadLetters"],
+    dead_bridge: ["FlockmqCriticalAlarm"],
+    stopped_node: ["FlockmqWarningAlarm"],
     fast_publisher: ["FlockmqPublishersThrottled"],
     full_listener: ["FlockmqClientsTurnedAway"],
     wrong_passwords: ["FlockmqLoginsRefused", "FlockmqHttpLoginsRefused"],

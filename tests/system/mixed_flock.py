@@ -12,6 +12,7 @@ The nodes listen on loopback. A failure exits with 1 and keeps their logs and da
 import os
 import shutil
 import signal
+import subprocess
 import sys
 import tempfile
 from contextlib import ExitStack
@@ -78,6 +79,7 @@ def rolling_upgrade(stack: ExitStack, cluster: Cluster, release: Release, is_raf
     messaging.check_new_user(new, old, "access", is_supported=release.has_users)
     if release.has_users and not is_raft:
         imports.check_imports(cluster, new, old)
+    check_operations_are_refused(new, old)
     print("upgrade", flush=True)
     contents = stored.Contents(stack, cluster, old, "handed-over") if release.has_streams else None
     messaging.check_upgrade(cluster, new, old, "upgrade")
@@ -85,6 +87,13 @@ def rolling_upgrade(stack: ExitStack, cluster: Cluster, release: Release, is_raf
     if contents:
         contents.verify(old)
     check_both_ways(cluster, release, "upgraded")
+
+
+def check_operations_are_refused(new: Node, old: Node) -> None:
+    for words in ("config set mqtt.max_qos 1", "reload --all", "cluster rebalance", "cluster restart"):
+        line = [new.program, *words.split(), "--node", f"127.0.0.1:{new.http}"]
+        error = subprocess.run(line, capture_output=True, text=True, timeout=STEP_S_MAX, check=False).stderr
+        expect(f"whether {words} is refused, in {error!r}", f"{old.name} runs an earlier release" in error, True)
 
 
 def upgrade_from_store(stack: ExitStack, cluster: Cluster, release: Release, is_raft: bool) -> None:

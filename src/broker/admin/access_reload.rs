@@ -140,6 +140,22 @@ impl AccessReload {
         client.close_because(generation, ReasonCode::NotAuthorized, &detail);
     }
 
+    /// Disconnects the clients of a listener that has been removed.
+    pub fn disconnect_listener(&self, clients: &Clients, name: &str) {
+        for client in clients.connected() {
+            let generation = client.with_state(|state| {
+                (state.session.settings().listener.as_deref() == Some(name)).then_some(state.generation)
+            });
+            if let Some(generation) = generation {
+                client.close_because(
+                    generation,
+                    ReasonCode::AdministrativeAction,
+                    &"its listener has been removed",
+                );
+            }
+        }
+    }
+
     /// Whether `auth.password_file` has this user.
     #[must_use]
     pub fn is_in_file(&self, user: &str) -> bool {

@@ -7,6 +7,7 @@ mod drain;
 mod explain;
 mod listing;
 mod load;
+mod rebalance;
 mod rule_effect;
 mod sys;
 
@@ -21,11 +22,12 @@ pub use explain::{
     Outcome, Question, QuestionError, RetainedReport, SessionReport,
 };
 pub use listing::{
-    ConnectionListing, Listed, Listings, MessageListing, Page, PageError, Pattern, PatternError,
-    PayloadListing, RetainedAdmin, RetainedListing, RetainedQuery, SessionCounts, SessionDetails,
-    SessionListing, SessionQuery, SubscriptionListing, SubscriptionQuery, TopicBrowser, TopicContents,
-    TopicPage, TopicReport, TopicSelection, TreeChild, TreeLevel, TreeRest,
+    ClientRank, ClientTraffic, ConnectionListing, Listed, Listings, MessageListing, Page, PageError, Pattern,
+    PatternError, PayloadListing, RetainedAdmin, RetainedListing, RetainedQuery, SessionCounts,
+    SessionDetails, SessionListing, SessionQuery, SubscriptionListing, SubscriptionQuery, TopicBrowser,
+    TopicContents, TopicPage, TopicReport, TopicSelection, TrafficCounts, TreeChild, TreeLevel, TreeRest,
 };
+pub use rebalance::{AffectedClients, ClientLoad, RebalanceMoves, Rebalancer};
 pub use rule_effect::{AffectedSubscription, AffectedSubscriptions, RuleEffect};
 pub(super) use sys::SysTopics;
 
@@ -50,6 +52,8 @@ pub struct Admin {
     pub subscriptions: SubscriptionEditor,
     /// Lists and removes retained messages for operators.
     pub retained: RetainedAdmin,
+    /// Sends clients and offline sessions to nodes that have fewer.
+    pub rebalancer: Rebalancer,
     /// Applies new credentials and rules to connected clients.
     pub access_reload: AccessReload,
 }

@@ -93,6 +93,14 @@ impl Backups {
         info!("the cluster has been restored: clients and bridges may start");
     }
 
+    /// Whether a restore is under way that bridges do not wait for, so that none must be started.
+    #[must_use]
+    pub fn is_unawaited_restore_running(&self, registry: &AccessRegistry) -> bool {
+        self.obstacle().is_none()
+            && RestoreMark::Begun.is_set(registry)
+            && !RestoreMark::Ended.is_set(registry)
+    }
+
     /// The reason for which this node still waits for a restore, with the remedy.
     #[must_use]
     pub fn obstacle(&self) -> Option<&'static str> {

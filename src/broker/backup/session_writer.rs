@@ -55,7 +55,7 @@ impl SessionWriter {
                     snapshot.subscriptions.iter().any(|subscription| subscription.filter == it.paused.filter)
                 };
                 if let Some(address) = WorkerAddress::parse(&saved.client).filter(is_paused) {
-                    parts.capture.queues.set_paused(&address, worker, true);
+                    parts.capture.queues.set_mark(&address.paused, worker, true);
                 }
                 return saved.copies().try_for_each(|copy| self.append(at, copy, left_out));
             }

@@ -25,6 +25,8 @@ pub struct WorkerAddress {
     exactly_once: ExactTopic,
     /// A subscription to this topic marks the session as paused, on the disk and on every move.
     pub(crate) paused: ExactTopic,
+    /// A subscription to this topic marks the session as placed by an operator.
+    pub(crate) pinned: ExactTopic,
     /// A route for this topic tells the peers to refuse messages.
     pub(crate) full: ExactTopic,
 }
@@ -57,6 +59,7 @@ impl WorkerAddress {
             queue,
             exactly_once: topic("/qos2")?,
             paused: topic("/paused")?,
+            pinned: topic("/pinned")?,
             full: topic("/full")?,
         })
     }

@@ -154,14 +154,14 @@ impl WorkerQueues {
         self.subscribe.subscribe_again(client, &subscriptions);
     }
 
-    /// Marks a worker's session as paused, or removes the mark.
-    pub(crate) fn set_paused(&self, worker: &WorkerAddress, client: &Arc<Client>, is_paused: bool) {
-        if is_paused {
-            return self.add(client, vec![worker.paused.subscription(Qos::AtMostOnce)]);
+    /// Sets or removes a mark of a worker's session, such as [`WorkerAddress::paused`].
+    pub(crate) fn set_mark(&self, mark: &ExactTopic, client: &Arc<Client>, is_set: bool) {
+        if is_set {
+            return self.add(client, vec![mark.subscription(Qos::AtMostOnce)]);
         }
         let _subscribing = self.subscribing.lock();
-        client.with_state(|state| state.session.on_removed(&worker.paused.filter));
-        self.subscribe.remove_subscription(client, &worker.paused.filter);
+        client.with_state(|state| state.session.on_removed(&mark.filter));
+        self.subscribe.remove_subscription(client, &mark.filter);
     }
 
     /// Whether a session on this node has this subscription, including one that is being adopted.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use flockmq_cluster as cluster;
+use flockmq_mqtt::codec::Qos;
 use smallvec::SmallVec;
 
 use super::client::Client;
@@ -26,8 +27,8 @@ pub struct Burst {
     links: cluster::Touched,
     /// Work done, in units of about 0.1 microseconds.
     work: usize,
-    /// Messages that clients have published, and the bytes of their payloads: counted for the node at the end.
-    received: (u64, u64),
+    /// Messages that clients have published at each QoS, and the bytes of their payloads: counted for the node at the end.
+    received: ([u32; 3], u64),
 }
 
 impl Burst {
@@ -66,8 +67,8 @@ impl Burst {
     }
 
     /// A client has published messages with so many bytes of payload.
-    pub(crate) fn on_received(&mut self, messages: usize, payload_bytes: usize) {
-        self.received.0 += messages as u64;
+    pub(crate) fn on_received(&mut self, qos: Qos, messages: usize, payload_bytes: usize) {
+        self.received.0[qos as usize] += messages as u32;
         self.received.1 += payload_bytes as u64;
     }
 
@@ -84,8 +85,13 @@ impl Burst {
     /// Counts the received messages, then writes each touched client and link once.
     pub(crate) fn flush(&mut self, context: &Context) {
         let (messages, payload_bytes) = std::mem::take(&mut self.received);
-        if 0 < messages {
-            context.count_received(messages, payload_bytes);
+        if messages != [0; 3] {
+            context.count_received(messages.into_iter().map(u64::from).sum(), payload_bytes);
+            for (counter, count) in
+                context.metrics.traffic.received.iter().zip(messages).filter(|(_, it)| 0 < *it)
+            {
+                counter.inc_by(count.into());
+            }
         }
         for client in self.clients.drain(..) {
             client.flush();

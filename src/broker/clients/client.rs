@@ -233,6 +233,12 @@ impl Client {
         &self.id
     }
 
+    /// The authenticated user.
+    #[must_use]
+    pub fn user(&self) -> Option<Arc<str>> {
+        self.state.lock().session.user().cloned()
+    }
+
     /// Whether this is the worker of a bridge.
     pub(crate) fn is_worker(&self) -> bool {
         is_of_worker(self.id.as_str())

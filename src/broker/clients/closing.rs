@@ -181,6 +181,11 @@ impl Client {
 }
 
 impl ClientState {
+    /// The time of the client's CONNECT, if it is connected.
+    pub(crate) fn connected_since(&self) -> Option<std::time::Instant> {
+        Some(self.wire.as_ref()?.arrival()?.at)
+    }
+
     /// The address of the client, if it is connected.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         Some(self.wire.as_ref()?.arrival()?.address)

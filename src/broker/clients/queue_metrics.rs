@@ -1,10 +1,12 @@
 //! One client's contribution to the node's metrics: copies held, queued, delivered and dropped.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use flockmq_mqtt::session::{ClientId, QueueRoom, Session, Tally, Traffic};
 use flockmq_runtime::black_box::BlackBox;
 use flockmq_runtime::metrics::{Account, Arrival, Departure, DropReason, Fullness, Metrics, Place};
+use flockmq_runtime::net::clock;
 
 use crate::context::Recorders;
 use crate::event_queue::EventQueue;
@@ -38,6 +40,8 @@ struct Told {
     /// Whether the queue has only limits of its own, and is no part of the node's totals.
     is_apart: bool,
     counts: MessageCounts,
+    /// The arrival of the copy that is being timed, and the number of acknowledgements up to its own.
+    timed: Option<(Instant, u32)>,
 }
 
 /// The messages of one session since it came to this node.
@@ -236,6 +240,43 @@ impl QueueMetrics {
 
     pub(crate) fn counts(&self) -> MessageCounts {
         self.told.as_ref().map(|told| told.counts).unwrap_or_default()
+    }
+
+    /// Counts PUBLISH packets for the client, by QoS.
+    #[inline]
+    pub(crate) fn count_publishes(&self, publishes: [u32; 3]) {
+        for (counter, count) in
+            self.account.metrics().traffic.sent.iter().zip(publishes).filter(|(_, it)| 0 < *it)
+        {
+            counter.inc_by(count.into());
+        }
+    }
+
+    /// Times one copy of a connected client at a time, given the numbers of those that have come and are complete.
+    #[inline]
+    pub(crate) fn time_delivery(
+        &mut self,
+        session: &Session,
+        (arrived, complete): (u32, u32),
+        connected_at: impl FnOnce() -> Option<Instant>,
+    ) {
+        let (traffic, pending) = (&self.account.metrics().traffic, session.pending() as u32);
+        match self.told.as_mut().map(|told| &mut told.timed) {
+            Some(Some((_, ahead))) if complete < *ahead && 0 < pending => *ahead -= complete,
+            Some(timed @ Some(_)) => {
+                // The time for which a client was offline says nothing about the broker.
+                let since = timed
+                    .take()
+                    .map(|(since, _)| since)
+                    .filter(|it| connected_at().is_some_and(|at| at <= *it));
+                since
+                    .inspect(|since| traffic.delivery_seconds.observe((clock::now() - *since).as_secs_f64()));
+            }
+            _ if 0 < arrived && 0 < pending && traffic.takes_sample() => {
+                self.told.get_or_insert_default().timed = Some((clock::now(), pending));
+            }
+            _ => {}
+        }
     }
 
     /// Counts what the session did with copies.

@@ -270,8 +270,15 @@ impl ClientState {
         self.queue_metrics.black_box().record_for_client(self.session.client_id().as_str(), &steps);
         let Some(outbox) = self.outbox.if_used() else { return };
         let (tally, traffic) = (outbox.take_tally(), outbox.take_traffic());
+        let publishes = outbox.take_publishes();
+        self.queue_metrics.count_publishes(publishes);
         if tally == Default::default() && traffic == Default::default() {
             return;
+        }
+        if let Some(wire) = &self.wire {
+            let acknowledged = traffic.done.saturating_sub(publishes[0]) + tally.expired;
+            let connected_at = || wire.arrival().map(|it| it.at);
+            self.queue_metrics.time_delivery(&self.session, (traffic.published, acknowledged), connected_at);
         }
         if tally.has_losses() {
             self.on_loss();

@@ -85,7 +85,7 @@ impl PublishHandler {
         let Sender { client, generation, rights } = sender;
         let mut rewritten = None;
         let mut publication = incoming.publication(client.id().as_str());
-        burst.on_received(1, publication.payload.len());
+        burst.on_received(incoming.qos, 1, publication.payload.len());
         if incoming.is_too_large {
             return self.refuse(now, sender, incoming, &publication, &Refusal::TooLarge);
         }
@@ -151,7 +151,7 @@ impl PublishHandler {
         let sequels = state.session.take_sequels(first, run, max);
         let payload_bytes = sequels.iter().map(|sequel| sequel.payload.len()).sum();
         state.queue_metrics.on_received(sequels.len(), payload_bytes);
-        burst.on_received(sequels.len(), payload_bytes);
+        burst.on_received(first.qos, sequels.len(), payload_bytes);
         sender.client.keep_inbound(&mut state);
         burst.on_run(run.taken());
         sequels

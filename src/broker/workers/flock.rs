@@ -3,6 +3,7 @@
 use flockmq_cluster::{Cluster, NodeId, PeerStanding, PeerState, RouteKey, first_nodes};
 
 use super::placement::Whereabouts;
+use super::spread::Counts;
 use crate::capture::{Capture, ConfiguredBridge, ExactTopic, WorkerAddress};
 use crate::context::Context;
 
@@ -53,9 +54,30 @@ impl<'a> FlockView<'a> {
         peers
     }
 
+    /// This node's id; `None` if it stands alone.
+    pub(super) fn me(&self) -> Option<NodeId> {
+        self.cluster.map(|cluster| cluster.identity().id)
+    }
+
+    /// The number of the bridge's workers on this node, and on each live peer that has the same configuration of it.
+    pub(super) fn counts(&self, bridge: &ConfiguredBridge) -> Counts {
+        let (queues, mut peers) = (&self.capture.queues, self.candidates(bridge));
+        let alike = queues.holders(&bridge.version);
+        peers.retain(|peer| alike.contains(peer));
+        let mut counts: Counts = peers.into_iter().chain(self.me()).map(|node| (node, 0)).collect();
+        for queue in bridge.workers.iter().map(|it| &it.address.queue) {
+            for holder in
+                queues.holders(queue).into_iter().chain(self.me().filter(|_| queues.is_subscribed(queue)))
+            {
+                counts.entry(holder).and_modify(|count| *count += 1);
+            }
+        }
+        counts
+    }
+
     /// Whether this node comes before all these peers for the worker.
     pub(super) fn is_first(&self, worker: &WorkerAddress, peers: &[NodeId]) -> bool {
-        let me = self.cluster.map(|cluster| cluster.identity().id);
+        let me = self.me();
         first_nodes(1, worker.client_id(), peers.iter().copied().chain(me)).pop() == me
     }
 

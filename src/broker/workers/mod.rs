@@ -11,6 +11,7 @@ mod placement;
 mod report;
 mod retained_replay;
 mod runner;
+mod spread;
 mod supervisor;
 
 use std::collections::{BTreeMap, BTreeSet};

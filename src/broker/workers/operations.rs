@@ -33,7 +33,7 @@ impl Workers {
         let sessions = self.sessions_of(bridge);
         for (address, client) in &sessions {
             let _transaction = self.context.transaction();
-            self.capture.queues.set_paused(address, client, is_paused);
+            self.capture.queues.set_mark(&address.paused, client, is_paused);
             if is_paused {
                 disconnect(client);
             }
@@ -145,12 +145,26 @@ impl Workers {
         numbers
     }
 
-    /// Asks a node to fetch a bridge's workers, which run here until it does. Returns their numbers.
+    /// Asks a node to fetch a bridge's workers, which run here until it does. From then on they are not spread out. Returns
+    /// their numbers.
     #[must_use]
     pub fn move_to(&self, bridge: &str, to: NodeId) -> Vec<u16> {
-        let sessions = self.sessions_of(bridge);
+        let sessions = self.set_pinned(bridge, true);
         sessions.iter().for_each(|(_, client)| self.offer(client, to));
         sessions.iter().map(|(address, _)| address.number).collect()
+    }
+
+    /// Lets workers that were moved by hand spread out again. Returns their numbers.
+    pub async fn unpin(&self, bridge: &str) -> Vec<u16> {
+        self.stored(self.set_pinned(bridge, false)).await
+    }
+
+    fn set_pinned(&self, bridge: &str, is_pinned: bool) -> Vec<(WorkerAddress, Arc<Client>)> {
+        let (_transaction, sessions) = (self.context.transaction(), self.sessions_of(bridge));
+        for (address, client) in &sessions {
+            self.capture.queues.set_mark(&address.pinned, client, is_pinned);
+        }
+        sessions
     }
 
     /// Offers a worker's sessions to the first peer that has the bridge. Returns those that it has offered.
@@ -160,9 +174,11 @@ impl Workers {
         bridge: &ConfiguredBridge,
         worker: &ConfiguredWorker,
     ) -> Vec<ClientId> {
-        let Some(to) = first_nodes(1, worker.address.client_id(), flock.candidates(bridge)).pop() else {
-            return Vec::new();
-        };
+        let to = first_nodes(1, worker.address.client_id(), flock.candidates(bridge)).pop();
+        to.map(|to| self.hand_over_to(to, worker)).unwrap_or_default()
+    }
+
+    pub(super) fn hand_over_to(&self, to: NodeId, worker: &ConfiguredWorker) -> Vec<ClientId> {
         let sessions = [&worker.address, &worker.dead_letters].map(|it| self.capture.queues.find(it));
         sessions.iter().flatten().inspect(|client| self.offer(client, to)).map(|it| it.id().clone()).collect()
     }

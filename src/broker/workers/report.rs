@@ -33,6 +33,15 @@ pub struct BridgeReport {
     /// The messages and events in its dead-letter queues.
     #[serde(default)]
     pub failed: u64,
+    /// Its first server as `host:port`, or its file.
+    #[serde(default)]
+    pub target: String,
+    /// The messages and events that its target has acknowledged since the nodes started.
+    #[serde(default)]
+    pub sent: u64,
+    /// The messages that it has brought in since then.
+    #[serde(default)]
+    pub received: u64,
 }
 
 /// The session of one worker.
@@ -97,6 +106,9 @@ impl Workers {
                 configured_workers: bridge.bridge.settings().workers,
                 nodes: vec![self.capture.node().to_owned()],
                 differs: FlockView::new(&self.context, &self.capture).differing(bridge),
+                target: bridge.bridge.target(),
+                sent: bridge.bridge.sent(),
+                received: bridge.bridge.received(),
                 ..BridgeReport::default()
             };
             reports.insert(bridge.name(), report);

@@ -84,7 +84,7 @@ impl Runner {
             && self.bridge.workers.iter().filter(|it| it.address.number != self.address.number).any(is_paused)
         {
             let _transaction = context.transaction();
-            queues.set_paused(&self.address, &attached.client, true);
+            queues.set_mark(&self.address.paused, &attached.client, true);
         }
         Some(attached)
     }

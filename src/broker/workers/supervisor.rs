@@ -15,9 +15,10 @@ use tokio_util::sync::CancellationToken;
 use super::flock::{FlockView, signal};
 use super::placement::Whereabouts;
 use super::runner::Runner;
+use super::spread::Spread;
 use super::{WorkerHost, Workers};
 use crate::capture::{ConfiguredBridge, ConfiguredWorker};
-use crate::clients::Burst;
+use crate::clients::{Burst, Client};
 
 /// The interval between looks at the workers of configured bridges.
 const TICK: Duration = Duration::from_millis(50);
@@ -25,6 +26,9 @@ const TICK: Duration = Duration::from_millis(50);
 const SLOW_TICK: Duration = Duration::from_millis(500);
 /// The shortest time between two starts of a worker on this node.
 const START_PAUSE: Duration = Duration::from_millis(500);
+
+/// A bridge's worker with a longer queue is not moved for the sake of an even spread.
+const SPREAD_QUEUE_MAX: usize = 1_000;
 
 /// Starts and stops the runners of this node.
 pub(super) struct Supervisor {
@@ -34,6 +38,7 @@ pub(super) struct Supervisor {
     watches: BTreeMap<ClientId, Watch>,
     /// The peers that have been live, and have not been reported as down or seen to leave.
     peers: Vec<PeerStanding>,
+    spread: Spread,
 }
 
 /// The supervisor's memory of one worker.
@@ -59,7 +64,7 @@ struct Run {
 
 impl Supervisor {
     pub(super) fn new(workers: Arc<Workers>, host: Arc<dyn WorkerHost>, tasks: Tasks) -> Self {
-        Self { workers, host, tasks, watches: BTreeMap::new(), peers: Vec::new() }
+        Self { workers, host, tasks, watches: BTreeMap::new(), peers: Vec::new(), spread: Spread::default() }
     }
 
     pub(super) async fn run(mut self) {
@@ -159,6 +164,33 @@ impl Supervisor {
             }
         }
         self.report_dead_peers(now, flock);
+        if is_slow_tick && may_start {
+            self.spread_out(now, flock);
+        }
+    }
+
+    /// Gives one worker to a peer, if this node has more than its share.
+    fn spread_out(&mut self, now: Instant, flock: &FlockView<'_>) {
+        let Some(me) = flock.me().filter(|_| !flock.peers.is_empty()) else { return };
+        let (queues, bridges) = (&self.workers.capture.queues, self.workers.capture.bridges());
+        let movable = |number: usize| {
+            let bridge = bridges.get(number).filter(|it| !it.bridge.is_local())?;
+            bridge.workers.iter().find(|ConfiguredWorker { address, .. }| {
+                // The queue of a stream is its contents.
+                let is_short = |it: Arc<Client>| {
+                    bridge.is_stream() || it.state.lock().session.pending() <= SPREAD_QUEUE_MAX
+                };
+                flock.whereabouts(bridge, address) == Whereabouts::Here
+                    && !queues.is_subscribed(&address.pinned)
+                    && queues.find(address).is_some_and(is_short)
+            })
+        };
+        let layout = bridges.iter().map(|bridge| flock.counts(bridge)).collect();
+        if let Some((bridge, to)) = self.spread.look(now, me, layout, |bridge| movable(bridge).is_some())
+            && let Some(worker) = movable(bridge)
+        {
+            self.workers.hand_over_to(to, worker);
+        }
     }
 
     /// Raises `node_down` for each peer that has ended without a goodbye, for the bridges in which this node is first.

@@ -5,6 +5,7 @@ pub(super) mod keys;
 pub(super) mod rules;
 pub(super) mod users;
 
+pub(super) use self::import::read_upload;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Deserialize;

@@ -35,7 +35,7 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Try a bridge of the file of --config step by step, without a node and without sending a message
+    /// Try a bridge step by step, without sending a message
     Test(probe::Arguments),
     /// Stop a bridge's workers until it is resumed; their queues go on filling
     #[command(after_help = "Examples:\n  flockmq bridges pause cloud")]
@@ -89,6 +89,9 @@ enum Command {
         #[arg(value_name = "NODE")]
         to: String,
     },
+    /// Let workers that were moved by hand spread over the nodes again
+    #[command(after_help = "Examples:\n  flockmq bridges unpin cloud")]
+    Unpin(Named),
 }
 
 #[derive(Debug, clap::Args)]
@@ -138,7 +141,7 @@ struct Outcome {
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     match &arguments.command {
         None => list(arguments),
-        Some(Command::Test(test)) => probe::run(test, arguments.target.config.as_deref(), arguments.json),
+        Some(Command::Test(test)) => probe::run(test, &arguments.target, arguments.json),
         Some(Command::Failed { bridge, limit }) => failed::list(arguments, &bridge.name, *limit),
         Some(Command::Pause(bridge)) => order(arguments, bridge, "pause", None, |_| "is paused".to_owned()),
         Some(Command::Resume(bridge)) => {
@@ -159,6 +162,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
         }
         Some(Command::Skip(bridge)) => {
             order(arguments, bridge, "skip", None, |_| "sets aside the messages that are failing".to_owned())
+        }
+        Some(Command::Unpin(bridge)) => {
+            order(arguments, bridge, "unpin", None, |_| "spreads by itself".to_owned())
         }
         Some(Command::Move { bridge, to }) => {
             order(arguments, bridge, "move", Some(("node", to)), |_| format!("is at {to}"))

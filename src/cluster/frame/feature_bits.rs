@@ -69,6 +69,9 @@ pub(crate) const FEATURE_GROUPS_COPIED: u64 = 1 << 26;
 /// Feature bit: the node enforces imported rules, any number of single rules, and foreign password hashes.
 pub(crate) const FEATURE_IMPORTS: u64 = 1 << 34;
 
+/// Feature bit: the node applies the cluster configuration, and takes orders to reload, restart and rebalance.
+pub(crate) const FEATURE_OPERATIONS: u64 = 1 << 35;
+
 /// The bits of this file.
 pub(crate) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_SESSIONS
@@ -89,4 +92,5 @@ pub(crate) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_COPIED
     | FEATURE_GROUPS_COPIED
     | FEATURE_IMPORTS
+    | FEATURE_OPERATIONS
     | FEATURE_RAFT;

@@ -2,34 +2,26 @@
 
 mod connection;
 mod digest;
-mod keys;
 mod own;
 mod proxy;
 mod rules;
 mod syntax;
-
-use std::ops::RangeInclusive;
 use std::sync::LazyLock;
-use std::time::Duration;
 
 use flockmq_bridges::kinds::Form;
 use flockmq_bridges::rules::{is_reserved, parse_topic};
 use flockmq_bridges::settings::{BridgeKind, BridgeSettings};
 use flockmq_runtime::workers::QueueDrop;
-use keys::{BRIDGE, IN, OUT, WEBHOOK};
 use syntax::{Syntax, TYPES};
 
 use super::auth_sources::required;
 use super::error::ConfigError;
-use super::kind::{Fit, boolean, bytes, duration, integer, or_auto, parsed, text, word};
+use super::kind::{Fit, parsed, text, word};
 use super::section::{Place, Reader, Section};
 use super::tree::Node;
 use super::{Config, Values};
 
 const BRIDGES_MAX: usize = 1_024;
-const WORKERS_MAX: u16 = 256;
-const DAY: Duration = Duration::from_secs(24 * 3_600);
-const TIMES: RangeInclusive<Duration> = Duration::from_millis(1)..=DAY;
 const QUEUE_DROPS: &[(&str, QueueDrop)] =
     &[("newest", QueueDrop::Newest), ("oldest", QueueDrop::Oldest), ("never", QueueDrop::Never)];
 
@@ -50,24 +42,24 @@ pub(super) struct Draft {
 }
 
 pub(super) fn read(reader: &mut Reader) -> Result<Draft, ConfigError> {
-    let mut bridges = reader.sections(BRIDGE.name)?.unwrap_or_default();
-    let webhooks = reader.sections(WEBHOOK.name)?.unwrap_or_default();
-    let (mut all_rules, mut is_known) = (Vec::new(), OUT.screen(reader, &[]) & IN.screen(reader, &[]));
+    let mut bridges = reader.sections("bridge")?.unwrap_or_default();
+    let webhooks = reader.sections("webhook")?.unwrap_or_default();
+    let (mut all_rules, mut is_known) = (Vec::new(), true);
     for bridge in &mut bridges {
         let (outgoing, incoming) =
-            (bridge.numbered_sections("out", OUT.name)?, bridge.numbered_sections("in", IN.name)?);
-        is_known &= OUT.screen(reader, &outgoing) & IN.screen(reader, &incoming);
+            (bridge.numbered_sections("out", "bridge.out")?, bridge.numbered_sections("in", "bridge.in")?);
+        is_known &= reader.screen(&outgoing) & reader.screen(&incoming);
         all_rules.push((outgoing, incoming));
     }
     let mut draft = Draft::default();
     // An unknown key may be a misspelling of a missing one, and is reported instead.
-    if !(is_known & BRIDGE.screen(reader, &bridges) & WEBHOOK.screen(reader, &webhooks)) {
+    if !(is_known & reader.screen(&bridges) & reader.screen(&webhooks)) {
         return Ok(draft);
     }
     for (mut section, (outgoing, incoming)) in bridges.into_iter().zip(all_rules) {
-        draft.places.extend(BRIDGE.places(&section));
+        draft.places.extend(section.places());
         let syntax = needed(&mut section, "type", built_in_type)?;
-        BRIDGE.refuse_foreign(&section, syntax.kind)?;
+        refuse_foreign(&section, syntax.kind)?;
         let mut settings = draft.read_shared(&mut section, syntax.kind)?;
         connection::read_servers(&mut section, syntax, &mut settings)?;
         (syntax.own)(&mut section, &mut settings)?;
@@ -75,7 +67,7 @@ pub(super) fn read(reader: &mut Reader) -> Result<Draft, ConfigError> {
         draft.add(reader, section, settings);
     }
     for mut section in webhooks {
-        draft.places.extend(WEBHOOK.places(&section));
+        draft.places.extend(section.places());
         let mut settings = draft.read_shared(&mut section, BridgeKind::Webhook)?;
         let target = connection::read_url(&mut section, &mut settings)?;
         own::read_webhook(&mut section, &mut settings)?;
@@ -90,22 +82,22 @@ impl Draft {
     fn read_shared(&self, section: &mut Section, kind: BridgeKind) -> Result<BridgeSettings, ConfigError> {
         let name = needed(section, "name", |node| self.new_name(node))?;
         let mut it = BridgeSettings::new(name, (kind.traits().defaults)());
-        section.fill("enabled", boolean, &mut it.is_enabled)?;
-        let workers = section.fill("workers", integer(1..=WORKERS_MAX), &mut it.workers)?;
+        section.set("enabled", &mut it.is_enabled)?;
+        let workers = section.set("workers", &mut it.workers)?;
         if it.form() == Form::Mqtt && it.workers != 1 {
             return Err(
                 workers.error("an MQTT bridge has one session at the other broker, and so one worker")
             );
         }
-        section.fill("timeout", duration(TIMES), &mut it.timeout)?;
-        section.fill("max_retry_delay", duration(TIMES), &mut it.retry_delay_max)?;
-        section.fill("max_inflight", integer(1..=u16::MAX), &mut it.inflight_max)?;
-        section.fill("max_message_rate", integer(0..=100_000_000_u32), &mut it.message_rate_max)?;
-        section.fill("max_queue", or_auto(integer(1..=usize::MAX)), &mut it.queue_len_max)?;
-        section.fill("max_queue_bytes", or_auto(bytes(1..=usize::MAX)), &mut it.queue_bytes_max)?;
+        section.set("timeout", &mut it.timeout)?;
+        section.set("max_retry_delay", &mut it.retry_delay_max)?;
+        section.set("max_inflight", &mut it.inflight_max)?;
+        section.set("max_message_rate", &mut it.message_rate_max)?;
+        section.set("max_queue", &mut it.queue_len_max)?;
+        section.set("max_queue_bytes", &mut it.queue_bytes_max)?;
         section.fill("queue_drop", word(QUEUE_DROPS), &mut it.queue_drop)?;
-        section.fill("queue_qos0", boolean, &mut it.queue_qos0)?;
-        section.fill("start_delay", duration(Duration::ZERO..=DAY), &mut it.start_delay)?;
+        section.set("queue_qos0", &mut it.queue_qos0)?;
+        section.set("start_delay", &mut it.start_delay)?;
         it.dead_letter = optional(section, "dead_letter", local_topic)?;
         Ok(it)
     }
@@ -218,6 +210,12 @@ fn built_in_type(node: &Node) -> Fit<&'static Syntax> {
                 .into())
         }
     }
+}
+
+/// Fails if a bridge or one of its rules has a key that only other types have.
+fn refuse_foreign(section: &Section, kind: BridgeKind) -> Result<(), ConfigError> {
+    section
+        .refuse_other_types(kind.name(), &format!("a bridge of the type {:?} has no such key", kind.name()))
 }
 
 fn local_topic(node: &Node) -> Fit<String> {

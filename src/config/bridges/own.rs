@@ -13,12 +13,11 @@ use super::connection::token;
 use super::rules::qos;
 use super::{local_topic, needed, optional, short_text};
 use crate::config::error::ConfigError;
-use crate::config::kind::{Fit, boolean, bytes, duration, duration_or_never, integer, parsed, text, word};
+use crate::config::kind::{Fit, duration_or_never, parsed, text, word};
 use crate::config::section::Section;
 use crate::config::tree::{Node, Value};
 
 const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
-const KEEP_ALIVE_MAX: Duration = Duration::from_secs(u16::MAX as u64);
 const VERSIONS: &[(&str, ProtocolVersion)] =
     &[("5", ProtocolVersion::V5), ("3.1.1", ProtocolVersion::V311), ("3.1", ProtocolVersion::V31)];
 const COMPRESSIONS: &[(&str, StreamCompression)] = &[
@@ -60,7 +59,7 @@ pub(super) fn read_pulsar(section: &mut Section, settings: &mut BridgeSettings) 
 pub(super) fn read_webhook(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
     let TypeSettings::Webhook(own) = &mut settings.own else { return Ok(()) };
     section.fill("method", |node| word(METHODS)(node).cloned(), &mut own.method)?;
-    section.fill("batch", integer(1..=10_000_u16), &mut own.batch)?;
+    section.set("batch", &mut own.batch)?;
     own.secret = optional(section, "secret_file", |node| {
         let secret = token(node)?;
         signing_key(&secret)?;
@@ -73,13 +72,13 @@ pub(super) fn read_mqtt(section: &mut Section, settings: &mut BridgeSettings) ->
     let mut own =
         MqttSettings { client_id: needed(section, "client_id", short_text)?, ..MqttSettings::default() };
     section.fill("version", version, &mut own.version)?;
-    section.fill("clean_start", boolean, &mut own.clean_start)?;
+    section.set("clean_start", &mut own.clean_start)?;
     let expiry = |node: &Node| Ok(duration_or_never(Duration::ZERO..=NEVER)(node)?.unwrap_or(NEVER));
     section.fill("session_expiry", expiry, &mut own.session_expiry)?;
-    section.fill("keep_alive", duration(Duration::from_secs(1)..=KEEP_ALIVE_MAX), &mut own.keep_alive)?;
-    section.fill("try_private", boolean, &mut own.try_private)?;
-    own.packet_size_max = optional(section, "max_packet_size", bytes(20..=268_435_460_u32))?;
-    own.will = section.inner("will")?.map(read_will).transpose()?;
+    section.set("keep_alive", &mut own.keep_alive)?;
+    section.set("try_private", &mut own.try_private)?;
+    own.packet_size_max = section.get("max_packet_size")?.map(|it| it.value);
+    own.will = section.inner("will", "bridge.will")?.map(read_will).transpose()?;
     own.state_topic = optional(section, "state_topic", local_topic)?;
     let has_password = settings.token_file.is_some() || settings.login.password.is_some();
     if own.version != ProtocolVersion::V5 && settings.login.user.is_none() && has_password {
@@ -105,7 +104,7 @@ fn read_will(mut section: Section) -> Result<WillSettings, ConfigError> {
         return Err(payload.error("a Will has at most 65535 bytes"));
     }
     section.fill("qos", qos, &mut will.qos)?;
-    section.fill("retain", boolean, &mut will.retain)?;
+    section.set("retain", &mut will.retain)?;
     Ok(will)
 }
 

@@ -12,7 +12,6 @@ use flockmq_bridges::{Format, ProtocolVersion, Qos, check_header_name};
 use flockmq_runtime::workers::EventKind;
 
 use super::connection::one_or_list;
-use super::keys::{IN, OUT};
 use super::syntax::{CheckSource, Syntax};
 use super::{needed, optional, short_text};
 use crate::config::auth_sources::named_values;
@@ -44,7 +43,7 @@ pub(super) fn read(
         return Err(bridge.place("out").error("a bridge needs a [[bridge.out]] or a [[bridge.in]]"));
     }
     for mut section in outgoing {
-        OUT.refuse_foreign(&section, kind)?;
+        super::refuse_foreign(&section, kind)?;
         let (has_target, target) = (section.has("target"), (syntax.target)(&mut section)?);
         let lacks_target = !has_target && !matches!(target, Target::Sql(_));
         let rule = read_out(&mut section, settings.form(), target)?;
@@ -60,7 +59,7 @@ pub(super) fn read(
         let Some(check_source) = syntax.source else {
             return Err(source.error(format!("a bridge of the type {:?} only sends", kind.name())));
         };
-        IN.refuse_foreign(&section, kind)?;
+        super::refuse_foreign(&section, kind)?;
         let rule = read_in(&mut section, check_source)?;
         if settings.own.stream().is_some_and(|own| own.group.is_none()) {
             return Err(bridge.place("group").error("has to be set for [[bridge.in]]"));
@@ -93,7 +92,10 @@ pub(super) fn read_out(section: &mut Section, form: Form, target: Target) -> Res
         section.refuse(|key| key == "format", "body is set too: set one of the two")?;
     }
     rule.format = optional(section, "format", word(FORMATS))?;
-    rule.partition_key = optional(section, "partition_key", parsed(Template::parse))?;
+    // A webhook's section declares neither this key nor `retain`.
+    if section.has("partition_key") {
+        rule.partition_key = optional(section, "partition_key", parsed(Template::parse))?;
+    }
     section.fill("headers", |node| headers(node, form), &mut rule.headers)?;
     Ok(rule)
 }
@@ -116,13 +118,15 @@ fn read_in(section: &mut Section, check_source: CheckSource) -> Result<InRule, C
 fn read_mapping(section: &mut Section, source: String) -> Result<Mapping, ConfigError> {
     let mut mapping = Mapping::new(source);
     mapping.when = optional(section, "when", parsed(Expression::parse))?;
-    let skip = section.fill("skip_levels", integer(0..=127_usize), &mut mapping.skip_levels)?;
+    let skip = section.set("skip_levels", &mut mapping.skip_levels)?;
     if !mapping.filter().ends_with('#') && mapping.filter().split('/').count() <= mapping.skip_levels {
         return Err(skip.error("leaves no level of the source"));
     }
     mapping.body = optional(section, "body", body)?;
     section.fill("qos", qos, &mut mapping.qos)?;
-    mapping.retain = optional(section, "retain", boolean)?;
+    if section.has("retain") {
+        mapping.retain = optional(section, "retain", boolean)?;
+    }
     Ok(mapping)
 }
 

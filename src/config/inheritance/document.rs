@@ -18,7 +18,7 @@ pub(super) struct Document {
 impl Document {
     pub(super) fn of(tree: &Table) -> Result<Self, ConfigError> {
         let mut reader = Reader::new(tree.clone());
-        Draft::read(&mut reader, Defaults::default())?;
+        Draft::read(&mut reader, Defaults::default(), &[])?;
         let forms = reader.into_forms();
         Ok(Self { root: convert_table(tree, "", &forms), forms })
     }

@@ -1,6 +1,6 @@
 //! The configuration that a node passes on to one that it invites.
 //!
-//! Every key in force travels, with the file that it names, unless it is listed here. A new section therefore needs no
+//! Every key in force travels, with the file that it names, unless it describes one node. A new section therefore needs no
 //! code. Private keys never travel.
 
 mod document;
@@ -19,34 +19,16 @@ use self::document::{Document, get, remove, set, strings};
 pub(crate) use self::heir::Heir;
 pub(super) use self::heir::move_listener;
 use super::error::Origin;
+use super::keys::{self, Scope};
 use super::section::{KeyForm, unnumbered};
 use super::tree::{Node, Value};
 use super::{Config, kind, text_file};
 
-/// The keys and sections that describe one node or its machine.
-const OWN_KEYS: &[&str] = &[
-    "data_dir",
-    "disk_reserve",
-    "store",
-    "node",
-    "cluster.advertise",
-    "cluster.server_reference",
-    "cluster.mcast.listen",
-    "cluster.mcast.interface",
-    "log.file",
-];
 /// The keys of an outline, and those of its listeners. They decide whether a node can open its ports.
 const OUTLINE_KEYS: &[&str] = &["cluster.listen", "http.bind", "auth.allow_anonymous"];
 const OUTLINE_LISTENER_KEYS: &[&str] = &["type", "bind", "interface", "ipv6_only", "auth.allow_anonymous"];
 /// Size limit of all files together.
 const FILES_BYTES_MAX: u64 = 256 << 20;
-
-/// Whether a key describes one node or its machine, so that other nodes need not agree.
-pub(crate) fn is_own_key(key: &str) -> bool {
-    OWN_KEYS
-        .iter()
-        .any(|own| key.strip_prefix(own).is_some_and(|rest| rest.is_empty() || rest.starts_with('.')))
-}
 
 /// A configuration on its way to a new node. It has secrets.
 #[derive(Default, Serialize, Deserialize)]
@@ -74,14 +56,16 @@ impl Inheritance {
         let own: Vec<String> = strings(&mut this.settings)
             .into_iter()
             .map(|(key, _)| key)
-            .filter(|key| is_own_key(key))
+            .filter(|key| keys::find(key).is_some_and(|it| it.scope() == Scope::Node))
             .collect();
         if !own.is_empty() {
             this.notes.push(format!("these keys describe this node and are left out: {}", own.join(", ")));
         }
-        for key in OWN_KEYS {
-            remove(&mut this.settings, key);
+        for key in keys::all().filter(|it| it.scope() == Scope::Node) {
+            remove(&mut this.settings, &key.dotted());
         }
+        // An empty section would turn the store on.
+        remove(&mut this.settings, "store");
         this.take_cluster(config, members)?;
         this.take_listeners(config)?;
         this.take_http(config);
@@ -191,6 +175,10 @@ impl Inheritance {
             {
                 self.notes
                     .push(format!("{key} names a server on loopback, which another machine does not reach"));
+            }
+            if key == "node.files_dir" {
+                self.notes.push(format!("the files of {key} do not travel: the new machine needs {text}"));
+                continue;
             }
             // Only the listeners that were left out have a path as their address.
             if forms.get(&unnumbered(&key)) != Some(&KeyForm::Path) || key.ends_with(".bind") {

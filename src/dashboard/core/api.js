@@ -120,9 +120,10 @@ export const getBytes = async (path, query) => (await send(path, query, {})).blo
 /**
  * @param {string} path
  * @param {object} body
+ * @param {string} [method]
  */
-export const post = (path, body) =>
-  exchange(path, {}, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
+export const post = (path, body, method = "POST") =>
+  exchange(path, {}, { method, headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
 
 /**
  * @param {string} path

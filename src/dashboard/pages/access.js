@@ -7,10 +7,11 @@ import { local } from "../core/flock.js";
 import { clock, count, duration } from "../core/format.js";
 import { watch } from "../core/watch.js";
 import { ban, liftBan } from "../parts/changes.js";
+import { entryKeys } from "../parts/config_entries.js";
 import { action, field, pager, table, tabs } from "../parts/controls.js";
 import { marked } from "../parts/marks.js";
 import { hint, name, names, problem, prose, sentence } from "../parts/text.js";
-import { addKey, addRule, addUser, removeEntry, setPassword } from "./access_changes.js";
+import { addKey, addRule, addUser, importUsers, removeEntry, setPassword } from "./access_changes.js";
 import { sources } from "./access_sources.js";
 
 /** @import { Child } from "../core/dom.js" */
@@ -31,7 +32,12 @@ const users = (answer, done) => ({
         : "Clients must log in.",
     ),
   ],
-  add: action("Add a user…", () => addUser(done), "main"),
+  add: h(
+    "div",
+    { class: "actions" },
+    action("Import…", () => importUsers(done)),
+    action("Add a user…", () => addUser(done), "main"),
+  ),
   rows: [
     table(
       "Users",
@@ -154,7 +160,8 @@ export function mount(root, signal) {
   const search = field(signal, "find", { placeholder: "A part of a name", "aria-label": "Find a name" }, ["after"]);
   const load = async () => {
     const tab = currentTab();
-    return { tab, answer: await get(tab === "sources" ? "auth/status" : tab, query(tab)) };
+    if (tab === "sources") return { tab, answer: { ...(await get("auth/status")), keys: await entryKeys() } };
+    return { tab, answer: await get(tab, query(tab)) };
   };
   const loaded = watch(signal, 5000, load, render);
 

@@ -1,6 +1,6 @@
 // Holds the questions that change users, rules and API keys.
 
-import { post, remove } from "../core/api.js";
+import { failureOf, post, remove } from "../core/api.js";
 import { h } from "../core/dom.js";
 import { capital, count } from "../core/format.js";
 import { lasting } from "../parts/changes.js";
@@ -42,6 +42,65 @@ export const addUser = (done) =>
     verb: "Add user",
     run: async (values) => report(await post("users", values), done),
   });
+
+const FILE_BYTES_MAX = 8 << 20;
+
+/** @type {(file: File) => Promise<string>} */
+const base64Of = (file) =>
+  new Promise((resolve, reject) => {
+    const reader = new FileReader();
+    reader.onload = () => resolve(String(reader.result).replace(/^data:.*?(;base64,|$)/, ""));
+    reader.onerror = () => reject(new Error("the file cannot be read"));
+    reader.readAsDataURL(file);
+  });
+
+/** @type {(contents: {users: number, rules: number, warnings: string[], batches: object[]}, done: Done) => void} */
+const confirmImport = ({ users, rules, warnings, batches }, done) =>
+  ask({
+    title: `Import ${count(users, "user")}${rules ? ` and ${count(rules, "rule")}` : ""}?`,
+    text: "The whole file is valid. Users with the same names are replaced.",
+    contents: warnings.map((warning) => note("warn", capital(warning))),
+    verb: "Import",
+    async run(_, progress) {
+      /** @type {Spread} */
+      let spread = { applied: [], pending: [], warnings: [] };
+      for (const [index, batch] of batches.entries()) {
+        progress(`Importing part ${index + 1} of ${batches.length}…`);
+        const answer = await post("users/import", batch).catch((error) => {
+          throw new Error(
+            `${failureOf(error).message}; ${index} of ${batches.length} parts are imported, and the import can be repeated`,
+          );
+        });
+        spread = { ...answer, warnings: [...new Set([...spread.warnings, ...answer.warnings])] };
+      }
+      return report(spread, done);
+    },
+  });
+
+/** @param {Done} done */
+export function importUsers(done) {
+  /** @type {(words: string[]) => [string, string][]} */
+  const options = (words) => ["", ...words].map((word) => [word, word || "as in EMQX"]);
+  const folded = "Hashes that do not name their algorithm";
+  ask({
+    title: "Import users",
+    text: "A CSV file with the columns username and password or password_hash, a JSON file, or a password file.",
+    fields: [
+      { name: "file", label: "File", type: "file", required: true },
+      { name: "hash", label: "Algorithm", options: options(["plain", "md5", "sha1", "sha256", "sha512"]), folded },
+      { name: "salt", label: "Place of the salt", options: options(["prefix", "suffix", "disable"]), folded },
+    ],
+    verb: "Check the file",
+    async run({ hash, salt }, _, form) {
+      const file = /** @type {File} */ (form.get("file"));
+      if (file.size > FILE_BYTES_MAX) throw new Error("the file has more than 8 MiB: use `flockmq users import`");
+      const body = { name: file.name, base64: await base64Of(file), hash: hash || null, salt_position: salt || null };
+      const contents = await post("users/file", body, "PUT");
+      if (contents.batches.length === 0) throw new Error("the file has no users or rules");
+      confirmImport(contents, done);
+    },
+  });
+}
 
 /** @type {(user: string, done: Done) => void} */
 export const setPassword = (user, done) =>

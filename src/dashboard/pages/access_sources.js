@@ -3,6 +3,8 @@
 import { post } from "../core/api.js";
 import { h } from "../core/dom.js";
 import { count, duration, figure, sum } from "../core/format.js";
+import { entryButtons } from "../parts/config_entries.js";
+import { addEntry } from "../parts/config_forms.js";
 import { action, table } from "../parts/controls.js";
 import { ask, tell } from "../parts/dialogs.js";
 import { marked } from "../parts/marks.js";
@@ -89,8 +91,8 @@ const refresh = (done) =>
     },
   });
 
-/** @type {(answer: {nodes: {node: string, sources: Source[]}[], unreachable: Unreachable[]}, done: () => unknown) => import("./access.js").View} */
-export const sources = ({ nodes, unreachable }, done) => {
+/** @type {(answer: {nodes: {node: string, sources: Source[]}[], unreachable: Unreachable[], keys: string[] | null}, done: () => unknown) => import("./access.js").View} */
+export const sources = ({ nodes, unreachable, keys }, done) => {
   const rows = nodes.flatMap(({ node, sources }) => sources.map((source) => ({ node, ...source })));
   const distinct = (/** @type {Source[]} */ some) => new Set(some.map((source) => source.name)).size;
   const failing = distinct(rows.filter(({ state }) => state === "down" || state === "failing"));
@@ -103,6 +105,7 @@ export const sources = ({ nodes, unreachable }, done) => {
       "div",
       { class: "actions" },
       action("Refresh…", () => refresh(done)),
+      action("Add a source…", () => addEntry("auth.source", done)),
       action("Try a login…", () => tryLogin(done), "main"),
     ),
     rows: [
@@ -121,6 +124,8 @@ export const sources = ({ nodes, unreachable }, done) => {
           [
             name(row.name),
             h("span", { class: "ink2 wide-only" }, ` ${row.location}`),
+            row === rows.find((it) => it.name === row.name) &&
+              h("div", { class: "actions" }, entryButtons(keys, "auth.source", row.name, done)),
             row.last_error &&
               h("div", { class: "ink2" }, `${duration(row.last_error_seconds_ago ?? 0)} ago: ${row.last_error}`),
           ],

@@ -3,22 +3,19 @@
 import { get, post, segment } from "../core/api.js";
 import { h, show } from "../core/dom.js";
 import { flock, onFlock } from "../core/flock.js";
-import { bytes, count, duration, number, sum } from "../core/format.js";
+import { bytes, count, duration, number, rate, sum } from "../core/format.js";
 import { watch } from "../core/watch.js";
-import { action, heading, table } from "../parts/controls.js";
+import { entryButtons, entryKeys } from "../parts/config_entries.js";
+import { addEntry } from "../parts/config_forms.js";
+import { action, facts, heading, table } from "../parts/controls.js";
 import { ask } from "../parts/dialogs.js";
 import { marked } from "../parts/marks.js";
 import { hint, missing, name, names, nodeLink, note, problem, prose, sentence } from "../parts/text.js";
 
 /** @import { Unreachable } from "../core/types.js" */
 /** @typedef {{number: number, node: string, state: string, queued: number, queued_bytes: number, fill_percent: number, oldest_seconds: number, last_error: string | null}} Worker */
-/** @typedef {{name: string, type: string, configured_workers: number, nodes: string[], differs: string[], workers: Worker[], failed?: number, letters?: Letter[]}} Bridge */
+/** @typedef {{name: string, type: string, configured_workers: number, nodes: string[], differs: string[], workers: Worker[], failed?: number, letters?: Letter[], target: string, sent: number, received: number, rates?: number[]}} Bridge */
 /** @typedef {{id: string, direction: string, event: string, failed_ms: number, error: string, topic: string | null, size: number, payload: string | null}} Letter */
-
-const EXAMPLE = `[[webhook]]
-name = "app"
-url = "http://127.0.0.1:3000/mqtt"
-source = "sensors/#"`;
 
 /** The states that need a look, the worst first, each with its words for one bridge and for several. */
 const TROUBLES = [
@@ -43,10 +40,18 @@ const COLUMNS = [
 const LETTER_COLUMNS = [["Topic"], ["Payload", "wide-only"], ["Error", "wrap"], ["Age", "right w2 wide-only"]];
 const LETTERS_SHOWN = 10;
 
-/** @returns {Promise<{bridges: Bridge[], unreachable: Unreachable[]}>} */
-async function load() {
-  const list = await get("bridges");
-  for (const bridge of /** @type {Bridge[]} */ (list.bridges).filter(({ failed }) => failed))
+/** @typedef {{bridges: Bridge[], unreachable: Unreachable[], keys: string[] | null, atMs: number}} Listed */
+
+/** @type {(before: Listed | null) => Promise<Listed>} */
+async function load(before) {
+  /** @type {Listed} */
+  const list = { ...(await get("bridges")), atMs: performance.now(), keys: await entryKeys() };
+  for (const bridge of list.bridges) {
+    const old = before?.bridges.find((it) => it.name === bridge.name);
+    const perSecond = (/** @type {number} */ more) => (Math.max(0, more) * 1000) / (list.atMs - (before?.atMs ?? 0));
+    bridge.rates = old && [bridge.sent - old.sent, bridge.received - old.received].map(perSecond);
+  }
+  for (const bridge of list.bridges.filter(({ failed }) => failed))
     bridge.letters = (await get(`bridges/${segment(bridge.name)}/failed`, { limit: LETTERS_SHOWN })).messages;
   return list;
 }
@@ -133,7 +138,7 @@ function orders(bridge, refresh) {
       }),
     options.length > 0 &&
       order("Move", "is moved", {
-        text: "Its workers take their queues along. Messages in flight may be sent twice.",
+        text: "Its workers take their queues along. Messages in flight may be sent twice. They stay there, and are no longer spread out.",
         fields: [{ name: "node", label: "To the node", options }],
       }),
     order("Purge", "is purged", {
@@ -204,14 +209,25 @@ function deadLetters(bridge, refresh) {
 
 /**
  * @param {Bridge} bridge
+ * @param {string[] | null} keys The entries of the cluster configuration.
  * @param {() => Promise<void>} refresh
  */
-function section(bridge, refresh) {
+function section(bridge, keys, refresh) {
+  const [sent, received] = bridge.rates?.map(rate) ?? ["…", "…"];
+  const isRemoved = bridge.type === "removed";
+  const edit = !isRemoved && entryButtons(keys, bridge.type === "webhook" ? "webhook" : "bridge", bridge.name, refresh);
   const rows = [...bridge.workers.map(workerRow), ...absent(bridge).map((index) => [number(index), marked("unknown")])];
   return h(
     "section",
     { class: "bridge", "data-key": bridge.name },
-    heading([name(bridge.name), " ", h("span", { class: "ink2" }, bridge.type)], orders(bridge, refresh)),
+    heading([name(bridge.name), " ", h("span", { class: "ink2" }, bridge.type)], [edit, orders(bridge, refresh)]),
+    !isRemoved &&
+      facts([
+        ["Target", bridge.target ? name(bridge.target) : "–"],
+        ["Sent", sent],
+        ["Received", received],
+        ["Dead letters", number(bridge.failed ?? 0)],
+      ]),
     table(`Workers of ${bridge.name}`, COLUMNS, rows),
     errors(bridge.workers),
     bridge.differs.length > 0 && note("warn", "It is missing or configured otherwise at ", names(bridge.differs), "."),
@@ -225,34 +241,48 @@ const firstSteps = () =>
     "section",
     { class: "bridge" },
     heading("Add the first one"),
-    h("p", "This web-hook posts each sensor's messages to a service. Add it to the configuration of every node:"),
-    h("pre", { class: "payload" }, new Text(EXAMPLE)),
-    h("p", prose("Try it with `flockmq bridges test app --config FILE`, and reload the configuration.")),
-    hint(prose("A `[[bridge]]` connects another MQTT broker, Kafka or a database. `docs/bridges.md` has examples.")),
+    h(
+      "p",
+      "A webhook posts messages to an HTTP service. A bridge connects another MQTT broker, Kafka, Pulsar or a database.",
+    ),
+    hint(
+      prose(
+        "Either one is set up for all nodes at once, here or with `flockmq config apply`. `docs/bridges.md` has examples.",
+      ),
+    ),
   );
 
 /** @type {import("../main.js").Page["mount"]} */
 export function mount(root, signal) {
-  const listed = watch(signal, 2000, load, render);
+  /** @type {import("../core/watch.js").Watch<Listed>} */
+  const listed = watch(signal, 2000, () => load(listed.value), render);
 
   function render() {
     const bridges = listed.value?.bridges;
     const about = hint(
-      "Bridges and web-hooks connect other systems. A message waits until its target has acknowledged it.",
+      "Bridges and webhooks connect other systems. A message waits until its target has acknowledged it.",
+    );
+    const add = h(
+      "div",
+      { class: "actions" },
+      action("Add a webhook…", () => addEntry("webhook", listed.refresh)),
+      action("Add a bridge…", () => addEntry("bridge", listed.refresh), "main"),
     );
     show(
       root,
       h(
         "div",
         { class: "sky stack" },
-        h("div", { class: "title" }, h("div", sentence(bridges ? verdict(bridges) : "Bridges"), about)),
+        h("div", { class: "title" }, h("div", sentence(bridges ? verdict(bridges) : "Bridges"), about), add),
         problem(listed.failure),
         missing(listed.value?.unreachable, "workers"),
       ),
       h(
         "div",
         { class: "paper stack" },
-        bridges?.length === 0 ? firstSteps() : bridges?.map((bridge) => section(bridge, listed.refresh)),
+        bridges?.length === 0
+          ? firstSteps()
+          : bridges?.map((bridge) => section(bridge, listed.value?.keys ?? null, listed.refresh)),
       ),
     );
   }

@@ -9,6 +9,7 @@ import { field, meter, pager, tabs } from "../parts/controls.js";
 import { mark } from "../parts/marks.js";
 import { highlighted, hint, missing, name, problem, sentence } from "../parts/text.js";
 import { clientView } from "./client.js";
+import { busiestView } from "./clients_busiest.js";
 
 /** @typedef {{client: string, user?: string | null, address?: string | null, node: string, state: string, queued: number, queued_max: number, reason: string | null}} Row */
 /** @typedef {{total: number, counts: Record<string, number>, clients: Row[], next: string | null, unreachable: import("../core/types.js").Unreachable[]}} Found */
@@ -29,7 +30,10 @@ const search = () =>
  */
 function identity({ client, user, address }) {
   const part = (/** @type {string} */ text) => h("code", { title: text }, highlighted(text, parameter("find")));
-  const origin = [user ? part(user) : user === null && "anonymous", address && [" · ", part(address)]];
+  const [, worker] = /^\$bridge\/([^/]+)\//.exec(client) ?? [];
+  const origin = worker
+    ? ["queue of the bridge or stream ", name(worker)]
+    : [user ? part(user) : user === null && "anonymous", address && [" · ", part(address)]];
   return h(
     "span",
     { class: "identity grow" },
@@ -114,7 +118,7 @@ export function mount(root, signal) {
     "div",
     { class: "split" },
     side,
-    h("div", { class: "detail stack", tabindex: 0 }, back, overview, client),
+    h("div", { class: "detail stack", tabindex: 0 }, back, overview, busiestView(signal), client),
   );
 
   function render() {

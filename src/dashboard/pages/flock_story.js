@@ -121,6 +121,22 @@ export function story(status, nodes) {
   if (joining) {
     return [sentence(name(joining.name), " is joining."), facts, h("div", { class: "actions" }, showNode(joining))];
   }
+  const isMissing = (/** @type {NodeSummary} */ { id }) =>
+    flock.alarms?.alarms.some((alarm) => alarm.name === "node_missing" && alarm.node_id === id);
+  const stopped = nodes.filter(isMissing);
+  if (stopped.length > 0) {
+    const who = [names(stopped.map((node) => node.name)), stopped.length === 1 ? " is missing." : " are missing."];
+    return [
+      sentence(`${members.length} of ${members.length + stopped.length} nodes live. `, h("span", who)),
+      facts,
+      alarmNote(),
+      h(
+        "div",
+        { class: "actions" },
+        action("Forget it…", () => forget(stopped[0])),
+      ),
+    ];
+  }
   const joinButton = status.cluster !== "" && h("div", { class: "actions" }, action("Join a node…", join));
   if (members.length === 1) {
     const advice = status.cluster

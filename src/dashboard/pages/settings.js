@@ -4,28 +4,27 @@ import { onAddress, parameter } from "../core/address.js";
 import { get, post, remove } from "../core/api.js";
 import { h, show } from "../core/dom.js";
 import { count, duration, number } from "../core/format.js";
+import { declared, schema } from "../core/schema.js";
 import { watch } from "../core/watch.js";
 import { lasting } from "../parts/changes.js";
 import { action, field, heading, table, tabs } from "../parts/controls.js";
 import { ask } from "../parts/dialogs.js";
 import { marked } from "../parts/marks.js";
 import { hint, missing, name, names, note, problem, sentence } from "../parts/text.js";
+import { loadManaged, managedSection } from "./settings_cluster.js";
 
 /** @import { Unreachable } from "../core/types.js" */
-/** @typedef {{nodes: {node: string, settings: {key: string, value: string, from: string}[], needs_restart: string[]}[], name: string, unreachable: Unreachable[]}} Configuration */
+/** @typedef {{nodes: {node: string, settings: {key: string, value: string, from: string}[], needs_restart: string[]}[], name: string, unreachable: Unreachable[], keys: import("../core/schema.js").Schema}} Configuration */
 /** @typedef {{module: string | null, level: string, seconds_left: number | null}} Override */
 /** @typedef {{nodes: {node: string, configured: string, file: string | null, overrides: Override[]}[], modules: string[]}} Logs */
 
-/** Keys that name a node or its places, and so are expected to differ. */
-const OWN =
-  /^(node\.name|data_dir|log\.file|cluster\.(listen|advertise|node_address)|http\.(bind|host_names)|listener.*\.bind)$/;
 const LEVELS = ["off", "error", "warn", "info", "debug", "trace"];
 
 /**
  * Lists each key with its values, and the nodes that have each value.
  * @param {Configuration} configuration
  */
-function compare({ nodes }) {
+function compare({ nodes, keys: declarations }) {
   const byNode = nodes.map(({ node, settings }) => ({
     node,
     settings: new Map(settings.map((setting) => [setting.key, setting])),
@@ -43,7 +42,7 @@ function compare({ nodes }) {
       key,
       values,
       sources,
-      differs: values.size > 1 && !OWN.test(key),
+      differs: values.size > 1 && declared(declarations, key)?.["x-scope"] !== "node",
       isSet: sources.some((from) => !/^(default|chosen for this machine)/.test(from)),
     };
   });
@@ -160,7 +159,12 @@ function logSection(logs, done) {
 /** @type {import("../main.js").Page["mount"]} */
 export function mount(root, signal) {
   const [top, log, views, list] = [h("div", { class: "sky stack" }), h("section"), h("div"), h("div")];
-  const configuration = watch(signal, 10_000, () => /** @type {Promise<Configuration>} */ (get("config")), render);
+  /** @returns {Promise<Configuration>} */
+  const load = async () => ({ ...(await get("config")), keys: await schema() });
+  const configuration = watch(signal, 10_000, load, render);
+  const cluster = h("section", { class: "stack" });
+  const managed = watch(signal, 5000, loadManaged, render);
+  const changed = () => Promise.all([managed.refresh(), configuration.refresh()]);
   const logs = watch(signal, 3000, () => /** @type {Promise<Logs>} */ (get("log")), render);
 
   function render() {
@@ -198,6 +202,7 @@ export function mount(root, signal) {
       problem(failure),
       missing(value?.unreachable, "settings"),
     );
+    show(cluster, managedSection(managed.value, changed), problem(managed.failure));
     show(log, logSection(logs.value, logs.refresh), problem(logs.failure));
     const set = all.filter(({ isSet }) => isSet);
     show(
@@ -234,6 +239,7 @@ export function mount(root, signal) {
     h(
       "div",
       { class: "paper stack" },
+      cluster,
       log,
       heading("Configuration in force"),
       h("div", { class: "filters" }, search, views),

@@ -29,7 +29,8 @@ const LOSSES = {
  * @param {Explained} explained
  * @returns {Child}
  */
-function verdict({ journey: { refused, stops } }) {
+function verdict({ journey: { refused, stops }, bridges, streams }) {
+  const nobody = bridges.length + streams.length > 0 ? "No client" : "Nobody";
   if (refused) return `Nobody gets it: ${refused}.`;
   const copies = stops
     .flatMap((stop) => stop.copies)
@@ -44,8 +45,8 @@ function verdict({ journey: { refused, stops } }) {
   if (copies.length === 0)
     return [
       kept.length + unknown.length
-        ? "Nobody at the nodes that answer gets it."
-        : "Nobody gets it: no subscription matches.",
+        ? `${nobody} at the nodes that answer gets it.`
+        : `${nobody} gets it: no subscription matches.`,
       rest,
     ];
   const [now, lost] = [copies.filter(isGot).length, copies.filter(isLost)];
@@ -63,6 +64,20 @@ function verdict({ journey: { refused, stops } }) {
       : lost.length > 1 && ` ${number(lost.length)} do not.`,
     unlisted > 0 && ` ${number(unlisted)} more match.`,
     rest,
+  ];
+}
+
+/**
+ * Names the bridges and streams that take the message.
+ * @param {Explained} explained
+ */
+function elsewhere({ bridges, streams }) {
+  const links = (/** @type {string} */ page, /** @type {string[]} */ all) =>
+    all.map((it, index) => [index > 0 && ", ", h("a", { href: to(page) }, name(it))]);
+  return [
+    bridges.length > 0 &&
+      hint("Bridges that get it, unless their condition is false: ", links("bridges", bridges), "."),
+    streams.length > 0 && hint("Streams that keep it: ", links("streams", streams), "."),
   ];
 }
 
@@ -252,6 +267,7 @@ export function mount(root, signal) {
         answer,
         sentence(said),
         isRewritten && hint("It is published to ", name(now.journey.topic), `${delay}.`),
+        now && !failure && elsewhere(now),
         problem(failure),
       );
     }

@@ -29,6 +29,8 @@ import { at, flock } from "../core/flock.js";
  * @property {number | null} delay_seconds
  * @property {(Copy & {filters: string[]})[]} copies
  * @property {number} unlisted
+ * @property {string[]} [bridges]
+ * @property {string[]} [streams]
  * @property {{id: string, name: string, state: string, forwarded: boolean, spooled: boolean, routes: unknown[], why: string}[]} nodes
  * @property {{share: string, node: string, name: string}[]} groups
  * @property {{session: object | null, notes: {why: string}[]} | null} client
@@ -97,7 +99,13 @@ export async function explain({ topic, qos, publisher, client }, progressed) {
     /** @type {Stop} */
     const own = { ...first, way: "origin", why: first.refused ?? "no subscription here matches" };
     const journey = { topic: published ?? topic, publisher, refused: first.refused, stops: [own, ...hops.map(stopOf)] };
-    return { journey, delaySeconds: first.delay_seconds, about };
+    return {
+      journey,
+      delaySeconds: first.delay_seconds,
+      about,
+      bridges: first.bridges ?? [],
+      streams: first.streams ?? [],
+    };
   };
 
   progressed(result());
@@ -118,7 +126,7 @@ export async function explain({ topic, qos, publisher, client }, progressed) {
   return result();
 }
 
-/** @typedef {{journey: Journey, delaySeconds: number | null, about: Explanation[]}} Explained */
+/** @typedef {{journey: Journey, delaySeconds: number | null, about: Explanation[], bridges: string[], streams: string[]}} Explained */
 
 /** @type {Record<string, Stop["way"]>} */
 const WAYS = { accepted: "origin", refused: "origin", received: "reached", waiting: "kept", dropped: "dropped" };

@@ -113,7 +113,7 @@ export const pager = (next) =>
 /**
  * Shows a table. Rows of `null` stand for an answer that has not come yet, and show only their lines.
  * @param {string} label
- * @param {[string, string?][]} columns Heading and classes: `right`, `wrap`, `wide-only`, and widths such as `w2`.
+ * @param {[Child, string?][]} columns Heading and classes: `right`, `wrap`, `wide-only`, and widths such as `w2`.
  * @param {Child[][] | null | undefined} rows
  * @param {Child} [empty] The text for a table without rows.
  */

@@ -10,7 +10,7 @@ import { problem, prose } from "./text.js";
  * @typedef {object} Field
  * @property {string} name
  * @property {string} label
- * @property {"text" | "password" | "checkbox" | "textarea"} [type]
+ * @property {"text" | "password" | "checkbox" | "textarea" | "file"} [type]
  * @property {[string, string][]} [options] Values and their words, for a choice.
  * @property {string} [value]
  * @property {string} [example]
@@ -82,12 +82,13 @@ function control({ name, label, type = "text", options, value = "", example, req
  * @param {object} question
  * @param {Child} question.title
  * @param {Child} [question.text] The consequences of the change.
+ * @param {Child} [question.contents] Shown above the fields.
  * @param {Field[]} [question.fields]
  * @param {string} question.verb The label of the confirming button.
  * @param {boolean} [question.danger]
- * @param {(values: Record<string, string>, progress: Progress) => Promise<Child | void>} question.run Returns the outcome to report.
+ * @param {(values: Record<string, string>, progress: Progress, form: FormData) => Promise<Child | void>} question.run Returns the outcome to report.
  */
-export function ask({ title, text, fields = [], verb, danger, run }) {
+export function ask({ title, text, contents, fields = [], verb, danger, run }) {
   const outcome = h("div", { role: "alert" });
   const confirm = h("button", { class: classes("button main", danger && "danger") }, verb);
   const cancel = h("button", { type: "button", class: "button", onclick: () => dialog.close() }, "Cancel");
@@ -101,7 +102,7 @@ export function ask({ title, text, fields = [], verb, danger, run }) {
     confirm.disabled = true;
     try {
       const values = [...new FormData(form)].map(([name, value]) => [name, String(value)]);
-      const message = await run(Object.fromEntries(values), progress);
+      const message = await run(Object.fromEntries(values), progress, new FormData(form));
       dialog.close();
       if (message) toast(message);
     } catch (error) {
@@ -114,6 +115,7 @@ export function ask({ title, text, fields = [], verb, danger, run }) {
   const form = h(
     "form",
     { onsubmit },
+    contents,
     plain.map(control),
     section,
     outcome,

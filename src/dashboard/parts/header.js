@@ -23,6 +23,7 @@ export const MENU = [
   ["subscriptions", "Subscriptions"],
   ["nodes", "Nodes"],
   ["bridges", "Bridges"],
+  ["streams", "Streams"],
   ["alarms", "Alarms"],
   ["traces", "Traces"],
   ["access", "Access"],

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State as Shared;
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, StatusCode};
 use flockmq_auth::managed::{
-    DECOY_SEED, GUARD_KEY, ImportedRule, MANAGED_USERS_MAX, ManagedHash, RULE_SET, RulePermission, RuleSetId,
-    RuleSetKind, USER, entry_key,
+    DECOY_SEED, GUARD_KEY, ImportedRule, MANAGED_USERS_MAX, ManagedHash, Password, RULE_SET, RulePermission,
+    RuleSetId, RuleSetKind, USER, entry_key, hash_password,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -44,7 +44,9 @@ struct UserHash {
     /// The user name.
     name: String,
     /// A hash that names its algorithm, such as `SCRAM-SHA-256$iterations:salt$StoredKey:ServerKey` or `$2b$…`.
-    hash: String,
+    hash: Option<String>,
+    /// The password, in place of `hash`.
+    password: Option<String>,
     /// Whether the user has a rule of priority 0 that allows everything. If omitted, that stays as it is.
     superuser: Option<bool>,
 }
@@ -75,6 +77,20 @@ struct UsersImported {
 /// The texts of rule sets by their keys; `None` removes a set.
 type Sets = BTreeMap<String, Option<String>>;
 
+/// A user's checked name, its hash, and whether it is a superuser. Hashing a password takes milliseconds.
+fn hashed(
+    UserHash { name, hash, password, superuser }: UserHash,
+) -> Result<(String, String, Option<bool>), Refusal> {
+    let hash = match (hash, password) {
+        (Some(hash), None) => hash,
+        (None, Some(password)) => {
+            hash_password(&Password::parse(password.as_bytes()).map_err(Refusal::wrong)?, &rand::random())
+        }
+        _ => return Err(Refusal::new(StatusCode::UNPROCESSABLE_ENTITY, format!("expected {FORM}"))),
+    };
+    Ok((checked_name(&name)?, hash, superuser))
+}
+
 /// Add or replace MQTT users by their hashes, and the rules of single users and clients, on all nodes.
 #[utoipa::path(post, path = "/api/v1/users/import", request_body = UserImport,
     responses(
@@ -90,8 +106,9 @@ async fn import(
     let access = &state.broker.admin().access_reload;
     let (mut hashes, mut sets) = (BTreeMap::new(), read_sets(&rule_sets)?);
     let (mut is_in_file, mut has_foreign) = (false, false);
-    for UserHash { name, hash, superuser } in users {
-        let name = checked_name(&name)?;
+    let users =
+        state.readers.read(move || users.into_iter().map(hashed).collect::<Result<Vec<_>, _>>()).await??;
+    for (name, hash, superuser) in users {
         let hash =
             ManagedHash::parse(&hash).map_err(|it| Refusal::wrong(format!("hash of {name:?}: {it}")))?;
         is_in_file |= access.is_in_file(&name);

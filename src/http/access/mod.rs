@@ -7,6 +7,7 @@ mod keys;
 mod rule_effect;
 mod rules;
 mod shadows;
+pub(crate) mod user_file;
 mod users;
 
 use std::sync::Arc;
@@ -35,6 +36,7 @@ const ENTRIES_AT_ONCE: usize = 1_024;
 pub(super) fn register(routes: &mut Routes) {
     users::register(routes);
     import::register(routes);
+    user_file::register(routes);
     rules::register(routes);
     rule_effect::register(routes);
     keys::register(routes);
@@ -135,7 +137,7 @@ async fn change<T>(
 }
 
 /// Waits for a starting node, which would take an existing name for a new one and does not know its peers.
-async fn catch_up(state: &State) -> Result<(), Refusal> {
+pub(crate) async fn catch_up(state: &State) -> Result<(), Refusal> {
     tokio::time::timeout(CATCH_UP_TIME_MAX, state.broker.caught_up()).await.map(drop).map_err(|_| {
         let error = "this node has not caught up with its peers yet: try again, or ask another node";
         Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error)

@@ -14,6 +14,7 @@ use utoipa::ToSchema;
 use super::events::{FlockEvent, cut_off};
 use super::series::{Series, add};
 use crate::access::earlier_releases;
+use crate::operations::ConfigProblem;
 use crate::state::State;
 
 /// Time for which a loss or a refusal keeps its alarm raised.
@@ -27,7 +28,7 @@ const NAMED_MAX: usize = 3;
 const NAME_CHARS_MAX: usize = 64;
 
 /// The alarms whose beginning and end are events of the membership already.
-const OF_MEMBERSHIP: [&str; 3] = ["node_down", "node_suspect", "partition"];
+const OF_MEMBERSHIP: [&str; 4] = ["node_down", "node_missing", "node_suspect", "partition"];
 
 /// A problem that needs an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -142,6 +143,9 @@ impl Conditions {
             of_node(state, status, own, &mut found);
             found.extend(state.cluster.iter().flat_map(|it| it.seeds()).filter_map(|it| of_seed(own, it)));
             state.broker.workers().report().iter().for_each(|bridge| of_bridge(bridge, own, &mut found));
+            found.extend(
+                state.cluster_config.iter().flat_map(|it| it.problems()).map(|it| of_config(own, it)),
+            );
             of_streams(state.broker.streams(), own, &mut found);
             self.of_limits(now, state, own, &mut found);
             found.extend(losses.iter().filter_map(|(reason, count)| of_loss(own, reason, *count)));
@@ -179,6 +183,12 @@ impl Conditions {
                     format!("Restart it. If it will not return, run `flockmq cluster forget {short}`.");
                 let text = format!("{name} is down.{waiting}");
                 found.push(Condition::warning("node_down", peer, text, remedy).critical());
+            } else if peer.state == "left" && !is_replaced(status, peer) {
+                let remedy = format!(
+                    "Start it. If it will not return, run `flockmq cluster forget {}`.",
+                    peer.id.short()
+                );
+                found.push(Condition::warning("node_missing", peer, format!("{name} has stopped."), remedy));
             } else if peer.state == "suspect" {
                 let text = format!("{name} does not answer ({}).{waiting}", peer.reason);
                 let remedy = "Check that its process runs and that its cluster port can be reached.";
@@ -247,6 +257,12 @@ impl Conditions {
     }
 }
 
+/// Whether a running node has taken the place of this one. A node without a data directory has a new id at each start.
+fn is_replaced(status: &Status, stopped: &NodeStatus) -> bool {
+    let mut running = status.nodes.iter().filter(|it| it.state != "left");
+    running.any(|it| it.address == stopped.address || it.name == stopped.name)
+}
+
 /// The losses of the last minute, by reason.
 pub(super) fn recent_losses(seconds: &Series, now_ms: u64) -> Vec<(String, u32)> {
     let mut losses = Vec::new();
@@ -256,11 +272,14 @@ pub(super) fn recent_losses(seconds: &Series, now_ms: u64) -> Vec<(String, u32)>
 }
 
 fn of_release(state: &State, peer: &NodeStatus) -> Option<Condition> {
-    let text = format!(
-        "{} runs an earlier release, which {}.",
-        peer.name,
-        earlier_releases::consequence(state, peer)?
-    );
+    let ignores_config = || {
+        let is_old =
+            state.cluster.as_ref()?.queries().can_operate(peer.id) == Some(false) && peer.state != "left";
+        let is_used = || state.cluster_config.as_ref().is_some_and(|it| !it.export().entries.is_empty());
+        (is_old && is_used()).then_some("ignores the cluster configuration")
+    };
+    let consequence = earlier_releases::consequence(state, peer).or_else(ignores_config)?;
+    let text = format!("{} runs an earlier release, which {consequence}.", peer.name);
     Some(Condition::warning("link", peer, text, "Upgrade it.").about("access").critical())
 }
 
@@ -377,6 +396,31 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
     }
 }
 
+fn of_config(own: &NodeStatus, problem: ConfigProblem) -> Condition {
+    let name = &own.name;
+    match problem {
+        ConfigProblem::Conflict(revision, cause) => {
+            let text = format!(
+                "Concurrent changes of the cluster configuration contradict each other: {cause}. {name} uses revision \
+                 {revision}, like all nodes."
+            );
+            let remedy = "`flockmq config history` shows the changes. Any further change ends the alarm.";
+            Condition::warning("config_conflict", own, text, remedy).critical()
+        }
+        ConfigProblem::NotApplied(cause) => {
+            let text = format!("{name} cannot apply the cluster configuration: {cause}.");
+            let remedy = "Give the node what it lacks, and it tries again by itself. Or remove the entry with `flockmq config unset`.";
+            Condition::warning("config_not_applied", own, text, remedy).critical()
+        }
+        ConfigProblem::Overridden(key, place) => {
+            let text =
+                format!("{name} ignores `{key}` of the cluster configuration, because {place} sets it.");
+            let remedy = format!("Remove it there and reload, or run `flockmq config unset {key}`.");
+            Condition::warning("config_overridden", own, text, remedy).about(&key)
+        }
+    }
+}
+
 fn of_seed(own: &NodeStatus, SeedStatus { seed, error, .. }: SeedStatus) -> Option<Condition> {
     let text =
         format!("The seed {seed} of {} fails: {}. New and moved nodes may not be found.", own.name, error?);
@@ -397,7 +441,7 @@ fn of_bridge(
             worker.last_error.as_deref().unwrap_or("it has not connected yet")
         );
         let remedy = format!(
-            "Messages wait in its queue. `flockmq bridges test {name} --config FILE` names the cause."
+            "Messages wait in its queue. `flockmq bridges test {name}` names the cause; add `--config FILE` if a file has it."
         );
         found.push(
             Condition::warning("bridge_down", own, text, remedy).about(name).critical().after(SETTLING),

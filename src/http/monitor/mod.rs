@@ -1,12 +1,13 @@
 //! The history, the events and the alarms of the flock.
 //!
 //! Each node samples itself once a second and fetches the samples of its peers in the background, so the past of a
-//! node that dies stays with the others. All of it is in memory only.
+//! node that dies stays with the others, and one that restarts gets it back. All of it is in memory only.
 
 mod alarms;
 mod conditions;
 mod events;
 mod history;
+mod past;
 mod reports;
 mod sampler;
 mod series;
@@ -24,6 +25,7 @@ use flockmq_cluster::{Identity, NodeId};
 use flockmq_runtime::incidents::Fingerprint;
 use flockmq_runtime::net::clock;
 use parking_lot::Mutex;
+pub(super) use past::PAST;
 use reports::Fetching;
 pub(super) use sampler::run;
 use serde_json::Value;
@@ -134,6 +136,10 @@ impl Monitor {
 impl Flock {
     fn add_event(&mut self, event: FlockEvent) {
         let place = self.events.partition_point(|known| known.at_ms <= event.at_ms);
+        // An inherited event comes again in the report of its node.
+        if self.events.range(..place).rev().take_while(|it| it.at_ms == event.at_ms).any(|it| *it == event) {
+            return;
+        }
         self.events.insert(place, event);
         if EVENTS_MAX < self.events.len() {
             self.events.pop_front();

@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use flockmq_cluster::Status;
 use flockmq_mqtt::sorting::SortCold as _;
-use flockmq_runtime::metrics::{DROP_REASONS, Metrics};
+use flockmq_runtime::metrics::{DROP_REASONS, Metrics, label_value};
 use flockmq_runtime::net::clock;
 use serde_json::json;
 
-use super::conditions::{Conditions, recent_losses};
+use super::conditions::{Alarm, Conditions, recent_losses};
 use super::events::{FlockEvent, Membership};
 use super::reports::{self, Fetching, Occasion};
 use super::series::{Sample, Step, add};
 use super::{Flock, Peer, Record, unix_ms_of};
 use crate::answer::status;
+use crate::counters::HttpMetrics;
 use crate::state::State;
 
 /// Time after a full second at which it is sampled. A timer that ends a little early still finds it over.
@@ -38,13 +39,15 @@ struct Sampler {
 /// Takes the first sample now, and returns the task that takes the others until the node stops.
 pub(crate) fn run(state: State) -> impl Future<Output = ()> + Send {
     let (id, name) = (state.identity.id, &state.identity.name);
-    let started = FlockEvent::new(clock::unix_ms(), "node_started", id, name, "has started");
+    let started_ms = clock::unix_ms();
+    let started = FlockEvent::new(started_ms, "node_started", id, name, "has started");
     state.monitor.flock.lock().add_event(started);
     let mut sampler = Sampler::default();
     sampler.look(&state);
     async move {
-        let both = async { tokio::join!(sampler.keep_looking(&state), follow_drain(&state)) };
-        state.tasks.stopping().run_until_cancelled(both).await;
+        let past = super::past::recover(&state, started_ms);
+        let all = async { tokio::join!(sampler.keep_looking(&state), follow_drain(&state), past) };
+        state.tasks.stopping().run_until_cancelled(all).await;
     }
 }
 
@@ -91,6 +94,7 @@ impl Sampler {
         };
         let (alarms, events) = self.conditions.look(clocks, state, &status, &losses);
         let mut flock = state.monitor.flock.lock();
+        export(&HttpMetrics::new(&state.metrics), &flock.own.alarms, &alarms);
         flock.own.alarms = alarms;
         for event in events {
             if event.node_id == status.id { flock.add_own_event(event) } else { flock.add_event(event) }
@@ -120,6 +124,21 @@ impl Sampler {
             losses: DROP_REASONS.iter().zip(&mut self.dropped).filter_map(loss).collect(),
             arrivals: Vec::new(),
         }
+    }
+}
+
+/// Brings the metrics of the alarms from the `old` ones to the `new` ones.
+fn export(metrics: &HttpMetrics, old: &[Alarm], new: &[Alarm]) {
+    let labels = |it: &Alarm| {
+        [("name", &it.name), ("severity", &it.severity), ("node", &it.node), ("subject", &it.subject)]
+            .map(|(name, value)| (name, label_value(value)))
+    };
+    let raised: Vec<_> = new.iter().map(labels).collect();
+    old.iter().map(labels).filter(|it| !raised.contains(it)).for_each(|it| _ = metrics.alarm.remove(&it));
+    raised.iter().for_each(|it| _ = metrics.alarm.get_or_create(it).set(1));
+    for severity in ["critical", "warning"] {
+        let count = new.iter().filter(|it| it.severity == severity).count();
+        metrics.alarms.get_or_create(&[("severity", severity)]).set(count as i64);
     }
 }
 

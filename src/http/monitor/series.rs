@@ -145,6 +145,17 @@ impl Series {
         self.samples.push_back(Sample { time, ..sample });
     }
 
+    /// Adds those of a peer's `samples`, oldest first, that are older than all known ones.
+    pub(super) fn prepend(&mut self, samples: Vec<Sample>) {
+        for sample in samples.into_iter().rev() {
+            let time = self.step.floor(sample.time);
+            if self.samples.front().is_none_or(|first| time < first.time) {
+                self.samples.push_front(Sample { time, ..sample });
+            }
+        }
+        self.prune(self.newest().map_or(0, |it| it.time));
+    }
+
     /// Drops the samples that are too old at `time`.
     pub(super) fn prune(&mut self, time: u64) {
         let oldest = self.step.oldest(time);

@@ -118,6 +118,8 @@ pub struct Outbox {
     /// The QoS 2 messages that have never been taken and are in no held range.
     exactly_once: u16,
     contents: Contents,
+    /// The PUBLISH packets of each QoS since [`Outbox::take_publishes`].
+    publishes: [u32; 3],
     /// The ranges that may not be sent yet.
     held: Option<Box<Held>>,
     /// Copies sent and dropped since [`Outbox::take_tally`].
@@ -146,6 +148,7 @@ impl Outbox {
             is_overflow_full: false,
             exactly_once: 0,
             contents,
+            publishes: [0, 0, 0],
             held: None,
             tally,
             traffic,
@@ -343,8 +346,15 @@ impl Outbox {
     pub(super) fn on_publish(&mut self, qos: Qos, payload_len: usize) {
         self.exactly_once = self.exactly_once.saturating_add(u16::from(qos == Qos::ExactlyOnce));
         self.contents.packets += 1;
+        self.publishes[qos as usize] = self.publishes[qos as usize].wrapping_add(1);
         // An outbox never gets large enough to overflow this.
         self.contents.payload_bytes = self.contents.payload_bytes.saturating_add(payload_len as u32);
+    }
+
+    /// Returns the number of PUBLISH packets of each QoS that were appended since the last call.
+    #[inline]
+    pub fn take_publishes(&mut self) -> [u32; 3] {
+        std::mem::take(&mut self.publishes)
     }
 
     /// Returns the buffer that encoders append to.

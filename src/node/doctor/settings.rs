@@ -7,7 +7,6 @@ use flockmq_runtime::secret::HIDDEN;
 use serde_json::Value;
 
 use crate::config::differences::{Difference, Node, differences};
-use crate::config::is_own_key;
 
 /// The sections whose values a report may show. Any other may have a password in a URL, a query or a template.
 const SHAREABLE_SECTIONS: &[&str] = &[
@@ -90,7 +89,7 @@ fn matters((key, settings): &Difference<'_>) -> bool {
     // Linked nodes have proven the secret, whether it comes from a file or not.
     let is_secret = key.starts_with("cluster.") && key.contains("secret");
     let is_only_path = is_file && settings.iter().all(|it| it.is_some_and(|it| !it.value.contains(VARIANT)));
-    !(is_own_key(key) || is_secret || is_only_path)
+    !(is_secret || is_only_path)
 }
 
 /// One finding for all keys of an entry, such as `listener.1`, that some nodes lack.

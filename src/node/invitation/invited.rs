@@ -12,11 +12,10 @@ use flockmq_storage::DataDir;
 use parking_lot::Mutex;
 
 use super::{Contents, node_name};
-use crate::config::{self, Config, Heir, Inheritance, Overrides};
+use crate::config::{self, Config, Heir, Inheritance, InvitationFile, Overrides};
 
-/// The folder of a data directory that has the inherited files, and the configuration in it.
-const FOLDER: &str = "invited";
-const FILE: &str = "flockmq.toml";
+const FOLDER: &str = InvitationFile::FOLDER;
+const FILE: &str = InvitationFile::FILE;
 /// The file with the id of the invitation that was used.
 const ID_FILE: &str = "invitation";
 const HEAD: &str =

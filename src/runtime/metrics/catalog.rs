@@ -31,6 +31,8 @@ macro_rules! metrics {
 #[derive(Debug)]
 pub(super) struct Catalog {
     pub(super) registry: Registry,
+    /// The standard metrics of a process, which have no prefix.
+    pub(super) process: Registry,
     handles: BTreeMap<&'static str, Box<dyn Any + Send>>,
     registered: BTreeSet<&'static str>,
 }
@@ -39,6 +41,7 @@ impl Catalog {
     pub(super) fn new() -> Self {
         Self {
             registry: Registry::with_prefix("flockmq"),
+            process: Registry::default(),
             handles: BTreeMap::new(),
             registered: BTreeSet::new(),
         }
@@ -53,7 +56,8 @@ impl Catalog {
     pub(super) fn register<M: Metric + Clone + Default>(&mut self, name: &'static str, help: &str) -> M {
         let handle: M = self.handle(name);
         if self.registered.insert(name) {
-            self.registry.register(name, help, handle.clone());
+            let registry = if name.starts_with("process_") { &mut self.process } else { &mut self.registry };
+            registry.register(name, help, handle.clone());
         }
         handle
     }

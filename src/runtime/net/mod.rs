@@ -48,11 +48,31 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 /// # Errors
 /// As for `listen`.
 pub fn listen_in(address: SocketAddr, is_split: bool) -> io::Result<TcpListener> {
+    open_listener(address, is_split, false)
+}
+
+/// Like `listen_in`, for an address that overlaps those of `own` listeners which are about to close, such as `0.0.0.0`
+/// in place of `127.0.0.1`. The port is never closed in between.
+///
+/// # Errors
+/// As for `listen`.
+pub fn listen_over(own: &[&TcpListener], address: SocketAddr, is_split: bool) -> io::Result<TcpListener> {
+    let share = |socket: &TcpListener, is_shared| SockRef::from(socket).set_reuse_port(is_shared);
+    let opened =
+        own.iter().try_for_each(|it| share(it, true)).and_then(|()| open_listener(address, is_split, true));
+    own.iter().copied().chain(&opened).try_for_each(|it| share(it, false))?;
+    opened
+}
+
+fn open_listener(address: SocketAddr, is_split: bool, is_shared: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     // Lets a restarted node rebind its port at once. On non-Unix systems this would let two processes share a
     // port.
     #[cfg(unix)]
     socket.set_reuseaddr(true)?;
+    if is_shared {
+        SockRef::from(&socket).set_reuse_port(true)?;
+    }
     if is_split && address.is_ipv6() {
         SockRef::from(&socket).set_only_v6(true)?;
     }

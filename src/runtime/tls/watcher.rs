@@ -4,14 +4,14 @@
 //! Kubernetes, and works on network file systems.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use flockmq_mqtt::visible::visible;
 use parking_lot::Mutex;
 
 use super::certificates::Certificates;
 use super::files::{FileError, Fingerprint};
-use crate::metrics::{CertificateLabels, Metrics, ServerLabel};
+use crate::metrics::{CertificateLabels, Metrics, ServerLabel, label_value};
 use crate::net::clock;
 use crate::tasks::Tasks;
 use crate::{error, info, warn};
@@ -28,6 +28,7 @@ pub struct Watcher {
     watched: Arc<Mutex<Vec<Watched>>>,
     /// Kept apart from `watched`, which is locked while files are read.
     concerns: Arc<Mutex<Vec<Concern>>>,
+    is_started: Arc<AtomicBool>,
 }
 
 /// A problem with the TLS files of one server.
@@ -60,7 +61,12 @@ impl Watcher {
     /// A watcher without servers.
     #[must_use]
     pub fn new(metrics: &Arc<Metrics>) -> Self {
-        Self { metrics: Arc::clone(metrics), watched: Arc::default(), concerns: Arc::default() }
+        Self {
+            metrics: Arc::clone(metrics),
+            watched: Arc::default(),
+            concerns: Arc::default(),
+            is_started: Arc::default(),
+        }
     }
 
     /// Watches one more server.
@@ -76,6 +82,14 @@ impl Watcher {
         self.watched.lock().push(watched);
     }
 
+    /// Stops watching a server that has closed, and removes its metrics.
+    pub fn remove(&self, certificates: &Arc<Certificates>) {
+        for gone in self.watched.lock().extract_if(.., |it| Arc::ptr_eq(&it.certificates, certificates)) {
+            gone.labels.iter().for_each(|label| _ = self.metrics.tls.days_left.remove(label));
+            self.metrics.tls.files_broken.remove(&ServerLabel { server: label_value(certificates.name()) });
+        }
+    }
+
     /// One sentence for each server whose files are broken or whose certificate has expired.
     #[must_use]
     pub fn alarms(&self) -> Vec<String> {
@@ -88,9 +102,9 @@ impl Watcher {
         self.concerns.lock().clone()
     }
 
-    /// Polls until the node stops. Does nothing if no server was added.
+    /// Polls until the node stops. Does nothing if no server was added, or if it polls already.
     pub fn start(&self, tasks: &Tasks) {
-        if self.watched.lock().is_empty() {
+        if self.watched.lock().is_empty() || self.is_started.swap(true, Ordering::Relaxed) {
             return;
         }
         let (this, own) = (self.clone(), tasks.clone());
@@ -191,9 +205,4 @@ impl Watched {
         let expired = loaded.expired(unix_ms).next()?;
         Some(format!("a certificate of {server} has expired: replace {}", expired.display()))
     }
-}
-
-/// The metrics library writes label values unescaped.
-fn label_value(text: &str) -> String {
-    visible(text).replace('\\', "/").replace('"', "'")
 }

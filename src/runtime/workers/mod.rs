@@ -52,6 +52,21 @@ pub trait Bridge: Send + Sync + 'static {
         false
     }
 
+    /// Whether its target is on the worker's own machine, so that a move would change it.
+    fn is_local(&self) -> bool {
+        false
+    }
+
+    /// Its first server or its file, without any secret.
+    fn target(&self) -> String {
+        String::new()
+    }
+
+    /// The number of events that its target has acknowledged to this node.
+    fn sent(&self) -> u64 {
+        0
+    }
+
     /// The number of messages that it has brought to this node from the other system.
     fn received(&self) -> u64 {
         0

@@ -2,6 +2,7 @@
 //! claims the session if it is on another node.
 
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use flockmq_broker::{
     Attached, Burst, Claim, Claimant, Claimed, LAST_PACKETS_WAIT_MAX, LastPackets, NotYet, Wire,
 };
 use flockmq_mqtt::codec::ReasonCode;
-use flockmq_mqtt::session::{ClientId, Negotiated};
+use flockmq_mqtt::session::{ClientId, Negotiated, Settings};
 use flockmq_runtime::net::clock;
 use flockmq_runtime::net::places::{self, PutOut};
 use flockmq_runtime::{debug, info};
@@ -23,7 +24,6 @@ use super::{Conversation, End, Stage};
 use crate::connect_queue::Place;
 use crate::connection::Connection;
 use crate::newcomers::{Newcomer, QUICK_CHECKS};
-use crate::throttle::Throttle;
 use crate::transport::Security;
 use crate::unfinished::Unfinished;
 
@@ -76,6 +76,32 @@ const OLDER_WAIT_MAX: Duration = Duration::from_millis(500);
 const OLDER_PAUSE: Duration = Duration::from_millis(1);
 
 impl Conversation {
+    /// Takes the new rates after a reload. Fails if the listener is gone.
+    pub(super) fn follow_reload(&mut self) -> Result<(), End> {
+        let reloads = self.shared.reloads.load(Ordering::Acquire);
+        let Some(attached) =
+            self.attached().filter(|_| reloads != self.reloads && self.held_until().is_none())
+        else {
+            return Ok(());
+        };
+        let (limits, user) = (self.listener_limits()?, attached.client.user());
+        let throttle = self.shared.rate_limits.lock().throttle(
+            clock::now(),
+            &limits,
+            attached.client.id().as_str(),
+            user.as_deref(),
+        );
+        (self.reloads, self.throttle) = (reloads, throttle.map(Box::new));
+        Ok(())
+    }
+
+    /// The limits that the listener has now. Fails if it is gone, or serves another mountpoint.
+    fn listener_limits(&self) -> Result<Arc<Settings>, End> {
+        let Some(name) = &self.settings.listener else { return Ok(Arc::clone(&self.settings)) };
+        let limits = self.shared.limits.lock().get(name).cloned();
+        limits.filter(|it| it.mountpoint == self.settings.mountpoint).ok_or(End::Network)
+    }
+
     /// Notes the size of this client's CONNECT, and returns whether it has to wait for that of an older connection.
     pub(super) fn follows_older(&mut self, client: &str, bytes: usize) -> bool {
         let Some(entrance) = &mut self.entrance else { return false };
@@ -412,6 +438,8 @@ impl Conversation {
         if !negotiated.connack_fits() {
             return Err(self.refuse_connect(ReasonCode::PacketTooLarge, ""));
         }
+        // The listener may have been removed since the handshake began, and its logins with it.
+        self.listener_limits()?;
         if let Some(entrance) = &mut self.entrance {
             // From here on the connection cannot be evicted from its handshake slot.
             entrance.handshake.wait().map_err(|PutOut| End::Network)?;
@@ -428,8 +456,9 @@ impl Conversation {
             self.connection.probe();
         }
         self.shared.watch(&self.connection);
-        self.throttle = Throttle::new(now, &self.settings).map(Box::new);
         let (client, user) = (negotiated.client_id.as_str(), negotiated.user.as_deref());
+        self.throttle =
+            self.shared.rate_limits.lock().throttle(now, &self.settings, client, user).map(Box::new);
         let address = self.connection.arrival().map(|arrival| display(arrival.address));
         let (version, listener) = (negotiated.version, self.settings.listener.as_deref());
         let security = self.entrance.as_ref().and_then(|entrance| entrance.security.as_deref());

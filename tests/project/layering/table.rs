@@ -34,6 +34,7 @@ const fn row(module: &'static str, may_import: &'static [Arrow], leaves: bool) -
 const SETTINGS: &[&str] = &[
     "*Settings",
     "Carrier",
+    "Limited",
     "Compression",
     "Consistency",
     "Durability",
@@ -320,7 +321,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("session", &[all("message"), all("topic"), all("codec"), all("sorting"), all("seeded_bugs")], false),
     row("tls", &[all("net")], true),
     row("workers", &[all("codec"), all("metrics")], false),
-    row("metrics", &[all("black_box"), all("incidents"), all("logs")], false),
+    row("metrics", &[all("black_box"), all("incidents"), all("logs"), all("visible")], false),
     row(
         "black_box",
         &[all("hashing"), all("sorting"), only("net", &["clock"]), only("message", RECORDED)],
@@ -336,7 +337,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("memory", &[], false),
     row("visible", &[], false),
     row("sorting", &[], false),
-    row("secret", &[], false),
+    row("secret", &[only("files", &["decode_utf16"])], false),
     row("hashing", &[], false),
     row("tasks", &[all("logs"), all("simulated")], false),
     row("logs", &[], false),

@@ -7,6 +7,7 @@
 mod message;
 mod page;
 mod pattern;
+mod ranking;
 mod retained;
 mod sessions;
 mod subscriptions;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 pub use message::MessageListing;
 pub use page::{Listed, Page, PageError};
 pub use pattern::{Pattern, PatternError};
+pub use ranking::{ClientRank, ClientTraffic, TrafficCounts};
 pub use retained::{PayloadListing, RetainedAdmin, RetainedListing, RetainedQuery};
 pub use sessions::{ConnectionListing, SessionCounts, SessionDetails, SessionListing, SessionQuery};
 pub use subscriptions::{SubscriptionListing, SubscriptionQuery};

@@ -248,7 +248,7 @@ impl Listings {
         self.list_session(now, &*self.clients.get(client_id)?)
     }
 
-    fn list_session(&self, now: Instant, client: &Client) -> Option<SessionListing> {
+    pub(super) fn list_session(&self, now: Instant, client: &Client) -> Option<SessionListing> {
         let Survey { user, overview, is_connected, arrival, away_since, ends_at, epoch } = client.survey()?;
         let Overview { version, expiry, subscriptions, backlog, unreleased } = overview;
         let since = |at: Instant| now.saturating_duration_since(at).as_secs();
@@ -282,7 +282,7 @@ impl Listings {
 }
 
 impl SessionQuery {
-    fn wants(&self, row: &SessionListing) -> bool {
+    pub(super) fn wants(&self, row: &SessionListing) -> bool {
         let is_user = |pattern: &Pattern| row.user.as_deref().is_some_and(|user| pattern.matches(user));
         self.connected.is_none_or(|connected| connected == row.connected)
             && self.slow.is_none_or(|slow| slow == row.slow_seconds.is_some())

@@ -28,12 +28,12 @@ type Object<'a> = BTreeMap<String, &'a RawValue>;
 /// The first problem, behind the name of the file and the line.
 pub(super) fn read(
     path: &Path,
+    bytes: Vec<u8>,
     has_plain_passwords: bool,
     ignored: &mut BTreeSet<String>,
     take: impl FnMut(usize, Record) -> Result<(), String>,
 ) -> Result<(), String> {
     let name = path.display();
-    let bytes = load(path).map_err(|error| format!("cannot read {name}: {error}"))?;
     let has_extension =
         |all: &[&str]| path.extension().is_some_and(|it| all.iter().any(|e| it.eq_ignore_ascii_case(e)));
     let read = decode(bytes).and_then(|text| {
@@ -54,10 +54,12 @@ pub(super) fn read(
     read.map_err(|(line, problem)| format!("{name}:{line}: {problem}"))
 }
 
-fn load(path: &Path) -> std::io::Result<Vec<u8>> {
+pub(super) fn load(path: &Path) -> Result<Vec<u8>, String> {
     let too_large = || std::io::Error::other(format!("it has more than {} MiB", FILE_BYTES_MAX >> 20));
-    let bytes = files::read_at_most(path, FILE_BYTES_MAX)?.ok_or_else(too_large)?;
-    memory::check_room(MEMORY_PER_BYTE * bytes.len() as u64).map(|()| bytes)
+    let bytes = files::read_at_most(path, FILE_BYTES_MAX).and_then(|bytes| bytes.ok_or_else(too_large));
+    let bytes =
+        bytes.and_then(|bytes| memory::check_room(MEMORY_PER_BYTE * bytes.len() as u64).map(|()| bytes));
+    bytes.map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
 /// Returns the text of UTF-8, or of UTF-16 with a byte order mark, with `\n` for each line end.

@@ -12,7 +12,6 @@ use flockmq_auth::managed::{
 use super::file;
 use super::hashing::{HashOptions, Hashing};
 use super::record::{Column, Record};
-use crate::cli::console::Failure;
 
 const VERBATIM: &str = "correct it, or keep it with --verbatim";
 const INACTIVE: [&str; 8] =
@@ -45,12 +44,12 @@ pub(super) enum Credential {
 }
 
 impl Fleet {
-    pub(super) fn new(options: &HashOptions, is_verbatim: bool) -> Result<Self, Failure> {
+    pub(super) fn new(options: &HashOptions, is_verbatim: bool) -> Result<Self, String> {
         Ok(Self {
             users: BTreeMap::new(),
             user_rules: BTreeMap::new(),
             client_rules: BTreeMap::new(),
-            hashing: options.hashing().map_err(Failure::new)?,
+            hashing: options.hashing()?,
             is_verbatim,
             ignored: BTreeSet::new(),
             has_assumed: false,
@@ -58,9 +57,9 @@ impl Fleet {
     }
 
     /// Adds the contents of a file.
-    pub(super) fn read(&mut self, path: &Path) -> Result<(), String> {
+    pub(super) fn read(&mut self, path: &Path, bytes: Vec<u8>) -> Result<(), String> {
         let (mut ignored, is_plain) = (BTreeSet::new(), matches!(self.hashing.scheme, HashScheme::Plain(_)));
-        file::read(path, is_plain, &mut ignored, |line, record| self.add(line, &record))?;
+        file::read(path, bytes, is_plain, &mut ignored, |line, record| self.add(line, &record))?;
         self.ignored.extend(ignored);
         Ok(())
     }

@@ -52,6 +52,16 @@ pub(super) struct Hashing {
 }
 
 impl HashOptions {
+    /// The options with these values of `--hash` and `--salt-position`.
+    pub(super) fn named(hash: Option<&str>, salt_position: Option<&str>) -> Result<Self, String> {
+        let hash = hash.map(|it| Algorithm::from_str(it, true)).transpose()?;
+        if hash == Some(Algorithm::Pbkdf2) {
+            return Err("pbkdf2 needs its iterations: use `flockmq users import`".to_owned());
+        }
+        let salt_position = salt_position.map(|it| Position::from_str(it, true)).transpose()?;
+        Ok(Self { hash, salt_position, hash_iterations: None, hash_mac: None })
+    }
+
     pub(super) fn hashing(&self) -> Result<Hashing, &'static str> {
         let algorithm = self.hash.unwrap_or(Algorithm::Sha256);
         if algorithm != Algorithm::Pbkdf2 && (self.hash_iterations.is_some() || self.hash_mac.is_some()) {

@@ -18,6 +18,7 @@ use super::report;
 use crate::cli::api::{Target, parse, post};
 use crate::cli::console::{Failure, Progress, complain, say, say_json};
 use crate::cli::serve::runtime;
+use crate::node::{UserFile, UserFileContents};
 
 /// Bytes of users and rules in one request, below the limit of a request's body.
 const BATCH_BYTES_MAX: usize = 60 << 10;
@@ -66,12 +67,37 @@ pub(super) fn run(arguments: &Arguments, target: &Target, is_json: bool) -> Resu
 }
 
 fn read(arguments: &Arguments) -> Result<Fleet, Failure> {
-    let (mut fleet, mut progress) = (Fleet::new(&arguments.hash, arguments.verbatim)?, Progress::new());
+    let (mut fleet, mut progress) =
+        (Fleet::new(&arguments.hash, arguments.verbatim).map_err(Failure::new)?, Progress::new());
     for path in &arguments.files {
         progress.show(&format!("checking {}", path.display()));
-        fleet.read(path).map_err(|problem| Failure::new(format!("{problem}; nothing was imported")))?;
+        let read = file::load(path).and_then(|bytes| fleet.read(path, bytes));
+        read.map_err(|problem| Failure::new(format!("{problem}; nothing was imported")))?;
     }
     Ok(fleet)
+}
+
+/// Reads a file that the dashboard has uploaded. Its plain passwords are hashed batch by batch, as they are imported.
+pub(in crate::cli) fn read_upload(file: &UserFile, bytes: Vec<u8>) -> Result<UserFileContents, String> {
+    let options = HashOptions::named(file.hash.as_deref(), file.salt_position.as_deref())?;
+    let mut fleet = Fleet::new(&options, false)?;
+    fleet.read(file.name.as_ref(), bytes)?;
+    let (mut items, mut batches) = (items(&fleet), Vec::new());
+    while !items.is_empty() {
+        let mut batch = next_batch(&mut items);
+        for (user, credential) in batch.iter_mut().filter_map(|it| it.user.as_mut()) {
+            if let Credential::Password(password) = credential {
+                user["password"] = password.expose().into();
+            }
+        }
+        batches.push(body(batch));
+    }
+    Ok(UserFileContents {
+        users: fleet.users.len(),
+        rules: fleet.rule_count(),
+        warnings: fleet.notes(),
+        batches,
+    })
 }
 
 /// Returns the last answer, which holds for all, with the warnings of all.
@@ -84,7 +110,7 @@ async fn send(address: &str, fleet: &Fleet) -> Result<Value, Failure> {
         progress.show(&format!("{done} of {total} imported"));
         let batch = next_batch(&mut items);
         let needs_upgrade = batch.iter().any(|item| item.needs_upgrade);
-        let answered = post(address, "/api/v1/users/import", &body(batch)).await;
+        let answered = post(address, "/api/v1/users/import", &body(hashed(batch))).await;
         let mut answer = answered.map_err(|failure| explained(failure, needs_upgrade, done, total))?;
         for warning in parse::<Vec<String>>(address, answer["warnings"].clone())? {
             if !warnings.contains(&warning) {
@@ -142,22 +168,22 @@ fn next_batch<'a>(items: &mut Vec<Item<'a>>) -> Vec<Item<'a>> {
     let mut fits = |item: &mut Item<'_>| {
         let values = item.user.iter().map(|(user, _)| user).chain(&item.rule_set);
         bytes += values.map(|value| value.to_string().len() + 1).sum::<usize>();
-        bytes += NEW_HASH_BYTES * usize::from(matches!(item.user, Some((_, Credential::Password(_)))));
+        if let Some((_, Credential::Password(password))) = item.user {
+            bytes += NEW_HASH_BYTES.max(2 * password.expose().len());
+        }
         bytes <= BATCH_BYTES_MAX
     };
     std::iter::from_fn(|| items.pop_if(&mut fits)).collect()
 }
 
 /// Hashes the plain passwords on all cores, so that none of them leaves this machine.
-fn body(batch: Vec<Item<'_>>) -> Value {
-    let (users, rule_sets): (Vec<_>, Vec<_>) = batch.into_iter().map(|it| (it.user, it.rule_set)).unzip();
-    let mut users: Vec<(Value, &Credential)> = users.into_iter().flatten().collect();
+fn hashed(mut batch: Vec<Item<'_>>) -> Vec<Item<'_>> {
     let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    let share = users.len().div_ceil(threads).max(1);
+    let share = batch.len().div_ceil(threads).max(1);
     std::thread::scope(|scope| {
-        for users in users.chunks_mut(share) {
+        for items in batch.chunks_mut(share) {
             scope.spawn(|| {
-                for (user, credential) in users {
+                for (user, credential) in items.iter_mut().filter_map(|it| it.user.as_mut()) {
                     if let Credential::Password(password) = credential {
                         user["hash"] = hash_password(password, &rand::random()).into();
                     }
@@ -165,8 +191,13 @@ fn body(batch: Vec<Item<'_>>) -> Value {
             });
         }
     });
+    batch
+}
+
+fn body(batch: Vec<Item<'_>>) -> Value {
+    let (users, rule_sets): (Vec<_>, Vec<_>) = batch.into_iter().map(|it| (it.user, it.rule_set)).unzip();
     let mut body = json!({});
-    body["users"] = users.into_iter().map(|(user, _)| user).collect();
+    body["users"] = users.into_iter().flatten().map(|(user, _)| user).collect();
     // An earlier release refuses the field.
     if rule_sets.iter().any(Option::is_some) {
         body["rule_sets"] = rule_sets.into_iter().flatten().collect();

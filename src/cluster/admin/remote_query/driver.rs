@@ -73,6 +73,14 @@ impl QueryDriver {
         self.context.links.get(peer).is_some_and(|link| link.has(FEATURE_POST))
     }
 
+    /// Whether a peer's release knows the cluster configuration and the other operations on all nodes. `None` if this
+    /// node has had no handshake with it.
+    #[must_use]
+    pub fn can_operate(&self, peer: NodeId) -> Option<bool> {
+        let link = self.context.links.get(peer).filter(|link| link.is_greeted())?;
+        Some(link.has(crate::frame::feature_bits::FEATURE_OPERATIONS))
+    }
+
     /// Sends a remote query to a peer. The caller must apply a timeout. Returns `None` if no answer can
     /// arrive.
     pub async fn ask(&self, to: NodeId, query: RemoteQuery) -> Option<Answer> {

@@ -298,6 +298,15 @@ impl MembershipDriver {
         self.open_peers(|_, peer| peer.clients.clone()).into_iter().flatten().collect()
     }
 
+    /// Like [`Self::server_references`], for these peers only.
+    #[must_use]
+    pub fn server_references_of(&self, peers: &[NodeId]) -> Vec<String> {
+        self.open_peers(|id, peer| peer.clients.clone().filter(|_| peers.contains(&id)))
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
     /// The peers that are neither down nor have left.
     #[must_use]
     pub fn running_peers(&self) -> BTreeSet<NodeId> {

@@ -16,6 +16,7 @@ fn qos_0_messages_leave_no_state() {
     assert_eq!(peer.sent(), ["PUBLISH a q0"]);
     assert!(!peer.out.is_blank(), "the copy is not counted yet");
     _ = (peer.out.take_tally(), peer.out.take_traffic(), peer.out.take_contents());
+    assert_eq!(peer.out.take_publishes(), [1, 0, 0]);
     assert!(peer.out.is_blank());
 }
 

@@ -1,4 +1,6 @@
-//! `flockmq config`: the configuration that running nodes have in force.
+//! `flockmq config`: shows the configuration of running nodes, and changes the cluster configuration.
+
+pub(super) mod changes;
 
 use flockmq_mqtt::sorting::SortCold as _;
 use serde::Deserialize;
@@ -8,7 +10,7 @@ use super::api::{Target, Unreachable, get, parse};
 use super::console::{Failure, complain, say, say_json, say_table, visible};
 use super::serve::runtime;
 use crate::config::differences::{Difference, Node, Setting, differences};
-use crate::config::is_same_value;
+use crate::config::{self, is_same_value};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -44,6 +46,16 @@ The exit code is 0 when every node has answered and no key differs.")]
         #[arg(long)]
         all: bool,
     },
+    #[command(flatten)]
+    Cluster(changes::Command),
+    /// Print a configuration file that describes every key
+    #[command(after_help = "Examples:
+  flockmq config reference > flockmq.toml")]
+    Reference,
+    /// Print the JSON Schema of the configuration file, for editors
+    #[command(after_help = "Examples:
+  flockmq config schema > flockmq.schema.json")]
+    Schema,
 }
 
 #[derive(Deserialize)]
@@ -53,11 +65,14 @@ struct Answer {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let address = arguments.target.address()?;
+    let (address, json) = (|| arguments.target.address(), arguments.json);
     runtime()?.block_on(async {
-        match arguments.command {
-            Command::Show => show(&address, arguments.json).await,
-            Command::Diff { all, .. } => diff(&address, all, arguments.json).await,
+        match &arguments.command {
+            Command::Show => show(&address()?, json).await,
+            Command::Diff { all, .. } => diff(&address()?, *all, json).await,
+            Command::Cluster(command) => changes::run(&address()?, command, json).await,
+            Command::Reference => say(config::reference().trim_end()),
+            Command::Schema => say_json(&config::schema()),
         }
     })
 }

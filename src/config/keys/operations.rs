@@ -1,0 +1,89 @@
+//! The keys of the HTTP API, the commands, the log and tracing.
+
+use super::Form::{Optional, Plain};
+use super::Reload::{Always, IfSet};
+use super::Scope::{InheritedNode, Node};
+use super::Secrecy::Url;
+use super::Type::{Auto, Boolean, Integer, List, Path, Size, Text, Word};
+use super::{Key, Section};
+
+pub(super) const SECTIONS: &[Section] = sections! {
+    "http": form(Plain) {
+        /// Address for health checks, metrics and the API, which the `flockmq` commands use.
+        bind: Text, default(r#""127.0.0.1:8080""#).scope(InheritedNode);
+        /// Allow requests without a token to make changes (join, leave, forget, kick, publish and so on) and to read
+        /// retained payloads. If unset: true only if `bind` is a loopback address. Has no effect with `users_file`.
+        allow_changes: Boolean, example("true");
+        /// A file with a token of at least 16 characters, which allows changes on any `bind` address. Commands take it
+        /// from --token-file, FLOCKMQ_TOKEN_FILE or --config. Use the same token on all nodes.
+        token_file: Path, example(r#""/etc/flockmq/token""#).reload(Always);
+        /// Users with passwords or tokens, managed with `flockmq passwd FILE USER --role viewer|operator`. With this
+        /// file every request except the health checks and the login page needs a login. Use the same file on all
+        /// nodes.
+        users_file: Path, example(r#""/etc/flockmq/api-users""#).reload(Always);
+        /// Further host names to accept in requests, besides IP addresses, names without a dot, the node's own names
+        /// and those in `[cluster]`. Others are refused, to prevent DNS rebinding.
+        host_names: List, example(r#"["flock.example.org"]"#);
+    }
+
+    /// This section turns the HTTP port into an HTTPS port. Changed files are picked up without a restart.
+    "http.tls": form(Optional) {
+        /// The certificate chain, as PEM. `flockmq cert demo` makes one for trying.
+        cert: Path, example(r#""/etc/flockmq/http.crt""#).reload(IfSet);
+        /// The certificate's private key.
+        key: Path, example(r#""/etc/flockmq/http.key""#).reload(IfSet);
+    }
+
+    /// Defaults for commands that get this file with --config. A node does not use them.
+    "cli": form(Plain).scope(Node) {
+        /// The node to ask, as for --node. If unset: http.bind.
+        node: Text, example(r#""https://flock.example.org:8080""#);
+        /// The user of http.users_file to log in as.
+        user: Text, example(r#""ann""#);
+        /// A file with that user's password. If unset: FLOCKMQ_HTTP_PASSWORD, or the command asks.
+        password_file: Path, example(r#""~/.flockmq/password""#);
+        /// A file with a token, which is sent if there is no user. If unset: http.token_file.
+        token_file: Path, example(r#""~/.flockmq/token""#);
+        /// The authorities that the node's certificate is checked against. If unset: those of the system.
+        cafile: Path, example(r#""~/.flockmq/ca.crt""#);
+    }
+
+    "black_box": form(Plain).reloadable().managed() {
+        /// Record every step of the last messages in memory, for `flockmq why` and the dashboard.
+        enabled: Boolean, default("true");
+        /// Messages that are kept.
+        messages: Integer(1, 1_000_000_000), default("1000000");
+        /// Memory for the records. Messages with many subscribers reach this limit first.
+        max_bytes: Auto(&Size(1 << 20, u64::MAX)), default(r#""auto""#);
+        /// Leading bytes that are kept of each payload, to find a message by them. Only operators see them; 0 keeps
+        /// none.
+        payload_bytes: Size(0, 1_024), default("32");
+    }
+
+    "log": form(Plain).managed() {
+        /// "error", "warn", "info", "debug" or "trace", or per module: "info,flockmq::cluster=debug".
+        level: Text, default(r#""info""#).reload(Always);
+        /// "text" for people, "json" for one JSON object on each line.
+        format: Word(&["text", "json"]), default(r#""text""#);
+        /// Log every connect and disconnect. Refused and forcibly disconnected clients are always logged.
+        connections: Boolean, default("false").reload(Always);
+        /// Write the log to this file instead of stdout. Its directory must exist.
+        file: Path, example(r#""/var/log/flockmq/flockmq.log""#).scope(Node);
+        /// Begin a new file at this size, "daily" (at midnight UTC), or "never" (another program moves the file).
+        rotation: Text, default(r#""100MiB""#);
+        /// Older files to keep, as flockmq.log.1 (the newest), flockmq.log.2 and so on.
+        keep: Integer(1, 1_000), default("7");
+    }
+
+    /// Spans for messages with the User Property "traceparent". Needs a build with the cargo feature "opentelemetry".
+    "opentelemetry": form(Plain) {
+        /// The collector's URL for OTLP over HTTP. Without a path, /v1/traces is added.
+        endpoint: Text, example(r#""http://127.0.0.1:4318""#).secrecy(Url);
+        /// The authorities of an https endpoint; those of the system if not set.
+        cafile: Path, example(r#""/etc/flockmq/collector-ca.crt""#);
+        /// The service.name of the spans.
+        service_name: Text, default(r#""flockmq""#);
+        /// The share of the publishers' sampled traces that get spans. Give all nodes the same value.
+        sample_percent: Integer(0, 100), default("100");
+    }
+};

@@ -612,9 +612,10 @@ def a_proxy_carries_both_directions_with_and_without_tls(site: Site, server: Ser
         check_repeats(server.read(target, len(payloads)), payloads)
         server.write(source, numbered(first, first + 200))
     same(set(values(client.read(400))), set(numbered(0, 400)))
-    # Both advertise their IP address, so the bridge with TLS has a broker that its configuration does not name.
-    advertised = server.secure.replace("localhost", "127.0.0.1")
-    for address in (server.plain, server.secure, advertised):
+    # Kafka advertises an address that the configuration does not name. A standalone Pulsar on loopback tells its
+    # clients to stay with the configured one, so a unit test of the relay covers other brokers.
+    advertised = [f"127.0.0.1:{server.port + 1}"] * is_kafka
+    for address in (server.plain, server.secure, *advertised):
         assert f"CONNECT {address} " in proxy.output(), address
     site.check_probes(plain, [(plain.replace("site7:s3cret@", ""), "step proxy", "407")])
 

@@ -7,6 +7,7 @@ use flockmq_mqtt::codec::Qos;
 use smallvec::SmallVec;
 
 use super::client::Client;
+use super::queue_metrics::add_by_qos;
 use crate::context::Context;
 
 /// The work budget of one burst. Bounds how long one client can delay the others, and how many of a
@@ -84,14 +85,12 @@ impl Burst {
 
     /// Counts the received messages, then writes each touched client and link once.
     pub(crate) fn flush(&mut self, context: &Context) {
-        let (messages, payload_bytes) = std::mem::take(&mut self.received);
-        if messages != [0; 3] {
-            context.count_received(messages.into_iter().map(u64::from).sum(), payload_bytes);
-            for (counter, count) in
-                context.metrics.traffic.received.iter().zip(messages).filter(|(_, it)| 0 < *it)
-            {
-                counter.inc_by(count.into());
-            }
+        let [zero, one, two] = self.received.0;
+        if let all @ 1.. = zero + one + two {
+            let (messages, payload_bytes) = self.received;
+            self.received = ([0; 3], 0);
+            context.count_received(all.into(), payload_bytes);
+            add_by_qos(&context.metrics.traffic.received, messages);
         }
         for client in self.clients.drain(..) {
             client.flush();

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use flockmq_mqtt::session::{ClientId, QueueRoom, Session, Tally, Traffic};
 use flockmq_runtime::black_box::BlackBox;
-use flockmq_runtime::metrics::{Account, Arrival, Departure, DropReason, Fullness, Metrics, Place};
+use flockmq_runtime::metrics::{Account, Arrival, Counter, Departure, DropReason, Fullness, Metrics, Place};
 use flockmq_runtime::net::clock;
 
 use crate::context::Recorders;
@@ -243,17 +243,20 @@ impl QueueMetrics {
     }
 
     /// Counts PUBLISH packets for the client, by QoS.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn count_publishes(&self, publishes: [u32; 3]) {
-        for (counter, count) in
-            self.account.metrics().traffic.sent.iter().zip(publishes).filter(|(_, it)| 0 < *it)
-        {
-            counter.inc_by(count.into());
-        }
+        add_by_qos(&self.account.metrics().traffic.sent, publishes);
+    }
+
+    /// Whether a delivery is being timed, or another is wanted.
+    #[inline(always)]
+    pub(crate) fn may_time_delivery(&self) -> bool {
+        matches!(self.told.as_deref(), Some(Told { timed: Some(_), .. }))
+            || self.account.metrics().traffic.wants_sample()
     }
 
     /// Times one copy of a connected client at a time, given the numbers of those that have come and are complete.
-    #[inline]
+    #[inline(never)]
     pub(crate) fn time_delivery(
         &mut self,
         session: &Session,
@@ -323,6 +326,20 @@ impl QueueMetrics {
     pub(crate) fn on_dropped(&mut self, reason: DropReason, copies: usize) {
         self.account.metrics().dropped(reason).inc_by(copies as u64);
         self.account.remove(Departure::Dropped, copies);
+    }
+}
+
+/// Adds counts to the counters of each QoS. Most batches have only one.
+#[inline(always)]
+pub(super) fn add_by_qos(counters: &[Counter; 3], [zero, one, two]: [u32; 3]) {
+    if 0 < zero {
+        counters[0].inc_by(zero.into());
+    }
+    if 0 < one {
+        counters[1].inc_by(one.into());
+    }
+    if 0 < two {
+        counters[2].inc_by(two.into());
     }
 }
 

@@ -275,7 +275,11 @@ impl ClientState {
         if tally == Default::default() && traffic == Default::default() {
             return;
         }
-        if let Some(wire) = &self.wire {
+        // Copies of QoS 0 are done as they come.
+        if (traffic.published != publishes[0] || traffic.done != publishes[0])
+            && self.queue_metrics.may_time_delivery()
+            && let Some(wire) = &self.wire
+        {
             let acknowledged = traffic.done.saturating_sub(publishes[0]) + tally.expired;
             let connected_at = || wire.arrival().map(|it| it.at);
             self.queue_metrics.time_delivery(&self.session, (traffic.published, acknowledged), connected_at);

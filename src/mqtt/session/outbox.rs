@@ -354,7 +354,9 @@ impl Outbox {
     /// Returns the number of PUBLISH packets of each QoS that were appended since the last call.
     #[inline]
     pub fn take_publishes(&mut self) -> [u32; 3] {
-        std::mem::take(&mut self.publishes)
+        let publishes = self.publishes;
+        self.publishes = [0; 3];
+        publishes
     }
 
     /// Returns the buffer that encoders append to.

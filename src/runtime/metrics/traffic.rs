@@ -8,7 +8,7 @@ use super::catalog::Catalog;
 use super::{Counter, Family};
 
 /// The deliveries that are timed in each tick of the broker. Timing all would make threads wait for the histogram.
-const TIMED_PER_TICK: u32 = 200;
+const TIMED_PER_TICK: u32 = 20;
 
 /// The figures of the traffic between a node and its clients.
 #[derive(Debug)]
@@ -38,12 +38,17 @@ impl TrafficMetrics {
         Self { received, sent, delivery_seconds, timed: AtomicU32::new(0) }
     }
 
-    /// Whether another delivery is to be timed now.
-    #[inline]
+    /// Whether this period has room for another timed delivery.
+    #[inline(always)]
+    #[must_use]
+    pub fn wants_sample(&self) -> bool {
+        self.timed.load(Ordering::Relaxed) < TIMED_PER_TICK
+    }
+
+    /// Takes that room, if it is still there.
     #[must_use]
     pub fn takes_sample(&self) -> bool {
-        self.timed.load(Ordering::Relaxed) < TIMED_PER_TICK
-            && self.timed.fetch_add(1, Ordering::Relaxed) < TIMED_PER_TICK
+        self.wants_sample() && self.timed.fetch_add(1, Ordering::Relaxed) < TIMED_PER_TICK
     }
 
     /// Begins the next period of samples.

@@ -11,6 +11,7 @@ pub(crate) const CLUSTER: Folders = Folders {
         "context",
         "inbound",
         "link",
+        "requests",
         "counters",
         "frame",
         "keyring",
@@ -157,6 +158,7 @@ const ROWS: &[Folder] = &[
     folder("advertise", &[]),
     folder("seed_list", &[]),
     folder("pause", &[]),
+    folder("requests", &[]),
     // Values.
     folder("counters", &[]),
     folder("frame", &[]),

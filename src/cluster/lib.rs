@@ -32,6 +32,7 @@ mod node_names;
 mod pause;
 mod raft;
 mod rendezvous;
+mod requests;
 pub mod retained;
 pub mod routing;
 mod seed_list;

@@ -3,24 +3,25 @@
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use super::frame::{FEATURE_POST, QueryFrame};
 use super::{
-    ANSWER_BYTES_MAX, Answer, BROKER_ANSWER_BYTES_MAX, BROKER_PATH, OpenQueries, QueryHandler, QueryMethod,
-    RemoteQuery,
+    ANSWER_BYTES_MAX, Answer, BROKER_ANSWER_BYTES_MAX, BROKER_PATH, OPEN_MAX, PartialAnswer, QueryHandler,
+    QueryMethod, RemoteQuery, on_piece,
 };
 use crate::context::Context;
 use crate::feature::Feature;
 use crate::frame::{ControlFrame, Kinds};
 use crate::link::handshake::Hello;
 use crate::link::{Link, LinkError};
-use crate::node_id::{NodeId, first_number};
+use crate::node_id::NodeId;
+use crate::requests::RequestTable;
 
 /// Sends queries to peers, and hands theirs to the [`QueryHandler`].
 pub struct QueryDriver {
     context: Arc<Context>,
-    /// Never held together with another lock.
-    queries: Mutex<OpenQueries>,
+    queries: RequestTable<PartialAnswer>,
     /// Handles remote queries from peers.
     handler: Mutex<Option<Arc<dyn QueryHandler>>>,
     /// Handles those of [`QueryDriver::ask_broker`].
@@ -31,7 +32,7 @@ impl QueryDriver {
     pub(crate) fn new(context: &Arc<Context>) -> Arc<Self> {
         Arc::new(Self {
             context: Arc::clone(context),
-            queries: Mutex::new(OpenQueries::new(first_number(context.identity.incarnation))),
+            queries: RequestTable::new(context.identity.incarnation, OPEN_MAX),
             handler: Mutex::default(),
             broker: OnceLock::default(),
         })
@@ -94,9 +95,9 @@ impl QueryDriver {
         if matches!(query.method, QueryMethod::Post(_)) && !link.has(FEATURE_POST) {
             return None;
         }
-        let (number, answer) = self.queries.lock().open(to, bytes_max)?;
-        let _waiting = Waiting { driver: self, number };
-        if !link.session_sender.send(QueryFrame::Ask { number, query }) {
+        let (done, answer) = oneshot::channel();
+        let request = self.queries.open(to, PartialAnswer { body: Vec::new(), bytes_max, done })?;
+        if !link.session_sender.send(QueryFrame::Ask { number: request.number, query }) {
             return None;
         }
         link.wake_control();
@@ -119,7 +120,7 @@ impl QueryDriver {
                 }
             }
             QueryFrame::Answer { number, status, is_last, bytes } => {
-                self.queries.lock().on_piece(from, number, status, is_last, &bytes);
+                on_piece(&self.queries, from, number, status, is_last, &bytes);
             }
         }
     }
@@ -136,19 +137,7 @@ impl Feature for QueryDriver {
     }
 
     fn on_sessions_closed(&self, peer: NodeId) {
-        self.queries.lock().on_gone(peer);
-    }
-}
-
-/// Guard that closes a query when its caller stops waiting.
-struct Waiting<'a> {
-    driver: &'a QueryDriver,
-    number: u64,
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.driver.queries.lock().close(self.number);
+        self.queries.on_closed(peer);
     }
 }
 

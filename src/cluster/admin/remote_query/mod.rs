@@ -4,11 +4,10 @@
 pub mod driver;
 pub mod frame;
 
-use std::collections::BTreeMap;
-
 use tokio::sync::oneshot;
 
 use crate::node_id::NodeId;
+use crate::requests::RequestTable;
 
 /// Maximum number of pending queries.
 const OPEN_MAX: usize = 1_024;
@@ -71,98 +70,80 @@ pub trait QueryHandler: Send + Sync + 'static {
     fn answer(&self, query: RemoteQuery, reply: Box<dyn FnOnce(Answer) + Send>);
 }
 
-/// The pending remote queries.
-#[derive(Debug)]
-pub(crate) struct OpenQueries {
-    last: u64,
-    open: BTreeMap<u64, Open>,
-}
-
-#[derive(Debug)]
-struct Open {
-    to: NodeId,
+/// The chunks of an answer that have arrived, and its caller.
+struct PartialAnswer {
     body: Vec<u8>,
     bytes_max: usize,
     done: oneshot::Sender<Answer>,
 }
 
-impl OpenQueries {
-    /// Creates an empty set whose query numbers follow `first`.
-    pub(crate) fn new(first: u64) -> Self {
-        Self { last: first, open: BTreeMap::new() }
-    }
-
-    /// `None` when too many are open. The receiver fails when there will be no answer.
-    pub(crate) fn open(&mut self, to: NodeId, bytes_max: usize) -> Option<(u64, oneshot::Receiver<Answer>)> {
-        if OPEN_MAX <= self.open.len() {
-            return None;
-        }
-        self.last += 1;
-        let (done, answer) = oneshot::channel();
-        self.open.insert(self.last, Open { to, body: Vec::new(), bytes_max, done });
-        Some((self.last, answer))
-    }
-
-    /// Closes a query that was abandoned or could not be sent.
-    pub(crate) fn close(&mut self, number: u64) {
-        self.open.remove(&number);
-    }
-
-    /// Fails all queries to a peer whose link is lost.
-    pub(crate) fn on_gone(&mut self, peer: NodeId) {
-        self.open.retain(|_, open| open.to != peer);
-    }
-
-    /// Handles a chunk of an answer. Ignores it unless the query is pending and was sent to this peer.
-    pub(crate) fn on_piece(&mut self, from: NodeId, number: u64, status: u16, is_last: bool, bytes: &[u8]) {
-        let Some(open) = self.open.get_mut(&number).filter(|open| open.to == from) else { return };
-        if open.bytes_max < open.body.len() + bytes.len() {
-            self.open.remove(&number);
-            return;
-        }
-        open.body.extend_from_slice(bytes);
-        if is_last && let Some(Open { body, done, .. }) = self.open.remove(&number) {
-            // The caller may have stopped waiting.
-            let _: Result<(), Answer> = done.send(Answer { status, body });
-        }
+/// Handles a chunk of an answer. Ignores it unless the query is pending and was sent to this peer.
+fn on_piece(
+    queries: &RequestTable<PartialAnswer>,
+    from: NodeId,
+    number: u64,
+    status: u16,
+    is_last: bool,
+    bytes: &[u8],
+) {
+    let mut fits = false;
+    let ended = queries.take_if(from, number, |partial| {
+        fits = partial.body.len() + bytes.len() <= partial.bytes_max;
+        partial.body.extend_from_slice(if fits { bytes } else { &[] });
+        is_last || !fits
+    });
+    if let Some(PartialAnswer { body, done, .. }) = ended.filter(|_| fits) {
+        _ = done.send(Answer { status, body }); // The caller may have stopped waiting.
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::requests::PendingRequest;
+
+    fn open(
+        queries: &RequestTable<PartialAnswer>,
+        to: NodeId,
+    ) -> Option<(PendingRequest<'_, PartialAnswer>, oneshot::Receiver<Answer>)> {
+        let (done, answer) = oneshot::channel();
+        Some((
+            queries.open(to, PartialAnswer { body: Vec::new(), bytes_max: ANSWER_BYTES_MAX, done })?,
+            answer,
+        ))
+    }
 
     #[test]
     fn remote_query_accepts_only_a_complete_answer_from_its_peer() {
         let (asked, other) = (NodeId::new(1), NodeId::new(2));
-        let mut queries = OpenQueries::new(100);
-        let (number, mut answer) = queries.open(asked, ANSWER_BYTES_MAX).unwrap();
-        queries.on_piece(other, number, 200, true, b"no");
-        queries.on_piece(asked, number + 1, 200, true, b"no");
-        queries.on_piece(asked, number, 200, false, b"ye");
+        let queries = RequestTable::new(100, OPEN_MAX);
+        let (request, mut answer) = open(&queries, asked).unwrap();
+        on_piece(&queries, other, request.number, 200, true, b"no");
+        on_piece(&queries, asked, request.number + 1, 200, true, b"no");
+        on_piece(&queries, asked, request.number, 200, false, b"ye");
         assert!(answer.try_recv().is_err());
-        queries.on_piece(asked, number, 200, true, b"s");
+        on_piece(&queries, asked, request.number, 200, true, b"s");
         assert_eq!(answer.try_recv(), Ok(Answer { status: 200, body: b"yes".to_vec() }));
-        assert!(queries.open.is_empty());
+        assert!(queries.take(asked, request.number).is_none());
     }
 
     #[test]
     fn remote_query_fails_on_link_loss_and_at_its_limits() {
         let asked = NodeId::new(1);
-        let mut queries = OpenQueries::new(0);
-        let (_, mut answer) = queries.open(asked, ANSWER_BYTES_MAX).unwrap();
-        queries.on_gone(NodeId::new(2));
+        let queries = RequestTable::new(0, OPEN_MAX);
+        let (_request, mut answer) = open(&queries, asked).unwrap();
+        queries.on_closed(NodeId::new(2));
         assert_eq!(answer.try_recv(), Err(oneshot::error::TryRecvError::Empty));
-        queries.on_gone(asked);
+        queries.on_closed(asked);
         assert_eq!(answer.try_recv(), Err(oneshot::error::TryRecvError::Closed));
-        let (number, mut answer) = queries.open(asked, ANSWER_BYTES_MAX).unwrap();
+        let (request, mut answer) = open(&queries, asked).unwrap();
         for _ in 0..=ANSWER_BYTES_MAX / (1 << 20) {
-            queries.on_piece(asked, number, 200, false, &vec![0; 1 << 20]);
+            on_piece(&queries, asked, request.number, 200, false, &vec![0; 1 << 20]);
         }
         assert_eq!(answer.try_recv(), Err(oneshot::error::TryRecvError::Closed));
-        let open: Vec<_> = std::iter::from_fn(|| queries.open(asked, ANSWER_BYTES_MAX)).collect();
-        assert_eq!(open.len(), OPEN_MAX);
-        open.iter().for_each(|(number, _)| queries.close(*number));
-        assert!(queries.open(asked, ANSWER_BYTES_MAX).is_some());
+        let pending: Vec<_> = std::iter::from_fn(|| open(&queries, asked)).collect();
+        assert_eq!(pending.len(), OPEN_MAX);
+        drop(pending);
+        assert!(open(&queries, asked).is_some());
     }
 }

@@ -8,7 +8,7 @@ pub(crate) mod twins;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
@@ -111,6 +111,37 @@ impl MembershipDriver {
     /// Runs a closure on the locked peer table.
     pub(crate) fn with_peers<T>(&self, look: impl FnOnce(&Peers) -> T) -> T {
         look(&self.state.lock().peers)
+    }
+
+    /// Whether the peer has a link and has not missed two heartbeats. Any sign of life counts, so the peer may not hear
+    /// this node. Takes no lock.
+    pub(crate) fn is_heard(&self, now: Instant, peer: &Peer) -> bool {
+        peer.link_up && !peer.state().is_gone() && now < peer.last_sign + self.silence_max()
+    }
+
+    /// Whether this incarnation of a peer is heard.
+    pub(crate) fn hears(&self, (id, incarnation): (NodeId, u64)) -> bool {
+        self.peer_is(id, |peer| peer.incarnation == incarnation && self.is_heard(now(), peer))
+    }
+
+    /// Like [`Self::hears`], but gossip is enough.
+    pub(crate) fn hears_of(&self, (id, incarnation): (NodeId, u64)) -> bool {
+        self.peer_is(id, |it| it.incarnation == incarnation && it.is_heard_within(now(), self.silence_max()))
+    }
+
+    /// The peers that are heard, with their incarnations.
+    pub(crate) fn heard_peers(&self, now: Instant) -> Vec<(NodeId, u64)> {
+        let heard = |(id, peer): (NodeId, &Peer)| self.is_heard(now, peer).then_some((id, peer.incarnation));
+        self.with_peers(|peers| peers.iter().filter_map(heard).collect())
+    }
+
+    /// Whether the peer is known and satisfies the predicate.
+    pub(crate) fn peer_is(&self, id: NodeId, predicate: impl FnOnce(&Peer) -> bool) -> bool {
+        self.with_peers(|peers| peers.get(id).is_some_and(predicate))
+    }
+
+    fn silence_max(&self) -> Duration {
+        self.context.settings.heartbeat_interval * 5 / 2
     }
 
     /// Changes the peer table, then handles the resulting events.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use flockmq_runtime::net::clock::now;
@@ -12,10 +12,11 @@ use tokio::sync::oneshot;
 use crate::context::Context;
 use crate::frame::feature_bits::FEATURE_RAFT;
 use crate::link::Link;
-use crate::node_id::{NodeId, first_number};
+use crate::node_id::NodeId;
 use crate::raft::command::{GroupId, RaftId};
 use crate::raft::founding::Standing;
 use crate::raft::frame::{Answer, Question, RaftFrame};
+use crate::requests::RequestTable;
 
 /// The way back for the answer to one question.
 pub(super) type Reply = Box<dyn FnOnce(Answer) + Send>;
@@ -34,31 +35,15 @@ struct Report {
 
 pub(super) struct Peers {
     context: Arc<Context>,
-    last_number: AtomicU64,
     /// This node wants no vote.
     has_resigned: AtomicBool,
-    /// Each entry has a waiting task, which removes it.
-    open: Mutex<BTreeMap<u64, (NodeId, oneshot::Sender<Answer>)>>,
-}
-
-/// Closes a question when its task stops waiting.
-struct Asking<'a>(&'a Peers, u64);
-
-impl Drop for Asking<'_> {
-    fn drop(&mut self) {
-        self.0.open.lock().remove(&self.1);
-    }
+    requests: RequestTable<oneshot::Sender<Answer>>,
 }
 
 impl Peers {
     pub(super) fn new(context: &Arc<Context>) -> Arc<Self> {
-        let last_number = AtomicU64::new(first_number(context.identity.incarnation));
-        Arc::new(Self {
-            context: Arc::clone(context),
-            last_number,
-            has_resigned: AtomicBool::new(false),
-            open: Mutex::default(),
-        })
+        let requests = RequestTable::new(context.identity.incarnation, usize::MAX);
+        Arc::new(Self { context: Arc::clone(context), has_resigned: AtomicBool::new(false), requests })
     }
 
     /// Returns false if there is no connection to the peer, or the peer runs in gossip mode.
@@ -73,11 +58,10 @@ impl Peers {
 
     /// Asks a member of the group. The caller applies a timeout.
     pub(super) async fn ask(&self, to: NodeId, group: GroupId, question: Question) -> Answer {
-        let (number, (tell, told)) = (self.last_number.fetch_add(1, Ordering::Relaxed), oneshot::channel());
-        self.open.lock().insert(number, (to, tell));
-        let _asking = Asking(self, number);
+        let (tell, told) = oneshot::channel();
+        let Some(request) = self.requests.open(to, tell) else { return Answer::Refused };
         let is_member = self.context.links.get(to).is_some_and(|link| is_member(&link, group));
-        if !is_member || !self.send(to, RaftFrame::Question { number, group, question }) {
+        if !is_member || !self.send(to, RaftFrame::Question { number: request.number, group, question }) {
             return Answer::Refused;
         }
         told.await.unwrap_or(Answer::Refused)
@@ -89,15 +73,14 @@ impl Peers {
     }
 
     pub(super) fn on_answer(&self, from: NodeId, number: u64, answer: Answer) {
-        let asked = self.open.lock().extract_if(number..=number, |_, (to, _)| *to == from).next();
-        if let Some((_, (_, tell))) = asked {
+        if let Some(tell) = self.requests.take(from, number) {
             _ = tell.send(answer); // The task may have just stopped waiting.
         }
     }
 
     /// Ends the questions to a peer whose connection has ended.
     pub(super) fn on_closed(&self, peer: NodeId) {
-        self.open.lock().retain(|_, (to, _)| *to != peer);
+        self.requests.on_closed(peer);
     }
 
     pub(super) fn on_standing(&self, link: &Link, life: u64, standing: Standing) {

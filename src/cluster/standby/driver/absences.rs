@@ -39,13 +39,8 @@ impl Absences {
             return;
         }
         let linked = self.context.links.peers_with_sessions();
-        let heard: Vec<Life> = self.membership.with_peers(|peers| {
-            let known = linked.into_iter().filter_map(|id| Some((id, peers.get(id)?)));
-            known
-                .filter(|(_, it)| self.questions.is_heard(now, it))
-                .map(|(id, it)| (id, it.incarnation))
-                .collect()
-        });
+        let mut heard = self.membership.heard_peers(now);
+        heard.retain(|(peer, _)| linked.contains(peer));
         let overdue = self.context.awaited.lock().on_tick(now, &heard);
         for peer in overdue {
             warn!(

@@ -127,13 +127,6 @@ impl Adopter {
         })
     }
 
-    pub(super) fn is_heard(&self, (owner, life): Life) -> bool {
-        let now = now();
-        self.membership.with_peers(|it| {
-            it.get(owner).is_some_and(|it| it.incarnation == life && self.questions.is_heard(now, it))
-        })
-    }
-
     async fn run(&self, owner: Life) {
         let (heard_at, has_left) = self.membership.with_peers(|peers| {
             let peer = peers.get(owner.0).filter(|peer| peer.incarnation == owner.1);
@@ -337,7 +330,7 @@ impl Adopter {
 
     /// Answers the vote of another standby.
     pub(super) fn standing(&self, owner: Life) -> Answer {
-        if self.is_heard(owner) {
+        if self.membership.hears(owner) {
             return Answer::OwnerAlive;
         }
         if let Some(through) = self.replicas.through(owner).filter(|_| self.may_adopt()) {
@@ -487,7 +480,7 @@ impl Adopter {
     /// Lets clients have their sessions, and waits until these are as safe as this node's others.
     async fn admit(&self, host: &dyn StandbyHost, owner: Life) {
         // The owner may have come back before the sessions were there to be told.
-        self.set_owner_alive(host, owner.0, self.is_heard(owner));
+        self.set_owner_alive(host, owner.0, self.membership.hears(owner));
         loop {
             let sessions = host.admit(now(), owner.0, SESSIONS_PER_TURN);
             if sessions.is_empty() {
@@ -525,7 +518,7 @@ impl Adopter {
             if self.change(owner.0, |adoption| adoption.position) != Some(position) {
                 return Vec::new(); // A later adoption has taken this one's place.
             }
-            let is_alive = self.is_heard(owner);
+            let is_alive = self.membership.hears(owner);
             if !self.relay.has_met_since(owner.0, began) {
                 self.redirect(owner.0, &self.questions.audience(), &redirect()).await;
             }
@@ -590,7 +583,7 @@ impl Adopter {
         for sessions in host.unused(owner.0).chunks(SESSIONS_PER_TURN) {
             let questions = sessions.iter().map(question).collect();
             let answers = self.questions.ask_all(owner.0, questions, self.context.settings.dead_after).await;
-            if answers.is_none_or(|it| it.contains(&Answer::Done)) || !self.is_heard(owner) {
+            if answers.is_none_or(|it| it.contains(&Answer::Done)) || !self.membership.hears(owner) {
                 return false;
             }
         }
@@ -682,7 +675,7 @@ impl Adopter {
             let spoke_at = self.membership.with_peers(|peers| {
                 peers.get(*owner).filter(|it| it.incarnation == *life && it.link_up).map(|it| it.last_sign)
             });
-            !waited.is_zero() && asked_at < spoke_at && self.is_heard((*owner, *life))
+            !waited.is_zero() && asked_at < spoke_at && self.membership.hears((*owner, *life))
         };
         match adopting {
             Some(through) => Answer::Adopting(through),
@@ -695,7 +688,7 @@ impl Adopter {
     /// Like [`Self::find`], but a copy that is about to be adopted counts even beside a session.
     pub(super) fn find_copy(&self, client: &ClientId) -> Answer {
         let (owners, adopting, is_here) = self.copies_of(client);
-        let is_awaited = |owner: &Life| !self.is_heard(*owner);
+        let is_awaited = |owner: &Life| !self.membership.hears(*owner);
         let is_reserved = self.context.standby_host().is_some_and(|host| host.is_reserved(client));
         match is_reserved || adopting.is_some() || owners.iter().any(is_awaited) {
             true => Answer::Wait,
@@ -725,7 +718,8 @@ impl Adopter {
 
     /// The number of silent owners of which this node has a full replica, or is adopting one.
     pub(super) fn awaited(&self) -> usize {
-        let is_silent = |(owner, full): &(Life, Option<u64>)| full.is_some() && !self.is_heard(*owner);
+        let is_silent =
+            |(owner, full): &(Life, Option<u64>)| full.is_some() && !self.membership.hears(*owner);
         self.replicas.owners().into_iter().filter(is_silent).count() + self.running().len()
     }
 

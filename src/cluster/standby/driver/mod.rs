@@ -227,7 +227,7 @@ impl StandbyDriver {
                     self.sealer.on_tick(now);
                     self.relay.on_tick(now);
                     self.doubts.on_tick();
-                    self.replicas.on_tick(now, |owner| self.adopter.is_heard(owner));
+                    self.replicas.on_tick(now, |owner| self.membership.hears(owner));
                 }
             }
         };
@@ -449,7 +449,7 @@ impl StandbyDriver {
     /// The peers that are not heard, each with its last sign of life.
     fn silent_peers(&self, now: Instant) -> Vec<(Life, Instant)> {
         self.membership.with_peers(|peers| {
-            let silent = peers.iter().filter(|(_, peer)| !self.questions.is_heard(now, peer));
+            let silent = peers.iter().filter(|(_, peer)| !self.membership.is_heard(now, peer));
             silent.map(|(id, peer)| ((id, peer.incarnation), peer.last_sign)).collect()
         })
     }

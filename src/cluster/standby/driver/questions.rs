@@ -1,9 +1,8 @@
 //! Questions and answers between nodes. A question that is lost with its connection has no answer.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use flockmq_runtime::net::clock::now;
@@ -14,8 +13,8 @@ use crate::context::Context;
 use crate::frame::{ControlFrame, DATA_FRAME_LEN_MAX, FrameError, PIECE_BYTES_MAX, get};
 use crate::link::Link;
 use crate::membership::driver::MembershipDriver;
-use crate::membership::peers::Peer;
-use crate::node_id::{NodeId, first_number};
+use crate::node_id::NodeId;
+use crate::requests::{PendingRequest, RequestTable};
 use crate::standby::frame::{Answer, Assembly, Piece, Question, StandbyFrame};
 
 /// Most questions, and most answers, that wait for one connection.
@@ -36,8 +35,7 @@ pub(super) struct Questions {
     context: Arc<Context>,
     membership: Arc<MembershipDriver>,
     respondent: Weak<dyn Respondent>,
-    last_number: AtomicU64,
-    open: Mutex<BTreeMap<(NodeId, u64), oneshot::Sender<Answer>>>,
+    requests: RequestTable<oneshot::Sender<Answer>>,
 }
 
 /// The questions and answers of one link.
@@ -58,8 +56,7 @@ struct Outgoing {
 
 /// A question that was sent. Dropping it forgets the question.
 struct Asked<'a> {
-    questions: &'a Questions,
-    key: (NodeId, u64),
+    _request: Option<PendingRequest<'a, oneshot::Sender<Answer>>>,
     told: oneshot::Receiver<Answer>,
 }
 
@@ -73,26 +70,14 @@ impl Questions {
             context: Arc::clone(context),
             membership: Arc::clone(membership),
             respondent,
-            last_number: AtomicU64::new(first_number(context.identity.incarnation)),
-            open: Mutex::default(),
+            requests: RequestTable::new(context.identity.incarnation, usize::MAX),
         })
-    }
-
-    /// Whether the peer has a link and has not missed two heartbeats.
-    pub(super) fn is_heard(&self, now: Instant, peer: &Peer) -> bool {
-        let silence = now.saturating_duration_since(peer.last_sign);
-        peer.link_up && !peer.state().is_gone() && silence < self.context.settings.heartbeat_interval * 5 / 2
     }
 
     /// This node, and the peers from which an answer can be expected.
     pub(super) fn audience(&self) -> Vec<NodeId> {
-        let now = now();
-        let mut nodes: Vec<NodeId> = self.membership.with_peers(|peers| {
-            peers.iter().filter(|(_, peer)| self.is_heard(now, peer)).map(|(id, _)| id).collect()
-        });
-        nodes.retain(|peer| self.can_ask(*peer));
-        nodes.push(self.context.me());
-        nodes
+        let heard = self.membership.heard_peers(now()).into_iter().map(|(peer, _)| peer);
+        heard.filter(|peer| self.can_ask(*peer)).chain([self.context.me()]).collect()
     }
 
     pub(super) fn can_ask(&self, node: NodeId) -> bool {
@@ -111,9 +96,9 @@ impl Questions {
         let bytes = encode(question);
         let asked: Vec<Asked<'_>> = nodes.iter().map(|node| self.send(*node, question, &bytes)).collect();
         let mut answers = Vec::with_capacity(asked.len());
-        for mut asked in asked {
+        for (node, mut asked) in nodes.iter().zip(asked) {
             let answer = tokio::time::timeout_at(deadline.into(), &mut asked.told).await;
-            answers.push((asked.key.0, answer.ok().and_then(Result::ok)));
+            answers.push((*node, answer.ok().and_then(Result::ok)));
         }
         answers
     }
@@ -144,27 +129,26 @@ impl Questions {
     }
 
     fn send(&self, node: NodeId, question: &Question, bytes: &Bytes) -> Asked<'_> {
-        let key = (node, self.last_number.fetch_add(1, Ordering::Relaxed));
-        let (tell, told) = oneshot::channel();
+        let ((tell, told), mut request) = (oneshot::channel(), None);
         if node == self.context.me() {
             let reply = Box::new(move |answer| _ = tell.send(answer));
             self.respondent.upgrade().inspect(|it| it.on_question(node, question.clone(), reply));
         } else if let Some(link) = self.context.links.get(node) {
             let mut outgoing = link.state::<Exchange>().outgoing.lock();
             if outgoing.is_open && outgoing.questions.len() < WAITING_MAX {
-                self.open.lock().insert(key, tell);
-                outgoing.questions.push_back((key.1, bytes.clone()));
+                request = self.requests.open(node, tell);
+                outgoing.questions.extend(request.as_ref().map(|it| (it.number, bytes.clone())));
                 link.wake_control();
             }
         }
-        Asked { questions: self, key, told }
+        Asked { _request: request, told }
     }
 
     /// Opens or closes the way to a peer. Whatever waited is lost.
     pub(super) fn set_open(&self, link: &Link, is_open: bool) {
         let mut outgoing = link.state::<Exchange>().outgoing.lock();
         *outgoing = Outgoing { is_open, ..Outgoing::default() };
-        self.open.lock().retain(|(peer, _), _| *peer != link.peer);
+        self.requests.on_closed(link.peer);
     }
 
     /// Appends the waiting answers, and about one piece of questions.
@@ -208,7 +192,7 @@ impl Questions {
     }
 
     pub(super) fn on_answer(&self, peer: NodeId, number: u64, answer: Answer) {
-        if let Some(tell) = self.open.lock().remove(&(peer, number)) {
+        if let Some(tell) = self.requests.take(peer, number) {
             _ = tell.send(answer); // The asker may have given up.
         }
     }
@@ -216,10 +200,4 @@ impl Questions {
 
 fn encode(question: &Question) -> Bytes {
     postcard::to_stdvec(question).unwrap_or_default().into()
-}
-
-impl Drop for Asked<'_> {
-    fn drop(&mut self) {
-        self.questions.open.lock().remove(&self.key);
-    }
 }

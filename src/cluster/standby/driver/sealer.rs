@@ -117,11 +117,7 @@ impl Sealer {
     /// Takes a seal, unless this node hears its owner. Reports the last batch, if no vote has compared it.
     pub(super) fn on_seal(&self, seal: Seal) -> Answer {
         let (owner, life) = (seal.owner, seal.position.incarnation);
-        let within = self.context.settings.heartbeat_interval * 5 / 2;
-        let is_heard = self.membership.with_peers(|peers| {
-            peers.get(owner).is_some_and(|it| it.incarnation == life && it.is_heard_within(now(), within))
-        });
-        if owner == self.context.me() || seal.holds() && is_heard {
+        if owner == self.context.me() || seal.holds() && self.membership.hears_of((owner, life)) {
             return Answer::OwnerAlive;
         }
         self.merge(seal);

@@ -145,7 +145,7 @@ const ROWS: &[Folder] = &[
     // The features' state machines, queues and frames.
     folder("admin::remote_query", &[]),
     folder("raft", &[]),
-    folder("standby", &[]),
+    folder("standby", &["takeover"]),
     folder("takeover", &["wills"]),
     folder("wills", &[]),
     folder("membership", &["retained", "routing"]),

@@ -380,13 +380,19 @@ impl Wakeup {
         }
     }
 
+    /// Ready after the first wake-up that follows this call.
+    pub(super) fn listen(&self) -> impl Future<Output = ()> {
+        let woken = self.notify.notified();
+        self.is_awaited.store(true, Ordering::SeqCst);
+        woken
+    }
+
     /// Waits until the condition holds. Checks it after each wake-up, and after [`RECHECK_PAUSE`] without one. A
     /// check that fails must not call [`Self::wake`], or the task would never yield. Cancel safe.
     pub(super) async fn come_true(&self, is_so: impl Fn() -> bool) {
         loop {
             // Listening begins before the check, so that a change just after the check is not missed.
-            let woken = self.notify.notified();
-            self.is_awaited.store(true, Ordering::SeqCst);
+            let woken = self.listen();
             if is_so() {
                 return;
             }

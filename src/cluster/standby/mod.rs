@@ -3,6 +3,7 @@
 
 pub mod board;
 pub mod driver;
+mod failover;
 pub mod frame;
 mod host;
 mod inherited;

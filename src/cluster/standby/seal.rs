@@ -38,7 +38,7 @@ pub(super) enum SealStage {
 
 /// The answer of a sealed owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Settlement {
+pub(crate) enum Settlement {
     /// The owner may have acknowledged more than the replica has, so the sessions merge.
     Ahead,
     /// The owner takes no input, and waits for the names of the sessions that have moved.

@@ -6,19 +6,19 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_runtime::{debug, warn};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::questions::Questions;
 use super::replicas::Life;
+use super::waits;
 use crate::context::Context;
 use crate::membership::driver::MembershipDriver;
 use crate::membership::peers::PeerState;
 use crate::node_id::NodeId;
 use crate::settings::Consistency;
+use crate::standby::failover::timer::FailoverTimer;
 use crate::standby::frame::{Answer, Question};
 use crate::takeover::driver::TakeoverDriver;
-
-/// Pause between two searches for the replicas of the peers that are gone.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// The driver of the awaited peers.
 pub(super) struct Absences {
@@ -28,6 +28,8 @@ pub(super) struct Absences {
     pub(super) questions: Arc<Questions>,
     /// The last tick at which sessions were being fetched.
     pub(super) fetched_at: Mutex<Option<Instant>>,
+    /// Signals that an awaited peer is gone.
+    pub(super) gone: Notify,
 }
 
 impl Absences {
@@ -49,19 +51,23 @@ impl Absences {
             );
             self.takeover.on_peer_released(peer, false);
         }
+        let absent = self.context.awaited.lock().absent();
+        if absent.into_iter().any(|owner| self.is_gone(owner)) {
+            self.gone.notify_one();
+        }
     }
 
     /// Releases the peers that are gone and of which no reachable node has a replica. Runs until it is dropped.
     pub(super) async fn run(&self) {
         loop {
-            let is_idle = self.context.awaited.lock().all().is_empty();
-            tokio::time::sleep(if is_idle { self.context.settings.heartbeat_interval } else { PAUSE }).await;
+            self.gone.notified().await;
             let absent = self.context.awaited.lock().absent();
             for owner in absent {
                 if self.is_gone(owner) && self.is_nowhere(owner).await && self.is_gone(owner) {
                     self.release(owner, self.state(owner) != Some(PeerState::Down));
                 }
             }
+            waits::timer(&self.context, FailoverTimer::Retry).await;
         }
     }
 

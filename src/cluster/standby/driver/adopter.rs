@@ -1,7 +1,7 @@
-//! Adopts the sessions of an owner that is gone. One task runs each adoption, from the vote among the standbys until
-//! the owner is back or forgotten.
+//! Adopts the sessions of an owner that is gone. One task drives its [`AdopterVote`], [`AdoptionFlow`] and [`StandIn`] in turn.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,16 +12,16 @@ use flockmq_mqtt::session_log::{Contents, Replica, ReplicaClients, Spooled};
 use flockmq_runtime::net::clock::{now, unix_ms};
 use flockmq_runtime::{error, info, warn};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::long_queues;
 use super::questions::{Questions, Reply};
 use super::records::Records;
 use super::relay::{Relay, id_of};
 use super::replicas::{Life, Replicas};
-use super::sealer::{Sealer, Unsealed};
+use super::sealer::Sealer;
 use super::spreader::Spreader;
+use super::waits;
 use crate::context::Context;
 use crate::frame::feature_bits::FEATURE_DISK;
 use crate::membership::driver::MembershipDriver;
@@ -31,26 +31,18 @@ use crate::raft::driver::RaftDriver;
 use crate::routing::driver::RoutingDriver;
 use crate::stamp::Stamp;
 use crate::standby::board::Adopted;
+use crate::standby::failover::adoption::{AdoptionAction, AdoptionFlow};
+use crate::standby::failover::stand_in::{StandIn, StandInAction, StandInView};
+use crate::standby::failover::timer::FailoverTimer;
+use crate::standby::failover::vote::{AdopterVote, VoteAction, VoteView};
 use crate::standby::frame::{Answer, FEATURE_SEAL, Question, Redirect};
 use crate::standby::origins::Origins;
 use crate::standby::seal::{Seal, SealStage};
 use crate::standby::{AdopterRank, StandbyHost};
-use crate::takeover::awaited::WAIT_MAX;
 use crate::takeover::driver::TakeoverDriver;
 
 /// Sessions that are installed or asked about before other tasks get their turn.
 const SESSIONS_PER_TURN: usize = 256;
-/// Pauses between two votes, between two questions for the peers' spools, and between two reminders.
-const VOTE_PAUSE: Duration = Duration::from_millis(100);
-const COLLECT_PAUSE: Duration = Duration::from_millis(10);
-const REMINDER_PAUSE: Duration = Duration::from_secs(1);
-/// Pause between two notices of a long adoption. Well below the time for which an absence leaves a claim in doubt.
-const NOTICE_PAUSE: Duration = Duration::from_secs(3);
-/// Time without moves and without its reminders after which a returned owner is asked about the sessions that are left.
-/// Only an owner of a release without seals, which is not asked, is judged by this time alone.
-const TAKEN_BACK_AFTER: Duration = Duration::from_secs(5);
-/// Time for which an adoption is kept after its owner is forgotten or has started anew.
-const LINGER: Duration = Duration::from_secs(60);
 
 /// The adopter's driver.
 pub(super) struct Adopter {
@@ -72,10 +64,11 @@ pub(super) struct Adopter {
 pub(super) struct Adoptions {
     /// The owners whose replicas are being voted on.
     voting: BTreeSet<Life>,
-    by_owner: BTreeMap<NodeId, Adoption>,
+    by_owner: BTreeMap<NodeId, AdoptionRecord>,
 }
 
-struct Adoption {
+/// The part of an adoption that requests of peers read and change.
+struct AdoptionRecord {
     /// The owner's incarnation, and the last batch of its log.
     position: LogPosition,
     /// The clients whose sessions cannot be claimed yet.
@@ -122,9 +115,7 @@ impl Adopter {
     }
 
     fn is_gone(&self, (owner, life): Life) -> bool {
-        self.membership.with_peers(|it| {
-            it.get(owner).is_none_or(|peer| life < peer.incarnation || peer.state().is_gone())
-        })
+        !self.membership.peer_is(owner, |peer| peer.incarnation <= life && !peer.state().is_gone())
     }
 
     async fn run(&self, owner: Life) {
@@ -133,10 +124,10 @@ impl Adopter {
             peer.map_or((now(), false), |peer| (peer.last_sign, peer.state() == PeerState::Left))
         });
         let has_disk = self.context.links.get(owner.0).is_none_or(|link| link.has(FEATURE_DISK));
-        let (is_chosen, seal) = self.vote_and_seal(owner, has_disk).await;
+        let (is_chosen, seal) = self.vote(owner, has_disk).await;
         let began = now();
         let announce = |replica: &mut Replica, seq| {
-            let adoption = Adoption {
+            let adoption = AdoptionRecord {
                 position: LogPosition { incarnation: owner.1, seq },
                 collecting: replica.take_clients(),
                 with_will: BTreeSet::new(),
@@ -180,19 +171,15 @@ impl Adopter {
                 u64::try_from(now().saturating_duration_since(began).as_millis()).unwrap_or(u64::MAX);
             Question::Redirect(Redirect { owner: owner.0, position, routes, age_ms, is_done })
         };
-        // No node has these routes, so this redirects nothing.
-        let notice = || redirect(LogPosition::MAX, false);
-        let installation = async {
+        let install = async {
             long_queues::prepare(&self.context, host, &mut replica).await;
-            self.install(host, owner.0, replica, heard_at, has_left).await
+            let ticket = ticket.max(self.install(host, owner.0, replica, heard_at, has_left).await);
+            self.change(owner.0, |it| (it.taken, it.ticket, it.progressed_at) = (Some(taken), ticket, now()));
+            self.relay.inherit(owner.0, spooled, staged);
         };
-        let ticket = ticket.max(self.with_notices(installation, notice).await);
-        self.change(owner.0, |it| (it.taken, it.ticket, it.progressed_at) = (Some(taken), ticket, now()));
-        self.relay.inherit(owner.0, spooled, staged);
-
-        let routes = self.routing.position();
-        self.with_notices(self.await_spools(owner.0, || redirect(routes, false)), notice).await;
-        self.with_notices(self.admit(host, owner), notice).await;
+        let adoption = self.adopt(host, owner, install, |routes| redirect(routes, false));
+        // No node has these routes, so a notice redirects nothing.
+        let routes = self.with_notices(adoption, || redirect(LogPosition::MAX, false)).await;
         if has_disk {
             let unix_seconds = unix_ms() / 1_000;
             self.records.add(match missing {
@@ -209,7 +196,7 @@ impl Adopter {
         info!(owner = self.context.name_of(owner.0), sessions, took = ?now().saturating_duration_since(began), "sessions adopted");
         let sessions = self.stand_in(host, owner, position, began, || redirect(routes, true)).await;
         advance_seal(SealStage::Orphaned);
-        if !sessions.is_empty() {
+        if let Some(sessions) = sessions.filter(|it| !it.is_empty()) {
             let Self { context, membership, takeover, questions, .. } = self;
             Spreader { context, membership, takeover, questions }.spread(sessions).await;
         }
@@ -218,9 +205,9 @@ impl Adopter {
     /// Runs a step that may take long, and keeps telling all nodes that the adoption goes on. Otherwise
     /// their doubt would end too early, and they would believe a claim that has found no session.
     async fn with_notices<T>(&self, step: impl Future<Output = T>, notice: impl Fn() -> Question) -> T {
-        let mut step = std::pin::pin!(step);
+        let (mut step, period) = (pin!(step), FailoverTimer::Notice.duration(&self.context.settings));
         loop {
-            if let Ok(outcome) = timeout(NOTICE_PAUSE, &mut step).await {
+            if let Ok(outcome) = timeout(period, &mut step).await {
                 return outcome;
             }
             // A busy adopter may not hear all peers that hear it.
@@ -231,101 +218,77 @@ impl Adopter {
     }
 
     /// Returns whether this node is to adopt, and the seal if the owner needs one.
-    async fn vote_and_seal(&self, owner: Life, has_disk: bool) -> (bool, Option<Seal>) {
-        let began = now();
-        while self.vote(owner, has_disk).await {
-            match self.sealer.seal(owner, now().saturating_duration_since(began)).await {
-                Ok(seal) => return (true, seal),
-                Err(Unsealed::InDoubt) => sleep(VOTE_PAUSE).await,
-                Err(Unsealed::Behind) => {
-                    if self.context.may_warn() {
+    async fn vote(&self, owner: Life, has_disk: bool) -> (bool, Option<Seal>) {
+        let (settings, view) = (&self.context.settings, || self.vote_view(owner, has_disk));
+        let mut vote = AdopterVote::new(now(), settings, self.context.me(), owner);
+        let (mut actions, mut seal) = (VecDeque::new(), None);
+        loop {
+            match actions.pop_front() {
+                Some(VoteAction::Ask(peers)) => {
+                    let question = Question::Standing(owner.0, owner.1);
+                    let responses = self.questions.ask(&peers, &question, settings.forward_timeout).await;
+                    vote.on_standings(now(), &view(), &responses, &mut actions);
+                }
+                Some(VoteAction::Appoint) => {
+                    vote.on_appointment(now(), &view(), self.is_appointed(owner), &mut actions)
+                }
+                Some(VoteAction::Fence(through)) => {
+                    let responses;
+                    (seal, responses) = self.sealer.fence(owner, through).await.unzip();
+                    let holds = seal.is_some_and(|seal| self.sealer.holds(seal));
+                    vote.on_fenced(now(), &responses.unwrap_or_default(), holds, &mut actions);
+                }
+                Some(VoteAction::Lift { is_behind }) => {
+                    seal.take().inspect(|seal| self.sealer.advance(seal.at(SealStage::Lifted)));
+                    if is_behind && self.context.may_warn() {
                         let owner = self.context.name_of(owner.0);
                         warn!(
                             owner,
                             "the replica of a silent node is behind: its adoption waits for its return"
                         );
                     }
-                    sleep(REMINDER_PAUSE).await;
+                }
+                Some(VoteAction::Adopt) => {
+                    self.context.copies_counters.seals.inc_by(seal.is_some().into());
+                    return (true, seal);
+                }
+                Some(VoteAction::Withdraw { is_obsolete }) => {
+                    if is_obsolete {
+                        self.replicas.discard(owner);
+                    }
+                    return (false, None);
+                }
+                None => {
+                    waits::until(vote.deadline()).await;
+                    vote.on_timeout(now(), &view(), &mut actions);
                 }
             }
         }
-        (false, None)
     }
 
-    /// Returns true once this node is the one to adopt, and false if nobody needs to any more.
-    async fn vote(&self, owner: Life, has_disk: bool) -> bool {
-        let (me, question) = (self.context.me(), Question::Standing(owner.0, owner.1));
-        let (settings, mut adopter_heard_at) = (&self.context.settings, now());
-        let (given_up_at, mut restarted_at) = (now() + settings.session_timeout, None);
-        loop {
-            let mut peers = self.questions.audience();
-            peers.retain(|node| ![me, owner.0].contains(node) && !seeded_bugs::has(Bug::StaleAdopter));
-            let before = self.replicas.through(owner);
-            let answers = self.questions.ask(&peers, &question, settings.forward_timeout).await;
-            let Some(own) = self.replicas.through(owner).filter(|_| self.is_gone(owner) && self.may_adopt())
-            else {
-                return false;
-            };
-            let is_as_long = |log: LogPosition| log.incarnation == owner.1 && own <= log.seq;
-            let earlier = self.relay.adoption_of(owner.0).filter(|(_, it)| is_as_long(it.position));
-            let is_done =
-                |answer: &Option<Answer>| matches!(answer, Some(Answer::Adopted(other)) if own <= *other);
-            let is_needed = self.records.is_needed(owner);
-            if is_needed == Some(false)
-                || earlier.is_some_and(|(_, it)| it.is_done)
-                || answers.iter().any(|(_, answer)| is_done(answer))
-            {
-                self.replicas.discard(owner);
-                return false;
-            }
-            let standing = self.replicas.standing(owner, own);
-            let rank = |seq, node| AdopterRank::new(LogPosition { incarnation: owner.1, seq }, node);
-            let is_obstacle = |(node, answer): &(NodeId, Option<Answer>)| match answer {
-                Some(Answer::Replica(other)) => rank(standing, me) < rank(*other, *node),
-                Some(Answer::Adopting(other)) => standing <= *other,
-                Some(Answer::OwnerAlive) => true,
-                Some(_) => false,
-                None => now() < given_up_at,
-            };
-            let is_busy = self.state.lock().by_owner.get(&owner.0).is_some_and(|earlier| !earlier.is_done);
-            // An adopter that has died has the better sessions, so its own adoption comes first.
-            let adopter = earlier.map(|(adopter, _)| adopter).filter(|it| !self.relay.is_adopted(*it));
-            let has_answered =
-                answers.iter().any(|(node, answer)| Some(*node) == adopter && answer.is_some());
-            if has_answered {
-                adopter_heard_at = now();
-            }
-            let is_awaited = adopter.is_some()
-                && !has_answered
-                && now() < adopter_heard_at + settings.dead_after + settings.session_timeout;
-            // The answers are older than the last batch, so each standby might take its own replica for the longest.
-            let is_growing = before != Some(own);
-            // An adopter that has finished has a shorter log, so the rest of this replica must still be merged.
-            let is_outdone = answers.iter().any(|(_, answer)| matches!(answer, Some(Answer::Adopted(_))));
-            // A node that has restarted reads its disk before it says whether it needs the replica.
-            let is_loading = has_disk
-                && is_needed.is_none()
-                && self
-                    .membership
-                    .with_peers(|peers| peers.get(owner.0).is_some_and(|it| owner.1 < it.incarnation))
-                && now() < *restarted_at.get_or_insert_with(now) + settings.session_timeout;
-            let is_chosen =
-                !is_busy && !is_awaited && !is_growing && !is_loading && !answers.iter().any(is_obstacle);
-            if is_chosen && (is_outdone || self.is_appointed(owner)) {
-                return true;
-            }
-            sleep(VOTE_PAUSE).await;
+    fn vote_view(&self, owner: Life, has_disk: bool) -> VoteView {
+        let (through, earlier) = (self.replicas.through(owner), self.relay.adoption_of(owner.0));
+        let has_restarted = self.membership.peer_is(owner.0, |it| owner.1 < it.incarnation);
+        VoteView {
+            audience: self.questions.audience(),
+            through,
+            standing: self.replicas.standing(owner, through.unwrap_or_default()),
+            may_adopt: self.is_gone(owner) && self.may_adopt(),
+            is_cut_off: self.sealer.is_cut_off(),
+            needs_fence: self.sealer.needs_fence(owner),
+            is_needed: self.records.is_needed(owner),
+            has_restarted_with_disk: has_restarted && has_disk,
+            is_busy: self.change(owner.0, |it| it.is_done) == Some(false),
+            earlier,
+            is_earlier_adopted: earlier.is_some_and(|(adopter, _)| self.relay.is_adopted(adopter)),
         }
     }
 
     /// Whether the Raft log, if there is one, lets this node adopt.
     fn is_appointed(&self, (owner, life): Life) -> bool {
-        self.raft.as_ref().is_none_or(|raft| {
-            let has_ended = self.membership.with_peers(|peers| {
-                peers.get(owner).is_none_or(|peer| life < peer.incarnation || peer.state() == PeerState::Left)
-            });
-            raft.may_adopt(owner, life, has_ended)
-        })
+        let may_run =
+            self.membership.peer_is(owner, |it| it.incarnation <= life && it.state() != PeerState::Left);
+        self.raft.as_ref().is_none_or(|raft| raft.may_adopt(owner, life, !may_run))
     }
 
     /// Answers the vote of another standby.
@@ -337,8 +300,8 @@ impl Adopter {
             return Answer::Replica(self.replicas.standing(owner, through));
         }
         match self.state.lock().by_owner.get(&owner.0).filter(|it| it.position.incarnation == owner.1) {
-            Some(Adoption { position, is_done: false, .. }) => Answer::Adopting(position.seq),
-            Some(Adoption { position, .. }) => Answer::Adopted(position.seq),
+            Some(AdoptionRecord { position, is_done: false, .. }) => Answer::Adopting(position.seq),
+            Some(AdoptionRecord { position, .. }) => Answer::Adopted(position.seq),
             None => Answer::No,
         }
     }
@@ -361,7 +324,7 @@ impl Adopter {
         watermarks: &[(NodeId, LogPosition)],
         reply: Reply,
     ) {
-        let look = |it: &mut Adoption| {
+        let look = |it: &mut AdoptionRecord| {
             (it.position.incarnation == owner.1).then(|| {
                 it.asked_at = Some(now());
                 it.is_done.then(|| it.origins.received(watermarks))
@@ -450,30 +413,42 @@ impl Adopter {
         ticket
     }
 
-    /// Waits until the nodes that answer have passed on their spools for the owner, and have got the owner's own.
-    async fn await_spools(&self, owner: NodeId, redirect: impl Fn() -> Question) {
-        let mut done = BTreeSet::from([owner]);
+    /// Runs the phases of an adoption. Returns the position of the route log that has the sessions' routes.
+    async fn adopt(
+        &self,
+        host: &dyn StandbyHost,
+        owner: Life,
+        install: impl Future<Output = ()>,
+        redirect: impl Fn(LogPosition) -> Question,
+    ) -> LogPosition {
+        let (mut install, mut routes, mut actions) = (pin!(install), LogPosition::MAX, VecDeque::new());
+        let mut adoption = AdoptionFlow::new(&self.context.settings, owner.0, &mut actions);
         loop {
-            let mut nodes = self.questions.audience();
-            nodes.retain(|node| !done.contains(node));
-            // The owner's messages may still enter the tails that a node sends with its answer.
-            let is_final = !self.relay.is_passing_on(Some(owner));
-            let answers = self.redirect(owner, &nodes, &redirect()).await;
-            let is_done = |answer: &Option<Answer>| matches!(answer, Some(Answer::Done | Answer::No));
-            done.extend(
-                answers.iter().filter(|(_, answer)| is_final && is_done(answer)).map(|(node, _)| *node),
-            );
-            if is_final && nodes.iter().all(|node| done.contains(node)) {
-                return;
+            match actions.pop_front() {
+                Some(AdoptionAction::Install) => {
+                    install.as_mut().await;
+                    routes = self.routing.position();
+                    adoption.on_installed(now());
+                }
+                Some(AdoptionAction::Redirect(nodes)) => {
+                    let responses = self.redirect(owner.0, &nodes, &redirect(routes)).await;
+                    let progressed_at = self.change(owner.0, |it| it.progressed_at);
+                    adoption.on_redirected(now(), &responses, progressed_at, &mut actions);
+                }
+                Some(AdoptionAction::Admit { is_late }) => {
+                    if is_late {
+                        let owner = self.context.name_of(owner.0);
+                        warn!(owner, "messages for adopted sessions are late, and will follow newer ones");
+                    }
+                    self.admit(host, owner).await;
+                    return routes;
+                }
+                None => {
+                    waits::until(adoption.deadline()).await;
+                    let audience = self.questions.audience();
+                    adoption.on_timeout(audience, self.relay.is_passing_on(Some(owner.0)), &mut actions);
+                }
             }
-            if self.change(owner, |it| it.progressed_at).is_none_or(|at| at + WAIT_MAX <= now()) {
-                warn!(
-                    owner = self.context.name_of(owner),
-                    "messages for adopted sessions are late, and will follow newer ones"
-                );
-                return;
-            }
-            sleep(COLLECT_PAUSE).await;
         }
     }
 
@@ -495,15 +470,12 @@ impl Adopter {
             adoption.collecting = ReplicaClients::default();
             adoption.ticket
         });
-        if let Some((inbound, ticket)) = self.context.inbound().zip(ticket) {
-            let (tell, told) = oneshot::channel();
-            inbound.when_written(ticket, Box::new(move || _ = tell.send(())));
-            _ = told.await; // Fails only when the node stops.
-        }
+        waits::written(&self.context, ticket).await;
     }
 
     /// Takes the owner's messages from nodes that come later, until the owner is back or forgotten. Returns the
-    /// sessions that the owner will not take back, with their epochs at the adoption.
+    /// sessions that the owner will not take back, with their epochs at the adoption; `None` if a later adoption has
+    /// taken this one's place.
     async fn stand_in(
         &self,
         host: &dyn StandbyHost,
@@ -511,63 +483,52 @@ impl Adopter {
         position: LogPosition,
         began: Instant,
         redirect: impl Fn() -> Question,
-    ) -> Vec<(ClientId, Stamp)> {
-        let (mut needed_at, mut moved_at, mut looked_at) = (now(), now(), now());
+    ) -> Option<Vec<(ClientId, Stamp)>> {
+        let (mut stand_in, mut actions) = (StandIn::new(now(), &self.context.settings), VecDeque::new());
         loop {
-            let now = now();
-            if self.change(owner.0, |adoption| adoption.position) != Some(position) {
-                return Vec::new(); // A later adoption has taken this one's place.
-            }
-            let is_alive = self.membership.hears(owner);
-            if !self.relay.has_met_since(owner.0, began) {
-                self.redirect(owner.0, &self.questions.audience(), &redirect()).await;
-            }
-            if self.is_gone(owner) {
-                host.set_owner_alive(owner.0, false);
-            }
-            // This node cannot have heard reminders during a stall of its own.
-            let has_stalled = std::mem::replace(&mut looked_at, now) + 2 * REMINDER_PAUSE <= now;
-            if has_stalled
-                || !is_alive
-                || self.takeover.is_moving_sessions()
-                || !self.takeover.hears_everybody(now)
-            {
-                moved_at = now;
-            }
-            let is_awaited = |life| life == owner.1 || !self.relay.has_met_since(owner.0, began);
-            if self
-                .membership
-                .with_peers(|peers| peers.get(owner.0).map(|it| it.incarnation))
-                .is_some_and(is_awaited)
-            {
-                needed_at = now;
-            }
-            if is_alive && moved_at + 2 * REMINDER_PAUSE <= now {
-                // A slow owner may have missed the list, or given up a fetch.
-                let left = host.reserved(owner.0);
-                if !left.is_empty() {
-                    self.takeover.announce_sessions(&left);
+            match actions.pop_front() {
+                Some(StandInAction::AnnounceReserved) => {
+                    let left = host.reserved(owner.0);
+                    if !left.is_empty() {
+                        self.takeover.announce_sessions(&left);
+                    }
+                }
+                Some(StandInAction::AnnounceUnused) => self.takeover.announce_sessions(&host.unused(owner.0)),
+                Some(StandInAction::Verify) => {
+                    let is_taken_back = self.has_taken_back(host, owner).await;
+                    stand_in.on_verified(now(), is_taken_back, &mut actions);
+                }
+                Some(StandInAction::End { is_taken_back }) => {
+                    // The entry blocks a new adoption until the broker has forgotten this one.
+                    let block =
+                        |it: &mut AdoptionRecord| (it.position == position).then(|| it.is_done = false);
+                    self.change(owner.0, block)??;
+                    let sessions = host.end_adoption(now(), owner.0, is_taken_back);
+                    self.state.lock().by_owner.remove(&owner.0);
+                    return Some(sessions);
+                }
+                None => {
+                    waits::until(stand_in.deadline()).await;
+                    self.change(owner.0, |it| it.position).filter(|current| *current == position)?;
+                    if !self.relay.has_met_since(owner.0, began) {
+                        self.redirect(owner.0, &self.questions.audience(), &redirect()).await;
+                    }
+                    if self.is_gone(owner) {
+                        host.set_owner_alive(owner.0, false);
+                    }
+                    stand_in.on_timeout(now(), self.stand_in_view(owner, began), &mut actions);
                 }
             }
-            // An owner that has not asked yet may still be waiting for other nodes.
-            let is_superseded = match self.change(owner.0, |adoption| adoption.asked_at).flatten() {
-                Some(asked_at) => moved_at.max(asked_at) + TAKEN_BACK_AFTER <= now,
-                None => moved_at + LINGER <= now,
-            };
-            if is_superseded && !self.has_taken_back(host, owner).await {
-                self.takeover.announce_sessions(&host.unused(owner.0));
-                moved_at = now;
-            } else if is_superseded || needed_at + LINGER <= now {
-                // The entry blocks a new adoption until the broker has forgotten this one.
-                let block = |it: &mut Adoption| (it.position == position).then(|| it.is_done = false);
-                if self.change(owner.0, block).flatten().is_none() {
-                    return Vec::new();
-                }
-                let sessions = host.end_adoption(now, owner.0, is_superseded);
-                self.state.lock().by_owner.remove(&owner.0);
-                return sessions;
-            }
-            sleep(REMINDER_PAUSE).await;
+        }
+    }
+
+    fn stand_in_view(&self, owner: Life, began: Instant) -> StandInView {
+        let has_met = self.relay.has_met_since(owner.0, began);
+        StandInView {
+            hears_owner: self.membership.hears(owner),
+            is_awaited: self.membership.peer_is(owner.0, |it| it.incarnation == owner.1 || !has_met),
+            is_calm: !self.takeover.is_moving_sessions() && self.takeover.hears_everybody(now()),
+            asked_at: self.change(owner.0, |it| it.asked_at).flatten(),
         }
     }
 
@@ -598,14 +559,14 @@ impl Adopter {
         host.set_owner_alive(owner, is_alive);
     }
 
-    fn change<T>(&self, owner: NodeId, act: impl FnOnce(&mut Adoption) -> T) -> Option<T> {
+    fn change<T>(&self, owner: NodeId, act: impl FnOnce(&mut AdoptionRecord) -> T) -> Option<T> {
         self.state.lock().by_owner.get_mut(&owner).map(act)
     }
 
     /// Tells the broker if an adopted incarnation runs after all. Must precede the comparison of sessions.
     pub(super) fn on_handshake(&self, peer: NodeId) {
         let Some(life) = self.change(peer, |adoption| adoption.position.incarnation) else { return };
-        if self.membership.with_peers(|peers| peers.get(peer).is_some_and(|it| it.incarnation == life)) {
+        if self.membership.peer_is(peer, |it| it.incarnation == life) {
             self.context.standby_host().inspect(|host| self.set_owner_alive(*host, peer, true));
         }
     }
@@ -706,7 +667,7 @@ impl Adopter {
     /// broker has it. A session passes through the three in this order, so none is missed.
     fn copies_of(&self, client: &ClientId) -> (Vec<Life>, Option<u64>, bool) {
         let owners = self.replicas.owners_of(client);
-        let is_collecting = |it: &&Adoption| it.collecting.contains(client);
+        let is_collecting = |it: &&AdoptionRecord| it.collecting.contains(client);
         let adopting = self.state.lock().by_owner.values().find(is_collecting).map(|it| it.position.seq);
         (owners, adopting, self.context.with_sessions(|sessions| sessions.has(client)).unwrap_or_default())
     }

@@ -1,29 +1,25 @@
-//! Keeps order at a node that returns from a pause or a partition. Its peers may have given their messages to an
-//! adopter meanwhile, so newer ones wait in the sessions' queues until the adopted copies have been merged.
+//! Notes which peers have been out of contact, and drives a [`Rejoin`] for each one that returns.
 
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::warn;
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout_at};
+use tokio::time::timeout_at;
 
 use super::questions::Questions;
 use crate::context::Context;
 use crate::link::Link;
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
-use crate::standby::frame::{Answer, FEATURE_STANDBY, Question};
+use crate::standby::failover::rejoin::{Rejoin, RejoinAction};
+use crate::standby::failover::timer::FailoverTimer;
+use crate::standby::frame::{FEATURE_STANDBY, Question};
 use crate::takeover::driver::TakeoverDriver;
-
-/// Pause between two questions, and between two looks at the merges.
-const PAUSE: Duration = Duration::from_millis(10);
-/// Pause between two reminders to an adopter.
-const REMINDER_PAUSE: Duration = Duration::from_millis(500);
 
 /// The owner's driver for its own return.
 pub(super) struct Comeback {
@@ -83,7 +79,7 @@ impl Comeback {
     /// Notes that each peer without a link may have taken this node for dead, whatever its own clock says.
     pub(super) fn forget_contacts(&self) {
         for link in self.context.links.all() {
-            if !self.membership.with_peers(|peers| peers.get(link.peer).is_some_and(|it| it.link_up)) {
+            if !self.membership.peer_is(link.peer, |it| it.link_up) {
                 link.state::<Mutex<Contact>>().lock().heard_at = None;
             }
         }
@@ -100,7 +96,7 @@ impl Comeback {
     }
 
     fn is_recent(&self, now: Instant, contact: Instant) -> bool {
-        now < contact + self.context.settings.dead_after * 3 / 4
+        now < contact + FailoverTimer::Contact.duration(&self.context.settings)
     }
 
     /// Holds messages back if the peer has been out of contact. Must precede the link's first message.
@@ -115,7 +111,6 @@ impl Comeback {
         let Some(host) = self.context.standby_host().filter(|_| is_needed) else { return };
         contact.watermark = link.queue.incoming.watermarks().0;
         host.expect_copies();
-        // The adopter must have the watermarks before it gives a session back.
         self.takeover.pause_fetches();
         let this = Arc::clone(self);
         self.context.tasks.spawn("mesh-comeback", async move {
@@ -124,66 +119,41 @@ impl Comeback {
     }
 
     async fn run(&self, peer: NodeId) {
-        let until = (now() + self.context.wait_max()).into();
-        let adopter = timeout_at(until, self.find_adopter(peer)).await.unwrap_or(Some(peer));
-        self.takeover.resume_fetches();
-        let release = || self.context.standby_host().inspect(|host| host.stop_expecting_copies(now()));
-        let Some(adopter) = adopter else {
-            release();
-            return;
-        };
-        self.running.fetch_add(1, Ordering::Relaxed);
-        let is_late = timeout_at(until, self.await_merges(adopter)).await.is_err();
-        release();
-        if is_late {
-            warn!("adopted sessions are slow to return: their messages may follow newer ones");
-            self.await_merges(adopter).await;
+        let mut rejoin = Rejoin::new(now(), &self.context.settings, peer, self.context.wait_max());
+        let (question, mut actions) = (self.question(), VecDeque::new());
+        loop {
+            match actions.pop_front() {
+                Some(RejoinAction::Ask(node, timeout)) => {
+                    let response = self.questions.ask_one(node, &question, timeout).await;
+                    rejoin.on_response(now(), response, &mut actions);
+                }
+                Some(RejoinAction::ResumeFetches) => {
+                    self.takeover.resume_fetches();
+                    self.running.fetch_add(1, Ordering::Relaxed);
+                }
+                Some(RejoinAction::Remind(adopter)) => self.questions.tell(&[adopter], &self.question()),
+                Some(RejoinAction::Release { is_late }) => {
+                    self.context.standby_host().inspect(|host| host.stop_expecting_copies(now()));
+                    if is_late {
+                        warn!("adopted sessions are slow to return: their messages may follow newer ones");
+                    }
+                }
+                Some(RejoinAction::End) => break,
+                None => {
+                    let stepped = self.takeover.stepped.listen();
+                    rejoin.on_fetches(now(), self.takeover.is_fetching_sessions());
+                    if rejoin.deadline() <= now() {
+                        rejoin.on_timeout(now(), &mut actions);
+                    } else {
+                        _ = timeout_at(rejoin.deadline().into(), stepped).await; // The next turn sees which it was.
+                    }
+                }
+            }
         }
         self.running.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// The adopter lists its sessions when the link opens, and this node fetches those that it has. The adopter keeps
-    /// them for as long as it is reminded.
-    async fn await_merges(&self, adopter: NodeId) {
-        // The looks are counted, so that a stall of this node does not end the wait.
-        let (mut idle, mut reminded_at) = (Duration::ZERO, now());
-        while idle < self.context.settings.forward_timeout {
-            sleep(PAUSE).await;
-            idle = if self.takeover.is_fetching_sessions() { Duration::ZERO } else { idle + PAUSE };
-            if reminded_at + REMINDER_PAUSE <= now() {
-                reminded_at = now();
-                self.questions.tell(&[adopter], &self.question());
-            }
-        }
-    }
-
     fn question(&self) -> Question {
         Question::Adopter { life: self.context.identity.incarnation, watermarks: self.watermarks() }
-    }
-
-    /// Asks the peer, and the adopter that it names. Returns the adopter once it can hand the sessions back, or a node
-    /// that has not answered.
-    async fn find_adopter(&self, mut peer: NodeId) -> Option<NodeId> {
-        let (settings, question) = (&self.context.settings, self.question());
-        // The two directions of a link, and the links to different nodes, may return seconds apart.
-        let patience = settings.dead_after + settings.session_timeout;
-        let (mut asked, mut until) = (BTreeSet::from([peer]), now() + patience);
-        // An answer is lost while the peer's own connection is not open yet, so the first repetitions come soon.
-        let mut wait = PAUSE;
-        while now() < until {
-            wait = (2 * wait).min(settings.forward_timeout);
-            match self.questions.ask(&[peer], &question, wait).await.pop() {
-                Some((_, Some(Answer::Done))) => break,
-                Some((_, Some(Answer::AdoptedBy(adopter)))) if asked.insert(adopter) => {
-                    (peer, until) = (adopter, now() + patience);
-                    continue;
-                }
-                Some((_, Some(Answer::Wait))) => until = now() + patience,
-                Some((_, None)) => {}
-                Some(_) | None => return None,
-            }
-            sleep(PAUSE).await;
-        }
-        Some(peer)
     }
 }

@@ -3,22 +3,23 @@
 
 use std::sync::Arc;
 
-use flockmq_mqtt::session_log::{self, Entry};
-use flockmq_runtime::net::clock::now;
+use flockmq_mqtt::session_log::Entry;
 use flockmq_runtime::{debug, warn};
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::questions::Questions;
-use super::relay::{BATCH_BYTES, RETRY_PAUSE, Relay};
+use super::relay::{BATCH_BYTES, Relay};
 use super::replicas::Life;
 use super::spooled_entry;
+use super::waits;
 use crate::context::Context;
 use crate::forwarding::driver::ForwardingDriver;
 use crate::frame::feature_bits::{FEATURE_COPIED, FEATURE_GROUPS_COPIED};
 use crate::link::Link;
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
+use crate::standby::failover::timer::FailoverTimer;
 use crate::standby::frame::{Answer, FEATURE_STANDBY, Question};
 
 /// The sender's driver for messages in doubt.
@@ -102,15 +103,12 @@ impl Doubts {
             let Some(through) = messages.last().map(|last| last.position) else { return };
             let entries: Vec<Entry> =
                 messages.iter().map(|message| spooled_entry(link.peer, message)).collect();
-            let batch = session_log::encode(&entries, now());
-            let patience = self.forwarding.patience(batch.len());
-            let question = Question::Messages { origin: self.context.me(), target: link.peer, batch };
-            match self.questions.ask(&[adopter], &question, patience).await.pop() {
-                Some((_, Some(Answer::Done))) => {
+            match self.relay.send(adopter, self.context.me(), link.peer, &entries).await {
+                Some(Answer::Done) => {
                     self.forwarding.change(&link.queue, |queue| queue.spool.on_doubted_stored(through));
                 }
-                Some((_, Some(Answer::No))) => return,
-                _ => sleep(RETRY_PAUSE).await,
+                Some(Answer::No) => return,
+                _ => waits::timer(&self.context, FailoverTimer::Retry).await,
             }
         }
     }
@@ -128,7 +126,7 @@ impl Doubts {
             if adopter.is_some() || answers.iter().all(|(_, answer)| *answer == Some(Answer::No)) {
                 return adopter;
             }
-            sleep(RETRY_PAUSE).await;
+            waits::timer(&self.context, FailoverTimer::Retry).await;
         }
     }
 

@@ -18,6 +18,7 @@ mod settling;
 mod spool_fill;
 mod spreader;
 mod tails;
+mod waits;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -44,6 +45,7 @@ use self::sealer::Sealer;
 use self::sender::LogSender;
 use self::tails::Tails;
 use super::CopiesStatus;
+use super::failover::fencing::Fencing;
 use super::frame::{Answer, FEATURE_SEAL, FEATURE_STANDBY, FEATURE_ZONE, Progress, Question, StandbyFrame};
 use crate::context::{Context, Wakeup};
 use crate::feature::{ControlWriter, Feature};
@@ -127,7 +129,7 @@ impl StandbyDriver {
                 questions: Arc::clone(&questions),
                 replicas: Arc::clone(&replicas),
                 sender: Arc::clone(&sender),
-                state: parking_lot::Mutex::default(),
+                fences: Fencing::new((context.me(), context.identity.incarnation)).into(),
             });
             let doubts = Arc::new(Doubts {
                 context: Arc::clone(context),
@@ -162,6 +164,7 @@ impl StandbyDriver {
                 takeover: Arc::clone(takeover),
                 questions: Arc::clone(&questions),
                 fetched_at: parking_lot::Mutex::default(),
+                gone: tokio::sync::Notify::new(),
             };
             let resumption = Arc::new(Resumption {
                 context: Arc::clone(context),

@@ -103,6 +103,15 @@ impl Questions {
         answers
     }
 
+    pub(super) async fn ask_one(
+        &self,
+        node: NodeId,
+        question: &Question,
+        timeout: Duration,
+    ) -> Option<Answer> {
+        self.ask(&[node], question, timeout).await.pop()?.1
+    }
+
     /// Asks one node several questions at once. Returns `None` unless all are answered within `patience`.
     pub(super) async fn ask_all(
         &self,

@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 use super::questions::{Questions, Reply};
 use super::replicas::Life;
 use super::spooled_entry;
+use super::waits;
 use crate::context::Context;
 use crate::forwarding::driver::ForwardingDriver;
 use crate::forwarding::queue::spool::first_bytes;
@@ -30,17 +31,12 @@ use crate::retained::Arrival;
 use crate::routing::driver::RoutingDriver;
 use crate::stamp::Stamp;
 use crate::standby::AdopterRank;
+use crate::standby::failover::timer::FailoverTimer;
 use crate::standby::frame::{Answer, Question, Redirect};
 use crate::standby::inherited::Inherited;
 
 /// Bytes of messages in one question, beside its last message.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
-/// Pause after a batch that was not stored.
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Time after an adoption in which a claim may have missed its sessions.
-const FRESH_MAX: Duration = Duration::from_secs(15);
-/// Time for which a node that has returned can learn who had adopted it.
-const RETURNED_MAX: Duration = Duration::from_secs(60);
 
 /// The messages that this node passes on.
 pub(super) struct Relay {
@@ -115,7 +111,7 @@ impl Relay {
     pub(super) fn on_redirect(self: &Arc<Self>, adopter: NodeId, redirect: Redirect) -> Answer {
         let (now, Redirect { owner, position, routes, age_ms, is_done }) = (now(), redirect);
         let began = now.checked_sub(Duration::from_millis(age_ms));
-        if let Some(at) = if is_done { began.filter(|at| is_fresh(now, *at)) } else { Some(now) } {
+        if let Some(at) = if is_done { began.filter(|at| self.is_fresh(now, *at)) } else { Some(now) } {
             self.state
                 .lock()
                 .adopted_at
@@ -228,6 +224,11 @@ impl Relay {
         self.state.lock().adopted_at.iter().map(|((owner, _), at)| (*owner, *at)).collect()
     }
 
+    /// Whether a claim may still have missed the sessions of an adoption at this time.
+    fn is_fresh(&self, now: Instant, adopted_at: Instant) -> bool {
+        now < adopted_at + FailoverTimer::Fresh.duration(&self.context.settings)
+    }
+
     /// Takes over the messages that waited at an adopted node.
     pub(super) fn inherit(self: &Arc<Self>, origin: NodeId, here: Vec<Spooled>, staged: Vec<StagedSpooled>) {
         let spools = Inherited::by_target(here, staged);
@@ -250,9 +251,9 @@ impl Relay {
     pub(super) fn on_tick(self: &Arc<Self>, now: Instant) {
         let (targets, too_old) = {
             let State { adopters, returned, inherited, adopted_at, .. } = &mut *self.state.lock();
-            adopted_at.retain(|_, at| is_fresh(now, *at));
+            adopted_at.retain(|_, at| self.is_fresh(now, *at));
             let has_fresh = !adopted_at.is_empty();
-            returned.retain(|_, (_, at)| now < *at + RETURNED_MAX);
+            returned.retain(|_, (_, at)| now < *at + FailoverTimer::Linger.duration(&self.context.settings));
             // A standby that is still voting needs the record, even of an owner that has been replaced.
             adopters.retain(|owner, _| {
                 has_fresh || self.context.queues.get(*owner).is_some() || !inherited.is_empty()
@@ -350,22 +351,26 @@ impl Relay {
             && let Some(receiver) = self.receiver(target)
             && let Some((origin, through, entries)) = self.next_batch(target)
         {
-            let batch = session_log::encode(&entries, now());
-            let patience = self.forwarding.patience(batch.len());
-            let question = Question::Messages { origin, target, batch };
-            match self
-                .questions
-                .ask(&[receiver], &question, patience)
-                .await
-                .pop()
-                .and_then(|(_, answer)| answer)
-            {
+            match self.send(receiver, origin, target, &entries).await {
                 Some(Answer::Done) => self.on_stored(target, origin, through),
                 // The adopter has restarted, and no longer knows the subscriptions of the adopted sessions.
                 Some(Answer::No) => return self.on_returned(target),
-                _ => tokio::time::sleep(RETRY_PAUSE).await,
+                _ => waits::timer(&self.context, FailoverTimer::Retry).await,
             }
         }
+    }
+
+    /// Gives a node messages that `origin` has spooled for `target`.
+    pub(super) async fn send(
+        &self,
+        to: NodeId,
+        origin: NodeId,
+        target: NodeId,
+        entries: &[Entry],
+    ) -> Option<Answer> {
+        let batch = session_log::encode(entries, now());
+        let timeout = self.forwarding.patience(batch.len());
+        self.questions.ask_one(to, &Question::Messages { origin, target, batch }, timeout).await
     }
 
     fn on_stored(&self, target: NodeId, origin: NodeId, through: LogPosition) {
@@ -407,11 +412,6 @@ impl Relay {
         incoming.on_taken(ticket, Arc::new(move |ticket, then| broker.when_written(ticket, then)));
         inbound.when_written(ticket, Box::new(move || reply(Answer::Done)));
     }
-}
-
-/// Whether a claim may still have missed the sessions of an adoption at this time.
-fn is_fresh(now: Instant, adopted_at: Instant) -> bool {
-    now < adopted_at + FRESH_MAX
 }
 
 pub(super) fn id_of(origin: NodeId, spooled: &Spooled) -> MessageId {

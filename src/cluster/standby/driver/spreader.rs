@@ -1,24 +1,22 @@
 //! Offers adopted sessions that no client has used to the nodes with fewer sessions.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::info;
-use tokio::time::sleep;
 
 use super::questions::Questions;
+use super::waits;
 use crate::context::Context;
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
+use crate::standby::failover::timer::FailoverTimer;
 use crate::standby::frame::{Answer, Question};
 use crate::takeover::driver::TakeoverDriver;
 
 /// Most sessions that are offered at once.
 const BATCH_MAX: usize = 256;
-/// Shortest pause after a batch, which limits the rate to about 2,500 sessions a second.
-const BATCH_PAUSE: Duration = Duration::from_millis(100);
 /// Pauses after which a batch that is still here no longer delays the next one.
 const PAUSES_MAX: usize = 50;
 
@@ -48,7 +46,7 @@ impl Spreader<'_> {
             }
             offered += batch.len();
             for _ in 0..PAUSES_MAX {
-                sleep(BATCH_PAUSE).await;
+                waits::timer(self.context, FailoverTimer::Spread).await;
                 if !batch.iter().any(|(client, _)| self.has(client)) {
                     break;
                 }

@@ -225,7 +225,7 @@ impl Node {
         info!("stopping: clients");
         // A node that has just resumed must first learn which clients have moved, or it would publish their Wills.
         tokio::select! {
-            _ = tokio::time::timeout(STOP_GRACE, self.broker.thawed()) => {}
+            _ = tokio::time::timeout(STOP_GRACE, self.broker.await_thaw(None)) => {}
             _ = self.renewal() => {}
         }
         // Handle the packets already received. The timeout keeps a client that never stops sending from

@@ -73,9 +73,18 @@ impl Context {
         self.cluster.as_ref()?.raft().filter(|raft| raft.lease().is_needed())
     }
 
-    /// Whether Raft mode refuses clients and subscriptions now.
+    /// Whether clients and subscriptions are refused now, for lack of a Raft lease or of a majority.
     pub(super) fn lacks_lease(&self) -> bool {
-        self.strict().is_some_and(|raft| raft.lease().is_missing())
+        self.is_fenced() || self.strict().is_some_and(|raft| raft.lease().is_missing())
+    }
+
+    /// The cause of such a refusal, for logs and metrics.
+    pub(super) fn isolation_cause(&self) -> &'static str {
+        if self.strict().is_some() { "no_lease" } else { "no_majority" }
+    }
+
+    pub(super) fn is_fenced(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| cluster.context().is_fenced())
     }
 
     /// Whether no bridge or stream may run on this node now.

@@ -451,6 +451,28 @@ impl Broker {
         self.context.thawed().await;
     }
 
+    /// Whether this node is frozen for lack of a majority, and has closed its clients.
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        self.context.is_fenced()
+    }
+
+    /// Like [`Broker::thawed`], but returns false as soon as this node is fenced. The client is closed by then.
+    pub async fn await_thaw(&self, client: Option<&Client>) -> bool {
+        let Some(cluster) = self.context.cluster.as_ref().filter(|_| self.is_frozen()) else { return true };
+        cluster.context().thawed_or_fenced().await;
+        let is_fenced = self.is_fenced();
+        client.filter(|_| is_fenced).inspect(|client| client.abandon(self.isolation_cause()));
+        !is_fenced
+    }
+
+    /// The cause for which a node without a lease or a majority refuses clients.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn isolation_cause(&self) -> &'static str {
+        self.context.isolation_cause()
+    }
+
     /// Returns the reason why the store cannot be written, if any.
     #[must_use]
     pub fn storage_obstacle(&self) -> Option<String> {

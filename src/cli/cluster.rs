@@ -148,6 +148,14 @@ ready and have complete replicas. The command stops at the first failure, and en
   flockmq cluster raft transfer node2"
     )]
     Raft(raft::Command),
+    /// Make a node that waits for a majority serve without one
+    #[command(after_help = "Examples:
+  flockmq cluster serve-alone
+  flockmq cluster serve-alone --node 10.0.0.5:8080
+
+Ends the node's cluster.minority_wait. Run it at each surviving node, and only if the others are down:
+otherwise both sides serve, and messages can be lost or duplicated.")]
+    ServeAlone,
     /// Remove a node that is down or has left from the whole cluster
     #[command(after_help = "Examples:
   flockmq cluster forget node3
@@ -187,6 +195,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             Command::Restart(own) => restart::run(&address, own, arguments.json).await,
             Command::Plan(command) => plan::run(&address, command, arguments.json).await,
             Command::Raft(command) => raft::run(&address, command, arguments.json).await,
+            Command::ServeAlone => serve_alone(&address, arguments.json).await,
             Command::Forget { whom, force } => forget(&address, whom, *force, arguments.json).await,
             Command::Wait(goal) => {
                 let status = wait(&address, goal).await?;
@@ -303,6 +312,13 @@ async fn still_answers(address: &str, leaving: &Value) -> bool {
     let status: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let own = status["nodes"].as_array().and_then(|nodes| nodes.iter().find(|node| node["self"] == true));
     own.is_none_or(|own| own["id"] == leaving["id"] && own["incarnation"] == leaving["incarnation"])
+}
+
+async fn serve_alone(address: &str, json: bool) -> Result<(), Failure> {
+    match change(address, "serve-alone", serde_json::json!({}), "serving", json).await? {
+        Some(node) => say(format_args!("{node} serves without a majority")),
+        None => Ok(()),
+    }
 }
 
 async fn forget(address: &str, node: &str, force: bool, json: bool) -> Result<(), Failure> {

@@ -209,7 +209,18 @@ impl Context {
 
     /// Waits until this node is not frozen, or stops.
     pub async fn thawed(&self) {
-        self.stop.run_until_cancelled(self.pauses.thawed()).await;
+        self.stop.run_until_cancelled(self.pauses.until(|it| !it.is_frozen())).await;
+    }
+
+    /// Whether this node is frozen for lack of a majority, and has closed its clients.
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        self.pauses.is_fenced()
+    }
+
+    /// Like [`Context::thawed`], but also returns when this node is fenced.
+    pub async fn thawed_or_fenced(&self) {
+        self.stop.run_until_cancelled(self.pauses.until(|it| it.is_fenced() || !it.is_frozen())).await;
     }
 
     /// The broker, once the cluster has started.

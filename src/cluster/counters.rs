@@ -16,6 +16,9 @@ flockmq_runtime::metrics! {
             "Whether a peer is missing that did not leave gracefully";
         cluster_forgotten: Gauge = "cluster_forgotten",
             "Whether the cluster has forgotten this node, which has to be restarted";
+        cluster_minority: Gauge = "cluster_minority",
+            "1 while this node lacks a required majority, whether it waits or serves alone";
+        cluster_fencings: Counter = "cluster_fencings", "Times that this node has closed its clients for lack of a majority";
         cluster_route_lag: Family<PeerLabel, Gauge> = "cluster_route_lag",
             "Route changes of a peer that are known to exist and not yet applied here";
         cluster_route_digest_agrees: Family<PeerLabel, Gauge> = "cluster_route_digest_agrees",

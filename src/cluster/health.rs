@@ -33,12 +33,14 @@ pub(super) async fn await_unavailable(
     health.exit_code
 }
 
-/// A node needs its lease in Raft mode. In gossip mode it can always serve, so it counts as unavailable only if it has no
+/// A node needs its lease in Raft mode. In gossip mode it is unavailable while it waits for a majority, or if it has no
 /// live peer and the others may be serving without it.
 fn is_available(settings: &Settings, membership: &MembershipDriver, raft: Option<&RaftDriver>) -> bool {
     if let Some(lease) = raft.map(|raft| raft.lease()).filter(|lease| lease.is_needed()) {
         return !lease.is_missing();
     }
-    membership
-        .with_peers(|peers| 0 < peers.count(PeerState::Live) || !peers.may_be_cut_off(settings.dead_after))
+    !membership.is_suspended()
+        && membership.with_peers(|peers| {
+            0 < peers.count(PeerState::Live) || !peers.may_be_cut_off(settings.dead_after)
+        })
 }

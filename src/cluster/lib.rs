@@ -120,7 +120,7 @@ use self::shared::driver::SharedDriver;
 pub use self::shared::{GroupSnapshot, GroupState, NodeLoad, Rejections, RemoteGroup, SharedDelivery};
 pub use self::stamp::{Stamp, StampClock};
 use self::standby::driver::StandbyDriver;
-pub use self::standby::driver::Verdict;
+pub use self::standby::driver::{ServeAloneError, Verdict};
 pub use self::standby::{
     CopiesStatus, FillStep, Filler, LocalMessages, RestartReason, StandbyHost, StandbyStatus, adopted_epoch,
 };
@@ -486,7 +486,8 @@ impl Cluster {
         } else if !self.is_ready() {
             return Some(self.rounds.awaited());
         } else {
-            return self.raft()?.operator().obstacle();
+            let of_raft = self.raft().and_then(|raft| raft.operator().obstacle());
+            return of_raft.or_else(|| self.membership.minority_obstacle());
         };
         Some(reason.to_owned())
     }

@@ -45,6 +45,8 @@ pub struct Settings {
     pub gossip_interval: Duration,
     /// A peer without any sign of life for this long is down.
     pub dead_after: Duration,
+    /// Time for which a node that hears no majority stops serving. Zero turns that off, and [`Duration::MAX`] is forever.
+    pub minority_wait: Duration,
     /// Pause between two pings on a link.
     pub heartbeat_interval: Duration,
     /// The condition for sending a SUBACK.
@@ -145,6 +147,7 @@ impl Default for Settings {
             certificates: None,
             gossip_interval: Duration::from_millis(200),
             dead_after: Duration::from_millis(2_500),
+            minority_wait: Duration::ZERO,
             heartbeat_interval: Duration::from_millis(500),
             suback: SubackMode::Reachable,
             suback_timeout: Duration::from_millis(500),

@@ -85,6 +85,7 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
     section.set_limit("max_spool_disk_bytes", &mut settings.spool_disk_bytes_max)?;
     section.set("max_spool_age", &mut settings.spool_age_max)?;
     section.set("route_log", &mut settings.route_log_max)?;
+    section.set("minority_wait", &mut settings.minority_wait)?;
     section.set("autoclean", &mut settings.autoclean)?;
     section.set("drain_rate", &mut settings.drain_rate)?;
     section.set("drain_timeout", &mut settings.drain_timeout)?;
@@ -196,8 +197,29 @@ impl Draft {
             );
             return Err(dead_after.error(problem));
         }
+        if !settings.minority_wait.is_zero() && names_two_nodes(&settings) {
+            warnings.push(
+                "cluster.minority_wait is set, and cluster.node_address suggests two nodes: losing the one with the \
+                 lower node id then stops the other for that long. Run three nodes, or set \"0s\""
+                    .to_owned(),
+            );
+        }
         Ok(settings)
     }
+}
+
+/// Whether the seeds and this node are two. A single host name may resolve to any number of nodes.
+fn names_two_nodes(settings: &Settings) -> bool {
+    let own = settings.advertise.clone().unwrap_or_else(|| settings.listen.to_string());
+    let is_address = |text: &str| text.parse::<std::net::SocketAddr>().is_ok();
+    let seeds: Vec<&str> = settings.fixed_seeds().collect();
+    seeds.len() == settings.node_address.len()
+        && match seeds[..] {
+            [seed] => is_address(seed) && seed != own,
+            // Only addresses show that this node is a third one.
+            [one, other] => seeds.contains(&&*own) || ![one, other, &own].into_iter().all(is_address),
+            _ => false,
+        }
 }
 
 /// The host names in the cluster's configured addresses.

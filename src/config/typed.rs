@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::keys::Type;
 use super::kind::{Fit, boolean, bytes, capped, duration, duration_or_never, integer, or_auto};
-use super::tree::Node;
+use super::tree::{Node, Value};
 
 /// A setting that holds the values of some declared types.
 pub(super) trait Typed: Sized + 'static {
@@ -72,8 +72,13 @@ impl Typed for NonZeroU32 {
 
 impl Typed for Duration {
     fn parse(kind: Type, node: &Node) -> Fit<Self> {
-        let Type::Duration(min, max) = kind else { return mismatch(kind) };
-        duration(min..=max)(node)
+        match (kind, &node.value) {
+            (Type::Forever(_), Value::Text(text) | Value::String(text)) if text == "forever" => Ok(Self::MAX),
+            (Type::Duration(min, max) | Type::Forever(&Type::Duration(min, max)), _) => {
+                duration(min..=max)(node)
+            }
+            _ => mismatch(kind),
+        }
     }
 }
 

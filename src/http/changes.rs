@@ -196,7 +196,7 @@ fn cluster(state: &State) -> Result<&Cluster, Refusal> {
 }
 
 pub(super) fn register(routes: &mut Routes) {
-    serve!(routes, forget, join, reload, leave, drain, drain_node, drained);
+    serve!(routes, forget, join, reload, serve_alone, leave, drain, drain_node, drained);
 }
 
 /// The node to forget.
@@ -222,7 +222,7 @@ struct ForgottenNode {
 #[utoipa::path(post, path = "/api/v1/cluster/forget", request_body = Forget, responses(
     (status = 200, description = "The node is forgotten.", body = ForgottenNode),
     (status = 404, description = "The node is unknown."),
-    (status = 409, description = "The name is ambiguous, the node is alive or is this one, or this node stands alone.")))]
+    (status = 409, description = "The name is ambiguous, the node is alive or is this one, or this node stands alone or waits for a majority.")))]
 async fn forget(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -231,6 +231,11 @@ async fn forget(
     let Forget { node, force } = permit(&state, &headers, body)?;
     cluster(&state)?.standby().await_adoptions().await;
     super::recheck::credentials().await?;
+    if state.broker.is_fenced() {
+        let error = "this node hears no majority, so it cannot remove a member: ask another node, or run \
+                     `flockmq cluster serve-alone` first (in Raft mode `flockmq cluster raft recover`)";
+        return Err(Refusal::new(StatusCode::CONFLICT, error));
+    }
     let forgotten = cluster(&state)?.membership().forget(&node, force).map_err(|error| {
         let status = match error {
             ForgetError::Unknown(_) => StatusCode::NOT_FOUND,
@@ -307,6 +312,31 @@ async fn reload(
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Nothing {}
+
+/// A node that has stopped waiting for a majority.
+#[derive(Serialize, ToSchema)]
+struct ServingNode {
+    /// The node.
+    serving: NodeName,
+}
+
+/// Make this node serve without a majority.
+///
+/// Ends its `cluster.minority_wait`. If the other nodes are running, messages can be lost or duplicated as in a partition.
+#[utoipa::path(post, path = "/api/v1/cluster/serve-alone", request_body = Nothing, responses(
+    (status = 200, description = "The node serves until it hears a majority again.", body = ServingNode),
+    (status = 409, description = "This node stands alone, does not wait for a majority, or needs a Raft lease.")))]
+async fn serve_alone(
+    Shared(state): Shared<State>,
+    headers: HeaderMap,
+    body: Body<Nothing>,
+) -> Result<Response, Refusal> {
+    let Nothing {} = permit(&state, &headers, body)?;
+    let cluster = cluster(&state)?;
+    cluster.standby().serve_alone().map_err(|error| Refusal(StatusCode::CONFLICT, error.to_string()))?;
+    let Identity { id, name, incarnation } = cluster.identity().clone();
+    Ok(Json(ServingNode { serving: NodeName { id, name, incarnation } }).into_response())
+}
 
 /// A node that is about to leave.
 #[derive(Serialize, ToSchema)]

@@ -105,7 +105,7 @@ struct PublishOutcome {
 #[utoipa::path(post, path = "/api/v1/publish", request_body = Message, responses(
     (status = 200, description = "The message is published, as with a PUBACK.", body = PublishOutcome),
     (status = 403, description = "Publishing to this topic is forbidden."),
-    (status = 503, description = "The node restores a backup, or waits for one."),
+    (status = 503, description = "The node restores a backup, waits for one, or hears no majority."),
     (status = 507, description = "A `[retained]` or `[delayed]` limit is reached, or the data directory is not writable.")))]
 async fn publish(
     Shared(state): Shared<State>,
@@ -115,6 +115,10 @@ async fn publish(
     let message = permit(&state, &headers, body)?;
     let announcement = announcement(message)?;
     state.broker.caught_up().await;
+    if !state.broker.await_thaw(None).await {
+        let error = "this node hears no majority of its cluster: publish at another node";
+        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
+    }
     state.broker.admin().publisher.room_for(&announcement).await;
     super::recheck::credentials().await?;
     if state.broker.backups().is_closed() {

@@ -94,10 +94,12 @@ pub enum Bug {
     WillOutlived,
     /// A node that is cut off publishes the Wills of its peers at once.
     MinorityWills,
+    /// A node without a majority keeps serving, whatever `cluster.minority_wait` says.
+    MinorityServes,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 43] = [
+pub const BUGS: [(Bug, &str); 44] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -141,6 +143,7 @@ pub const BUGS: [(Bug, &str); 43] = [
     (Bug::SubackTimesOut, "suback_times_out"),
     (Bug::WillOutlived, "will_outlived"),
     (Bug::MinorityWills, "minority_wills"),
+    (Bug::MinorityServes, "minority_serves"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

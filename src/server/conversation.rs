@@ -168,12 +168,23 @@ impl Conversation {
             }
             this.connection.tap().on_closed(end.name());
             let connection = Arc::clone(&this.connection);
+            if this.attached().is_some() && this.shared.broker.is_fenced() {
+                // The session may have moved, so its Will and its expiry wait until the node knows.
+                connection.finish();
+                Box::pin(this.shared.broker.thawed()).await;
+            }
             drop(this); // The broker learns of the end now, not after the lingering.
             if is_closing {
                 connection.finish();
                 Box::pin(linger(&connection)).await;
             }
         }
+    }
+
+    /// Waits out a freeze. A fenced node ends an established connection, and reads a new one in order to refuse it.
+    async fn await_thaw(&mut self) -> Result<(), End> {
+        let client = self.attached().map(|it| &*it.client);
+        if self.shared.broker.await_thaw(client).await || client.is_none() { Ok(()) } else { Err(End::Ours) }
     }
 
     fn tell_end(&self, end: End) {
@@ -195,7 +206,7 @@ impl Conversation {
     async fn talk(&mut self) -> Result<(), End> {
         // The event that resumes a parked connection waits out a freeze, like every other.
         if self.attached().is_some() && self.shared.broker.is_frozen() {
-            Box::pin(self.shared.broker.thawed()).await;
+            Box::pin(self.await_thaw()).await?;
         }
         loop {
             while matches!(self.stage, Stage::Checking(..) | Stage::Asking(..)) {
@@ -251,7 +262,7 @@ impl Conversation {
             };
             let mut now = clock::now();
             if self.shared.broker.is_frozen_at(now) {
-                Box::pin(self.shared.broker.thawed()).await;
+                Box::pin(self.await_thaw()).await?;
                 now = clock::now();
             }
             match input {
@@ -293,7 +304,7 @@ impl Conversation {
             input = self.connection.next(Wants { bytes: false, ..wants }) => input,
             () = self.connection.hung_up() => return Err(self.on_hung_up().await),
             () = tokio::time::sleep_until(until.into()) => {
-                self.shared.broker.thawed().await;
+                self.await_thaw().await?;
                 return self.in_burst(Self::release);
             }
         };

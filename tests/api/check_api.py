@@ -68,6 +68,7 @@ WRITTEN_ONLY = {
     "/api/v1/cluster/leave",
     "/api/v1/cluster/rebalance",
     "/api/v1/cluster/restart",
+    "/api/v1/cluster/serve-alone",
     "/api/v1/config/apply",
     "/api/v1/config/rollback",
     "/api/v1/config/set",
@@ -382,6 +383,7 @@ def provoke_errors(api: Api, options: argparse.Namespace) -> None:
     api.ask("POST /api/v1/bans", ["client:unnamed-in-the-audit-log"], 422)
     api.ask("POST /api/v1/cluster/forget", {"node": "nobody"}, 404)
     api.ask("POST /api/v1/cluster/forget", {"node": "node2"}, 409)
+    api.ask("POST /api/v1/cluster/serve-alone", {}, 409)
 
 
 def change_the_members(api: Api, options: argparse.Namespace) -> None:
@@ -399,6 +401,7 @@ def change_the_members(api: Api, options: argparse.Namespace) -> None:
     api.ask("POST /api/v1/cluster/forget", {"node": "spare"})
     api.ask("POST /api/v1/cluster/drain", {}, 202, at=options.second)
     api.until("GET /api/v1/cluster/raft", lambda group: group["has_lease"], at=options.raft)
+    api.ask("POST /api/v1/cluster/serve-alone", {}, at=options.survivor)
     api.ask("POST /api/v1/cluster/raft/disable", {}, at=options.raft)
     api.ask("POST /api/v1/cluster/leave", {}, 202, at=options.raft)
 
@@ -434,7 +437,7 @@ def generate(api: Api, options: argparse.Namespace) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    for name in ("first", "second", "spare", "spare-mesh", "raft", "examples", "seed", "phases"):
+    for name in ("first", "second", "spare", "spare-mesh", "raft", "survivor", "examples", "seed", "phases"):
         parser.add_argument(f"--{name}", required=True)
     options = parser.parse_args()
     api = Api(options.first)

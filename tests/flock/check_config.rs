@@ -163,3 +163,19 @@ fn show_lists_effective_values_with_their_sources() {
         assert_has(&shown, row);
     }
 }
+
+#[test]
+fn minority_wait_is_questioned_for_two_nodes() {
+    let table = [
+        ("forever", "'127.0.0.1:PORT', '127.0.0.1:2'", true),
+        ("60s", "'127.0.0.1:2'", true),
+        ("60s", "'127.0.0.1:2', '127.0.0.1:3'", false),
+        ("0s", "'127.0.0.1:2'", false),
+    ];
+    for (wait, seeds, warns) in table {
+        let text = format!(
+            "[cluster]\nlisten = '127.0.0.1:PORT'\nminority_wait = '{wait}'\nnode_address = [{seeds}]"
+        );
+        assert_eq!(with_config(&text).run(CHECK).contains("suggests two nodes"), warns, "{text}");
+    }
+}

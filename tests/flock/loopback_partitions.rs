@@ -1,7 +1,7 @@
 //! Repeats partition tests on loopback, so that `scripts/test` checks their guarantees without root.
 
 use crate::network::on_loopback;
-use crate::{overflow, partitions, presence, raft, retained, seals, spool, standbys, wills};
+use crate::{minority, overflow, partitions, presence, raft, retained, seals, spool, standbys, wills};
 
 #[test]
 fn both_sides_serve_and_converge_on_loopback() {
@@ -71,4 +71,9 @@ fn presence_converges_on_loopback() {
 #[test]
 fn spool_overflows_to_the_disk_on_loopback() {
     on_loopback(overflow::spool_of_a_stalled_link_overflows_to_the_disk);
+}
+
+#[test]
+fn minority_waits_on_loopback() {
+    on_loopback(minority::cut_off_node_closes_its_clients_without_an_acknowledgement_and_rejoins);
 }

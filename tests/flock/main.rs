@@ -69,6 +69,7 @@ mod machines;
 mod managed_access;
 mod mapped_addresses;
 mod matrix;
+mod minority;
 mod monitoring;
 mod mqtt_bridge;
 mod mutual_tls;

@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
+use crate::raft::wait_unready;
 use crate::support::flock::Flock;
 use crate::support::http;
 use crate::support::mqtt::{Client, Options, Version};
@@ -56,6 +57,9 @@ fn the_document_describes_every_answer() {
     flock.nodes.iter_mut().for_each(Node::wait_ready);
     let [first, second, spare, raft] = &flock.nodes[..] else { unreachable!("four nodes are started") };
     let _clients = populate(first, second);
+    let mut minority = Flock::start_with(3, |_, spec| spec.cluster_lines += "minority_wait = \"forever\"");
+    minority.nodes[1..].iter_mut().for_each(Node::kill);
+    wait_unready(&minority.nodes[0], "no majority");
 
     let examples = std::env::var("FLOCKMQ_API_EXAMPLES");
     let phases = if examples.is_ok() { "examples,coverage,fuzzing" } else { "coverage,fuzzing" };
@@ -64,6 +68,7 @@ fn the_document_describes_every_answer() {
         .args(["--first", &first.http().to_string(), "--second", &second.http().to_string()])
         .args(["--spare", &spare.http().to_string(), "--spare-mesh", &spare.mesh().to_string()])
         .args(["--raft", &raft.http().to_string(), "--phases", phases])
+        .args(["--survivor", &minority.nodes[0].http().to_string()])
         .args(["--examples", examples.as_deref().unwrap_or(EXAMPLES)])
         .args(["--seed", std::env::var("FLOCKMQ_API_SEED").as_deref().unwrap_or("1")])
         .env("no_proxy", "*")

@@ -67,11 +67,13 @@ simulations() {
     step "simulation with long queues" "$FLOCKMQ_SIM" --long-queues --seeds 0..6 --twice
     step "simulation with one fault" "$FLOCKMQ_SIM" --one-fault --seeds 0..51
     step "simulation with one fault in Raft mode" "$FLOCKMQ_SIM" --one-fault --raft --seeds 0..17 --twice
+    step "simulation with a cut-off node" "$FLOCKMQ_SIM" --one-fault --cuts --seeds 0..10
+    step "simulation with a cut-off node in Raft mode" "$FLOCKMQ_SIM" --one-fault --cuts --raft --seeds 0..4
     step "simulation with one fault in 10 nodes" "$FLOCKMQ_SIM" --one-fault --nodes 10 --seeds 0..4
     step "simulation with one fault in 18 nodes" "$FLOCKMQ_SIM" --one-fault --nodes 18 --seeds 2
     step "a seeded bug for each rule of single faults" scripts/find-seeded-bugs \
         lone_release moved_session_kept absent_peer_skipped share_not_redirected spilled_copy_lost zone_ignored \
-        suback_times_out will_outlived
+        suback_times_out will_outlived minority_serves
 }
 
 # Sets guarantee_tests to the first test of each promise in docs/guarantees.toml, unless that is a unit test.

@@ -173,7 +173,12 @@ impl World {
         let has_disks = has_disks || mode == Mode::LongQueues;
         let tick = Duration::from_millis(TICKS_MS[rng.random_range(0..TICKS_MS.len())]);
         let nodes = nodes.unwrap_or(count);
-        Self::with(seed, rng, Setup { mode, nodes, copies, has_disks, zones: Vec::new(), raft }, tick)
+        Self::with(
+            seed,
+            rng,
+            Setup { mode, nodes, copies, has_disks, zones: Vec::new(), raft, minority_wait: Duration::ZERO },
+            tick,
+        )
     }
 
     fn with(seed: u64, mut rng: SmallRng, setup: Setup, tick: Duration) -> Self {

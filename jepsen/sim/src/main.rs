@@ -70,6 +70,9 @@ struct Arguments {
     /// Runs two to four such nodes with one fault and no exemption; with --raft in Raft mode.
     #[arg(long, conflicts_with_all = ["devices", "copies", "streams", "long_queues"])]
     one_fault: bool,
+    /// Sets cluster.minority_wait, or in Raft mode isolated = "close". Most seeds then cut a node off from its peers.
+    #[arg(long, requires = "one_fault")]
+    cuts: bool,
     /// Gives every seed this fault.
     #[arg(long, requires = "one_fault")]
     fault: Option<copies::one_fault::Fault>,
@@ -143,6 +146,7 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
     command.args(arguments.streams.then_some("--streams"));
     command.args(arguments.long_queues.then_some("--long-queues"));
     command.args(arguments.one_fault.then_some("--one-fault"));
+    command.args(arguments.cuts.then_some("--cuts"));
     command.args(arguments.nodes.map(|nodes| format!("--nodes={nodes}")));
     if let Some(fault) = arguments.fault.and_then(|fault| fault.to_possible_value()) {
         command.args(["--fault", fault.get_name()]);
@@ -162,7 +166,7 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
 
 /// Runs one seed in this process and prints the outcome.
 fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
-    let Arguments { copies, raft, streams, long_queues, one_fault, fault, nodes, .. } = *arguments;
+    let Arguments { copies, raft, streams, long_queues, one_fault, cuts, fault, nodes, .. } = *arguments;
     let bug = arguments.bug.as_deref();
     let has_incarnations = bug != Some("no_incarnation");
     if let Some(name) = bug.filter(|_| has_incarnations) {
@@ -173,7 +177,7 @@ fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
         seeded_bugs::put_in(*bug);
     }
     let outcome = run_fresh(seed, move || match () {
-        () if one_fault => copies::one_fault::run(seed, raft, fault, nodes),
+        () if one_fault => copies::one_fault::run(seed, raft, cuts, fault, nodes),
         () if copies => copies::run(seed, Mode::Copies, nodes),
         () if streams => copies::run(seed, Mode::Streams, None),
         () if long_queues => copies::run(seed, Mode::LongQueues, None),

@@ -116,7 +116,7 @@ impl Client {
     }
 
     /// Like [`Client::close_isolated`], with another cause for the log.
-    pub(super) fn abandon(&self, cause: &'static str) {
+    pub(crate) fn abandon(&self, cause: &'static str) {
         let wire = self.with_state(|state| {
             if state.wire.is_none() || state.is_isolated {
                 return None;
@@ -203,10 +203,12 @@ impl ClientState {
     /// write is complete.
     pub(super) fn isolate(&mut self) {
         self.is_isolated = true;
+        // No DISCONNECT may precede the CONNACK [MQTT5-3.14.0-1].
+        let lacks_connack = self.outbox.starts_with_connack();
         self.discard_output();
         self.session.say_goodbye(ReasonCode::UseAnotherServer, &mut self.outbox);
         // A DISCONNECT behind a part of a packet would be read as the rest of that packet.
-        if self.is_mid_packet || matches!(self.output, Output::Blocked | Output::Broken) {
+        if lacks_connack || self.is_mid_packet || matches!(self.output, Output::Blocked | Output::Broken) {
             self.outbox.clear();
         }
     }

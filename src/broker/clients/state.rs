@@ -49,7 +49,7 @@ pub(crate) struct ClientState {
     /// The reason for the first DISCONNECT of the connection: the node's code, or `Success` for the client's.
     pub(crate) goodbye: Option<ReasonCode>,
     /// The connection is being closed because the node has no lease.
-    pub(super) is_isolated: bool,
+    pub(crate) is_isolated: bool,
     /// The socket may have taken only a part of a packet.
     pub(super) is_mid_packet: bool,
     /// Reading is paused by backpressure: see `Backpressure::must_wait`.

@@ -367,6 +367,13 @@ impl StandbyHost for Standby {
         })
     }
 
+    fn close_clients(&self) {
+        self.clients.in_bulk(|| {
+            let clients = self.clients.select(|_, client| !client.is_worker());
+            clients.iter().for_each(|client| client.abandon(self.context.isolation_cause()));
+        });
+    }
+
     fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {
         self.takeover.inheritance().set_owner_alive(owner, is_alive);
         if is_alive {

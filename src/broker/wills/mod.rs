@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use flockmq_cluster::Stamp;
+use flockmq_cluster::{Cluster, Stamp};
 use flockmq_mqtt::session::{ClientId, Will};
 use last_wills::LastWills;
 use parking_lot::Mutex;
@@ -83,7 +83,9 @@ impl Wills {
     /// the client may have connected there, so a retained Will must not replace what it has retained since.
     pub(super) fn publish_ended(&self, now: Instant, client: &Client, will: &Will, burst: &mut Burst) {
         let cluster = self.context.cluster.as_ref().filter(|_| will.publication(now, "").retain);
-        if !cluster.is_some_and(|it| it.takeover().moves_sessions() && it.membership().misses_member(now)) {
+        let may_have_moved =
+            |it: &Cluster| it.membership().misses_member(now) || client.state.lock().is_isolated;
+        if !cluster.is_some_and(|it| it.takeover().moves_sessions() && may_have_moved(it)) {
             return self.publish(now, client.id(), will, burst);
         }
         let epoch = client.state.lock().epoch;

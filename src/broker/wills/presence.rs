@@ -113,8 +113,15 @@ impl Outlived {
     /// Schedules the close of the connection with this epoch, which another node has declared over.
     pub(crate) fn on_reported(&self, now: Instant, client: &ClientId, epoch: Stamp) {
         let Some(client) = self.clients.find(client) else { return };
-        let generation =
-            client.with_state(|it| (it.epoch == epoch && it.is_connected()).then_some(it.generation));
+        let generation = client.with_state(|state| {
+            let is_meant = state.epoch == epoch && state.is_connected();
+            // A fenced node has closed the socket already, and would publish the Will again when it thaws.
+            if is_meant && state.is_isolated {
+                state.session.disarm_will();
+                state.on_other_head();
+            }
+            is_meant.then_some(state.generation)
+        });
         if let Some(generation) = generation {
             self.add(now, client, generation, None);
         }

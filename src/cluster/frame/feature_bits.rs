@@ -72,6 +72,9 @@ pub(crate) const FEATURE_IMPORTS: u64 = 1 << 34;
 /// Feature bit: the node applies the cluster configuration, and takes orders to reload, restart and rebalance.
 pub(crate) const FEATURE_OPERATIONS: u64 = 1 << 35;
 
+/// Feature bit: the node knows `cluster.minority_wait`, and ignores the gossip heartbeat of a fenced peer.
+pub(crate) const FEATURE_MINORITY_WAIT: u64 = 1 << 37;
+
 /// The bits of this file.
 pub(crate) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_SESSIONS
@@ -93,4 +96,5 @@ pub(crate) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_GROUPS_COPIED
     | FEATURE_IMPORTS
     | FEATURE_OPERATIONS
+    | FEATURE_MINORITY_WAIT
     | FEATURE_RAFT;

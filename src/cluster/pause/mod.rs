@@ -1,5 +1,6 @@
 //! Detects this node's own pauses by the gaps between its ticks. A short gap makes waiting input stale. A long one also
 //! *freezes* the node, which then takes no input until it knows which sessions are still its own.
+//! A node without a majority freezes too, and is *fenced* once it has closed its clients.
 //!
 //! Freezing only spares restarts. Safety does not depend on it: a pause can follow any check, and a clock can stand still.
 
@@ -24,6 +25,7 @@ pub(crate) struct PauseDetector {
     /// The time by which the next tick must come, in milliseconds since `began`.
     deadline_ms: AtomicU64,
     is_set: AtomicBool,
+    is_fenced: AtomicBool,
     changed: Notify,
     /// No other lock is taken while this one is held.
     watch: Mutex<PauseWatch>,
@@ -31,8 +33,8 @@ pub(crate) struct PauseDetector {
 
 impl PauseDetector {
     pub(crate) fn new() -> Self {
-        let (is_set, changed, watch) = Default::default();
-        Self { began: now(), deadline_ms: AtomicU64::new(NEVER), is_set, changed, watch }
+        let (is_set, is_fenced, changed, watch) = Default::default();
+        Self { began: now(), deadline_ms: AtomicU64::new(NEVER), is_set, is_fenced, changed, watch }
     }
 
     pub(crate) fn watch(&self) -> MutexGuard<'_, PauseWatch> {
@@ -63,11 +65,22 @@ impl PauseDetector {
         self.is_set.store(true, Ordering::Release);
     }
 
+    /// Marks a frozen node as fenced, until it thaws.
+    pub(crate) fn fence(&self) {
+        self.is_fenced.store(true, Ordering::Release);
+        self.changed.notify_waiters();
+    }
+
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.is_fenced.load(Ordering::Acquire)
+    }
+
     /// Sets the state, and the time by which the next tick must come. `stamp` takes a fresh stamp.
     pub(crate) fn on_tick(&self, is_frozen: bool, deadline: Option<Instant>, stamp: impl FnOnce() -> Stamp) {
         // Input that waits for the thaw is as old as if the pause went on.
         if !is_frozen {
             self.watch().on_tick(now(), stamp());
+            self.is_fenced.store(false, Ordering::Release);
         }
         self.is_set.store(is_frozen, Ordering::Release);
         self.deadline_ms.store(deadline.map_or(NEVER, |at| self.ms(at)), Ordering::Release);
@@ -76,10 +89,11 @@ impl PauseDetector {
         }
     }
 
-    pub(crate) async fn thawed(&self) {
+    /// Waits for a thaw or a fencing after which the condition holds.
+    pub(crate) async fn until(&self, is_so: impl Fn(&Self) -> bool) {
         loop {
             let changed = self.changed.notified();
-            if !self.is_frozen() {
+            if is_so(self) {
                 return;
             }
             changed.await;

@@ -112,6 +112,9 @@ pub trait StandbyHost: Send + Sync {
         Err(RestartReason::UnrepeatableWork)
     }
 
+    /// Closes all connections with 0x9C. Their sessions and Wills stay as they are until the node thaws.
+    fn close_clients(&self) {}
+
     /// Reports whether the adopted incarnation runs after all, with everything that its log had.
     fn set_owner_alive(&self, owner: NodeId, is_alive: bool);
 

@@ -136,7 +136,7 @@ impl WillDriver {
     /// Runs the Will timers and updates the metrics.
     pub(crate) fn on_tick(&self) {
         let is_idle = self.wills.lock().is_idle();
-        if !is_idle {
+        if !is_idle && !self.context.is_fenced() {
             let dead_after = self.context.settings.dead_after;
             let (live, deferred): (BTreeSet<NodeId>, _) = self.membership.with_peers(|peers| {
                 (peers.present().collect(), self.minority.lock().deferred(now(), peers, dead_after))

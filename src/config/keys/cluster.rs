@@ -6,7 +6,7 @@ use super::Form::Optional;
 use super::Reload::IfSet;
 use super::Scope::{InheritedNode, Node};
 use super::Secrecy::{Secret, Url};
-use super::Type::{Auto, Boolean, Duration, Integer, List, Never, Path, Size, Text, Word};
+use super::Type::{Auto, Boolean, Duration, Forever, Integer, List, Never, Path, Size, Text, Word};
 use super::{Key, Section, hours, ms, secs};
 
 pub(super) const SECTIONS: &[Section] = sections! {
@@ -43,6 +43,10 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// A peer that is silent for this long is down, and its routes are masked until it returns. At least twice
         /// gossip_interval and twice heartbeat_interval.
         dead_after: Duration(ms(100), hours(1)), default(r#""2500ms""#);
+        /// Time for which a node that hears no majority of the cluster closes its clients and acknowledges nothing, or
+        /// "forever". Afterwards it serves alone. "60s" suits three or more nodes. With "0s" both sides of a partition
+        /// serve at once, and can lose or duplicate messages. Use the same value on all nodes.
+        minority_wait: Forever(&Duration(ms(0), hours(10_000))), default(r#""0s""#);
         /// Time between heartbeats on a link.
         heartbeat_interval: Duration(ms(10), secs(60)), default(r#""500ms""#);
         /// "reachable": SUBACK waits until every live peer has the route, so a later message from any node is

@@ -49,6 +49,8 @@ pub(super) enum Type {
     Auto(&'static Self),
     /// Or `"never"`.
     Never(&'static Self),
+    /// Or `"forever"`.
+    Forever(&'static Self),
     Word(&'static [&'static str]),
     /// A string, whose syntax the module that uses it checks.
     Text,

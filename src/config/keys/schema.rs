@@ -60,7 +60,9 @@ fn of_type(kind: Type) -> Value {
         Type::Size(min, max) => json!({ "type": ["string", "integer"], "minimum": min, "maximum": max }),
         Type::Auto(inner) => json!({ "anyOf": [of_type(*inner), { "const": "auto" }] }),
         Type::Word(words) => json!({ "type": "string", "enum": words }),
-        Type::Duration(..) | Type::Never(_) | Type::Text | Type::Path => json!({ "type": "string" }),
+        Type::Duration(..) | Type::Never(_) | Type::Forever(_) | Type::Text | Type::Path => {
+            json!({ "type": "string" })
+        }
         // Many lists also take their only item by itself.
         Type::List => json!({ "type": ["array", "string"] }),
         Type::Table => json!({ "type": "object" }),

@@ -335,6 +335,18 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
         let condition = Condition::warning("certificate", own, format!("{lead}{}.", it.text), remedy);
         found.push(condition.about(&it.server).critical_if(it.has_expired));
     }
+    // Raft mode has an alarm of its own.
+    if state.cluster.as_ref().is_some_and(|it| it.raft().is_none() && it.membership().is_in_minority()) {
+        let (effect, command) = match state.broker.is_fenced() {
+            true => ("refuses clients", "serve-alone"),
+            false => ("serves alone", "forget NODE"),
+        };
+        let text = format!("{name} hears no majority of the cluster, and {effect}.");
+        let remedy = format!(
+            "Repair the network, or start the missing nodes. If they are lost, run `flockmq cluster {command}`."
+        );
+        found.push(Condition::warning("no_majority", own, text, &remedy).critical());
+    }
     if let Some(raft) = state.cluster.as_ref().and_then(|cluster| cluster.raft()) {
         if let Some(reason) = raft.operator().obstacle() {
             let text = format!("{name} has no Raft lease and refuses clients: {reason}.");

@@ -183,6 +183,13 @@ impl Outbox {
         self.is_closed = is_closed;
     }
 
+    /// Whether the CONNACK has not been taken yet. Meaningless after a partial write.
+    #[doc(hidden)]
+    pub fn starts_with_connack(&mut self) -> bool {
+        const CONNACK: u8 = 0x20;
+        self.bytes_mut().first() == Some(&CONNACK)
+    }
+
     /// Returns the room left under the node-wide queue limits.
     pub(super) fn queue_room(&self) -> QueueRoom {
         self.queue_room

@@ -191,7 +191,7 @@ impl Conversation {
         burst: &mut Burst,
     ) -> Result<(), End> {
         if self.shared.broker.claims().lacks_lease() {
-            return self.hold_connect(negotiated, "no_lease");
+            return self.hold_connect(negotiated, self.shared.broker.isolation_cause());
         }
         if self.shared.broker.grants().must_ask_first(&negotiated) {
             self.wait_for_node(&negotiated.client_id)?;
@@ -327,7 +327,9 @@ impl Conversation {
                     return Err(self.refuse_connect(ReasonCode::NotAuthorized, "other_user"));
                 }
                 Err(NotYet::Stopping) => return Err(self.refuse_connect(ReasonCode::ServerUnavailable, "")),
-                Err(NotYet::NoLease) => return self.hold_connect(negotiated, "no_lease"),
+                Err(NotYet::NoLease) => {
+                    return self.hold_connect(negotiated, self.shared.broker.isolation_cause());
+                }
                 Err(NotYet::OnItsWay) => claim = self.shared.broker.claims().claim_for(&negotiated, claimant),
             }
         }

@@ -47,7 +47,7 @@ pub(super) async fn take_turn(conversation: &mut Conversation) -> Result<(), End
     conversation.bulk_turn = BulkTurn::Unneeded;
     let shared = Arc::clone(&conversation.shared);
     let Some(_turn) = await_turn(conversation, &shared).await else { return Ok(()) };
-    shared.broker.thawed().await;
+    conversation.await_thaw().await?;
     conversation.bulk_turn = BulkTurn::Held;
     let handled = conversation.in_burst(Conversation::on_backlog);
     conversation.bulk_turn = BulkTurn::Unneeded;
@@ -73,7 +73,7 @@ async fn await_turn<'a>(conversation: &mut Conversation, shared: &'a Shared) -> 
             permit = &mut acquiring => return permit.ok(),
             input = connection.next(Wants { bytes: false, ..wants }) => input,
         };
-        shared.broker.thawed().await;
+        shared.broker.await_thaw(Some(client)).await.then_some(())?;
         match input {
             Input::Writable => shared.broker.on_writable(clock::now(), client, generation),
             Input::Idle => tokio::task::yield_now().await,

@@ -96,7 +96,9 @@ impl Conversation {
         self.takes_all = true;
         let mut left = if throttle.is_some() { LIMITED_LAST_BYTES_MAX } else { LAST_BYTES_MAX };
         let handled = loop {
-            self.shared.broker.thawed().await;
+            if let Err(end) = self.await_thaw().await {
+                break Err(end);
+            }
             match self.in_burst(|this, now, burst| this.handle_some(now, burst, &mut left)) {
                 Ok(true) => {
                     if self.may_have_questions() {

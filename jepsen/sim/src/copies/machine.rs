@@ -59,6 +59,7 @@ pub struct Setup {
     pub zones: Vec<&'static str>,
     /// Set in Raft mode.
     pub raft: Option<RaftSettings>,
+    pub minority_wait: Duration,
 }
 
 /// One machine of the cluster.
@@ -373,6 +374,7 @@ impl Machine {
             zone: self.setup.zones.get(self.node).map(|zone| (*zone).to_owned()),
             consistency: if self.setup.raft.is_some() { Consistency::Raft } else { Consistency::Gossip },
             raft: self.setup.raft.clone().unwrap_or_default(),
+            minority_wait: self.setup.minority_wait,
             ..wiring::cluster_settings(self.seeds[self.node].clone(), &self.seeds)?
         };
         if self.setup.mode == Mode::LongQueues {
@@ -456,7 +458,7 @@ impl Machine {
         }
         tokio::select! {
             biased;
-            _ = timeout(LEAVE_GRACE, broker.thawed()) => {}
+            _ = timeout(LEAVE_GRACE, broker.await_thaw(None)) => {}
             _ = cluster.membership().renewal() => {}
         }
         if !cluster.standby().is_superseded() {

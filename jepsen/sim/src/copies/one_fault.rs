@@ -71,7 +71,22 @@ pub enum Fault {
     Blip,
     /// All nodes shut down, and start again in any order.
     FullStop,
+    /// The traffic between a node and all its peers is held or lost, while clients still reach it.
+    CutOff,
+    /// A node receives from its peers, but cannot send to them.
+    Mute,
+    /// A node sends to its peers, but receives nothing.
+    Deaf,
+    /// A node is cut off, and then a new one takes its address.
+    CutOffAndReplaced,
 }
+
+/// With `--cuts`, seeds take these in turn, and then one of [`FAULTS`].
+const CUTS: [Fault; 4] = [Fault::CutOff, Fault::Mute, Fault::Deaf, Fault::CutOffAndReplaced];
+/// The share of cuts that outlast the 30 s for which nodes wait for a peer, and their added length.
+const LONG_CUTS: f64 = 0.03;
+const LONG_CUT: Duration = Duration::from_secs(35);
+const MINORITY_WAIT: Duration = Duration::from_secs(60);
 
 /// Seeds take these in turn, so that a short range has them all.
 const FAULTS: [Fault; 19] = [
@@ -101,16 +116,30 @@ const FAULTS: [Fault; 19] = [
 /// # Errors
 ///
 /// An invariant was violated.
-pub fn run(seed: u64, is_raft: bool, fault: Option<Fault>, nodes: Option<usize>) -> Result<Outcome, String> {
+pub fn run(
+    seed: u64,
+    is_raft: bool,
+    has_cuts: bool,
+    fault: Option<Fault>,
+    nodes: Option<usize>,
+) -> Result<Outcome, String> {
     entropy::seed(seed);
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x1FA017 ^ u64::from(is_raft) << 40);
+    let fault = fault.or(CUTS.get(seed as usize % (CUTS.len() + 1)).copied().filter(|_| has_cuts));
     let fault = fault.unwrap_or(match FAULTS[seed as usize % FAULTS.len()] {
         _ if seed % LONG_PAUSE_EVERY == FAULTS.len() as u64 => Fault::LongPause,
         // A zone with half of the nodes may have the quorum.
-        Fault::DestroyZone if is_raft => Fault::Destroy,
+        Fault::DestroyZone if is_raft || has_cuts => Fault::Destroy,
         fault => fault,
     });
     let mut setup = draw_setup(fault, is_raft, &mut rng);
+    if has_cuts {
+        setup.nodes = setup.nodes.max(3);
+        match &mut setup.raft {
+            Some(raft) => raft.isolated = Isolated::Close,
+            None => setup.minority_wait = MINORITY_WAIT,
+        }
+    }
     if let Some(nodes) = nodes {
         setup.nodes = nodes;
         if fault == Fault::DestroyZone {
@@ -144,6 +173,7 @@ fn draw_setup(fault: Fault, is_raft: bool, rng: &mut SmallRng) -> Setup {
         has_disks: rng.random_bool(0.8) || is_raft || fault == Fault::FullStop,
         zones,
         raft: is_raft.then(|| RaftSettings { isolated, ..RaftSettings::default() }),
+        minority_wait: Duration::ZERO,
     }
 }
 
@@ -257,7 +287,35 @@ impl World {
             Fault::Stall => self.stall(node, nodes[1]),
             Fault::Blip => self.blip(node, &nodes[1..]),
             Fault::FullStop => self.stop_all(nodes),
+            Fault::CutOff | Fault::Mute | Fault::Deaf => self.cut(fault, node, &nodes[1..]),
+            Fault::CutOffAndReplaced => {
+                self.set_cut(node, true);
+                self.last()?;
+                self.replace(&[node], false)
+            }
         }
+    }
+
+    fn cut(&mut self, fault: Fault, node: NodeAt, others: &[NodeAt]) -> Result<(), String> {
+        let holds = self.rng.random_bool(0.5);
+        for other in others.iter().map(|other| name(*other)) {
+            match fault {
+                Fault::Mute => self.sim.partition_oneway(name(node), other),
+                Fault::Deaf => self.sim.partition_oneway(other, name(node)),
+                _ if holds => self.sim.hold(name(node), other),
+                _ => self.sim.partition(name(node), other),
+            }
+        }
+        if self.rng.random_bool(LONG_CUTS) {
+            self.pass(LONG_CUT)?;
+        }
+        // A deaf node is declared down only after it has reported itself as fenced.
+        for _ in 0..self.rng.random_range(1..=2) {
+            self.last()?;
+        }
+        others.iter().for_each(|other| self.sim.release(name(node), name(*other)));
+        self.journal.note(self.now(), None, "the links work".to_owned());
+        Ok(())
     }
 
     /// Draws the length of a fault. Many end at about the time of the adoption, which Raft mode begins later.

@@ -69,6 +69,8 @@ pub struct MembershipDriver {
     is_leaving: AtomicBool,
     /// Whether the cluster has forgotten this incarnation.
     is_forgotten: AtomicBool,
+    /// Set while no peer is declared down, to the silent peers whose connections have been closed instead.
+    suspension: Mutex<Option<BTreeSet<NodeId>>>,
     was_ready: AtomicBool,
     /// Woken when this node has been found ready, or begins to drain or leave.
     pub(crate) readiness_changed: Wakeup,
@@ -103,6 +105,7 @@ impl MembershipDriver {
             is_draining: AtomicBool::default(),
             is_leaving: AtomicBool::default(),
             is_forgotten: AtomicBool::default(),
+            suspension: Mutex::default(),
             was_ready: AtomicBool::default(),
             readiness_changed: Wakeup::default(),
         })
@@ -196,6 +199,9 @@ impl MembershipDriver {
         self.change_peers(|peers, events| {
             peers.on_members(now, &members, events);
             peers.set_returning(returning);
+            if !self.context.settings.minority_wait.is_zero() {
+                peers.review_members(now, (&self.context.identity.name, own.1), self.has_been_ready());
+            }
             peers.on_tick(now, events);
         });
         // Ignore the state of earlier incarnations and of clones of a peer.

@@ -1,8 +1,9 @@
 //! This node's lifecycle: its earlier incarnations as peers recorded them, catching up at startup, draining,
-//! leaving and restarting.
+//! waiting for a majority, leaving and restarting.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use flockmq_runtime::net::clock::{now, unix_ms};
 use flockmq_runtime::{error, warn};
@@ -60,8 +61,8 @@ impl MembershipDriver {
         !present.iter().any(is_silent)
     }
 
-    /// Whether this node has caught up with the cluster. Once it has, it stays ready until it leaves: a later
-    /// partition is no reason to turn clients away, since both sides serve.
+    /// Whether this node has caught up with the cluster. Once it has, that holds until it leaves, also
+    /// during a partition.
     pub(crate) fn is_ready(&self, seeds_are_known: bool, has_retained: impl FnOnce(bool) -> bool) -> bool {
         if self.is_leaving()
             || self.is_draining()
@@ -156,5 +157,61 @@ impl MembershipDriver {
             // The sender lives in the driver itself, so it cannot be gone.
             None => std::future::pending().await,
         }
+    }
+
+    /// Counts the peers of this node's last run towards the majority, if one is required.
+    pub(crate) fn expect_members(&self, peers: BTreeSet<NodeId>) {
+        if !self.context.settings.minority_wait.is_zero() {
+            self.state.lock().peers.expect_members(peers);
+        }
+    }
+
+    /// Stops or resumes declaring peers down. Call at each tick.
+    pub(crate) fn suspend_verdicts(&self, now: Instant, is_suspended: bool) {
+        if !is_suspended && self.suspension.lock().take().is_none() {
+            return;
+        }
+        self.state.lock().peers.set_suspended(is_suspended);
+        if !is_suspended {
+            return;
+        }
+        let silent = BTreeSet::from_iter(self.silent_members(now, self.context.settings.dead_after));
+        let closed = self.suspension.lock().replace(silent.clone()).unwrap_or_default();
+        // Frames that wait in these sockets may since have gone to an adopter.
+        let links = silent.difference(&closed).filter_map(|peer| self.context.links.get(*peer));
+        links.for_each(|link| link.restart_connections());
+    }
+
+    /// Whether this node waits for a majority, or is rejoining one.
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.suspension.lock().is_some()
+    }
+
+    /// Whether this node lacks a majority that it requires. It then waits, or serves alone.
+    #[must_use]
+    pub fn is_in_minority(&self) -> bool {
+        0 < self.context.counters.cluster_minority.get()
+    }
+
+    /// The reason for which a node without a majority is not ready.
+    pub(crate) fn minority_obstacle(&self) -> Option<String> {
+        let settings = &self.context.settings;
+        let is_waiting =
+            self.context.is_fenced() || !settings.minority_wait.is_zero() && self.context.is_frozen();
+        if !is_waiting {
+            return None;
+        }
+        let mut missing = self.silent_members(now(), settings.dead_after / 2);
+        self.with_peers(|peers| missing.extend(peers.unmet()));
+        if missing.is_empty() || self.hears_majority(now()) {
+            return Some("this node is rejoining its cluster".to_owned());
+        }
+        let names = BTreeSet::from_iter(missing.into_iter().map(|id| self.context.name_of(id)));
+        let names = Vec::from_iter(names).join(", ");
+        Some(format!("this node hears no majority of its cluster; these members are missing: {names}"))
+    }
+
+    fn silent_members(&self, now: Instant, time: Duration) -> Vec<NodeId> {
+        self.with_peers(|peers| peers.members_silent_for(now, &(time..Duration::MAX)))
     }
 }

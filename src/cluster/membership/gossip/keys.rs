@@ -4,7 +4,7 @@
 //! | key | value |
 //! |---|---|
 //! | `name`, `mesh`, `http` | label; mesh address; HTTP address or empty |
-//! | `ver` | version of the broker |
+//! | `ver` | version of the broker, followed by `+fenced` while the node is fenced |
 //! | `rt` | digest of the node's routes: incarnation, sequence, count, hash in hex, separated by `:` |
 //! | `vv` | positions in other nodes' route logs: 32 bytes each (id, incarnation, sequence, big-endian), base64 |
 //! | `d0`..`d3` | ring of the newest deltas, base64 |
@@ -34,6 +34,8 @@ const HAVE_BYTES: usize = 16 + 8 + 8;
 const FORGOTTEN_SHOWN: usize = 3;
 /// Replaces the client address while the node is draining.
 const DRAINING: &str = "-";
+/// Follows the version while the node is fenced. Earlier releases refuse new keys, and do not read this one.
+const FENCED: &str = "+fenced";
 /// One forgotten node: Node Id, incarnation.
 const FLOOR_BYTES: usize = 16 + 8;
 
@@ -63,6 +65,7 @@ pub(super) fn values(advertised: &Advertised, round: usize) -> Vec<(&'static str
     let forgotten = slice(&advertised.forgotten, FORGOTTEN_SHOWN, round)
         .flat_map(|(id, floor)| [id.as_u128().to_be_bytes().as_slice(), &floor.to_be_bytes()].concat());
     let mut values = vec![
+        ("ver", [env!("CARGO_PKG_VERSION"), if advertised.fenced { FENCED } else { "" }].concat()),
         ("vv", BASE64.encode(have.collect::<Vec<u8>>())),
         ("http", advertised.http.clone().filter(|http| http.len() <= ADDRESS_BYTES_MAX).unwrap_or_default()),
     ];
@@ -145,6 +148,10 @@ impl Parsed {
                 }
                 None => false,
             },
+            "ver" => {
+                advertised.fenced = value.ends_with(FENCED);
+                true
+            }
             "x1" if value == DRAINING => {
                 advertised.draining = true;
                 true
@@ -240,6 +247,7 @@ mod tests {
             clients: Some("[2001:db8::1]:1883".to_owned()),
             draining: false,
             leaving: false,
+            fenced: true,
             adoptions: Some(vec![0, 0]),
             forgotten: (0..peers).map(|n| (NodeId::new(n << 64), u64::MAX - n as u64)).collect(),
         }

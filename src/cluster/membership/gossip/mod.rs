@@ -74,6 +74,8 @@ pub struct Advertised {
     pub draining: bool,
     /// The node is leaving gracefully, so peers need not wait for a heartbeat timeout. Never reset.
     pub leaving: bool,
+    /// The node has closed its clients for lack of a majority, so its heartbeat must not delay a failover.
+    pub fenced: bool,
     /// The node's record of adopted nodes, encoded. Never reset to `None`.
     pub adoptions: Option<Vec<u8>>,
 }

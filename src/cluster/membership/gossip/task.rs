@@ -227,6 +227,7 @@ impl Rounds {
             clients: self.context.settings.server_reference.clone(),
             draining: self.membership.is_draining(),
             leaving: self.membership.is_leaving(),
+            fenced: self.context.is_fenced(),
             adoptions,
         }
     }

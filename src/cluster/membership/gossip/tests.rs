@@ -88,6 +88,7 @@ fn advertised(n: u64) -> Advertised {
         clients: None,
         draining: false,
         leaving: false,
+        fenced: false,
         adoptions: Some(vec![n as u8]),
     }
 }

@@ -1,18 +1,77 @@
 //! Whether this node is on the larger side of a possible partition. Sans-io.
 //!
-//! The members are this node and all peers that have neither left nor been replaced at their address. Only a response
+//! The members are this node and all peers that have neither left nor been replaced. Only a response
 //! counts as hearing a peer: a node that receives but cannot send would otherwise count itself in the majority.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use super::{Peer, PeerState, Peers};
 use crate::node_id::NodeId;
 
+/// The state for counting the members of a node that stops without a majority.
+#[derive(Debug, Default)]
+pub(super) struct Electorate {
+    /// The peers of the last run that this one has not met. A restart must not turn a minority into a cluster of its own.
+    unmet: BTreeSet<NodeId>,
+    /// Whether this node serves, so that it knows the members.
+    is_established: bool,
+}
+
+impl Electorate {
+    /// Returns true if the node counts only from its first response.
+    pub(super) fn on_met(&mut self, id: NodeId) -> bool {
+        !self.unmet.remove(&id) && self.is_established
+    }
+}
+
 impl Peers {
+    /// Counts these nodes as members until they are met, or a majority is heard without them.
+    pub(crate) fn expect_members(&mut self, mut unmet: BTreeSet<NodeId>) {
+        unmet.retain(|id| *id != self.me && !self.peers.contains_key(id));
+        self.electorate.get_or_insert_default().unmet = unmet;
+    }
+
+    /// Finds the peers that have been replaced. Call at each round, if a majority is required.
+    pub(crate) fn review_members(&mut self, now: Instant, own: (&str, u64), is_serving: bool) {
+        let has_successor = |peer: &Peer| {
+            let succeeds = |name: &str, address: &str, incarnation| {
+                let is_same = |own: &str, other| !own.is_empty() && own == other;
+                peer.incarnation < incarnation
+                    && (is_same(&peer.name, name) || is_same(&peer.address, address))
+            };
+            // Nodes that have run side by side merely share a name.
+            let mut later =
+                self.peers.values().filter(|it| !it.is_newcomer && peer.responded_at < Some(it.known_since));
+            peer.responded_at.is_none() && succeeds(own.0, &self.address, own.1)
+                || later.any(|it| succeeds(&it.name, &it.address, it.incarnation))
+        };
+        let replaced: BTreeSet<NodeId> =
+            self.iter().filter(|(_, it)| !it.link_up && has_successor(it)).map(|(id, _)| id).collect();
+        self.peers.iter_mut().for_each(|(id, peer)| peer.has_successor |= replaced.contains(id));
+        let may_shrink = self.may_shrink(now);
+        let electorate = self.electorate.get_or_insert_default();
+        electorate.is_established |= is_serving && may_shrink;
+        if electorate.is_established {
+            electorate.unmet.clear();
+        }
+    }
+
+    /// Whether silent members may be removed, which a minority must not do to become a majority.
+    pub(super) fn may_shrink(&self, now: Instant) -> bool {
+        let since = now.checked_sub(self.dead_after).unwrap_or(now);
+        !self.is_suspended && (self.electorate.is_none() || self.hears_majority(since))
+    }
+
+    pub(crate) fn set_suspended(&mut self, is_suspended: bool) {
+        self.is_suspended = is_suspended;
+    }
+
     /// Records the peer's response to a heartbeat of this node.
     pub(crate) fn on_response(&mut self, now: Instant, id: NodeId) {
         if let Some(peer) = self.peers.get_mut(&id) {
-            peer.responded_at = Some(now);
+            (peer.responded_at, peer.is_newcomer, peer.has_successor) = (Some(now), false, false);
         }
     }
 
@@ -20,9 +79,11 @@ impl Peers {
     /// half, the side with the lowest node id has the majority.
     pub(crate) fn hears_majority(&self, since: Instant) -> bool {
         let has_responded = |peer: &Peer| !peer.state().is_gone() && Some(since) < peer.responded_at;
-        let members = 1 + self.members().count();
+        let members = 1 + self.members().count() + self.unmet().count();
         let heard = 1 + self.members().filter(|(_, peer)| has_responded(peer)).count();
-        let hears_lowest = self.members().next().is_none_or(|(id, peer)| self.me < id || has_responded(peer));
+        let voices = self.members().map(|(id, peer)| (id, has_responded(peer))).take(1);
+        let lowest = voices.chain(self.unmet().map(|id| (id, false))).min();
+        let hears_lowest = lowest.is_none_or(|(id, is_heard)| self.me < id || is_heard);
         members < 2 * heard || members == 2 * heard && hears_lowest
     }
 
@@ -43,8 +104,24 @@ impl Peers {
         self.members().any(|(_, peer)| !peer.has_ended() && peer.responded_at <= Some(since))
     }
 
+    /// The members whose last response is this old. Those that have never responded count from when they became known.
+    pub(crate) fn members_silent_for(&self, now: Instant, time: &Range<Duration>) -> Vec<NodeId> {
+        let silence =
+            |peer: &Peer| now.saturating_duration_since(peer.responded_at.unwrap_or(peer.known_since));
+        self.members().filter(|(_, peer)| time.contains(&silence(peer))).map(|(id, _)| id).collect()
+    }
+
     /// The peers that are members, in the order of their ids.
-    fn members(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
-        self.iter().filter(|(_, peer)| !peer.has_left && !peer.is_address_taken)
+    pub(crate) fn members(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
+        self.iter().filter(|(_, peer)| {
+            // Only the routes of such a node are left, so no successor could be recognised.
+            let is_nameless = self.electorate.is_some() && peer.name.is_empty();
+            !(peer.has_left || peer.is_address_taken || peer.has_successor || peer.is_newcomer || is_nameless)
+        })
+    }
+
+    /// The members of the last run that are no peers yet.
+    pub(crate) fn unmet(&self) -> impl Iterator<Item = NodeId> {
+        self.electorate.iter().flat_map(|it| &it.unmet).copied()
     }
 }

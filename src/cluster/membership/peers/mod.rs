@@ -16,6 +16,7 @@ use flockmq_mqtt::seeded_bugs::{self, Bug};
 
 use self::disagreement::Witnesses;
 pub(crate) use self::disagreement::{DISAGREEMENTS, Disagreement};
+use self::majority::Electorate;
 use self::peer::Lived;
 pub(crate) use self::peer::Peer;
 use super::forgotten::{Floor, Forgotten};
@@ -131,6 +132,10 @@ pub(crate) struct Peers {
     /// The cluster has forgotten this incarnation, so no peers are admitted.
     is_over: bool,
     last_tick: Option<Instant>,
+    /// Set with `cluster.minority_wait`.
+    electorate: Option<Electorate>,
+    /// This node may be the one that is cut off, so it declares no peer down.
+    is_suspended: bool,
 }
 
 impl Peers {
@@ -157,6 +162,8 @@ impl Peers {
             overheard: BTreeMap::new(),
             is_over: false,
             last_tick: None,
+            electorate: None,
+            is_suspended: false,
         }
     }
 
@@ -218,7 +225,8 @@ impl Peers {
         }
         if member.heartbeat > peer.heartbeat {
             // The first heartbeat is no sign of life: it may be arbitrarily old.
-            let is_sign = peer.heartbeat > 0;
+            // Nor is that of a fenced node, which may still send although it cannot receive.
+            let is_sign = peer.heartbeat > 0 && !member.advertised.fenced;
             peer.heartbeat = member.heartbeat;
             peer.witnesses.gossip_at = now;
             if is_sign {
@@ -314,12 +322,14 @@ impl Peers {
         if id == self.me || is_refused || self.is_over {
             return false;
         }
+        let is_newcomer = self.electorate.as_mut().is_some_and(|it| it.on_met(id));
         if let Some(peer) = self.peers.get_mut(&id) {
             if peer.incarnation < incarnation {
                 if !peer.gives_way(now, incarnation, gossip) {
                     return false;
                 }
                 let lived = peer.lived(false);
+                peer.is_newcomer |= is_newcomer && peer.has_left;
                 peer.restart(incarnation, now);
                 self.note_life(id, lived);
                 events.push(PeerEvent::Restarted { peer: id, incarnation });
@@ -334,7 +344,7 @@ impl Peers {
             events.push(PeerEvent::Expired { peer: longest_gone });
         }
         self.gone.remove(&id);
-        self.peers.insert(id, Peer::new(incarnation, now));
+        self.peers.insert(id, Peer { is_newcomer, ..Peer::new(incarnation, now) });
         events.push(PeerEvent::Restarted { peer: id, incarnation });
         true
     }
@@ -485,7 +495,7 @@ impl Peers {
 
     /// The first moment at which a peer that stays silent is down.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        let present = self.peers.values().filter(|peer| !peer.state().is_gone());
+        let present = self.peers.values().filter(|peer| !self.is_suspended && !peer.state().is_gone());
         present.filter_map(|peer| peer.last_sign.checked_add(self.dead_after)).min()
     }
 
@@ -494,14 +504,16 @@ impl Peers {
         self.forgive_own_pause(now);
         for (id, peer) in &mut self.peers {
             let is_silent = now.saturating_duration_since(peer.last_sign) >= self.dead_after;
-            if is_silent && !peer.is_down && !peer.has_left {
+            if is_silent && !self.is_suspended && !peer.is_down && !peer.has_left {
                 (peer.is_down, peer.was_live, peer.link_up) = (true, false, false);
                 (peer.counts, peer.gone_since) = (false, Some(now));
                 events.push(PeerEvent::Down { peer: *id });
             }
         }
         self.drop_replaced(events);
-        self.drop_expired(now, events);
+        if self.may_shrink(now) {
+            self.drop_expired(now, events);
+        }
         self.compare_witnesses(now, events);
         self.look_for_twins(now, events);
         for peer in self.peers.values_mut() {

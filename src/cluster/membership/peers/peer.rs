@@ -96,6 +96,10 @@ pub(crate) struct Peer {
     pub(super) has_left: bool,
     /// Whether the peer is gone and another node answers at its address, as after a replaced disk.
     pub(crate) is_address_taken: bool,
+    /// Whether it has joined a serving node and never responded, so that it cannot take that node's majority away.
+    pub(super) is_newcomer: bool,
+    /// Whether it has not responded since a later node with its name or address appeared.
+    pub(super) has_successor: bool,
     /// The time at which the peer went down or left.
     pub(crate) gone_since: Option<Instant>,
     pub(super) witnesses: Witnesses,
@@ -137,6 +141,8 @@ impl Peer {
             is_down: false,
             has_left: false,
             is_address_taken: false,
+            is_newcomer: false,
+            has_successor: false,
             gone_since: None,
             witnesses: Witnesses::new(now),
             disagreement: None,

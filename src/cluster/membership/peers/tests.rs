@@ -656,3 +656,67 @@ fn majority_needs_responses_and_does_not_count_nodes_that_have_left() {
     [1, 2].iter().for_each(|id| peers.on_bye(since + ROUND, NodeId::new(*id), 1, &mut Vec::new()));
     assert!(peers.hears_majority(since));
 }
+
+/// Node 3 of three, which serves and requires a majority. Only node 2 has responded after the returned time.
+fn established() -> (Peers, Instant) {
+    let (mut peers, since) = view(3, 3, &[2]);
+    peers.peers.iter_mut().for_each(|(id, peer)| peer.name = format!("node{}", id.as_u128()));
+    peers.review_members(since, ("node3", 1), true);
+    (peers, since)
+}
+
+fn member_ids(peers: &Peers) -> Vec<u128> {
+    peers.members().map(|(id, _)| id.as_u128()).collect()
+}
+
+#[test]
+fn new_node_counts_from_its_first_response_and_supersedes_its_predecessor() {
+    let table: [(_, _, &[u128]); 3] =
+        [("node1", "n9:1", &[2, 9]), ("node9", "n1:1", &[2, 9]), ("node9", "n9:1", &[1, 2, 9])];
+    for (name, address, expected) in table {
+        let (mut peers, since) = established();
+        let new = Member { name: name.to_owned(), ..member(NodeId::new(9), 2, address) };
+        peers.on_members(since + ROUND, &[&new], &mut Vec::new());
+        peers.review_members(since + ROUND, ("node3", 1), true);
+        assert_eq!(member_ids(&peers), [1, 2]);
+        peers.on_response(since + ROUND, new.id);
+        peers.review_members(since + ROUND, ("node3", 1), true);
+        assert_eq!(member_ids(&peers), expected);
+    }
+}
+
+#[test]
+fn minority_declares_nobody_down_while_it_waits_and_never_cleans_up() {
+    let (mut peers, mut now) = established();
+    peers.autoclean = Some(DEAD_AFTER);
+    let mut pass = |peers: &mut Peers, responder: Option<NodeId>| {
+        let end = now + 4 * DEAD_AFTER;
+        while now < end {
+            now += ROUND;
+            if let Some(id) = responder {
+                peers.on_sign(now, id, &mut Vec::new());
+                peers.on_response(now, id);
+            }
+            peers.on_tick(now, &mut Vec::new());
+        }
+        (peers.count(PeerState::Down), member_ids(peers))
+    };
+    peers.set_suspended(true);
+    assert_eq!((pass(&mut peers, None), peers.next_deadline()), ((0, vec![1, 2]), None));
+    peers.set_suspended(false);
+    assert_eq!(pass(&mut peers, None), (2, vec![1, 2]));
+    assert_eq!(pass(&mut peers, Some(NodeId::new(2))), (0, vec![2]));
+}
+
+#[test]
+fn peers_of_the_last_run_count_until_a_majority_is_heard() {
+    for (nodes, has_majority) in [(1, false), (2, true)] {
+        let (mut peers, since) = view(1, nodes, &[2]);
+        peers.expect_members([2, 3].map(NodeId::new).into());
+        peers.review_members(since + ROUND, ("own", 1), true);
+        assert_eq!(
+            (peers.hears_majority(since), peers.unmet().next().is_none()),
+            (has_majority, has_majority)
+        );
+    }
+}

@@ -11,6 +11,7 @@ pub struct Lease {
     /// The end of the lease in milliseconds since boot, a time that also passes while the machine is suspended.
     until_ms: AtomicU64,
     is_needed: AtomicBool,
+    has_begun: AtomicBool,
     /// `cluster.raft.isolated = "close"`.
     guards_writes: bool,
 }
@@ -21,7 +22,12 @@ fn ms(time: Duration) -> u64 {
 
 impl Lease {
     pub(super) fn new(guards_writes: bool) -> Self {
-        Self { until_ms: AtomicU64::new(0), is_needed: AtomicBool::new(true), guards_writes }
+        Self {
+            until_ms: AtomicU64::new(0),
+            is_needed: AtomicBool::new(true),
+            has_begun: AtomicBool::new(false),
+            guards_writes,
+        }
     }
 
     /// Sets the end, as a time since boot.
@@ -38,12 +44,21 @@ impl Lease {
         self.is_needed.store(is_needed, Ordering::Release);
     }
 
+    /// Whether the node is fenced without the lease. False until it has had one.
+    pub(super) fn fences(&self) -> bool {
+        if !self.guards_writes || !self.is_needed() {
+            return false;
+        }
+        let is_valid = self.is_valid();
+        self.has_begun.fetch_or(is_valid, Ordering::AcqRel) || is_valid
+    }
+
     pub(super) fn is_valid(&self) -> bool {
         self.outlasts(Duration::ZERO)
     }
 
     /// Whether the lease has more than this time left.
-    pub(super) fn outlasts(&self, time: Duration) -> bool {
+    pub(crate) fn outlasts(&self, time: Duration) -> bool {
         ms(since_boot() + time) < self.until_ms.load(Ordering::Acquire)
     }
 

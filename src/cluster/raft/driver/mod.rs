@@ -246,19 +246,11 @@ impl RaftDriver {
         }
     }
 
-    /// Whether acknowledgements must keep waiting for silent standbys, because this node may be the one that is cut off.
-    /// A standby would then adopt sessions that lack what was acknowledged without it.
-    ///
-    /// False after the lease has ended: no client gets an acknowledgement then, and a voter that returns may be waiting
-    /// for an adoption here.
-    pub(crate) fn needs_standbys(&self) -> bool {
-        let (settings, lease) = (&self.parts.context.settings, &self.parts.lease);
-        let age_max = (settings.forward_timeout * 3 / 4).max(2 * settings.raft.heartbeat_interval);
-        settings.raft.isolated == Isolated::Close
-            && lease.is_needed()
-            && lease.is_valid()
-            && !lease.outlasts(settings.dead_after.saturating_sub(age_max))
-            && !self.state.lock().is_leaving
+    /// The lease, if its end fences this node. A node that has not had one yet has no clients, and one that gives its
+    /// lease up has closed them.
+    pub(crate) fn fencing_lease(&self) -> Option<&Lease> {
+        let Parts { context, lease, .. } = &*self.parts;
+        (lease.fences() && (context.is_fenced() || !self.state.lock().is_leaving)).then_some(lease)
     }
 
     /// Gives up the lease and the leadership, so that nobody waits for either to run out. The clients must be closed.

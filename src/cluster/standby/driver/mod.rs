@@ -6,6 +6,7 @@ mod comeback;
 mod doubts;
 mod inquiry;
 mod long_queues;
+mod majority;
 mod merges;
 mod questions;
 mod records;
@@ -35,12 +36,14 @@ use self::adopter::Adopter;
 use self::comeback::Comeback;
 use self::doubts::Doubts;
 use self::inquiry::{Inquiries, Inquiry};
+use self::majority::Majority;
 use self::questions::{Questions, Reply, Respondent};
 use self::records::Records;
 pub use self::records::Verdict;
 use self::relay::{MetAt, Relay};
 use self::replicas::{Life, Replicas};
-use self::resumption::Resumption;
+pub use self::resumption::ServeAloneError;
+use self::resumption::{Resumption, ResumptionState};
 use self::sealer::Sealer;
 use self::sender::LogSender;
 use self::tails::Tails;
@@ -122,7 +125,8 @@ impl StandbyDriver {
             let questions = Questions::new(context, membership, this.clone());
             let (replicas, records) = (Replicas::new(context), Records::new(context, gossip));
             let relay = Relay::new(context, membership, routing, forwarding, &questions);
-            let sender = Arc::new(LogSender::new(context, membership, address));
+            let majority = Majority::new(context, membership, raft.clone());
+            let sender = Arc::new(LogSender::new(context, membership, majority, address));
             let sealer = Arc::new(Sealer {
                 context: Arc::clone(context),
                 membership: Arc::clone(membership),
@@ -175,7 +179,7 @@ impl StandbyDriver {
                 forwarding: Arc::clone(forwarding),
                 takeover: Arc::clone(takeover),
                 is_superseded: AtomicBool::new(false),
-                state: parking_lot::Mutex::default(),
+                state: parking_lot::Mutex::new(ResumptionState::new(context)),
             });
             let tails = Tails {
                 transfers: Arc::default(),
@@ -219,13 +223,13 @@ impl StandbyDriver {
             loop {
                 let is_used = self.is_used.load(Ordering::Relaxed);
                 tokio::time::sleep(self.context.settings.tick()).await;
-                self.resumption.on_tick();
+                let judges_peers = self.resumption.on_tick(|| !self.adopter.running().is_empty());
                 let now = now();
-                self.sender
-                    .on_tick(now, self.adopter.raft.as_ref().is_some_and(|raft| raft.needs_standbys()));
                 if is_used {
                     self.comeback.on_tick(now);
-                    self.absences.on_tick(now);
+                    if judges_peers {
+                        self.absences.on_tick(now);
+                    }
                     self.adopter.on_tick();
                     self.sealer.on_tick(now);
                     self.relay.on_tick(now);
@@ -246,6 +250,20 @@ impl StandbyDriver {
         self.resumption.is_superseded()
     }
 
+    /// Ends this node's wait for a majority. It serves alone until it hears one again.
+    ///
+    /// # Errors
+    /// The node does not wait, or needs a Raft lease.
+    pub fn serve_alone(&self) -> Result<(), ServeAloneError> {
+        self.resumption.serve_alone()
+    }
+
+    /// Whether unreachable members that may be waiting in a minority could have all replicas of a session.
+    #[must_use]
+    pub fn may_be_with_a_minority(&self) -> bool {
+        self.sender.majority.may_lack_sessions(now(), |peer| self.relay.is_adopted(peer))
+    }
+
     pub(crate) fn free_replicas(&self) {
         self.replicas.owners().into_iter().for_each(|(owner, _)| self.replicas.discard(owner));
     }
@@ -253,6 +271,7 @@ impl StandbyDriver {
     /// Restores the record of adopted nodes. Call before [`crate::Cluster::start`].
     pub fn recover(&self, adoptions: &[u8]) {
         self.records.recover(adoptions);
+        self.membership.expect_members(self.records.stored_peers());
     }
 
     /// Makes the start wait for the peers of this earlier incarnation, which may have newer states of its sessions. Call
@@ -274,7 +293,8 @@ impl StandbyDriver {
 
     /// Stores which peers are running.
     pub(crate) fn remember_peers(&self) {
-        if self.context.settings.copies == 1 && !self.context.settings.join_required {
+        let settings = &self.context.settings;
+        if settings.copies == 1 && !settings.join_required && settings.minority_wait.is_zero() {
             return;
         }
         let membership = &self.membership;
@@ -282,7 +302,8 @@ impl StandbyDriver {
         let is_serving = membership.has_been_ready() && !membership.is_draining() && !membership.is_leaving();
         let mut running = membership.running_peers();
         running.retain(|peer| self.context.links.get(*peer).is_some_and(|link| link.is_greeted()));
-        self.records.remember_peers(running, is_serving);
+        let may_shrink = is_serving && (settings.minority_wait.is_zero() || !self.context.is_frozen());
+        self.records.remember_peers(running, may_shrink);
     }
 
     /// Finds out whether a replica of this node with at least this position has been adopted. Call before
@@ -550,7 +571,7 @@ impl StandbyDriver {
 
     /// Prepares this node's end: waits until its owners have other standbys and its own have everything.
     pub(crate) async fn retire(&self) {
-        if !self.is_used() && self.context.settings.copies == 1 {
+        if !self.is_used() && self.context.settings.copies == 1 || self.context.is_fenced() {
             return;
         }
         self.is_retiring.store(true, Ordering::Release);

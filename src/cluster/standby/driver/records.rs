@@ -121,6 +121,10 @@ impl Records {
         *self.peers.lock() = Board::decode_peers(bytes);
     }
 
+    pub(super) fn stored_peers(&self) -> BTreeSet<NodeId> {
+        self.peers.lock().clone()
+    }
+
     /// Stores the running peers. Those that were stored before stay, unless the list `is_complete`.
     pub(super) fn remember_peers(&self, mut running: BTreeSet<NodeId>, is_complete: bool) {
         self.change(|_| {

@@ -1,9 +1,9 @@
-//! The owner's side of a seal: freezes after a pause, gives up the sessions that have moved, and thaws.
+//! Drives [`OwnerFence`]: feeds it this node's pauses, its majority and the calls of its adopters.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use flockmq_mqtt::message::MessageId;
 use flockmq_mqtt::session::ClientId;
@@ -22,14 +22,12 @@ use crate::link::endpoint::Connection;
 use crate::membership::driver::MembershipDriver;
 use crate::membership::peers::PeerState;
 use crate::membership::twins::Renewal;
-use crate::node_id::NodeId;
+use crate::standby::failover::owner::{LogView, OwnerAction, OwnerFence, Quorum};
+use crate::standby::failover::timer::FailoverTimer;
 use crate::standby::frame::{Answer, FEATURE_SEAL, Question};
 use crate::standby::seal::{Seal, SealStage, Settlement};
 use crate::standby::{LocalMessages, RestartReason};
 use crate::takeover::driver::TakeoverDriver;
-
-/// Shortest gap between two ticks that counts as a pause, however short `cluster.dead_after` is.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
 
 /// The owner's driver for its own pauses and seals.
 pub(super) struct Resumption {
@@ -40,29 +38,36 @@ pub(super) struct Resumption {
     pub(super) questions: Arc<Questions>,
     pub(super) forwarding: Arc<ForwardingDriver>,
     pub(super) takeover: Arc<TakeoverDriver>,
-    /// This incarnation has given up everything, and must neither thaw nor release a batch.
+    /// Readable without the lock, which a transaction must not take.
     pub(super) is_superseded: AtomicBool,
-    /// Held during a settlement, so that the node cannot thaw meanwhile. Never taken in a transaction.
+    /// Held during a settlement, so that the node cannot thaw meanwhile.
     pub(super) state: Mutex<ResumptionState>,
 }
 
-#[derive(Default)]
 pub(super) struct ResumptionState {
-    frozen: Option<Frozen>,
-    /// The broker expects adopted copies from a settlement until the thaw. By then [`Comeback`] expects them too.
-    expects_copies: bool,
-    /// Whether [`Resumption::drain_spools`] runs.
-    is_draining: bool,
-    /// The number of each adopter's last ended seal, and the answer that has ended it.
-    ended: BTreeMap<NodeId, (u64, Settlement)>,
+    fencing: OwnerFence,
+    ticked_at: Instant,
 }
 
-struct Frozen {
-    /// A batch from after the pause. Its release shows that this node is not sealed.
-    probe: u64,
-    ticks: u32,
-    /// Ticks since that release.
-    released_ticks: u32,
+impl ResumptionState {
+    pub(super) fn new(context: &Context) -> Self {
+        let dead_ticks = context.settings.ticks(context.settings.dead_after);
+        Self { fencing: OwnerFence::new(context.identity.incarnation, dead_ticks), ticked_at: now() }
+    }
+}
+
+/// Why a node has not begun to serve alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ServeAloneError {
+    /// The node has a majority, or needs none.
+    #[error("this node is not waiting for a majority")]
+    NotWaiting,
+    /// Serving alone would give a client two owners.
+    #[error(
+        "with cluster.raft.isolated = \"close\" a node needs its lease: see `flockmq cluster raft recover`"
+    )]
+    NeedsLease,
 }
 
 impl Resumption {
@@ -70,53 +75,142 @@ impl Resumption {
         self.is_superseded.load(Ordering::Acquire)
     }
 
-    /// Notices a pause, and thaws once a standby has answered and the routes are in step.
-    pub(super) fn on_tick(&self) {
+    /// Notices a pause or a lost majority, thaws, and runs the timeouts of the standbys. Returns false while this node
+    /// must not judge its peers by their silence.
+    pub(super) fn on_tick(self: &Arc<Self>, is_adopting: impl FnOnce() -> bool) -> bool {
         // Taken first, so that a pause within this call is noticed by the next.
-        let (now, dead_after) = (now(), self.context.settings.dead_after);
-        let state = &mut *self.state.lock();
-        let was_paused = self.context.pauses.is_overdue();
-        if was_paused {
+        let (began, settings) = (now(), &self.context.settings);
+        let mut state = self.state.lock();
+        let passed = began.saturating_duration_since(std::mem::replace(&mut state.ticked_at, began));
+        let fencing = &mut state.fencing;
+        if self.context.pauses.is_overdue() {
             warn!("this node was paused: its clients wait until it knows whether its sessions were adopted");
             self.context.copies_counters.pauses.inc();
-            state.frozen = None;
-            self.freeze(state);
+            self.drive(fencing, OwnerFence::on_pause);
             // Frames that have waited in the sockets may since have gone to an adopter.
             self.context.links.all().iter().for_each(|link| link.restart_connections());
         }
+        let quorum = self.sender.majority.quorum(began);
+        // A node has no majority while it meets its peers, and no clients to close. It only must not begin to serve.
+        let is_meeting_peers = matches!(quorum, Quorum::NoMajority(_))
+            && !self.membership.has_been_ready()
+            && !self.context.is_join_over();
+        if !is_meeting_peers {
+            self.drive(fencing, |it, out| {
+                it.on_quorum(quorum, passed.min(FailoverTimer::Freeze.duration(settings)), out)
+            });
+        }
         if self.is_superseded() {
             self.sender.on_answer();
-        } else if let Some(frozen) = &mut state.frozen {
-            frozen.ticks += 1;
-            frozen.released_ticks += u32::from(self.sender.has_released(frozen.probe));
-            let is_in_step = self.membership.with_peers(|peers| {
-                peers
-                    .iter()
-                    .all(|(_, it)| it.state() == PeerState::Live || it.state().is_gone() || it.has_ended())
-            });
-            if 0 < frozen.released_ticks && is_in_step && !state.is_draining
-                || self.context.settings.ticks(dead_after) <= frozen.released_ticks
-            {
-                info!("this node reads from its clients again");
-                state.frozen = None;
-                if std::mem::take(&mut state.expects_copies) {
-                    self.context.standby_host().inspect(|host| host.stop_expecting_copies(now));
-                }
-            } else {
-                self.redial();
-            }
+        } else if fencing.is_frozen() {
+            let (log, is_in_sync) = (self.log_view(), self.is_in_sync(fencing));
+            self.drive(fencing, |it, out| it.on_tick(log, is_in_sync, out));
         }
-        let deadline = (!self.sender.is_alone()).then(|| now + PAUSE_MIN.max(dead_after * 3 / 4));
+        let deadline = (!self.sender.is_alone()).then(|| began + FailoverTimer::Freeze.duration(settings));
         self.context
             .pauses
-            .on_tick(state.frozen.is_some() || self.is_superseded(), deadline, || self.context.stamp());
+            .on_tick(fencing.is_frozen() || is_meeting_peers, deadline, || self.context.stamp());
+
+        // A restarted peer waits for its adoption, and may complete the majority. No client is left to get an
+        // acknowledgement from the batches that the adoption needs.
+        let is_exempt = fencing.is_fenced() && is_adopting();
+        let is_waiting = fencing.is_in_minority() && !is_exempt;
+        let is_suspended = fencing.is_isolated() && !is_exempt;
+        self.sender.majority.set_waived(fencing.is_alone());
+        self.context.counters.cluster_minority.set(i64::from(fencing.is_fenced() || fencing.is_alone()));
+        drop(state);
+        self.membership.suspend_verdicts(began, is_suspended);
+        let now = now();
+        self.sender.on_tick(now, |silent_since| {
+            let is_backed = silent_since.is_none_or(|since| self.sender.majority.is_heard_since(now, since));
+            is_exempt || !is_waiting && is_backed
+        });
+        !is_waiting
     }
 
-    fn freeze(&self, state: &mut ResumptionState) {
-        self.context.pauses.freeze();
-        self.sender.on_answer();
-        if state.frozen.as_ref().is_none_or(|it| self.sender.has_released(it.probe)) {
-            state.frozen = Some(Frozen { probe: self.sender.probe(), ticks: 0, released_ticks: 0 });
+    /// Whether this node has the routes of all peers that may be running.
+    fn is_in_sync(&self, fencing: &OwnerFence) -> bool {
+        // A new lease begins only after the routes have arrived.
+        if fencing.is_fenced() && self.sender.majority.lease().is_some() && !fencing.is_settled() {
+            return true;
+        }
+        // A firewall that rejects dials looks like an ended process.
+        let trusts_refusals = !fencing.is_isolated();
+        self.membership.with_peers(|peers| {
+            peers.iter().all(|(_, it)| {
+                it.state() == PeerState::Live || it.state().is_gone() || trusts_refusals && it.has_ended()
+            })
+        })
+    }
+
+    pub(super) fn serve_alone(self: &Arc<Self>) -> Result<(), ServeAloneError> {
+        if self.sender.majority.lease().is_some() {
+            return Err(ServeAloneError::NeedsLease);
+        }
+        let is_alone = self.drive(&mut self.state.lock().fencing, OwnerFence::serve_alone);
+        is_alone.then_some(()).ok_or(ServeAloneError::NotWaiting)
+    }
+
+    fn log_view(&self) -> LogView {
+        let frozen_ticks_max = self.context.settings.ticks(self.context.wait_max());
+        LogView { released: self.sender.released(), frozen_ticks_max }
+    }
+
+    fn drive<T>(
+        self: &Arc<Self>,
+        fencing: &mut OwnerFence,
+        event: impl FnOnce(&mut OwnerFence, &mut Vec<OwnerAction>) -> T,
+    ) -> T {
+        let mut actions = Vec::new();
+        let result = event(fencing, &mut actions);
+        actions.into_iter().for_each(|action| self.perform(fencing, action));
+        result
+    }
+
+    fn perform(self: &Arc<Self>, fencing: &mut OwnerFence, action: OwnerAction) {
+        let host = self.context.standby_host();
+        match action {
+            OwnerAction::Freeze => {
+                self.context.pauses.freeze();
+                self.sender.on_answer();
+            }
+            OwnerAction::Probe => fencing.on_probe_sent(self.sender.probe()),
+            OwnerAction::Redial => self.redial(),
+            OwnerAction::CloseClients => {
+                warn!("this node hears no majority of its cluster: it closes its clients, and waits");
+                self.context.counters.cluster_fencings.inc();
+                self.context.pauses.fence();
+                host.inspect(|host| host.close_clients());
+            }
+            OwnerAction::ServeAlone => {
+                warn!(
+                    "this node stops waiting for a majority, and serves alone: its sessions may also run elsewhere"
+                );
+            }
+            OwnerAction::Thaw => info!("this node reads from its clients again"),
+            OwnerAction::ExpectReplicas => _ = host.inspect(|host| host.expect_copies()),
+            OwnerAction::StopExpectingReplicas => _ = host.inspect(|host| host.stop_expecting_copies(now())),
+            OwnerAction::DrainSpools => {
+                // A publisher cannot go on at another node while the adopter reserves its session.
+                self.takeover.pause_fetches();
+                let this = Arc::clone(self);
+                self.context.tasks.spawn("mesh-settlement", async move {
+                    this.context.stop.run_until_cancelled(this.drain_spools()).await;
+                    this.takeover.resume_fetches();
+                    this.state.lock().fencing.on_drained();
+                });
+            }
+            OwnerAction::ForgetContacts => self.comeback.forget_contacts(),
+            OwnerAction::Restart(seal, reason) => {
+                warn!(
+                    adopter = self.context.name_of(seal.adopter),
+                    %reason,
+                    "this node restarts because it is sealed, and cannot tell its own state from its adopter's"
+                );
+                self.is_superseded.store(true, Ordering::Release);
+                host.and_then(|host| host.log()).inspect(|log| log.on_superseded(seal.position.seq));
+                self.membership.start_anew(Renewal::LaterLife { above: seal.position.incarnation });
+            }
         }
     }
 
@@ -140,7 +234,10 @@ impl Resumption {
         let mut settling = Settling::new(connection, &self.context);
         let seal: Seal = settling.receive().await?;
         let has_names = caller == seal.adopter && seal.stage == SealStage::Adopted;
-        let settlement = self.on_seal(&mut self.state.lock(), &seal, has_names);
+        let settlement = self.drive(&mut self.state.lock().fencing, |it, out| {
+            it.retain_adopters(|node| node == seal.adopter || self.context.links.get(node).is_some());
+            it.on_seal(&seal, has_names, self.log_view(), out)
+        });
         debug!(caller = self.context.name_of(caller), ?seal, ?settlement, "this node is sealed");
         settling.send(&settlement).await?;
         if settlement == Settlement::Frozen && has_names {
@@ -176,65 +273,28 @@ impl Resumption {
         Ok(if is_taken { ids } else { BTreeSet::new() })
     }
 
-    /// Freezes, unless the seal can end at once.
-    fn on_seal(&self, state: &mut ResumptionState, seal: &Seal, has_names: bool) -> Settlement {
-        if self.is_superseded() || seal.position.incarnation != self.context.identity.incarnation {
-            return Settlement::Restarting;
-        }
-        let is_ahead = self.sender.has_released(seal.position.seq.saturating_add(1))
-            || state
-                .frozen
-                .as_ref()
-                .is_some_and(|it| self.context.settings.ticks(self.context.wait_max()) <= it.ticks);
-        match state.ended.get(&seal.adopter).copied().filter(|(number, _)| *number == seal.number) {
-            // The adopter has missed the answer, and further sessions may have moved since.
-            Some((_, Settlement::Settled)) if has_names && !is_ahead => {}
-            Some((_, settlement)) => return settlement,
-            None if is_ahead => return self.end(state, seal, Settlement::Ahead),
-            None => {}
-        }
-        self.freeze(state);
-        if seal.stage == SealStage::Orphaned {
-            self.restart(state, seal, RestartReason::AdopterGone)
-        } else {
-            Settlement::Frozen
-        }
-    }
-
     fn settle(
         self: &Arc<Self>,
         seal: &Seal,
         moved: &BTreeSet<ClientId>,
         passed: &BTreeSet<(ClientId, MessageId)>,
     ) -> Settlement {
-        let state = &mut *self.state.lock();
-        let settlement = self.on_seal(state, seal, true);
+        let fencing = &mut self.state.lock().fencing;
+        let settlement = self.drive(fencing, |it, out| it.on_names(seal, self.log_view(), out));
         let Some(host) = self.context.standby_host().filter(|_| settlement == Settlement::Frozen) else {
             return settlement;
         };
-        if !std::mem::replace(&mut state.expects_copies, true) {
-            host.expect_copies();
-        }
-        if self.has_acted_unaware(seal) {
-            return self.restart(state, seal, RestartReason::HiddenPause);
-        }
-        if let Err(reason) = host.give_up(now(), seal.position.seq, moved, passed) {
-            return self.restart(state, seal, reason);
+        let given_up = match self.has_acted_unaware(seal) {
+            true => Err(RestartReason::HiddenPause),
+            false => host.give_up(now(), seal.position.seq, moved, passed),
+        };
+        if let Err(reason) = given_up {
+            return self.drive(fencing, |it, out| it.restart(seal, reason, out));
         }
         let (adopter, sessions) = (self.context.name_of(seal.adopter), moved.len());
         info!(adopter, sessions, "this node was adopted, and has given up the sessions that have moved");
         self.context.copies_counters.given_up.inc_by(sessions as u64);
-        if self.forwarding.has_unconfirmed_spooled() && !std::mem::replace(&mut state.is_draining, true) {
-            // A publisher cannot go on at another node while the adopter reserves its session.
-            self.takeover.pause_fetches();
-            let this = Arc::clone(self);
-            self.context.tasks.spawn("mesh-settlement", async move {
-                this.context.stop.run_until_cancelled(this.drain_spools()).await;
-                this.takeover.resume_fetches();
-                this.state.lock().is_draining = false;
-            });
-        }
-        self.end(state, seal, Settlement::Settled)
+        self.drive(fencing, |it, out| it.on_given_up(seal, self.forwarding.has_unconfirmed_spooled(), out))
     }
 
     /// Waits until the messages that were spooled before the pause have reached their sessions. They follow old routes, so
@@ -272,27 +332,5 @@ impl Resumption {
         let is_claiming = self.takeover.is_claiming_any();
         debug!(has_noticed, has_spooled, is_claiming, "open work at the settlement");
         !has_noticed && (has_spooled || is_claiming)
-    }
-
-    fn end(&self, state: &mut ResumptionState, seal: &Seal, settlement: Settlement) -> Settlement {
-        state.ended.retain(|adopter, _| self.context.links.get(*adopter).is_some());
-        state.ended.insert(seal.adopter, (seal.number, settlement));
-        self.comeback.forget_contacts();
-        settlement
-    }
-
-    fn restart(&self, state: &mut ResumptionState, seal: &Seal, reason: RestartReason) -> Settlement {
-        let Some(log) = self.context.standby_host().and_then(|host| host.log()) else {
-            return self.end(state, seal, Settlement::Ahead);
-        };
-        warn!(
-            adopter = self.context.name_of(seal.adopter),
-            %reason,
-            "this node restarts because it is sealed, and cannot tell its own state from its adopter's"
-        );
-        self.is_superseded.store(true, Ordering::Release);
-        log.on_superseded(seal.position.seq);
-        self.membership.start_anew(Renewal::LaterLife { above: seal.position.incarnation });
-        Settlement::Restarting
     }
 }

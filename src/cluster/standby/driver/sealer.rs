@@ -40,14 +40,18 @@ struct LastBatch(Mutex<LogPosition>);
 
 impl Sealer {
     /// Whether the owner may be running, and its release knows fences.
-    pub(super) fn needs_fence(&self, (owner, life): Life) -> bool {
-        self.membership.peer_is(owner, |it| it.incarnation <= life && !it.has_ended())
-            && self.knows_seals(owner)
+    pub(super) fn needs_fence(&self, owner: Life) -> bool {
+        !self.sender.majority.has_ended(owner) && self.knows_seals(owner.0)
     }
 
-    /// Whether this node may be the one that is isolated or paused.
+    /// Whether this node may be the one that is isolated or paused. Even where no majority is required, one that hears no
+    /// peer waits until it is alone.
     pub(super) fn is_cut_off(&self) -> bool {
-        self.questions.audience().len() == 1 && !self.sender.is_alone() || self.context.is_frozen()
+        let now = now();
+        let since = now.checked_sub(self.context.settings.dead_after / 2).unwrap_or(now);
+        !self.sender.majority.is_heard_since(now, since)
+            || self.context.is_frozen()
+            || self.questions.audience().len() == 1 && !self.sender.is_alone()
     }
 
     /// Fences the owner after this batch at every node that is heard. Returns `None` if this node hears the owner.

@@ -14,6 +14,7 @@ use flockmq_runtime::{info, warn};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::majority::Majority;
 use super::spool_fill::SpoolFiller;
 use crate::context::Context;
 use crate::frame::feature_bits::FEATURE_SESSIONS;
@@ -39,6 +40,7 @@ const BUFFERS_PER_STANDBY: usize = 4;
 pub(super) struct LogSender {
     context: Arc<Context>,
     membership: Arc<MembershipDriver>,
+    pub(super) majority: Majority,
     location: Location,
     log: OnceLock<Arc<dyn Log>>,
     streams: Mutex<Streams>,
@@ -57,7 +59,12 @@ pub(super) struct LogSender {
 }
 
 impl LogSender {
-    pub(super) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>, address: &str) -> Self {
+    pub(super) fn new(
+        context: &Arc<Context>,
+        membership: &Arc<MembershipDriver>,
+        majority: Majority,
+        address: &str,
+    ) -> Self {
         let settings = &context.settings;
         let patience = Patience {
             silent_ticks: settings.ticks(settings.forward_timeout),
@@ -68,6 +75,7 @@ impl LogSender {
         Self {
             context: Arc::clone(context),
             membership: Arc::clone(membership),
+            majority,
             location: Location::new(settings.zone.as_deref().map(Arc::from), address),
             log: OnceLock::new(),
             streams: Mutex::new(streams),
@@ -129,8 +137,8 @@ impl LogSender {
         }
     }
 
-    /// With `keeps_standbys`, none is given up or replaced.
-    pub(super) fn on_tick(&self, now: Instant, keeps_standbys: bool) {
+    /// No standby is given up or replaced unless `may_decide` agrees, which gets [`Streams::pending_loss`].
+    pub(super) fn on_tick(&self, now: Instant, may_decide: impl FnOnce(Option<Instant>) -> bool) {
         let Some(log) = self.log.get() else { return };
         // A writer that is blocked on its socket closes no batches.
         self.close_batch();
@@ -140,9 +148,11 @@ impl LogSender {
         let last_sign = self.membership.with_peers(|peers| peers.iter().map(|(_, it)| it.last_sign).max());
         let has_heard = std::mem::replace(&mut *self.last_sign.lock(), last_sign) != last_sign;
         let sealers = self.possible_sealers();
+        let pending_loss = self.streams.lock().pending_loss(now, &reachable);
+        let may_decide = may_decide(pending_loss);
         let (standbys, needs_log, has_changed) = self.drive(|streams| {
             let was_complete = streams.is_complete();
-            if !keeps_standbys {
+            if may_decide {
                 streams.set_locations(locations);
                 streams.on_tick(now, &reachable);
                 streams.count_solitude(&sealers, has_heard);
@@ -215,13 +225,14 @@ impl LogSender {
         self.streams.lock().on_answer();
     }
 
-    /// Sends a new batch. Returns a number for [`Self::has_released`].
+    /// Sends a new batch. Returns a number for [`Self::released`].
     pub(super) fn probe(&self) -> u64 {
         self.log.get().map_or(0, |log| log.request_batch())
     }
 
-    pub(super) fn has_released(&self, batch: u64) -> bool {
-        self.streams.lock().has_released(batch)
+    /// The last batch that may have been acknowledged; the maximum while this node is alone.
+    pub(super) fn released(&self) -> u64 {
+        self.streams.lock().released()
     }
 
     /// The locations of these peers and of this node.

@@ -6,6 +6,7 @@
 
 pub(super) mod adoption;
 pub(super) mod fencing;
+pub(super) mod owner;
 pub(super) mod rejoin;
 pub(super) mod stand_in;
 #[cfg(test)]

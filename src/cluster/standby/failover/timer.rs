@@ -40,6 +40,8 @@ pub(crate) enum FailoverTimer {
     Reminder,
     /// Ends a rejoin in which nothing is being fetched.
     Idle,
+    /// Freezes this node after a pause, or without a majority. Its peers may soon declare it down.
+    Freeze,
 }
 
 impl FailoverTimer {
@@ -58,6 +60,7 @@ impl FailoverTimer {
             Self::Idle => settings.forward_timeout,
             Self::Vote => settings.session_timeout,
             Self::Contact => settings.dead_after * 3 / 4,
+            Self::Freeze => Self::Contact.duration(settings).max(Duration::from_millis(250)),
             Self::Reconnect => settings.dead_after + settings.session_timeout,
         }
     }

@@ -136,6 +136,8 @@ struct Stream {
     is_cut: bool,
     idle_ticks: u32,
     is_silent: bool,
+    /// The time since which the standby has been unreachable, or halfway to silent.
+    suspected_since: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -172,6 +174,22 @@ impl Streams {
             retiring: BTreeSet::new(),
             locations: BTreeMap::new(),
         }
+    }
+
+    /// If the next tick would go on without a standby, the time since which it is suspected. Only a later response shows
+    /// that the standby is the one that is cut off; otherwise its successor could be in a minority with this node.
+    pub(super) fn pending_loss(&mut self, now: Instant, reachable: &[(NodeId, u64)]) -> Option<Instant> {
+        let (mut latest, silent_ticks) = (None, self.patience.silent_ticks);
+        for (peer, stream) in &mut self.streams {
+            let is_failing =
+                !reachable.contains(&(*peer, stream.life)) || self.patience.bytes_max < stream.bytes;
+            let is_suspected = is_failing || silent_ticks <= stream.idle_ticks.saturating_mul(2);
+            stream.suspected_since = is_suspected.then(|| stream.suspected_since.unwrap_or(now));
+            if is_failing || silent_ticks <= stream.idle_ticks.saturating_add(1) {
+                latest = latest.max(stream.suspected_since);
+            }
+        }
+        latest
     }
 
     /// Notices silence and chooses the standbys. `reachable` are the peers that can be one, with their incarnations.
@@ -258,9 +276,9 @@ impl Streams {
         !self.streams.is_empty() || !self.is_alone()
     }
 
-    /// Whether anything in this batch or a later one may have been acknowledged.
-    pub(super) fn has_released(&self, batch: u64) -> bool {
-        batch <= self.released || self.is_alone()
+    /// The last batch that may have been acknowledged.
+    pub(super) fn released(&self) -> u64 {
+        if self.is_alone() { u64::MAX } else { self.released }
     }
 
     fn is_willing(&self, peer: &(NodeId, u64)) -> bool {

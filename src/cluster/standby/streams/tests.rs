@@ -136,7 +136,7 @@ fn sealed_owner_releases_nothing_and_keeps_its_coverage() {
         owner.streams.on_answer();
         assert_eq!(owner.streams.settle(), Settled::default());
     }
-    assert!(owner.standbys().is_empty() && owner.streams.needs_log() && !owner.streams.has_released(2));
+    assert!(owner.standbys().is_empty() && owner.streams.needs_log() && owner.streams.released() < 2);
 }
 
 #[test]
@@ -280,4 +280,21 @@ fn owner_without_a_standby_needs_its_log_until_it_is_alone() {
         let Settled { is_uncovered, released, .. } = owner.streams.settle();
         assert_eq!([!owner.streams.needs_log(), is_uncovered, released.is_some()], [is_alone; 3]);
     }
+}
+
+#[test]
+fn loss_of_a_standby_is_announced_before_the_tick_that_decides_it() {
+    let mut owner = Owner::new(2);
+    let (start, reachable) = (owner.now, Vec::from_iter(owner.peers.iter().map(|peer| (*peer, LIFE))));
+    assert_eq!(owner.streams.pending_loss(start, &reachable[1..]), Some(start), "it is unreachable");
+    owner.push(1);
+    for _ in 1..PATIENCE.silent_ticks {
+        assert_eq!(owner.streams.pending_loss(start, &reachable), None);
+        owner.tick();
+    }
+    let later = start + Duration::from_secs(1);
+    assert_eq!([start, later].map(|now| owner.streams.pending_loss(now, &reachable)), [Some(start); 2]);
+    assert_eq!(owner.standbys(), [0]);
+    owner.confirm(0, 2);
+    assert_eq!(owner.streams.pending_loss(later, &reachable), None);
 }

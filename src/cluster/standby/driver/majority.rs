@@ -1,0 +1,107 @@
+//! The one judgement of whether this node may decide without the peers that it does not hear: serve clients, replace a
+//! standby, or seal an owner. The evidence is a majority's responses, or in Raft mode with `isolated = "close"` the lease.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+
+use crate::context::Context;
+use crate::frame::feature_bits::FEATURE_MINORITY_WAIT;
+use crate::membership::driver::MembershipDriver;
+use crate::membership::peers::PeerState;
+use crate::node_id::NodeId;
+use crate::raft::driver::{Lease, RaftDriver};
+use crate::standby::failover::owner::Quorum;
+use crate::standby::failover::timer::FailoverTimer;
+
+/// This node's view of the majority.
+pub(super) struct Majority {
+    context: Arc<Context>,
+    membership: Arc<MembershipDriver>,
+    raft: Option<Arc<RaftDriver>>,
+    /// The wait for a majority is over, so none is needed until one is heard again.
+    is_waived: AtomicBool,
+}
+
+impl Majority {
+    pub(super) fn new(
+        context: &Arc<Context>,
+        membership: &Arc<MembershipDriver>,
+        raft: Option<Arc<RaftDriver>>,
+    ) -> Self {
+        let (context, membership) = (Arc::clone(context), Arc::clone(membership));
+        Self { context, membership, raft, is_waived: AtomicBool::new(false) }
+    }
+
+    /// Whether a majority has responded after this time, or none is needed.
+    pub(super) fn is_heard_since(&self, now: Instant, since: Instant) -> bool {
+        match self.lease() {
+            // A lease counts from its request.
+            Some(lease) => {
+                lease.outlasts((since + self.context.settings.dead_after).saturating_duration_since(now))
+            }
+            None => {
+                self.is_waived.load(Ordering::Acquire)
+                    || self.wait().is_none()
+                    || self.membership.with_peers(|peers| peers.hears_majority(since))
+            }
+        }
+    }
+
+    /// The majority counts as lost before any peer can declare this node down.
+    pub(super) fn quorum(&self, now: Instant) -> Quorum {
+        if let Some(lease) = self.lease() {
+            return if lease.is_missing() { Quorum::NoLease } else { Quorum::Held };
+        }
+        let Some(wait) = self.wait() else { return Quorum::Held };
+        let since = now.checked_sub(FailoverTimer::Freeze.duration(&self.context.settings)).unwrap_or(now);
+        match self.membership.with_peers(|peers| peers.hears_majority(since)) {
+            true => Quorum::Held,
+            false => Quorum::NoMajority(wait),
+        }
+    }
+
+    /// Whether an incarnation needs no seal. One whose port refuses dials may be waiting behind a firewall.
+    pub(super) fn has_ended(&self, (owner, incarnation): (NodeId, u64)) -> bool {
+        let may_wait = self.lease().is_some() || self.wait().is_some();
+        self.membership.with_peers(|peers| {
+            peers.get(owner).is_none_or(|it| {
+                incarnation < it.incarnation || it.state() == PeerState::Left || !may_wait && it.has_ended()
+            })
+        })
+    }
+
+    pub(super) fn set_waived(&self, is_waived: bool) {
+        self.is_waived.store(is_waived, Ordering::Release);
+    }
+
+    /// The lease, if it takes the place of the count of members.
+    pub(super) fn lease(&self) -> Option<&Lease> {
+        self.raft.as_ref()?.fencing_lease()
+    }
+
+    /// `cluster.minority_wait`, unless it is zero or a member does not support it.
+    fn wait(&self) -> Option<Duration> {
+        let wait = self.context.settings.minority_wait;
+        if wait.is_zero() || seeded_bugs::has(Bug::MinorityServes) {
+            return None;
+        }
+        let older = self.context.links.peers_where(|link| !link.may_have(FEATURE_MINORITY_WAIT));
+        let is_member =
+            |id: &NodeId| self.membership.with_peers(|it| it.members().any(|(member, _)| member == *id));
+        (!older.iter().any(is_member)).then_some(wait)
+    }
+
+    /// Whether the members that may be waiting in a minority could have all replicas of a session.
+    pub(super) fn may_lack_sessions(&self, now: Instant, is_adopted: impl Fn(NodeId) -> bool) -> bool {
+        let Some(wait) = self.wait().filter(|_| !self.is_waived.load(Ordering::Acquire)) else {
+            return false;
+        };
+        let settings = &self.context.settings;
+        let silence = FailoverTimer::Freeze.duration(settings)..wait.saturating_add(settings.dead_after);
+        let silent = self.membership.with_peers(|peers| peers.members_silent_for(now, &silence));
+        settings.copies <= silent.len() && !silent.into_iter().all(is_adopted)
+    }
+}

@@ -1,0 +1,148 @@
+//! With `cluster.minority_wait`, a node that hears no majority behaves as if it were paused.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use crate::alarms::wait_alarm;
+use crate::network::{Network, Traffic};
+use crate::raft::{self, sleeper, wait_unready, wake};
+use crate::standbys::{destroy, wait_copies};
+use crate::support::flock::Flock;
+use crate::support::mqtt::{Client, Options, Version};
+use crate::support::node::{Node, Spec, flockmq};
+use crate::support::{PATIENCE, http, wait_for, wire};
+
+/// A PUBLISH at QoS 1 to `post`.
+const LETTER: &[u8] = b"\x32\x09\x00\x04post\x00\x07\x00";
+
+#[test]
+pub(crate) fn cut_off_node_closes_its_clients_without_an_acknowledgement_and_rejoins() {
+    let Some(network) = Network::new(3) else { return };
+    let mut flock = start("forever", |node, spec| network.place(node, spec));
+    let sleeper = sleeper(&flock.nodes[0]);
+    let mut watcher = connect(&flock.nodes[2], &Options::new(Version::V5, "watcher").persistent());
+    watcher.subscribe("wills/#", 1);
+    let with_will = |name: &str| Options::new(Version::V5, name).will(&format!("wills/{name}"), b"", 1);
+    let mut inside = connect(&flock.nodes[0], &with_will("inside"));
+    let mut outside = connect(&flock.nodes[1], &with_will("outside"));
+    let has_wills = || (2.0 <= flock.nodes[2].metric("flockmq_held_wills")).then_some(());
+    wait_for("the Wills are replicated", PATIENCE, has_wills);
+
+    network.cut(Traffic::All, &[0], &[1, 2]);
+    inside.send(LETTER);
+    let first = inside.next_packet(PATIENCE).unwrap();
+    assert_eq!((first.kind(), first.body[0]), (wire::DISCONNECT, 0x9c));
+    assert!(inside.wait_closed(PATIENCE));
+    wait_unready(&flock.nodes[0], "these members are missing: node2, node3");
+    assert_eq!(Client::refusal(flock.nodes[0].mqtt(), &sleeper), Some(0x88));
+    assert_eq!(watcher.expect_message().topic, "wills/inside");
+
+    network.heal();
+    flock.nodes[0].wait_ready();
+    wake(&flock.nodes[0], &sleeper);
+    connect(&flock.nodes[0], &Options::new(Version::V5, "last")).publish("wills/end", b"", 1);
+    assert!(watcher.messages_before("wills/end").is_empty());
+    outside.ping();
+    assert_eq!(flock.nodes[0].metric("flockmq_cluster_fencings_total"), 1.0);
+}
+
+#[test]
+fn sessions_of_a_node_that_only_gossips_fail_over() {
+    let Some(network) = Network::new(3) else { return };
+    let flock = start("forever", |node, spec| network.place(node, spec));
+    let sleeper = sleeper(&flock.nodes[0]);
+    network.cut(Traffic::Tcp, &[0], &[1, 2]);
+    flock.wait_state(1, "node1", &["down"]);
+    wake(&flock.nodes[1], &sleeper);
+}
+
+/// [MQTT5-3.14.0-1]
+#[test]
+fn client_whose_connack_waits_for_a_standby_gets_no_disconnect() {
+    let flock = start("forever", |_, _| ());
+    let sleeper = sleeper(&flock.nodes[0]);
+    flock.nodes[1..].iter().for_each(Node::pause);
+    let (mut socket, mut received) = (TcpStream::connect(flock.nodes[0].mqtt()).unwrap(), Vec::new());
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.write_all(&sleeper.connect_packet()).unwrap();
+    socket.read_to_end(&mut received).unwrap();
+    assert!(matches!(received.first(), None | Some(0x20)), "{received:x?}");
+}
+
+#[test]
+fn last_survivor_serves_alone_after_its_wait() {
+    let mut flock = start("1s", |_, _| ());
+    let sleeper = sleeper(&flock.nodes[0]);
+    flock.nodes[1..].iter_mut().for_each(Node::kill);
+    wait_alarm(&flock.nodes[0], "no_majority", "critical", "serves alone");
+    wake(&flock.nodes[0], &sleeper);
+}
+
+#[test]
+fn minority_outlasts_a_restart_until_an_operator_ends_it() {
+    let mut flock = start("forever", |_, _| ());
+    assert!(serve_alone(&flock.nodes[0]).unwrap_err().contains("not waiting"));
+    flock.nodes[1..].iter_mut().for_each(Node::kill);
+    wait_alarm(&flock.nodes[0], "no_majority", "critical", "refuses clients");
+    let post = |path, body| http::post(flock.nodes[0].http(), path, body).unwrap().status;
+    assert_eq!(post("/api/v1/cluster/forget", r#"{"node":"node2","force":true}"#), 409);
+    assert_eq!(post("/api/v1/publish", r#"{"topic":"post","payload":""}"#), 503);
+
+    flock.nodes[0].kill();
+    flock.nodes[0] = Node::spawn(flock.nodes[0].spec.clone(), flock.directory());
+    let last = &flock.nodes[0];
+    wait_alarm(last, "no_majority", "critical", "refuses clients");
+    assert!(serve_alone(last).unwrap().contains("serves without a majority"));
+    wake(last, &sleeper_once_accepted(last));
+    assert!(last.log().contains("POST /api/v1/cluster/serve-alone"));
+}
+
+#[test]
+fn one_returning_node_restores_the_majority() {
+    let mut flock = start("forever", |_, _| ());
+    let sleeper = sleeper(&flock.nodes[2]);
+    destroy(&mut flock, 1);
+    flock.nodes[2].kill();
+    wait_unready(&flock.nodes[0], "no majority");
+    flock.nodes[2].restart();
+    wake(&flock.nodes[0], &sleeper);
+}
+
+#[test]
+fn raft_node_that_closes_its_clients_never_serves_alone() {
+    let mut flock = raft::start(3, |_, spec| spec.cluster_lines += "raft.isolated = \"close\"\n");
+    flock.nodes[1..].iter_mut().for_each(Node::kill);
+    let last = &flock.nodes[0];
+    wait_for("the node is fenced", PATIENCE, || {
+        (last.metric("flockmq_cluster_minority") == 1.0).then_some(())
+    });
+    assert!(serve_alone(last).unwrap_err().contains("needs its lease"));
+    raft::succeed(last, &["recover"]);
+    wake(last, &sleeper_once_accepted(last));
+}
+
+fn start(wait: &str, adapt: impl Fn(usize, &mut Spec)) -> Flock {
+    let flock = Flock::start_with(3, |node, spec| {
+        adapt(node, spec);
+        spec.cluster_lines += &format!("minority_wait = \"{wait}\"\n");
+        spec.auth_lines += "[mqtt]\nmax_connect_hold = \"0s\"\n";
+    });
+    wait_copies(&flock, 0..3, 2);
+    flock
+}
+
+fn connect(node: &Node, options: &Options) -> Client {
+    wait_for("the client is accepted", PATIENCE, || Client::try_connect(node.mqtt(), options).ok())
+}
+
+fn sleeper_once_accepted(node: &Node) -> Options {
+    connect(node, &Options::new(Version::V5, "sleeper").persistent()).disconnect();
+    sleeper(node)
+}
+
+/// The command's output, or its error.
+fn serve_alone(node: &Node) -> Result<String, String> {
+    let output = flockmq(&["cluster", "serve-alone", "--node", &node.http().to_string()]);
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}

@@ -76,7 +76,7 @@ use context::Context;
 pub use counters::BrokerMetrics;
 pub use flockmq_auth::{Denied, PasswordCheck, Proof, UserName, external};
 use flockmq_cluster::Cluster;
-pub use flockmq_cluster::{Claimant, Claimed, LAST_PACKETS_WAIT_MAX};
+pub use flockmq_cluster::{Claimant, Claimed, LAST_PACKETS_WAIT_MAX, Located, Refusal as SessionRefusal};
 use flockmq_mqtt::codec::{Packet, ReasonCode, Run};
 use flockmq_mqtt::session::{ClientId, Request};
 use flockmq_runtime::black_box;

@@ -82,7 +82,7 @@ impl Broker {
             standby: Standby::new(context, clients, delayed, &sessions.takeover, &delivery.dispatcher),
             streams: Arc::new(Streams::new(context, clients, topics, subscribe, &fan_out.capture, &workers)),
             workers,
-            claims: Claims::new(context, clients, access),
+            claims: Claims::new(context, access),
             gatekeeper: Gatekeeper::new(context, clients, bans, admission, access, &sessions.wills),
             connector: connector(&tables, &delivery, &sessions),
             backups: backups(&tables, &delivery, &sessions),

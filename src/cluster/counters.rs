@@ -41,6 +41,8 @@ flockmq_runtime::metrics! {
             "Subscriptions of persistent sessions that got no SUBACK, because a peer did not acknowledge the route";
         takeovers_failed: Family<ReasonLabel, Counter> = "takeovers_failed",
             "Session takeovers between nodes that failed";
+        sessions_presumed_absent: Counter = "sessions_presumed_absent",
+            "Resuming clients that got a new session because a node did not answer in time";
         session_frames: Counter = "cluster_session_frames", "Frames about sessions that were sent to peers";
         directory_records: Gauge = "directory_records",
             "Session locations that this node holds as a registry node";

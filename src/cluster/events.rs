@@ -139,6 +139,10 @@ impl RegistryListener for Cluster {
     fn on_located(&self, request: u64, peers: Vec<NodeId>, is_done: bool) {
         self.takeover.on_located(request, peers, is_done);
     }
+
+    fn ended_sessions(&self) -> Vec<(ClientId, Stamp)> {
+        self.publish_order.ended_sessions()
+    }
 }
 
 impl Cluster {

@@ -26,6 +26,7 @@ mod inbound;
 mod intake;
 pub mod keyring;
 mod link;
+mod locator;
 pub mod membership;
 pub mod node_id;
 mod node_names;
@@ -87,6 +88,8 @@ use self::link::Link;
 pub use self::link::invitation::{
     InvitationOffer, InvitationSource, InvitationToken, Invitations, Redemption,
 };
+pub use self::locator::driver::{Acquisition, SessionLocator};
+pub use self::locator::{Evidence, Located, Refusal};
 use self::membership::driver::MembershipDriver;
 pub use self::membership::driver::PeerStanding;
 pub use self::membership::driver::lifecycle::{ForgetError, JoinError, NodeName};
@@ -132,7 +135,7 @@ pub use self::takeover::frame::Applicant;
 use self::takeover::late_messages::driver::LateMessageDriver;
 use self::takeover::publishers::driver::PublishOrder;
 use self::takeover::session_registry::driver::RegistryDriver;
-pub use self::takeover::sessions::{Claimant, LAST_PACKETS_WAIT_MAX, NotInstalled, Sessions};
+pub use self::takeover::sessions::{Claimant, LAST_PACKETS_WAIT_MAX, LocalSession, NotInstalled, Sessions};
 pub use self::takeover::{Arrived, Claimed, Demand, MoveId, TakeoverReply, TakeoverRequest};
 pub use self::wills::WillReplica;
 use self::wills::driver::WillDriver;
@@ -155,6 +158,7 @@ pub struct Cluster {
     takeover: Arc<TakeoverDriver>,
     standby: Arc<StandbyDriver>,
     raft: Option<Arc<RaftDriver>>,
+    locator: Arc<SessionLocator>,
     queries: Arc<QueryDriver>,
     twins: Arc<TwinWatch>,
     rounds: Arc<Rounds>,
@@ -222,6 +226,12 @@ impl Cluster {
             raft.clone(),
             &address,
         );
+        let locator = Arc::new(SessionLocator {
+            context: Arc::clone(&context),
+            takeover: Arc::clone(&takeover),
+            standby: Arc::clone(&standby),
+            raft: raft.clone(),
+        });
         let queries = QueryDriver::new(&context);
         let twins = TwinWatch::new(&context, &membership, &seeds);
         let rounds = Arc::new(Rounds::new(
@@ -274,6 +284,7 @@ impl Cluster {
             takeover,
             standby,
             raft,
+            locator,
             queries,
             twins,
             rounds,
@@ -329,6 +340,13 @@ impl Cluster {
     #[must_use]
     pub fn retained(&self) -> &RetainedDriver {
         &self.retained
+    }
+
+    /// The search for the session of a connecting client.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn locator(&self) -> &Arc<SessionLocator> {
+        &self.locator
     }
 
     /// Sessions that move between nodes.

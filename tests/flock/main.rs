@@ -92,6 +92,7 @@ mod proxies;
 mod raft;
 mod raft_drains;
 mod raft_latency;
+mod rapid_reconnects;
 #[cfg(feature = "redis")]
 mod redis_sentinel;
 #[cfg(feature = "redis")]

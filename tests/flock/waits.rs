@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::network::{Network, Traffic};
-use crate::standbys::{collect, json, publish, sleeper, start, wait_copies, wait_total};
+use crate::standbys::{collect, json, publish, sleeper, start, wait_copies, wait_total, with_copies};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::Node;
@@ -43,6 +43,63 @@ fn publisher_that_moves_while_the_subscribers_node_is_dead_keeps_its_order() {
 #[test]
 fn clean_publisher_waits_until_the_adopter_has_its_spooled_messages() {
     check_publisher_that_moves(start(3, 2, false), &Options::new(Version::V5, "controller"));
+}
+
+/// Each node registers its sessions anew when a link closes. The publisher's session has ended by then.
+#[test]
+fn clean_publisher_is_found_in_the_registry_while_its_messages_wait_for_a_dead_node() {
+    let mut flock = Flock::start_with(3, |node, spec| {
+        spec.cluster_lines.push_str("directory_min_nodes = 2\ndead_after = \"10m\"\n");
+        if node == 2 {
+            spec.listener_lines.push_str("connect_timeout = \"3s\"\n");
+        }
+    });
+    wait_copies(&flock, 0..3, 2);
+    sleeper(&flock, 0);
+    let options = Options::new(Version::V5, "controller");
+    let mut publisher = admitted(&flock.nodes[1], &options);
+    flock.nodes[0].pause();
+    publisher.publish("post/valve", b"0", 1);
+    publisher.disconnect();
+    flock.nodes[0].kill();
+    for node in [1, 2] {
+        wait_for("the registry has settled", PATIENCE, || {
+            let fallbacks = || flock.nodes[node].metric("flockmq_directory_fallbacks_total");
+            let before = fallbacks();
+            admitted(&flock.nodes[node], &Options::new(Version::V5, "probe")).disconnect();
+            (before == fallbacks()).then_some(())
+        });
+    }
+    assert_eq!(Client::refusal(flock.nodes[2].mqtt(), &options), Some(SERVER_UNAVAILABLE));
+}
+
+#[test]
+fn client_is_refused_while_its_only_session_may_be_with_a_minority() {
+    let flock = Flock::start_with(3, |_, spec| {
+        with_copies(spec, 1);
+        spec.cluster_lines.push_str("minority_wait = \"forever\"\n");
+        spec.auth_lines.push_str("[mqtt]\nmax_connect_hold = \"0s\"\n");
+    });
+    let sleeper = sleeper(&flock, 0);
+    flock.nodes[0].pause();
+    flock.wait_state(1, "node1", &["down"]);
+    admitted(&flock.nodes[1], &Options::new(Version::V5, "stranger")).disconnect();
+    assert_eq!(Client::refusal(flock.nodes[1].mqtt(), &sleeper), Some(SERVER_UNAVAILABLE));
+    flock.nodes[0].resume();
+    assert!(admitted(&flock.nodes[1], &sleeper).session_present);
+}
+
+/// Without standbys nobody can speak for the paused node.
+#[test]
+fn new_session_after_a_timeout_is_counted() {
+    let flock = Flock::start_with(2, |_, spec| {
+        with_copies(spec, 1);
+        spec.cluster_lines.push_str("dead_after = \"10m\"\n");
+    });
+    let sleeper = sleeper(&flock, 0);
+    flock.nodes[0].pause();
+    assert!(!admitted(&flock.nodes[1], &sleeper).session_present);
+    assert_eq!(flock.nodes[1].metric("flockmq_sessions_presumed_absent_total"), 1.0);
 }
 
 /// The paused node is never declared down, so nobody adopts its session.

@@ -58,11 +58,20 @@ fn is_exact(published: &Published, subscription: &Subscription) -> bool {
     published.qos.min(subscription.qos) == 2 && subscription.holder.connection.is_none()
 }
 
-/// The connections at which the subscriber got a new session although it had one.
+/// The connections at which the subscriber got a new session although it had one. Only a fault excuses that.
 fn second_sessions<'a>(
     facts: &'a Facts<'_>,
     subscription: &'a Subscription,
 ) -> impl Iterator<Item = &'a Met> {
     with_session(facts, subscription.holder.client)
         .filter(|met| met.connected.is_some() && !met.present && subscription.since < met.asked)
+        .filter(|met| follows_fault(facts, met))
+}
+
+/// Whether a fault was active, or had just ended, between the client's previous connection and this one.
+fn follows_fault(facts: &Facts<'_>, met: &Met) -> bool {
+    let accepted = with_session(facts, met.client).filter(|it| it.connected.is_some());
+    let previous = accepted.map(|it| it.asked).filter(|asked| *asked < met.asked).max().unwrap_or_default();
+    let mut faults = facts.outages.spans.iter();
+    faults.any(|it| Some(it.begin) <= met.connected && previous <= it.end.saturating_add(facts.terms.agree()))
 }

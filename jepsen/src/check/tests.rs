@@ -189,10 +189,14 @@ fn c1_requires_spooled_messages_to_survive_a_partition() {
 /// After a session merge, the broker cannot know whether a QoS 2 message in flight reached the client.
 #[test]
 fn c1_allows_a_session_merge_to_drop_qos_2_in_flight() {
-    for (qos, present, violations) in [(2, false, 0), (2, true, 1), (1, false, 1)] {
+    let cases = [(2, false, true, 0), (2, true, true, 1), (1, false, true, 1), (2, false, false, 1)];
+    for (qos, present, has_fault, violations) in cases {
         let (mut told, publisher, _) = two();
         let first = told.connect(100, 7, 0, false);
         told.subscribe(200, first, "t/#", 2);
+        if has_fault {
+            told.fault(300, Severity::Heard, &[], &[]);
+        }
         told.publish(4_000, publisher, 1, qos);
         told.close(4_010, first);
         told.connect_slowly(4_020, 2_100, 7, 1, present);
@@ -211,6 +215,7 @@ fn c1_allows_a_merge_to_drop_older_qos_2_only_if_it_may_be_written_and_is_counte
         let (mut told, publisher, _) = two();
         let first = told.connect(100, 7, 0, false);
         told.subscribe(200, first, "t/#", 2);
+        told.fault(300, Severity::Heard, &[], &[]);
         for at in (1_000..=16_000).step_by(1_000) {
             if at == published_at {
                 told.publish(at, publisher, 1, 2);

@@ -203,8 +203,11 @@ impl Connector {
         });
         let wire = leased.as_ref().unwrap_or(wire);
         let _transaction = self.context.transaction();
+        let mut known = self.clients.find(&negotiated.client_id);
+        if known.is_none() && terms.hears.is_some() && self.must_claim(negotiated) {
+            return Err(NotYet::OnItsWay); // It has left since the caller looked.
+        }
         loop {
-            let known = self.clients.find(&negotiated.client_id);
             let attached = match known {
                 Some(client) => self.take_over(now, &client, negotiated, wire, terms, burst)?,
                 None => self.start_session(now, negotiated, wire, terms),
@@ -251,7 +254,14 @@ impl Connector {
                 }
                 return Ok(attached);
             }
+            known = self.clients.find(&negotiated.client_id);
         }
+    }
+
+    /// Whether peers must be asked for a session that is not on this node.
+    fn must_claim(&self, negotiated: &Negotiated) -> bool {
+        !negotiated.is_assigned()
+            && self.context.cluster.as_ref().is_some_and(|cluster| cluster.takeover().has_peers_to_ask())
     }
 
     /// Starts a new session. Returns `None` if another connection with the same Client Identifier won the
@@ -328,14 +338,14 @@ impl Connector {
             self.subscribe.revoke(now, client, rights, None, has_claimed, burst);
         }
         let taken = client.with_state(|state| {
+            if !has_claimed && !state.is_at_rest() {
+                return Err(NotYet::OnItsWay);
+            }
             if !state.is_here() {
                 return Ok((Err(state.generation), None, None));
             }
             if state.is_reserved {
                 return Err(if has_claimed { NotYet::Stopping } else { NotYet::OnItsWay });
-            }
-            if !has_claimed && !state.is_at_rest() {
-                return Err(NotYet::OnItsWay);
             }
             if hears.is_some_and(|heard| state.has_last_packets(client, heard)) {
                 return Err(NotYet::Unheard);

@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 pub use claims::{Claim, Claims};
 use flockmq_cluster::{
-    Applicant, Arrived, MoveId, NodeId, NotInstalled, Sessions, Stamp, TakeoverReply, TakeoverRequest,
-    WillReplica,
+    Applicant, Arrived, LocalSession, MoveId, NodeId, NotInstalled, Sessions, Stamp, TakeoverReply,
+    TakeoverRequest, WillReplica,
 };
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::log_position::LogPosition;
@@ -370,6 +370,16 @@ impl Sessions for Takeover {
 
     fn has(&self, client: &ClientId) -> bool {
         self.clients.get(client.as_str()).is_some_and(|client| client.with_state(|state| state.is_here()))
+    }
+
+    fn local(&self, client: &ClientId) -> LocalSession {
+        let Some(client) = self.clients.find(client) else { return LocalSession::None };
+        client.with_state(|state| match () {
+            () if !state.is_here() => LocalSession::None,
+            () if !state.is_at_rest() => LocalSession::Moving,
+            () if state.has_been_connected() => LocalSession::Used,
+            () => LocalSession::Unused,
+        })
     }
 
     fn epoch_of(&self, client: &ClientId) -> Option<Stamp> {

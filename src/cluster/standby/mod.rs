@@ -34,6 +34,17 @@ impl AdopterRank {
     }
 }
 
+/// The standbys' word on a session that a claim has not found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Finding {
+    /// A running node has it, so another claim will find it.
+    Running,
+    /// No node has it or its replica.
+    Nowhere,
+    /// A node that could have it has not answered in time.
+    Unanswered,
+}
+
 /// The epoch of an adopted session: just below the original's, and different for each adopter.
 ///
 /// The owner's own session therefore wins if the owner turns out to be alive, and so does every later CONNECT. Between

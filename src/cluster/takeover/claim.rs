@@ -3,12 +3,14 @@
 mod arriving;
 mod patience;
 mod rivals;
+mod rounds;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::session::{ClientId, Snapshot};
 
+use self::rounds::Lead;
 use super::frame::{Applicant, SessionFrame};
 use super::{
     Action, Arrived, Claimed, DEPARTURE_MAX, Demand, FETCHES_MAX, Failure, Fetch, MoveId, OFFERS_MAX,
@@ -26,6 +28,8 @@ const DETOURS_MAX: u8 = 8;
 pub(super) struct Claim {
     client: ClientId,
     pub(super) epoch: Stamp,
+    /// The epoch of the requests in the current round. A later connection raises only `epoch`.
+    round: Stamp,
     clean: bool,
     /// The identity of the claiming client.
     by: Applicant,
@@ -67,8 +71,10 @@ pub(super) struct Claim {
     has_said_more: bool,
     /// Set if the client has closed its connection, to the last time it was certainly present.
     left: Option<Instant>,
-    /// The peer that answered with a higher epoch and so won the session.
-    winner: Option<NodeId>,
+    /// The peers that may have the session despite their answers.
+    leads: BTreeMap<NodeId, Lead>,
+    /// A peer has timed out or gone down before it answered.
+    lacks_answer: bool,
     /// Takeover requests with a higher epoch, deferred until the session has settled here.
     pub(super) blocked: Vec<TakeoverRequest>,
     /// Other nodes that may have a session of the client, discovered too late for this claim.
@@ -117,6 +123,7 @@ impl Claim {
         Self {
             client,
             epoch,
+            round: epoch,
             clean: false,
             by: Applicant::Unsaid,
             is_anothers: false,
@@ -139,7 +146,8 @@ impl Claim {
             waiters: 0,
             has_said_more: false,
             left: None,
-            winner: None,
+            leads: BTreeMap::new(),
+            lacks_answer: false,
             blocked: Vec::new(),
             held: Vec::new(),
             has_met_another_user: false,
@@ -150,13 +158,13 @@ impl Claim {
         self.asked.insert(peer);
         self.waiting.insert(peer);
         self.arrivals.remove(&peer);
-        let Self { client, clean, joins, epoch, by, .. } = self;
+        let Self { client, clean, joins, round, by, .. } = self;
         let frame = SessionFrame::Req {
             request,
             client: client.clone(),
             clean: *clean,
             joins: *joins,
-            epoch: *epoch,
+            epoch: *round,
             by: by.clone(),
         };
         out.push(Action::Send { to: peer, frame });
@@ -274,13 +282,7 @@ impl Claim {
         for below in self.blocked.extract_if(.., |takeover_request| takeover_request.epoch < highest) {
             let MoveId { to, request } = below.id;
             out.push(Action::Send { to, frame: SessionFrame::Newer { request, epoch: highest } });
-        }
-        if let Some(winner) = self.winner.take() {
-            // The epoch now exceeds the winner's, so the winner must hand the session over.
-            match self.phase {
-                Phase::Asking => self.ask(request, winner, out),
-                _ => self.held.push((winner, Stamp { time: 0, node: winner })),
-            }
+            self.leads.entry(to).or_insert(Lead::Loser);
         }
         if !self.blocked.is_empty() && self.phase != Phase::Settled {
             self.turn_away(request, out);
@@ -290,6 +292,7 @@ impl Claim {
             if is_another {
                 // Ask again, so the owner checks the new user.
                 unasked.extend(&self.asked);
+                self.round = self.epoch;
             }
             unasked.into_iter().for_each(|peer| self.ask(request, peer, out));
         }
@@ -529,37 +532,12 @@ impl Takeover {
         if let Some(claim) = self.claims.get_mut(&request)
             && claim.waiting.remove(&from)
         {
-            claim.arrivals.remove(&from);
+            if claim.arrivals.remove(&from).is_some() {
+                // The answer to a repeated request has overtaken the session.
+                out.push(Action::Send { to: from, frame: SessionFrame::Refuse { request } });
+            }
             self.settle_if_answered(now, request, out);
         }
-    }
-
-    pub(super) fn on_newer(
-        &mut self,
-        now: Instant,
-        from: NodeId,
-        request: u64,
-        epoch: Stamp,
-        out: &mut Vec<Action>,
-    ) {
-        if let Some(claim) = self.claims.get_mut(&request)
-            && claim.epoch < epoch
-            && !claim.joins
-        {
-            claim.winner = Some(from);
-            claim.lose(request, out);
-            if claim.has_said_more {
-                // Both nodes end up with a session, and the older must be merged into the newer.
-                claim.held.push((from, Stamp { time: 0, node: from }));
-            }
-        }
-        // The client has since connected to that peer, so the peer must fetch this node's session once it
-        // learns of it.
-        let meets = self.claims.get(&request).filter(|claim| claim.joins && claim.waiting.contains(&from));
-        let meets =
-            meets.map(|claim| Action::Compare { at: from, sessions: vec![(claim.client.clone(), epoch)] });
-        self.on_answered(now, from, request, out);
-        out.extend(meets);
     }
 
     /// Installs the arrived sessions once all peers have answered.
@@ -568,6 +546,10 @@ impl Takeover {
         if claim.phase != Phase::Asking || claim.is_locating || !claim.waiting.is_empty() {
             return;
         }
+        if self.follow_leads(now, request, out) {
+            return;
+        }
+        let Some(claim) = self.claims.get_mut(&request) else { return };
         if claim.arrivals.is_empty() {
             if claim.is_anothers {
                 claim.tell(request, Claimed::NotTheirs, out);
@@ -629,7 +611,10 @@ impl Takeover {
         let has_met_another_user = claim.has_met_another_user;
         // The claim may be released a second time, when its last tail arrives.
         let was_replaced = 0 < std::mem::take(&mut claim.waiters);
-        let held = std::mem::take(&mut claim.held);
+        let mut held = std::mem::take(&mut claim.held);
+        // A later connection may have a session too, and the two must merge.
+        let winners = claim.leads.extract_if(.., |_, lead| claim.is_attached && lead.epoch().is_some());
+        held.extend(winners.map(|(peer, _)| (peer, Stamp { time: 0, node: peer })));
         let requests = std::mem::take(&mut claim.blocked);
         if !claim.has_open_arrivals() {
             self.claims.remove(&request);
@@ -663,8 +648,8 @@ impl Takeover {
         out: &mut Vec<Action>,
     ) {
         let Some(claim) = self.claims.get_mut(&request) else { return };
-        claim.winner.take_if(|winner| *winner == peer);
         let was_awaited = claim.waiting.remove(&peer);
+        claim.lacks_answer |= claim.leads.remove(&peer).is_some() || was_awaited;
         match claim.arrivals.get_mut(&peer) {
             Some(arrival) if arrival.stage == Stage::Arriving => {
                 out.push(Action::Failed(Failure::PeerDown));
@@ -706,6 +691,8 @@ impl Takeover {
             Phase::Asking => {
                 for peer in std::mem::take(&mut claim.waiting) {
                     out.push(Action::Failed(Failure::Timeout));
+                    claim.leads.remove(&peer);
+                    claim.lacks_answer = true;
                     // Any session on this peer is merged later.
                     claim.held.push((peer, Stamp { time: 0, node: peer }));
                     if claim.arrivals.remove(&peer).is_some() {
@@ -767,29 +754,9 @@ impl Takeover {
     ) {
         let mut others = Vec::new();
         for (client, epoch) in sessions {
-            let request = self.connecting.get(&client).copied();
-            let Some((request, claim)) = request.and_then(|id| Some((id, self.claims.get_mut(&id)?))) else {
-                others.push((client, epoch));
-                continue;
-            };
-            if claim.phase != Phase::Asking {
-                claim.held.push((from, epoch));
-            } else if claim.waiting.contains(&from) {
-                let is_newer = claim.epoch < epoch && !claim.arrivals.contains_key(&from);
-                if is_newer && claim.may_be_elsewhere(now) {
-                    claim.winner = Some(from);
-                    claim.turn_away(request, out);
-                    self.on_answered(now, from, request, out);
-                } else if is_newer && claim.waiter.is_some() {
-                    // The client waits here, so it has not connected there since: this node's clock was behind.
-                    claim.epoch = Stamp { time: epoch.time + 1, node: claim.epoch.node };
-                    claim.ask(request, from, out);
-                } else if is_newer {
-                    claim.winner = Some(from);
-                    self.on_answered(now, from, request, out);
-                }
-            } else if !claim.waiting.contains(&from) && !claim.arrivals.contains_key(&from) {
-                claim.ask(request, from, out);
+            match self.connecting.get(&client).copied() {
+                Some(request) => self.on_holder(now, from, request, epoch, out),
+                None => others.push((client, epoch)),
             }
         }
         if !others.is_empty() {

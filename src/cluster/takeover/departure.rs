@@ -133,34 +133,46 @@ impl Takeover {
         if matches!(known, Some(State::Withdrawing(_) | State::Tail(..))) {
             return; // The new owner has the session: this is a stale duplicate of its request.
         }
-        if self.meet_claim(&takeover_request, out) || self.defer_behind_merge(&takeover_request) {
+        if self.meet_claim(&takeover_request, out) || self.defer_behind_merge(&takeover_request, out) {
             return;
         }
-        let leaving = self.leaving.get(&takeover_request.client).copied();
-        if let Some(id) = leaving
-            && let Some(departure) = self.departures.get_mut(&id)
-        {
-            let known = &departure.takeover_request;
-            let is_anothers = known.by.excludes(&takeover_request.by);
-            if id.to != takeover_request.id.to || is_anothers {
-                let has_left = matches!(departure.state, State::Sent);
-                if has_left && is_anothers {
-                    // The session is moving to its own user. Deferring another user's request could deadlock
-                    // the two claims.
-                    let MoveId { to, request } = takeover_request.id;
-                    out.push(Action::Send { to, frame: SessionFrame::NotTheirs { request } });
-                    return;
-                }
-                takeover_request.defer(&mut departure.blocked);
-                return;
-            }
+        self.serve(now, takeover_request, out);
+    }
+
+    /// Starts a departure for a request that no claim of this node holds up, unless the session is leaving already.
+    pub(super) fn serve(&mut self, now: Instant, wanted: TakeoverRequest, out: &mut Vec<Action>) {
+        let leaving = self.leaving.get(&wanted.client).copied();
+        let Some((id, departure)) = leaving.and_then(|id| Some((id, self.departures.get_mut(&id)?))) else {
+            return self.depart(now, wanted, Vec::new(), out);
+        };
+        let (known, MoveId { to, request }) = (&departure.takeover_request, wanted.id);
+        let (is_anothers, is_sent) = (known.by.excludes(&wanted.by), matches!(departure.state, State::Sent));
+        let is_confirmed = matches!(departure.state, State::Withdrawing(_));
+        let are_rivals =
+            id.to != to && !known.joins && !wanted.joins && !known.by.is_another_than(&wanted.by);
+        if is_sent && is_anothers {
+            // The session is moving to its own user. Deferring another user's request could deadlock the two claims.
+            out.push(Action::Send { to, frame: SessionFrame::NotTheirs { request } });
+        } else if are_rivals && !is_confirmed && wanted.epoch < known.epoch {
+            // The later claim waits for the earlier one, which therefore must not wait for it.
+            out.push(Action::Send { to, frame: SessionFrame::Newer { request, epoch: known.epoch } });
+        } else if id.to != to || is_anothers || is_confirmed || wanted.joins && !known.joins {
+            wanted.defer(&mut departure.blocked, out);
+        } else if id == wanted.id && departure.late_messages.is_none() {
+            // The peer may already have the answer to its first request, so no client may use the session meanwhile.
+            departure.has_set_out |= is_sent;
+            (departure.state, departure.deadline) = (State::Asked, now + DEPARTURE_MAX);
+            departure.takeover_request = wanted.clone();
+            out.push(Action::Yield(wanted));
+        } else {
             // A new request from the same node for the same user supersedes the earlier one.
+            if !is_sent {
+                known.dismiss(&wanted, out);
+            }
             let blocked = std::mem::take(&mut departure.blocked);
             self.end_departure(now, id, out);
-            self.depart(now, takeover_request, blocked, out);
-            return;
+            self.depart(now, wanted, blocked, out);
         }
-        self.depart(now, takeover_request, Vec::new(), out);
     }
 
     fn depart(
@@ -257,13 +269,14 @@ impl Takeover {
                     to,
                     frame: SessionFrame::Held(vec![(takeover_request.client.clone(), epoch)]),
                 });
+                // A reserved session has a lower epoch, and its claim stays unanswered.
+                if takeover_request.epoch <= epoch && !self.unnumbered.contains(&to) {
+                    out.push(Action::Send { to, frame: SessionFrame::Newer { request, epoch } });
+                }
             }
         }
-        if let Some(departure) = self.departures.get_mut(&id) {
-            // If the session was yielded for the superseded request, mark it as sent so that the broker is
-            // told to keep it.
-            departure.state = if departure.has_set_out { State::Sent } else { State::Asked };
-        }
+        // Nothing is on its way, unless it was yielded for a superseded request.
+        self.departures.entry(id).and_modify(|departure| departure.state = State::Asked);
         self.end_departure(now, id, out);
     }
 
@@ -308,14 +321,8 @@ impl Takeover {
             State::Asked | State::Sent => {
                 departure.state = State::Withdrawing(epoch);
                 departure.late_messages = None;
-                let blocked = std::mem::take(&mut departure.blocked);
-                if self.leaving.get(&client) == Some(&id) {
-                    self.leaving.remove(&client);
-                }
                 self.moved.note(now, client.clone(), id.to);
                 out.push(Action::Withdraw { client, id, epoch });
-                // The deferred requests are now redirected.
-                self.unblock(now, blocked, out);
             }
             State::Withdrawing(_) => {}
             State::Tail(_, tail) => {
@@ -324,9 +331,21 @@ impl Takeover {
         }
     }
 
+    /// Redirects the deferred requests once the broker has removed the session. Before that it could yield it again.
+    pub fn on_removed(&mut self, now: Instant, id: MoveId, out: &mut Vec<Action>) {
+        let departure = self.departures.get_mut(&id).filter(|it| matches!(it.state, State::Withdrawing(_)));
+        let Some(departure) = departure else { return };
+        let (client, blocked) = (&departure.takeover_request.client, std::mem::take(&mut departure.blocked));
+        if self.leaving.get(client) == Some(&id) {
+            self.leaving.remove(client);
+        }
+        self.unblock(now, blocked, out);
+    }
+
     /// Sends the tail, the messages collected since the snapshot, once in-flight messages have arrived or
     /// timed out.
     pub fn on_withdrawn(&mut self, now: Instant, id: MoveId, tail: Snapshot, out: &mut Vec<Action>) {
+        self.on_removed(now, id, out);
         let Some(departure) = self.departures.get_mut(&id) else { return };
         let State::Withdrawing(epoch) = departure.state else { return };
         let tail = Box::new(tail);
@@ -400,6 +419,7 @@ impl Takeover {
         let late_messages = departure.late_messages.take();
         match &departure.state {
             State::Sent if late_messages.is_none() => out.push(Action::Keep { client: client.clone(), id }),
+            State::Asked if departure.has_set_out => out.push(Action::Keep { client: client.clone(), id }),
             // The withdrawal is still running; wait for its report.
             State::Withdrawing(_) => {
                 departure.deadline += DEPARTURE_MAX;

@@ -21,10 +21,13 @@ const FEATURE_TENANTS: u64 = 1 << 24;
 /// Feature bit: with standbys, the node's claims wait beyond `cluster.session_timeout` for a peer that it hears.
 /// The node also reads the anchor of a tail.
 pub(super) const FEATURE_PATIENCE: u64 = 1 << 31;
+/// Feature bit: a [`SessionFrame::Held`] that answers a request is followed by [`SessionFrame::Newer`], which has the
+/// request's number. Without that, an announcement can be taken for the answer.
+pub(super) const FEATURE_NUMBERED_ANSWERS: u64 = 1 << 36;
 
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[
-    Kinds::control(REQ..=FENCED, "session").needing(FEATURE_SESSIONS),
+    Kinds::control(REQ..=FENCED, "session").needing(FEATURE_SESSIONS).announced_by(FEATURE_NUMBERED_ANSWERS),
     Kinds::control(OFFER..=MOVED, "session").needing(FEATURE_SESSIONS),
     Kinds::control(REQ_BY..=NOT_THEIRS, "session")
         .needing(FEATURE_SESSIONS)

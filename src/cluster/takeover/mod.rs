@@ -74,14 +74,28 @@ pub struct TakeoverRequest {
 
 impl TakeoverRequest {
     /// Appends this request to the deferred ones, and removes those that it supersedes.
-    fn defer(self, deferred: &mut Vec<Self>) {
-        deferred.retain(|known| !known.is_replaced_by(&self));
+    fn defer(self, deferred: &mut Vec<Self>, out: &mut Vec<Action>) {
+        deferred
+            .extract_if(.., |known| known.is_replaced_by(&self))
+            .for_each(|known| known.dismiss(&self, out));
         deferred.push(self);
     }
 
-    /// Whether `later` supersedes this request: it comes from the same node and not for a different user.
+    /// Answers a superseded fetch, which would otherwise time out. Its node gets the session through `later`.
+    fn dismiss(&self, later: &Self, out: &mut Vec<Action>) {
+        if self.joins && self.id != later.id {
+            out.push(Action::Send {
+                to: self.id.to,
+                frame: SessionFrame::Unknown { request: self.id.request },
+            });
+        }
+    }
+
+    /// Whether `later` supersedes this request: it comes from the same node, for the same purpose and user.
     fn is_replaced_by(&self, later: &Self) -> bool {
-        self.id.to == later.id.to && !self.by.is_another_than(&later.by)
+        self.id.to == later.id.to
+            && (self.id == later.id || self.joins == later.joins)
+            && !self.by.is_another_than(&later.by)
     }
 }
 
@@ -181,7 +195,7 @@ pub enum Action {
         /// The move.
         id: MoveId,
     },
-    /// Withdraw the session's routes, wait until in-flight messages arrive or time out, then call
+    /// Remove the session and call [`Takeover::on_removed`]. Withdraw its routes, wait until in-flight messages arrive or time out, then call
     /// [`Takeover::on_withdrawn`] with the collected messages. Pass later ones to
     /// [`Takeover::on_late_messages`].
     Withdraw {
@@ -329,6 +343,8 @@ pub struct Takeover {
     late_messages: BTreeMap<ClientId, LateMessages>,
     /// Recently received tails.
     tails: Tails,
+    /// The peers of releases in which `Held` alone answers a request.
+    unnumbered: BTreeSet<NodeId>,
 }
 
 /// A session to fetch from a peer without a waiting client: an older duplicate of a local session, or one
@@ -358,7 +374,13 @@ impl Takeover {
             moved: Moved::default(),
             late_messages: BTreeMap::new(),
             tails: Tails::default(),
+            unnumbered: BTreeSet::new(),
         }
+    }
+
+    /// Records whether the peer has [`frame::FEATURE_NUMBERED_ANSWERS`].
+    fn set_numbers_answers(&mut self, peer: NodeId, has_feature: bool) {
+        _ = if has_feature { self.unnumbered.remove(&peer) } else { self.unnumbered.insert(peer) };
     }
 
     /// A frame of a peer arrived.
@@ -396,6 +418,7 @@ impl Takeover {
     /// unreachable, and pending transfers may complete when it returns.
     pub fn on_gone(&mut self, now: Instant, peer: NodeId, is_over: bool, out: &mut Vec<Action>) {
         self.moved.forget_owner(peer);
+        self.unnumbered.remove(&peer);
         self.fetches_waiting.retain(|fetch| fetch.at != peer);
         let asked: Vec<u64> = self.claims.keys().copied().collect();
         for request in asked {

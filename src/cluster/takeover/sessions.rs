@@ -22,6 +22,19 @@ pub const LAST_PACKETS_WAIT_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotInstalled;
 
+/// The state of a client's session on this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LocalSession {
+    /// This node does not have it.
+    None,
+    /// It is arriving or leaving.
+    Moving,
+    /// It was recovered, has moved or has failed over to this node, and has had no connection since.
+    Unused,
+    /// It has had a connection here.
+    Used,
+}
+
 /// This node's sessions. Implemented by the broker.
 pub trait Sessions: Send + Sync {
     /// Before a peer gets a session: waits until all packets that have arrived on its client's connection are handled. `None` when
@@ -103,6 +116,15 @@ pub trait Sessions: Send + Sync {
 
     /// Whether this node has the client's session, even if it is being transferred.
     fn has(&self, client: &ClientId) -> bool;
+
+    /// The state of the client's session on this node.
+    fn local(&self, client: &ClientId) -> LocalSession {
+        match self.epoch_of(client) {
+            Some(_) => LocalSession::Used,
+            None if self.has(client) => LocalSession::Moving,
+            None => LocalSession::None,
+        }
+    }
 
     /// The epoch under which this node has the client's session, if it has it.
     fn epoch_of(&self, client: &ClientId) -> Option<Stamp>;

@@ -2,6 +2,7 @@
 
 mod drain;
 mod merges;
+mod storms;
 pub(crate) mod world;
 
 use flockmq_runtime::net::clock;

@@ -364,3 +364,24 @@ async fn a_claim_waits_for_a_peer_whose_link_is_broken_for_a_moment() {
     drop(claim);
     pair.end();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_claim_waits_for_a_peer_whose_link_breaks_during_the_lookup() {
+    let long = Duration::from_secs(60);
+    let setup = Setup { dead_after: long, session_timeout: long, directory_nodes_min: 2, ..Setup::default() };
+    let pair = Pair::start(&setup).await;
+    let cluster = &pair.sender.cluster;
+    until("the registry is reliable", || cluster.session_registry().is_settled()).await;
+    pair.proxy.freeze(true);
+    let client = ClientId::parse("traveller", 64).unwrap();
+    let mut claim = cluster.takeover().claim(&client, Demand::default()).expect("a peer to ask");
+    pair.proxy.refuse(true);
+    until("the link is lost", || !cluster.session_registry().is_settled()).await;
+    assert!(timeout(Duration::from_millis(200), claim.settled()).await.is_err(), "nobody has answered");
+    pair.proxy.freeze(false);
+    pair.proxy.refuse(false);
+    assert_eq!(claim.settled().await, Claimed::Settled);
+    assert!(!claim.lacks_answer());
+    drop(claim);
+    pair.end();
+}

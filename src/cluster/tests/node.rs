@@ -39,6 +39,7 @@ pub(super) struct Setup {
     pub(super) autoclean: Option<Duration>,
     pub(super) dead_after: Duration,
     pub(super) session_timeout: Duration,
+    pub(super) directory_nodes_min: usize,
     pub(super) link_buffer_bytes: usize,
     pub(super) spool_bytes_max: usize,
     pub(super) route_log_max: usize,
@@ -67,6 +68,7 @@ impl Default for Setup {
             autoclean: None,
             dead_after: Duration::from_millis(1_000),
             session_timeout: Duration::from_secs(2),
+            directory_nodes_min: Settings::default().directory_nodes_min,
             link_buffer_bytes: 16 * 1_024 * 1_024,
             spool_bytes_max: Settings::default().spool_bytes_max,
             route_log_max: 65_536,
@@ -104,6 +106,7 @@ impl Node {
             session_timeout: setup.session_timeout,
             // Long enough that no test meets it on a busy machine by accident.
             suback_timeout: Duration::from_secs(20),
+            directory_nodes_min: setup.directory_nodes_min,
             link_buffer_bytes: setup.link_buffer_bytes,
             spool_bytes_max: setup.spool_bytes_max,
             route_log_max: setup.route_log_max,

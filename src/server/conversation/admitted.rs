@@ -8,7 +8,8 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use flockmq_broker::{
-    Attached, Burst, Claim, Claimant, Claimed, LAST_PACKETS_WAIT_MAX, LastPackets, NotYet, Wire,
+    Attached, Burst, Claim, Claimant, LAST_PACKETS_WAIT_MAX, LastPackets, Located, NotYet, SessionRefusal,
+    Wire,
 };
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::session::{ClientId, Negotiated, Settings};
@@ -362,9 +363,9 @@ impl Conversation {
         };
         let began = clock::now();
         let mut has_left = false;
-        let claimed = loop {
+        let located = loop {
             tokio::select! {
-                claimed = claim.settled() => break claimed,
+                located = claim.located() => break located,
                 () = self.connection.overdue() => return Err(self.on_session_overdue()),
                 () = self.connection.hung_up(), if !has_left => {
                     has_left = true;
@@ -378,22 +379,8 @@ impl Conversation {
         };
         let waited = clock::now().saturating_duration_since(began);
         self.shared.metrics.takeover_seconds.observe(waited.as_secs_f64());
-        if claimed == Claimed::NotTheirs {
-            return Err(self.refuse_connect(ReasonCode::NotAuthorized, "other_user"));
-        }
-        if let Claimed::Unavailable(reason) = claimed {
-            // Another attempt would take the session from the newer connection that has won it.
-            if has_left || reason == ReasonCode::SessionTakenOver.name() {
-                return Err(self.refuse_connect(ReasonCode::ServerUnavailable, reason));
-            }
-            return self.hold_connect(negotiated, reason);
-        }
-        if claimed == Claimed::Lost {
-            self.shared.count_refused(ReasonCode::SessionTakenOver.name());
-            // The socket is empty, so packets of a few bytes fit or the connection is broken.
-            self.shared.metrics.packets_sent.inc();
-            _ = self.connection.try_write(&negotiated.turn_away());
-            return Err(End::Ours);
+        if let Located::Refused(refusal) = located {
+            return self.on_session_refused(negotiated, refusal, has_left);
         }
         // The session that has arrived may have subscriptions on which a source decides.
         if self.shared.broker.grants().must_ask_first(&negotiated) {
@@ -406,6 +393,30 @@ impl Conversation {
             // Later claims for the session find the client connected.
             drop(claim);
             this.on_backlog(now, burst)
+        })
+    }
+
+    fn on_session_refused(
+        &mut self,
+        negotiated: Box<Negotiated>,
+        refusal: SessionRefusal,
+        has_left: bool,
+    ) -> Result<(), End> {
+        let taken_over = ReasonCode::SessionTakenOver.name();
+        Err(match refusal {
+            SessionRefusal::OtherUser => self.refuse_connect(ReasonCode::NotAuthorized, "other_user"),
+            SessionRefusal::Unavailable(cause) if !has_left => return self.hold_connect(negotiated, cause),
+            SessionRefusal::Unavailable(cause) => self.refuse_connect(ReasonCode::ServerUnavailable, cause),
+            SessionRefusal::Superseded if negotiated.clean_start => {
+                self.shared.count_refused(taken_over);
+                // The socket is empty, so packets of a few bytes fit or the connection is broken.
+                self.shared.metrics.packets_sent.inc();
+                _ = self.connection.try_write(&negotiated.turn_away());
+                End::Ours
+            }
+            // The winner may be a connection that the client has given up. A CONNACK without Session Present would make
+            // the client discard its own state.
+            SessionRefusal::Superseded => self.refuse_connect(ReasonCode::ServerUnavailable, taken_over),
         })
     }
 

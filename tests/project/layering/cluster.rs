@@ -26,6 +26,10 @@ pub(crate) const CLUSTER: Folders = Folders {
 
 const ROWS: &[Folder] = &[
     // Drivers: locks, clocks and tasks.
+    folder(
+        "locator::driver",
+        &["standby::driver", "raft::driver", "takeover::driver", "locator", "standby", "takeover"],
+    ),
     folder("health", &["raft::driver", "membership::driver", "membership"]),
     folder(
         "admin",
@@ -144,6 +148,7 @@ const ROWS: &[Folder] = &[
     folder("link", &["takeover", "forwarding", "routing"]),
     // The features' state machines, queues and frames.
     folder("admin::remote_query", &[]),
+    folder("locator", &["standby", "takeover"]),
     folder("raft", &[]),
     folder("standby", &["takeover"]),
     folder("takeover", &["wills"]),

@@ -5,13 +5,17 @@
 
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::net::clock::now;
+use flockmq_runtime::warn;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
+use super::StandbyDriver;
 use super::questions::Questions;
 use crate::node_id::NodeId;
+use crate::standby::Finding;
 use crate::standby::frame::{Answer, Question};
 
 /// The first pause between two questions. Each further one is twice as long.
@@ -21,6 +25,52 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// The size of a flock from which rounds go to few nodes, and the number of such rounds in a row.
 const NARROW_NODES_MIN: usize = 8;
 const NARROW_ROUNDS_MAX: u32 = 20;
+
+impl StandbyDriver {
+    /// Waits, without a limit, while a standby has the client's session and its owner is silent. Returns true if the
+    /// session is on a running node.
+    pub async fn await_session(&self, client: &ClientId) -> bool {
+        self.inquire(client).await == Finding::Running
+    }
+
+    /// Like [`Self::await_session`], and tells a denial from a missing answer.
+    pub(crate) async fn inquire(&self, client: &ClientId) -> Finding {
+        let (mut inquiry, began, mut waited_ms) = (self.inquiry().with_last_holders(), now(), 0);
+        let mut reported_after = Duration::ZERO;
+        loop {
+            let question = Question::Session { client: client.as_str().to_owned(), waited_ms };
+            let was_hidden = self.absences.may_hide_a_session(&self.questions.audience());
+            let (answers, adopted) = inquiry.ask(&question).await;
+            // A holder may have fallen silent between its own question and that to all nodes.
+            let may_be_hidden =
+                was_hidden || inquiry.audience().is_none_or(|it| self.absences.may_hide_a_session(it));
+            let has = |wanted| answers.contains(&Some(wanted));
+            let is_reported = answers.iter().any(|it| matches!(it, Some(Answer::Wait | Answer::Adopting(_))));
+            // A node that is too busy to answer may be the standby.
+            let is_open = may_be_hidden || answers.contains(&None);
+            if has(Answer::Done) || !is_reported && has(Answer::OwnerAlive) {
+                return Finding::Running;
+            }
+            if !is_reported && !is_open {
+                return Finding::Nowhere;
+            }
+            if is_reported {
+                reported_after = inquiry.waited();
+            } else if reported_after + self.context.wait_max() <= inquiry.waited()
+                && inquiry.audience().is_some()
+            {
+                warn!(%client, "a node has not said whether it has the session of a client, which gets a new one");
+                return Finding::Unanswered;
+            }
+            inquiry.pause(adopted).await;
+            waited_ms = u64::try_from(now().saturating_duration_since(began).as_millis()).unwrap_or(u64::MAX);
+        }
+    }
+
+    pub(super) fn inquiry(&self) -> Inquiry<'_> {
+        Inquiry::new(&self.questions, &self.inquiries, self.context.settings.forward_timeout)
+    }
+}
 
 /// The state that the inquiries of one node share.
 #[derive(Default)]

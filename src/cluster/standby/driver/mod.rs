@@ -35,7 +35,7 @@ use self::absences::Absences;
 use self::adopter::Adopter;
 use self::comeback::Comeback;
 use self::doubts::Doubts;
-use self::inquiry::{Inquiries, Inquiry};
+use self::inquiry::Inquiries;
 use self::majority::Majority;
 use self::questions::{Questions, Reply, Respondent};
 use self::records::Records;
@@ -413,42 +413,6 @@ impl StandbyDriver {
     #[must_use]
     pub fn adoption_time(&self) -> Option<Duration> {
         self.is_used().then(|| self.context.wait_max())
-    }
-
-    /// Waits, without a limit, while a standby has the client's session and its owner is silent. Returns true if the
-    /// session is on a running node.
-    pub async fn await_session(&self, client: &ClientId) -> bool {
-        let (mut inquiry, began, mut waited_ms) = (self.inquiry().with_last_holders(), now(), 0);
-        let mut reported_after = Duration::ZERO;
-        loop {
-            let question = Question::Session { client: client.as_str().to_owned(), waited_ms };
-            let was_hidden = self.absences.may_hide_a_session(&self.questions.audience());
-            let (answers, adopted) = inquiry.ask(&question).await;
-            // A holder may have fallen silent between its own question and that to all nodes.
-            let may_be_hidden =
-                was_hidden || inquiry.audience().is_none_or(|it| self.absences.may_hide_a_session(it));
-            let has = |wanted| answers.contains(&Some(wanted));
-            let is_reported = answers.iter().any(|it| matches!(it, Some(Answer::Wait | Answer::Adopting(_))));
-            // A node that is too busy to answer may be the standby.
-            let is_open = may_be_hidden || answers.contains(&None);
-            if has(Answer::Done) || !is_reported && (!is_open || has(Answer::OwnerAlive)) {
-                return has(Answer::Done) || has(Answer::OwnerAlive);
-            }
-            if is_reported {
-                reported_after = inquiry.waited();
-            } else if reported_after + self.context.wait_max() <= inquiry.waited()
-                && inquiry.audience().is_some()
-            {
-                warn!(%client, "a node has not said whether it has the session of a client, which gets a new one");
-                return false;
-            }
-            inquiry.pause(adopted).await;
-            waited_ms = u64::try_from(now().saturating_duration_since(began).as_millis()).unwrap_or(u64::MAX);
-        }
-    }
-
-    fn inquiry(&self) -> Inquiry<'_> {
-        Inquiry::new(&self.questions, &self.inquiries, self.context.settings.forward_timeout)
     }
 
     /// Waits until the nodes that have just fallen silent are adopted. Call before a node is forgotten, which drops the

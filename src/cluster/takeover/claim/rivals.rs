@@ -2,7 +2,7 @@
 
 use flockmq_mqtt::session::ClientId;
 
-use super::{Claim, Phase};
+use super::{Claim, Lead, Phase};
 use crate::takeover::frame::{Applicant, SessionFrame};
 use crate::takeover::{Action, MoveId, Takeover, TakeoverRequest};
 
@@ -44,7 +44,11 @@ impl Takeover {
 
     /// Defers the claim of a peer whose older session has just been merged here, until the peer has been told to
     /// withdraw it. The peer would otherwise continue that copy, and send again what the client has got from here.
-    pub(in crate::takeover) fn defer_behind_merge(&mut self, takeover_request: &TakeoverRequest) -> bool {
+    pub(in crate::takeover) fn defer_behind_merge(
+        &mut self,
+        takeover_request: &TakeoverRequest,
+        out: &mut Vec<Action>,
+    ) -> bool {
         let (client, peer) = (&takeover_request.client, takeover_request.id.to);
         if takeover_request.joins || !self.fetching.contains(&(client.clone(), peer)) {
             return false;
@@ -56,7 +60,7 @@ impl Takeover {
                 && claim.client == *client
         };
         let Some(claim) = self.claims.values_mut().find(is_merge) else { return false };
-        takeover_request.clone().defer(&mut claim.blocked);
+        takeover_request.clone().defer(&mut claim.blocked, out);
         true
     }
 
@@ -90,10 +94,15 @@ impl Takeover {
         // A request for a waiting client takes priority over the fetch of an offered session.
         if takeover_request.epoch < claim.epoch && !claim.is_offered {
             let MoveId { to, request } = takeover_request.id;
+            claim.add_lead(to, Lead::Loser);
+            if self.leaving.get(client).is_some_and(|departure| departure.to != to) {
+                // An answer for the claim would hide that the session has not left this node yet.
+                return false;
+            }
             out.push(Action::Send { to, frame: SessionFrame::Newer { request, epoch: claim.epoch } });
         } else {
             claim.lose(request, out);
-            takeover_request.clone().defer(&mut claim.blocked);
+            takeover_request.clone().defer(&mut claim.blocked, out);
         }
         true
     }

@@ -24,6 +24,7 @@ impl TakeoverDriver {
         }
         let withdrawn =
             self.context.with_sessions(|sessions| sessions.withdraw_session(now(), &client, id, epoch));
+        self.drive(|takeover, out| takeover.on_removed(now(), id, out));
         let Some(position) = withdrawn.flatten() else {
             // No client has used the session here, so it stays because it has more than a tail could carry.
             if self.context.with_sessions(|sessions| sessions.epoch_of(&client)).flatten() == Some(epoch) {

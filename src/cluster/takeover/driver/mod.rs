@@ -14,7 +14,7 @@ use flockmq_runtime::tasks::in_bulk;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::frame::{FEATURE_PATIENCE, SessionFrame};
+use super::frame::{FEATURE_NUMBERED_ANSWERS, FEATURE_PATIENCE, SessionFrame};
 use super::late_messages::driver::LateMessageDriver;
 use super::publishers::driver::PublishOrder;
 use super::session_registry::Start;
@@ -237,7 +237,12 @@ impl TakeoverDriver {
 
     /// The session registry names peers to ask for a claim.
     pub(crate) fn on_located(&self, request: u64, peers: Vec<NodeId>, is_done: bool) {
-        self.drive(|takeover, out| takeover.on_located(now(), request, peers, is_done, out));
+        // The registry omits an owner whose link has closed during the lookup. It is asked when the link returns.
+        let mut unlinked = if is_done { self.peers_expected_back() } else { Vec::new() };
+        self.drive(|takeover, out| {
+            unlinked.retain(|peer| !takeover.has_asked(request, *peer));
+            takeover.on_located(now(), request, peers.into_iter().chain(unlinked), is_done, out);
+        });
     }
 
     /// Ends the claims and departures whose time is up.
@@ -354,7 +359,10 @@ impl TakeoverDriver {
                 let is_request = matches!(frame, SessionFrame::Req { .. });
                 // Its standby adopts the sessions of a leaving node, which must not fetch them back.
                 let is_adoption = matches!(frame, SessionFrame::Held(_)) && 1 < self.context.settings.copies;
+                let numbers_answers =
+                    self.context.links.get(from).is_some_and(|it| it.has(FEATURE_NUMBERED_ANSWERS));
                 self.drive(|takeover, out| {
+                    takeover.set_numbers_answers(from, numbers_answers);
                     // A leaving node ignores requests. The requester is about to receive the goodbye and then
                     // proceeds.
                     if !((is_request || is_adoption) && self.membership.is_leaving()) {
@@ -525,6 +533,11 @@ impl Claim {
     /// Records that the client has sent more packets or has disconnected.
     pub fn note(&self, claimant: Claimant) {
         self.driver.note_claimant(self.ticket, claimant);
+    }
+
+    /// Whether the claim has settled without the answer of a peer.
+    pub(crate) fn lacks_answer(&self) -> bool {
+        self.driver.takeover.lock().lacks_answer(self.ticket)
     }
 
     /// Waits for the claim's outcome. Cancel safe.

@@ -88,6 +88,11 @@ impl PublishOrder {
         }
     }
 
+    /// The ended sessions whose clients' publishes are still in flight.
+    pub(crate) fn ended_sessions(&self) -> Vec<(ClientId, Stamp)> {
+        self.publishers.lock().ended()
+    }
+
     /// Defers unregistering the client's session while its publishes are in flight. Returns true if deferred.
     fn ends_later(&self, client: &ClientId, epoch: Stamp) -> bool {
         self.change(|publishers| publishers.end_later(client, epoch))

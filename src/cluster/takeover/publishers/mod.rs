@@ -147,6 +147,11 @@ impl Publishers {
         true
     }
 
+    /// The ended sessions that stay registered until their clients' publishes have been received.
+    fn ended(&self) -> Vec<(ClientId, Stamp)> {
+        self.parted.iter().filter_map(|(client, parted)| Some((client.clone(), parted.ended?))).collect()
+    }
+
     fn forget(&mut self, client: &ClientId) -> Option<(ClientId, Stamp)> {
         let ended = self.parted.remove(client)?.ended?;
         Some((client.clone(), ended))

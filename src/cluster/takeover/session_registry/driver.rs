@@ -42,6 +42,9 @@ pub(crate) trait RegistryListener: Send + Sync {
 
     /// These peers are to be asked for the session of a claim of this node; no more follow once it `is_done`.
     fn on_located(&self, request: u64, peers: Vec<NodeId>, is_done: bool);
+
+    /// The ended sessions whose clients' claims must still reach this node, because their publishes are in flight.
+    fn ended_sessions(&self) -> Vec<(ClientId, Stamp)>;
 }
 
 /// Tells registry nodes which sessions are here, and asks them where others are.
@@ -136,6 +139,11 @@ impl RegistryDriver {
         self.registry.lock().ask(now(), request, client, epoch, out)
     }
 
+    #[cfg(test)]
+    pub(crate) fn is_settled(&self) -> bool {
+        self.registry.lock().is_settled()
+    }
+
     /// Voids the records of a peer that is down or whose incarnation has ended.
     pub(crate) fn on_peer_gone(&self, peer: NodeId) {
         self.registry.lock().on_gone(peer);
@@ -156,7 +164,10 @@ impl RegistryDriver {
         let begun = self.registry.lock().begin_telling(now());
         let begun = begun.map(|number| {
             let sessions = self.context.with_sessions(|sessions| sessions.walk_all());
-            Round { number, sessions: sessions.unwrap_or_else(|| Box::new(std::iter::empty())) }
+            // These are read last, so that they include the sessions that end during the round.
+            let listener = std::iter::once(Weak::clone(&self.listener)).filter_map(|it| it.upgrade());
+            let ended = listener.flat_map(|listener| listener.ended_sessions());
+            Round { number, sessions: Box::new(sessions.into_iter().flatten().chain(ended)) }
         });
         let running = self.round.lock().take();
         if let Some(round) = begun.or(running) {

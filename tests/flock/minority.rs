@@ -56,6 +56,16 @@ fn sessions_of_a_node_that_only_gossips_fail_over() {
     wake(&flock.nodes[1], &sleeper);
 }
 
+#[test]
+fn sessions_of_a_node_that_receives_nothing_fail_over() {
+    let Some(network) = Network::new(3) else { return };
+    let flock = start("forever", |node, spec| network.place(node, spec));
+    let sleeper = sleeper(&flock.nodes[0]);
+    (1..3).for_each(|peer| network.cut_one_way(Traffic::All, peer, 0));
+    flock.wait_state(1, "node1", &["down"]);
+    wake(&flock.nodes[1], &sleeper);
+}
+
 /// [MQTT5-3.14.0-1]
 #[test]
 fn client_whose_connack_waits_for_a_standby_gets_no_disconnect() {

@@ -185,9 +185,10 @@ impl Outbox {
 
     /// Whether the CONNACK has not been taken yet. Meaningless after a partial write.
     #[doc(hidden)]
-    pub fn starts_with_connack(&mut self) -> bool {
+    #[must_use]
+    pub fn starts_with_connack(&self) -> bool {
         const CONNACK: u8 = 0x20;
-        self.bytes_mut().first() == Some(&CONNACK)
+        self.packets.first_byte() == Some(CONNACK)
     }
 
     /// Returns the room left under the node-wide queue limits.

@@ -309,7 +309,7 @@ impl World {
         if self.rng.random_bool(LONG_CUTS) {
             self.pass(LONG_CUT)?;
         }
-        // A deaf node is declared down only after it has reported itself as fenced.
+        // A deaf node is declared down only after it has fenced itself.
         for _ in 0..self.rng.random_range(1..=2) {
             self.last()?;
         }

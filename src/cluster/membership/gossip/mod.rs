@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use chitchat::{
@@ -25,6 +25,7 @@ use chitchat::{
 };
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_runtime::metrics::Metrics;
+use flockmq_runtime::net::clock;
 use flockmq_runtime::net::mesh::UdpSocket;
 use flockmq_runtime::net::names;
 use flockmq_runtime::net::seeds::{LocalNode, SeedSources};
@@ -206,6 +207,8 @@ pub struct Gossip {
     rejections: Arc<RejectionCounters>,
     /// Next place of the ring that a new delta overwrites.
     ring_next: AtomicUsize,
+    /// Shared with the socket.
+    fenced_since: Arc<Mutex<Option<Instant>>>,
     rotation: Mutex<Rotation>,
     /// State versions in which malformed values were counted, so that each counts once.
     malformed: Mutex<BTreeMap<Life, u64>>,
@@ -268,14 +271,16 @@ impl Gossip {
         let cluster_name = settings.cluster_name.clone();
         let inspector =
             Inspector::new(id, incarnation, cluster_name, Arc::clone(&own_version), PROCESS_MEMORY);
-        let transport = SealedTransport::new(SealedSocket::new(
+        let socket = SealedSocket::new(
             socket,
             settings.tunnel.clone(),
             settings.keys.clone(),
             (id, incarnation),
             inspector,
             Arc::clone(&rejections),
-        ));
+        );
+        let fenced_since = Arc::clone(&socket.fenced_since);
+        let transport = SealedTransport::new(socket);
         let process = ChitchatId::new(id.to_string(), incarnation, advertise);
         let config = chitchat_config(&settings, process, local_address);
         let handle = spawn_chitchat(config, keys::initial(name, mesh_address), &transport)
@@ -290,6 +295,7 @@ impl Gossip {
             own_version,
             rejections,
             ring_next: AtomicUsize::new(0),
+            fenced_since,
             rotation: Mutex::default(),
             malformed: Mutex::default(),
             stopped: Arc::default(),
@@ -427,6 +433,8 @@ impl Membership for Gossip {
     }
 
     async fn advertise(&self, advertised: Advertised) {
+        let since = self.fenced_since.lock().unwrap_or_else(clock::now);
+        *self.fenced_since.lock() = advertised.fenced.then_some(since);
         let values = keys::values(&advertised, self.rotation.lock().on_round(&advertised));
         let recent = keys::ring_values(&advertised.recent);
         self.handle.with_chitchat(|chitchat| self.write_locked(chitchat, &values, &recent)).await;

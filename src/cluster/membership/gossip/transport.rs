@@ -30,6 +30,10 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const ERROR_PAUSE: Duration = Duration::from_millis(50);
 /// Receive errors in a row after which the socket counts as broken: about ten seconds of them.
 const ERRORS_MAX: u32 = 200;
+/// Time without a message after which a fenced node stops sending.
+const DEAF_AFTER: Duration = Duration::from_secs(1);
+/// Time after its fencing from which it sends again, so that fenced nodes can find each other. It is sealed by then.
+const MUTED_MAX: Duration = Duration::from_secs(30);
 
 /// Why something that came by gossip was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,6 +156,8 @@ pub(super) struct SealedSocket {
     buffer: Box<[u8; DATAGRAM_BYTES_MAX + 1]>,
     errors_in_a_row: u32,
     send_errors: LogGate,
+    received_at: Option<Instant>,
+    pub(super) fenced_since: Arc<Mutex<Option<Instant>>>,
 }
 
 impl SealedSocket {
@@ -178,6 +184,8 @@ impl SealedSocket {
             buffer: Box::new([0; DATAGRAM_BYTES_MAX + 1]),
             errors_in_a_row: 0,
             send_errors: LogGate::default(),
+            received_at: None,
+            fenced_since: Arc::default(),
         }
     }
 
@@ -197,6 +205,13 @@ impl SealedSocket {
                 }
             }
         }
+    }
+
+    /// A node that receives nothing spreads only its heartbeat, and never the news that it is fenced. That heartbeat
+    /// would keep its sessions from failing over.
+    fn is_muted(&self, now: Instant) -> bool {
+        self.fenced_since.lock().is_some_and(|since| now < since + MUTED_MAX)
+            && self.received_at.is_some_and(|at| at + DEAF_AFTER <= now)
     }
 
     /// Takes over the keys of a reload.
@@ -233,6 +248,7 @@ impl SealedSocket {
                 return None;
             }
         };
+        self.received_at = Some(now);
         match ChitchatMessage::deserialize(&mut message.as_slice()) {
             Ok(message) => Some((reply_to, message)),
             Err(error) => {
@@ -258,6 +274,9 @@ impl SealedSocket {
 impl Socket for SealedSocket {
     /// Never fails: a datagram that cannot be sent is a lost datagram, and gossip repeats itself.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
+        if self.is_muted(clock::now()) {
+            return Ok(());
+        }
         self.follow_keys();
         let bytes = message.serialize_to_vec();
         let Some(datagrams) = self.sealer.seal(&bytes) else {

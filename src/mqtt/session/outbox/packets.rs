@@ -74,6 +74,10 @@ impl Packets {
         self.front.is_none() && self.end.is_empty()
     }
 
+    pub(in crate::session) fn first_byte(&self) -> Option<u8> {
+        self.front.iter().flat_map(|front| front.slices()).flatten().chain(&self.end).next().copied()
+    }
+
     /// All bytes in one piece.
     #[must_use]
     pub fn into_bytes(self) -> Vec<u8> {

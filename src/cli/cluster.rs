@@ -153,8 +153,8 @@ ready and have complete replicas. The command stops at the first failure, and en
   flockmq cluster serve-alone
   flockmq cluster serve-alone --node 10.0.0.5:8080
 
-Ends the node's cluster.minority_wait. Run it at each surviving node, and only if the others are down:
-otherwise both sides serve, and messages can be lost or duplicated.")]
+Ends the node's cluster.minority_wait. Run it at each surviving node, and only \
+if the others are down: otherwise both sides serve, and messages can be lost or duplicated.")]
     ServeAlone,
     /// Remove a node that is down or has left from the whole cluster
     #[command(after_help = "Examples:

@@ -195,8 +195,8 @@ pub enum Action {
         /// The move.
         id: MoveId,
     },
-    /// Remove the session and call [`Takeover::on_removed`]. Withdraw its routes, wait until in-flight messages arrive or time out, then call
-    /// [`Takeover::on_withdrawn`] with the collected messages. Pass later ones to
+    /// Remove the session and call [`Takeover::on_removed`]. Withdraw its routes, wait until in-flight messages
+    /// arrive or time out, then call [`Takeover::on_withdrawn`] with the collected messages. Pass later ones to
     /// [`Takeover::on_late_messages`].
     Withdraw {
         /// The session's client.

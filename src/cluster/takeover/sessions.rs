@@ -25,13 +25,13 @@ pub struct NotInstalled;
 /// The state of a client's session on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LocalSession {
-    /// This node does not have it.
+    /// This node has no session of the client.
     None,
-    /// It is arriving or leaving.
+    /// The session is arriving or leaving.
     Moving,
-    /// It was recovered, has moved or has failed over to this node, and has had no connection since.
+    /// The session was recovered, has moved or has failed over to this node, and has had no connection since.
     Unused,
-    /// It has had a connection here.
+    /// The session has had a connection here.
     Used,
 }
 

@@ -45,7 +45,7 @@ impl StandbyDriver {
             let may_be_hidden =
                 was_hidden || inquiry.audience().is_none_or(|it| self.absences.may_hide_a_session(it));
             let has = |wanted| answers.contains(&Some(wanted));
-            let is_reported = answers.iter().any(|it| matches!(it, Some(Answer::Wait | Answer::Adopting(_))));
+            let is_reported = answers.iter().copied().any(means_wait);
             // A node that is too busy to answer may be the standby.
             let is_open = may_be_hidden || answers.contains(&None);
             if has(Answer::Done) || !is_reported && has(Answer::OwnerAlive) {

@@ -11,11 +11,11 @@ use crate::stamp::Stamp;
 /// The reason why a peer's answer does not rule out that it has the session, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lead {
-    /// Its own claim has lost to this one, but may still receive the session.
+    /// The peer's own claim has lost to this one, but may still receive the session.
     Loser,
-    /// It knows of a claim with this epoch, which is above the round's.
+    /// The peer knows of a claim with this epoch, which is above the round's.
     Winner(Stamp),
-    /// It has the session with this epoch, which is above the round's.
+    /// The peer has the session with this epoch, which is above the round's.
     Holder(Stamp),
 }
 

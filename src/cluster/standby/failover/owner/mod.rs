@@ -65,11 +65,11 @@ struct Isolation {
 /// Whether this node may decide for the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Quorum {
-    /// It hears a majority, or needs none.
+    /// The node hears a majority, or needs none.
     Held,
-    /// It hears none, and serves alone after this wait.
+    /// The node hears none, and serves alone after this wait.
     NoMajority(Duration),
-    /// Its Raft lease has ended, so it must close its clients at once and never serves alone.
+    /// The Raft lease has ended, so the node must close its clients at once and never serves alone.
     NoLease,
 }
 

@@ -222,11 +222,12 @@ impl Adopter {
         let (settings, view) = (&self.context.settings, || self.vote_view(owner, has_disk));
         let mut vote = AdopterVote::new(now(), settings, self.context.me(), owner);
         let (mut actions, mut seal) = (VecDeque::new(), None);
+        let standing = Question::Standing(owner.0, owner.1);
+        let holds = |seal: Option<Seal>| seal.is_some_and(|seal| self.sealer.holds(seal));
         loop {
             match actions.pop_front() {
                 Some(VoteAction::Ask(peers)) => {
-                    let question = Question::Standing(owner.0, owner.1);
-                    let responses = self.questions.ask(&peers, &question, settings.forward_timeout).await;
+                    let responses = self.questions.ask(&peers, &standing, settings.forward_timeout).await;
                     vote.on_standings(now(), &view(), &responses, &mut actions);
                 }
                 Some(VoteAction::Appoint) => {
@@ -235,8 +236,11 @@ impl Adopter {
                 Some(VoteAction::Fence(through)) => {
                     let responses;
                     (seal, responses) = self.sealer.fence(owner, through).await.unzip();
-                    let holds = seal.is_some_and(|seal| self.sealer.holds(seal));
-                    vote.on_fenced(now(), &responses.unwrap_or_default(), holds, &mut actions);
+                    vote.on_fenced(now(), &responses.unwrap_or_default(), holds(seal), &mut actions);
+                }
+                Some(VoteAction::Recount(peers)) => {
+                    let responses = self.questions.ask(&peers, &standing, settings.forward_timeout).await;
+                    vote.on_recount(now(), &view(), &responses, holds(seal), &mut actions);
                 }
                 Some(VoteAction::Lift { is_behind }) => {
                     seal.take().inspect(|seal| self.sealer.advance(seal.at(SealStage::Lifted)));

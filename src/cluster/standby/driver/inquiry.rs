@@ -59,7 +59,7 @@ impl StandbyDriver {
             } else if reported_after + self.context.wait_max() <= inquiry.waited()
                 && inquiry.audience().is_some()
             {
-                warn!(%client, "a node has not said whether it has the session of a client, which gets a new one");
+                warn!(%client, "a node has not said whether it has the session of a client, and the search for it ends");
                 return Finding::Unanswered;
             }
             inquiry.pause(adopted).await;

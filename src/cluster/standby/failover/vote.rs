@@ -1,4 +1,5 @@
-//! One standby's vote on who adopts an owner that is gone. The winner fences the owner before it may adopt.
+//! One standby's vote on who adopts an owner that is gone. The winner fences the owner, and adopts if it also wins the
+//! recount: only the fence stops the replicas from growing.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -31,7 +32,21 @@ enum VotePhase {
     Asking { through: Option<u64> },
     Appointing,
     Fencing { through: u64, is_overdue: bool },
+    Recounting { through: u64 },
     Decided,
+}
+
+/// The result of one round of standings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tally {
+    Out {
+        is_obsolete: bool,
+    },
+    Obstructed,
+    /// `is_late` if a shorter replica has already been adopted.
+    Won {
+        is_late: bool,
+    },
 }
 
 /// The facts about this node at the time of an event.
@@ -65,6 +80,8 @@ pub(crate) enum VoteAction {
     Appoint,
     /// Fence the owner after this batch at all nodes: [`AdopterVote::on_fenced`].
     Fence(u64),
+    /// Ask these nodes again, now that they enforce the fence: [`AdopterVote::on_recount`].
+    Recount(Vec<NodeId>),
     Lift {
         is_behind: bool,
     },
@@ -92,8 +109,7 @@ impl<'a> AdopterVote<'a> {
         if self.deadline() == self.attempt_at {
             (self.attempt_at, self.adopter_heard_at, self.restart_seen_at) = (now, now, None);
         }
-        let mut peers = view.audience.clone();
-        peers.retain(|node| ![self.me, self.owner.0].contains(node) && !seeded_bugs::has(Bug::StaleAdopter));
+        let peers = self.voters(view.audience.clone());
         self.enter(VotePhase::Asking { through: view.through }, VoteAction::Ask(peers), out);
     }
 
@@ -101,31 +117,14 @@ impl<'a> AdopterVote<'a> {
         let VotePhase::Asking { through } = self.phase else {
             unreachable!("no request in {:?}", self.phase)
         };
-        let Some(own) = view.through.filter(|_| view.may_adopt) else {
-            return self.enter(VotePhase::Decided, VoteAction::Withdraw { is_obsolete: false }, out);
-        };
-        let is_as_long = |log: LogPosition| log.incarnation == self.owner.1 && own <= log.seq;
-        let earlier = view.earlier.filter(|(_, it)| is_as_long(it.position));
-        let batch = |response| if let Some(Answer::Adopted(batch)) = response { Some(batch) } else { None };
-        let adopted = all.iter().filter_map(|(_, response)| batch(*response)).max();
-        if view.is_needed == Some(false) || earlier.is_some_and(|(_, it)| it.is_done) || Some(own) <= adopted
-        {
-            return self.enter(VotePhase::Decided, VoteAction::Withdraw { is_obsolete: true }, out);
-        }
-        let is_awaited = !view.is_earlier_adopted && earlier.is_some_and(|(by, _)| self.awaits(now, by, all));
-        // A node that has restarted reads its disk before it says whether it needs the replica.
-        let is_loading = view.has_restarted_with_disk
-            && view.is_needed.is_none()
-            && now < *self.restart_seen_at.get_or_insert(now) + FailoverTimer::Vote.duration(self.settings);
-        // The responses are older than the last batch, so each standby might take its own replica for the longest.
-        let has_grown = through != Some(own);
-        if view.is_busy || is_awaited || is_loading || has_grown || self.is_opposed(now, view.standing, all) {
-            self.wait(now, FailoverTimer::Retry);
-        } else if adopted.is_some() {
+        match self.tally(now, view, through, all) {
+            Tally::Out { is_obsolete } => {
+                self.enter(VotePhase::Decided, VoteAction::Withdraw { is_obsolete }, out)
+            }
+            Tally::Obstructed => _ = self.wait(now, FailoverTimer::Retry),
             // The appointed adopter had a shorter log, so the rest of this replica must still be merged.
-            self.fence(now, view, out);
-        } else {
-            self.enter(VotePhase::Appointing, VoteAction::Appoint, out);
+            Tally::Won { is_late: true } => self.fence(now, view, out),
+            Tally::Won { is_late: false } => self.enter(VotePhase::Appointing, VoteAction::Appoint, out),
         }
     }
 
@@ -146,9 +145,71 @@ impl<'a> AdopterVote<'a> {
             Some(_) => None,
             None => Some(FailoverTimer::Retry),
         });
-        let Some(retry) = retry.or((!holds).then_some(FailoverTimer::Retry)) else {
-            return self.enter(VotePhase::Decided, VoteAction::Adopt, out);
+        match retry.or((!holds).then_some(FailoverTimer::Retry)) {
+            Some(retry) => self.lift(now, retry, out),
+            None => {
+                // An overdue vote does not wait for any peer again.
+                let peers = all.iter().map(|(node, _)| *node).filter(|_| !is_overdue);
+                let peers = self.voters(peers.collect());
+                self.enter(VotePhase::Recounting { through }, VoteAction::Recount(peers), out);
+            }
+        }
+    }
+
+    /// Takes the standings from behind the fence, and whether it still holds at this node.
+    pub(crate) fn on_recount(
+        &mut self,
+        now: Instant,
+        view: &VoteView,
+        all: &Responses,
+        holds: bool,
+        out: &mut Actions,
+    ) {
+        let VotePhase::Recounting { through } = self.phase else {
+            unreachable!("no recount in {:?}", self.phase)
         };
+        match self.tally(now, view, Some(through), all) {
+            Tally::Won { .. } if holds => self.enter(VotePhase::Decided, VoteAction::Adopt, out),
+            // The next round finds out whether this node withdraws.
+            Tally::Won { .. } | Tally::Obstructed | Tally::Out { .. } => {
+                self.lift(now, FailoverTimer::Retry, out)
+            }
+        }
+    }
+
+    /// Judges the responses to a request that was sent when this node's replica ended at `through`.
+    fn tally(&mut self, now: Instant, view: &VoteView, through: Option<u64>, all: &Responses) -> Tally {
+        let Some(own) = view.through.filter(|_| view.may_adopt) else {
+            return Tally::Out { is_obsolete: false };
+        };
+        let is_as_long = |log: LogPosition| log.incarnation == self.owner.1 && own <= log.seq;
+        let earlier = view.earlier.filter(|(_, it)| is_as_long(it.position));
+        let batch = |response| if let Some(Answer::Adopted(batch)) = response { Some(batch) } else { None };
+        let adopted = all.iter().filter_map(|(_, response)| batch(*response)).max();
+        if view.is_needed == Some(false) || earlier.is_some_and(|(_, it)| it.is_done) || Some(own) <= adopted
+        {
+            return Tally::Out { is_obsolete: true };
+        }
+        let is_awaited = !view.is_earlier_adopted && earlier.is_some_and(|(by, _)| self.awaits(now, by, all));
+        // A node that has restarted reads its disk before it says whether it needs the replica.
+        let is_loading = view.has_restarted_with_disk
+            && view.is_needed.is_none()
+            && now < *self.restart_seen_at.get_or_insert(now) + FailoverTimer::Vote.duration(self.settings);
+        // The responses are older than the last batch, so each standby might take its own replica for the longest.
+        let has_grown = through != Some(own);
+        if view.is_busy || is_awaited || is_loading || has_grown || self.is_opposed(now, view.standing, all) {
+            Tally::Obstructed
+        } else {
+            Tally::Won { is_late: adopted.is_some() }
+        }
+    }
+
+    fn voters(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+        nodes.retain(|node| ![self.me, self.owner.0].contains(node) && !seeded_bugs::has(Bug::StaleAdopter));
+        nodes
+    }
+
+    fn lift(&mut self, now: Instant, retry: FailoverTimer, out: &mut Actions) {
         out.push_back(VoteAction::Lift { is_behind: retry == FailoverTimer::BehindRetry });
         self.attempt_at = self.wait(now, retry);
     }

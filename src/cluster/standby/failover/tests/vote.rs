@@ -23,6 +23,7 @@ struct Standby<'a> {
     /// The last batch that it has confirmed, with or without a full replica.
     confirmed: u64,
     seal: Option<Seal>,
+    is_recounting: bool,
     adopted: Option<u64>,
 }
 
@@ -70,6 +71,7 @@ impl<'a> World<'a> {
             is_appointed: true,
             confirmed: batches[at],
             seal: None,
+            is_recounting: false,
             adopted: None,
         });
         Self { now, nodes, losses: 0, seals: 0 }
@@ -77,7 +79,7 @@ impl<'a> World<'a> {
 
     /// Takes the first events in any order, and then lets the nodes take turns. The time stays below all timeouts.
     fn run(&mut self, choices: &mut Choices, depth: usize, mut faults: Vec<Event>) {
-        for turn in 0..depth + 30 {
+        for turn in 0..depth + 40 {
             let steps = (0..2).filter(|at| self.nodes[*at].next.is_some()).map(Event::Step);
             let events = Vec::from_iter(steps.chain(faults.iter().copied().filter(|_| turn < depth)));
             if events.is_empty() {
@@ -119,9 +121,12 @@ impl<'a> World<'a> {
                 node.vote.on_timeout(self.now, &node.view, &mut out);
             }
             Step::Request => {
-                node.next =
-                    Some(Step::Response((self.losses == 0).then(|| peer.respond(self.now, node.seal))));
+                let seal = node.seal.filter(|_| !node.is_recounting);
+                node.next = Some(Step::Response((self.losses == 0).then(|| peer.respond(self.now, seal))));
                 self.losses = self.losses.saturating_sub(1);
+            }
+            Step::Response(it) if std::mem::take(&mut node.is_recounting) => {
+                node.vote.on_recount(self.now, &node.view, &[(PEERS[1 - at], it)], true, &mut out)
             }
             Step::Response(it) if node.seal.is_some() => {
                 node.vote.on_fenced(self.now, &[(PEERS[1 - at], it)], true, &mut out)
@@ -146,6 +151,10 @@ impl<'a> World<'a> {
                         (Some(seal(PEERS[at], through, self.seals)), Some(Step::Request));
                     node.respond(self.now, node.seal);
                 }
+                VoteAction::Recount(nodes) if nodes.is_empty() => {
+                    node.vote.on_recount(self.now, &node.view, &[], true, &mut out)
+                }
+                VoteAction::Recount(_) => (node.is_recounting, node.next) = (true, Some(Step::Request)),
                 VoteAction::Lift { .. } => {
                     let lifted = node.seal.take().map(|seal| seal.at(SealStage::Lifted));
                     node.respond(self.now, lifted);
@@ -201,16 +210,34 @@ fn only_the_best_replica_is_adopted_even_if_a_request_is_lost() {
     }
 }
 
-/// Both standbys may adopt here, and their sessions then merge.
 #[test]
-fn batch_that_arrives_during_the_vote_is_adopted() {
+fn batch_that_arrives_during_the_vote_is_adopted_by_one_standby() {
     let settings = Settings::default();
     explore(10_000, |choices| {
         let mut world = World::new(&settings, [5, 5]);
         world.run(choices, 9, vec![Event::Batch(0), Event::Batch(1)]);
         let confirmed = world.nodes.iter().map(|node| node.confirmed).max();
-        assert_eq!(world.adopted().into_iter().flatten().max(), confirmed);
+        assert_eq!(Vec::from_iter(world.adopted().into_iter().flatten()), Vec::from_iter(confirmed));
     });
+}
+
+#[test]
+fn adoption_of_another_replica_that_begins_during_the_fence_goes_first() {
+    let settings = Settings::default();
+    let mut world = World::new(&settings, [6, 5]);
+    while !world.is_fenced(0) {
+        world.step(0);
+    }
+    world.nodes[0].view.is_busy = true;
+    (0..30).for_each(|_| world.step(0));
+    assert_eq!(world.adopted(), [None, None]);
+    assert!(!world.is_fenced(0) && !world.is_fenced(1));
+
+    world.nodes[0].view.is_busy = false;
+    while world.nodes[0].next.is_some() {
+        world.step(0);
+    }
+    assert_eq!(world.adopted(), [Some(6), None]);
 }
 
 #[test]

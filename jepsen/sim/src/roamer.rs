@@ -142,9 +142,10 @@ impl Roamers {
         found.collect()
     }
 
-    /// Records roamers that have a session at two nodes, even unknown to the roamer. A session in transfer
-    /// counts once.
-    pub fn look_for_doubled(&self, history: &Mutex<History>) {
+    /// Records roamers that have a session at two nodes, even unknown to the roamer, and returns one of them. A
+    /// session in transfer counts once.
+    pub fn look_for_doubled(&self, history: &Mutex<History>) -> Option<usize> {
+        let mut found = None;
         let nodes: Vec<_> = self.slots.lock().iter().filter_map(|slot| slot.upgrade()?.running()).collect();
         for number in 0..self.len() {
             let Ok(client) = ClientId::parse(&name(number), usize::MAX) else { continue };
@@ -153,8 +154,10 @@ impl Roamers {
             if 1 < holders().count() && 1 < holders().filter_map(|node| session_of(node, number)).count() {
                 self.with(number, |roamer| roamer.is_doubled = true);
                 history.lock().doubled.insert(number);
+                found = Some(number);
             }
         }
+        found
     }
 
     /// Messages that wait for the client, or for its acknowledgements, wherever its session is.

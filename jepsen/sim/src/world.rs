@@ -93,6 +93,8 @@ struct World {
     /// Which kinds of faults this run has.
     kinds: Vec<Fault>,
     latency_max: Duration,
+    /// The cluster has recovered from all faults so far, so nothing excuses a second session.
+    has_recovered: bool,
 }
 
 /// Runs one seed. Without `has_incarnations` a restarted node reuses its incarnation number. The calling
@@ -179,11 +181,13 @@ impl World {
             condemned,
             kinds,
             latency_max,
+            has_recovered: false,
         }
     }
 
     fn run(&mut self) -> Result<Outcome, String> {
         self.converge("after the start")?;
+        self.note_recovery();
         let chaos = Duration::from_millis(self.rng.random_range(4_000..=15_000));
         self.disturb(chaos)?;
         if self.rng.random_bool(DIVIDED) {
@@ -231,7 +235,12 @@ impl World {
         self.step_devices();
         self.sim.step().map_err(|error| error.to_string())?;
         self.end_those_who_left();
-        self.roamers.look_for_doubled(&self.history);
+        if let Some(number) = self.roamers.look_for_doubled(&self.history).filter(|_| self.has_recovered) {
+            return Err(format!(
+                "without a fault roamer{number} has sessions at {:?}",
+                self.roamers.holders(number)
+            ));
+        }
         let impossible = self.history.lock().impossible.pop();
         impossible.map_or(Ok(()), Err)
     }
@@ -305,6 +314,9 @@ impl World {
                 self.roam();
                 roam_at = now + Duration::from_millis(self.rng.random_range(1..=roam_pause_max));
             }
+            if look_at <= now {
+                self.note_recovery();
+            }
             if fault_at <= now {
                 self.fault();
                 fault_at = now + Duration::from_millis(self.rng.random_range(50..=fault_pause_max));
@@ -317,6 +329,18 @@ impl World {
             self.step()?;
         }
         Ok(())
+    }
+
+    /// Notices that every fault is over, all nodes agree, and no move from that time is unfinished.
+    fn note_recovery(&mut self) {
+        let is_moving =
+            |slot: &Arc<Slot>| slot.running().is_some_and(|it| it.cluster.takeover().is_moving_sessions());
+        self.has_recovered = self.has_recovered
+            || self.planned.is_empty()
+                && self.down.is_empty()
+                && !self.slots.iter().any(is_moving)
+                && self.roamers.look_for_doubled(&self.history).is_none()
+                && check::convergence(&self.slots, &self.down).is_ok();
     }
 
     /// Checks that forgotten incarnations stay out, and schedules the restart of each forgotten node.

@@ -87,6 +87,7 @@ impl World {
     /// Causes a fault of a kind that this run has, and plans its end.
     pub(super) fn fault(&mut self) {
         let Some(fault) = self.kinds.choose(&mut self.rng).copied() else { return };
+        self.has_recovered = false;
         let count = self.slots.len();
         let node = self.rng.random_range(0..count);
         let other = (node + self.rng.random_range(1..count)) % count;

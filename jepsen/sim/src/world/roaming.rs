@@ -84,6 +84,7 @@ impl World {
         debug!(at = ?self.sim.elapsed(), ?parts, "divided");
         let pairs: Vec<_> =
             parts[0].iter().flat_map(|one| parts[1].iter().map(|other| (*one, *other))).collect();
+        self.has_recovered = false;
         self.cut(&pairs);
         let end = self.sim.elapsed() + DIVIDED_BUSY;
         while self.sim.elapsed() < end {
@@ -162,6 +163,7 @@ impl World {
             let history = self.history.lock();
             (history.messages.len(), history.sessions.len(), history.connections.len())
         };
+        self.has_recovered = true;
         self.unsettle_devices();
         let end = self.sim.elapsed() + STROLL;
         while self.sim.elapsed() < end {

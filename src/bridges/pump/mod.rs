@@ -46,6 +46,8 @@ async fn run(connector: &dyn Connector, worker: &Worker, session: &dyn WorkerSes
     let (sender, deliveries) = mpsc::channel(u16::MAX.into());
     let has_incoming = !worker.context.settings.incoming.is_empty();
     tokio::select! {
+        // Queued events arrive first, so that a worker with a backlog does not check its target as an idle one.
+        biased;
         _ = dispatch(session, &publisher, sender) => {}
         _ = outgoing.run(deliveries) => {}
         _ = incoming::run(connector, worker, &intake, &publisher), if has_incoming => {}

@@ -18,6 +18,9 @@ use crate::link::{Link, LinkError};
 use crate::node_id::NodeId;
 use crate::requests::RequestTable;
 
+/// Most bytes of answers that wait for a connection to one peer.
+const HELD_BYTES_MAX: usize = 4 << 20;
+
 /// Sends queries to peers, and hands theirs to the [`QueryHandler`].
 pub struct QueryDriver {
     context: Arc<Context>,
@@ -136,14 +139,33 @@ impl Feature for QueryDriver {
         Ok(())
     }
 
+    fn on_sessions_open(&self, peer: NodeId) {
+        let Some(link) = self.context.links.get(peer) else { return };
+        let held = std::mem::take(&mut *link.state::<HeldAnswers>().0.lock());
+        held.into_iter().for_each(|(number, answer)| send_answer(&self.context, peer, number, answer));
+    }
+
     fn on_sessions_closed(&self, peer: NodeId) {
         self.queries.on_closed(peer);
     }
 }
 
+/// The answers for a peer whose connection to this node is up, while this node's own connection to it is not.
+#[derive(Default)]
+struct HeldAnswers(Mutex<Vec<(u64, Answer)>>);
+
+/// Sends an answer, or holds it for the next connection. The peer cannot tell that it would be lost.
 fn send_answer(context: &Context, to: NodeId, number: u64, answer: Answer) {
-    if let Some(link) = context.links.get(to) {
+    let Some(link) = context.links.get(to) else { return };
+    let mut held = link.state::<HeldAnswers>().0.lock();
+    if link.session_sender.is_open() {
         link.session_sender.send_list(QueryFrame::pieces(number, answer));
         link.wake_control();
+    } else if held.len() < OPEN_MAX
+        && held.iter().map(|(_, it)| it.body.len()).sum::<usize>() + answer.body.len() <= HELD_BYTES_MAX
+    {
+        held.push((number, answer));
+    } else {
+        context.count_rejected("mesh_unsent_answer");
     }
 }

@@ -143,7 +143,7 @@ pub enum Question {
     },
     /// Asks for the number of the receiver's sessions.
     Load,
-    /// Asks whether the receiver still sends a node's messages to an adopter.
+    /// Asks whether the receiver still sends a node's messages to an adopter, or has yet to exchange routes with it.
     Redirected(NodeId),
     /// Messages for an adopted session that its owner may never have got from the session's old node.
     Tail(Tail),

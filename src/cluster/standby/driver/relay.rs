@@ -198,10 +198,16 @@ impl Relay {
 
     /// Answers an adopter that wants to give sessions back. The redirect ends if this node sees the owner too.
     pub(super) fn end_redirect(&self, owner: NodeId) -> Answer {
-        if self.membership.with_peers(|peers| peers.get(owner).is_some_and(|it| !it.state().is_gone())) {
-            self.on_returned(owner);
+        let state = self.membership.with_peers(|peers| peers.get(owner).map(Peer::state));
+        match state.filter(|state| !state.is_gone()) {
+            None => self.adoption_of(owner).map_or(Answer::No, |(adopter, _)| Answer::AdoptedBy(adopter)),
+            Some(state) => {
+                self.on_returned(owner);
+                // The owner may still take this node for dead. It would then fetch a session without waiting until this
+                // node has the new route, and the old one would be withdrawn first.
+                if state == PeerState::Live { Answer::No } else { Answer::Wait }
+            }
         }
-        self.adoption_of(owner).map_or(Answer::No, |(adopter, _)| Answer::AdoptedBy(adopter))
     }
 
     /// The node that got the messages for an incarnation before its return.

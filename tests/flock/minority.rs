@@ -66,6 +66,17 @@ fn sessions_of_a_node_that_receives_nothing_fail_over() {
     wake(&flock.nodes[1], &sleeper);
 }
 
+#[test]
+fn node_gets_a_standby_again_after_a_firewall_has_rejected_its_dials() {
+    let Some(network) = Network::new(3) else { return };
+    let mut flock = start("0s", |node, spec| network.place(node, spec));
+    network.namespaces().while_rejecting_dials(0, || wait_copies(&flock, [0], 1));
+    wait_copies(&flock, [0], 2);
+    let sleeper = sleeper(&flock.nodes[0]);
+    destroy(&mut flock, 0);
+    wake(&flock.nodes[1], &sleeper);
+}
+
 /// [MQTT5-3.14.0-1]
 #[test]
 fn client_whose_connack_waits_for_a_standby_gets_no_disconnect() {

@@ -158,6 +158,20 @@ impl Namespaces {
         }
     }
 
+    /// Runs `action` while a firewall resets the node's connections to its peers, as a closed port would.
+    #[track_caller]
+    pub(crate) fn while_rejecting_dials(&self, node: usize, action: impl FnOnce()) {
+        let namespace = self.namespace(node);
+        let nft = |command: &str| {
+            run("ip", &["netns", "exec", &namespace, "nft", command]).expect("nft works");
+        };
+        nft("add table ip firewall");
+        nft("add chain ip firewall leaving { type filter hook output priority 0 ; }");
+        nft("add rule ip firewall leaving tcp dport 7946 reject with tcp reset");
+        action();
+        nft("delete table ip firewall");
+    }
+
     #[track_caller]
     pub(super) fn block(&self, traffic: Traffic, from: usize, to: usize) {
         let element = format!("{} . {}", port(from), port(to));

@@ -370,7 +370,7 @@ impl Peers {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         (peer.link_up, peer.has_ours, peer.have_theirs) = (true, false, false);
         (peer.ours_at_link_up, peer.acked) = (ours, LogPosition::NONE);
-        peer.link_error = None;
+        (peer.link_error, peer.is_nobody_there) = (None, false);
     }
 
     /// The control link is gone or could not be made.

@@ -176,6 +176,16 @@ fn a_peer_without_a_link_is_expected_back_for_dead_after() {
     assert!(is_expected(&case));
 }
 
+/// A firewall that rejects dials looks like an ended process, but only until a dial succeeds.
+#[test]
+fn peer_is_expected_again_once_it_has_a_link_after_refused_dials() {
+    let mut case = Case::live();
+    case.peers.on_link_down(case.now, PEER, "refused".to_owned());
+    case.peers.on_dialed(PEER, true);
+    case.link_up();
+    assert!(case.peers.expected_back(case.now).eq([PEER]));
+}
+
 #[test]
 fn either_sign_of_life_is_enough() {
     let mut case = Case::live();

@@ -74,9 +74,9 @@ impl Typed for Duration {
     fn parse(kind: Type, node: &Node) -> Fit<Self> {
         match (kind, &node.value) {
             (Type::Forever(_), Value::Text(text) | Value::String(text)) if text == "forever" => Ok(Self::MAX),
-            (Type::Duration(min, max) | Type::Forever(&Type::Duration(min, max)), _) => {
-                duration(min..=max)(node)
-            }
+            (Type::Duration(min, max), _) => duration(min..=max)(node),
+            (Type::Forever(&Type::Duration(min, max)), _) => duration(min..=max)(node)
+                .map_err(|it| format!("{}; \"forever\" is also valid", it.problem).into()),
             _ => mismatch(kind),
         }
     }

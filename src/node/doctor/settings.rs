@@ -33,7 +33,7 @@ const SHAREABLE_SECTIONS: &[&str] = &[
 /// The endings of keys that name files. Nodes may keep the same file at different paths.
 const FILE_ENDINGS: &[&str] = &["file", ".cert", ".key", ".ca", "_ca", ".chain", ".crl"];
 const ALIGN: &str = "Give all nodes the same value, and run `flockmq reload` on those that you change. \
-                     `flockmq config diff --cluster` shows every difference.";
+                     It names the keys that need a restart. `flockmq config diff --cluster` shows every difference.";
 
 /// Returns a displayed value, in which known secrets are hidden already, as strangers may see it.
 pub(crate) fn shareable<'a>(key: &str, value: &'a str) -> &'a str {
@@ -77,7 +77,8 @@ pub(super) fn compare(nodes: Vec<Value>) -> Vec<Finding> {
     }
     for Node { node, .. } in nodes.iter().filter(|node| node.secrets_compared == Some(false)) {
         let text = "The node's secrets were not compared with those of the others.".to_owned();
-        let remedy = "That needs a release after 0.3.0, and `cluster.sessions = true`.";
+        let remedy =
+            "That needs a working link to the node, a release after 0.3.0, and `cluster.sessions = true`.";
         findings.push(Finding::new("settings", Severity::Note, text, remedy).at(node));
     }
     findings

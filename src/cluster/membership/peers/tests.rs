@@ -240,6 +240,15 @@ fn gossip_and_link_that_disagree_for_long_are_an_alarm_until_they_agree() {
 }
 
 #[test]
+fn node_in_a_minority_does_not_call_a_silent_peer_alive() {
+    let mut case = Case::live();
+    case.peers.set_suspended(true);
+    case.peers.on_link_down(case.now, PEER, "reset".to_owned());
+    assert_eq!(case.rounds(100, false), []);
+    assert_eq!(case.peers.disagreeing(Disagreement::NoLink), 0);
+}
+
+#[test]
 fn no_disagreement_alarm_for_down_or_restarted_peer_or_own_pause() {
     let mut case = Case::live();
     case.peers.on_link_down(case.now, PEER, "reset".to_owned());

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use crate::alarms::wait_alarm;
 use crate::network::{Network, Traffic};
 use crate::raft::{self, sleeper, wait_unready, wake};
-use crate::standbys::{destroy, wait_copies};
+use crate::standbys::{destroy, json, wait_copies};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
@@ -103,6 +103,8 @@ fn last_survivor_serves_alone_after_its_wait() {
 fn minority_outlasts_a_restart_until_an_operator_ends_it() {
     let mut flock = start("forever", |_, _| ());
     assert!(serve_alone(&flock.nodes[0]).unwrap_err().contains("not waiting"));
+    let id = |node: &Node| json(node, "/api/v1/cluster")["id"].clone();
+    let lost = Vec::from_iter(flock.nodes[1..].iter().map(id));
     flock.nodes[1..].iter_mut().for_each(Node::kill);
     wait_alarm(&flock.nodes[0], "no_majority", "critical", "refuses clients");
     let post = |path, body| http::post(flock.nodes[0].http(), path, body).unwrap().status;
@@ -116,6 +118,14 @@ fn minority_outlasts_a_restart_until_an_operator_ends_it() {
     assert!(serve_alone(last).unwrap().contains("serves without a majority"));
     wake(last, &sleeper_once_accepted(last));
     assert!(last.log().contains("POST /api/v1/cluster/serve-alone"));
+
+    for id in lost {
+        let body = format!(r#"{{"node":"{}"}}"#, &id.as_str().unwrap()[..8]);
+        assert_eq!(http::post(last.http(), "/api/v1/cluster/forget", &body).unwrap().status, 200);
+    }
+    wait_for("the survivor is a majority", PATIENCE, || {
+        (last.metric("flockmq_cluster_minority") == 0.0).then_some(())
+    });
 }
 
 #[test]

@@ -116,13 +116,27 @@ impl MembershipDriver {
         if is_own {
             return Err(ForgetError::Own(own.name.clone()));
         }
-        let Some((node, state)) = found.pop() else { return Err(ForgetError::Unknown(word.to_owned())) };
+        let Some((node, state)) = found.pop() else { return self.forget_unmet(word) };
         if !state.is_gone() && !force {
             return Err(ForgetError::Alive { name: node.name, state: state.as_str() });
         }
         info!(peer = node.name, node = %node.id, incarnation = node.incarnation, force, "asked to forget a node");
         self.on_forgotten(&[(node.id, node.incarnation)]);
         Ok(node)
+    }
+
+    /// Gives up a member of this node's last run, of which it knows only the id.
+    fn forget_unmet(&self, word: &str) -> Result<NodeName, ForgetError> {
+        let nodes =
+            self.with_peers(|peers| Vec::from_iter(peers.unmet().filter(|id| is_called(word, *id, ""))));
+        let id = match nodes[..] {
+            [] => return Err(ForgetError::Unknown(word.to_owned())),
+            [id] => id,
+            _ => return Err(ForgetError::Ambiguous { word: word.to_owned(), nodes }),
+        };
+        info!(node = %id, "asked to forget a node of the last run");
+        self.change_peers(|peers, events| peers.forget_unmet(id, events));
+        Ok(NodeName { id, name: id.short(), incarnation: 0 })
     }
 
     /// Joins the cluster of the node at `address` (`host:port`) and discovers the other nodes through it.

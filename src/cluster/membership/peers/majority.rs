@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use super::{Peer, PeerState, Peers};
+use super::{Peer, PeerEvent, PeerState, Peers};
 use crate::node_id::NodeId;
 
 /// The state for counting the members of a node that stops without a majority.
@@ -31,6 +31,14 @@ impl Peers {
     pub(crate) fn expect_members(&mut self, mut unmet: BTreeSet<NodeId>) {
         unmet.retain(|id| *id != self.me && !self.peers.contains_key(id));
         self.electorate.get_or_insert_default().unmet = unmet;
+    }
+
+    /// Stops counting a member of the last run that an operator has given up. Its incarnation is unknown, so no other node
+    /// is told, and it may return.
+    pub(crate) fn forget_unmet(&mut self, id: NodeId, events: &mut Vec<PeerEvent>) {
+        if self.electorate.as_mut().is_some_and(|it| it.unmet.remove(&id)) {
+            events.push(PeerEvent::Forgotten { peer: id, floor: 0 });
+        }
     }
 
     /// Finds the peers that have been replaced. Call at each round, if a majority is required.

@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::net::TcpStream;
 use std::time::Duration;
 
+use crate::raft;
 use crate::standbys::{wait_total, with_copies};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
@@ -51,10 +52,9 @@ fn check(flock: &Flock) {
         assert_eq!(orders, [0, 1, 2, 3, 4]);
     }
     wait_total(flock, &Vec::from_iter(0..flock.nodes.len()), "flockmq_sessions", CLIENTS as f64);
-    assert!(
-        flock.nodes.iter().all(|node| !node.log().contains("reason=session_timeout")),
-        "claims have deadlocked"
-    );
+    for timeout in ["reason=session_timeout", "reason=claim_timeout"] {
+        assert!(flock.nodes.iter().all(|node| !node.log().contains(timeout)), "claims have deadlocked");
+    }
 }
 
 /// The payloads before the end marker. None is acknowledged, so the next connection would get them all again.
@@ -73,6 +73,16 @@ fn unacknowledged(mut client: Client) -> Option<Vec<u8>> {
 #[test]
 fn rapid_reconnects_keep_the_session_and_its_messages() {
     check(&Flock::start(3));
+}
+
+#[test]
+fn abandoned_raft_claims_do_not_block_the_next_one() {
+    check(&raft::start(3, |_, spec| {
+        spec.cluster_lines.push_str("raft.try_lock_timeout = \"30s\"\n");
+        spec.listener_lines.push_str("connect_timeout = \"1m\"\n");
+        // A held CONNECT would try again without logging its timeout.
+        spec.auth_lines.push_str("[mqtt]\nmax_connect_hold = \"0s\"\n");
+    }));
 }
 
 #[test]

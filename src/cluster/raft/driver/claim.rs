@@ -7,19 +7,20 @@ use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::debug;
 use flockmq_runtime::net::clock::now;
+use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout_at};
 
 use super::TICK;
 use super::member::Member;
 use crate::raft::claims::{Grant, Predecessor};
-use crate::raft::command::Ownership;
+use crate::raft::command::{Ownership, Seat};
 use crate::raft::frame::{Answer, Question, Whereabouts};
 use crate::raft::proposals::Ticket;
 use crate::raft::replica::Replica;
 use crate::stamp::Stamp;
 
-/// Most predecessors that are asked in turn. The watermark settles longer chains, and circles.
+/// Most predecessors that are asked in turn. A longer chain, or a cycle, ends with a request to all nodes.
 const HOPS_MAX: u8 = 8;
 
 /// The reason for which a client is refused.
@@ -59,8 +60,8 @@ pub struct RaftClaim {
     hops: u8,
     /// The last owner in the chain, and whether it has answered.
     last_owner: Option<(Ownership, bool)>,
-    /// The owners that had the client connected.
-    rivals: Vec<Ownership>,
+    /// The nodes that had the client connected, with their claims if they were in the chain.
+    rivals: Vec<(Seat, Option<Ownership>)>,
     /// An owner has reported a persistent session.
     expects_session: bool,
     is_exclusive: bool,
@@ -144,8 +145,8 @@ impl RaftClaim {
         loop {
             match self.next {
                 Predecessor::None => return Ok(()),
-                Predecessor::Unknown(index) => {
-                    self.await_watermark(index).await;
+                Predecessor::Unknown(_) => {
+                    self.fence_all(grant).await;
                     self.next = Predecessor::None;
                 }
                 Predecessor::Owner(_) if HOPS_MAX <= self.hops => {
@@ -153,24 +154,38 @@ impl RaftClaim {
                 }
                 Predecessor::Owner(owner) => {
                     self.last_owner = Some((owner, false));
-                    let answer = self.fence(grant, owner).await;
+                    let answer = self.fence(grant, owner.seat).await;
                     debug!(index = grant.index, ?owner, ?answer, "earlier owner settled");
                     self.hops += 1;
                     self.next = answer.map_or(Predecessor::None, |it| it.before);
                     self.last_owner = Some((owner, answer.is_some()));
-                    self.rivals.extend(answer.filter(|it| it.is_connected).map(|_| owner));
-                    self.expects_session |= answer.is_some_and(|it| it.has_persistent_session);
+                    self.on_fenced(owner.seat, Some(owner), answer);
                 }
             }
         }
     }
 
+    /// Asks every node that is in. Waiting for the watermark would deadlock: once a later claim has displaced this one,
+    /// this node holds the watermark below it.
+    async fn fence_all(&mut self, grant: Grant) {
+        let seats: Vec<Seat> =
+            self.member.replicated.with_head(|head| head.nodes_in().map(|(_, it)| it.seat).collect());
+        let answers = join_all(seats.iter().map(|seat| self.fence(grant, *seat))).await;
+        debug!(index = grant.index, ?answers, "all nodes settled");
+        seats.into_iter().zip(answers).for_each(|(seat, answer)| self.on_fenced(seat, None, answer));
+    }
+
+    fn on_fenced(&mut self, seat: Seat, claim: Option<Ownership>, answer: Option<Whereabouts>) {
+        self.rivals.extend(answer.filter(|it| it.is_connected).map(|_| (seat, claim)));
+        self.expects_session |= answer.is_some_and(|it| it.has_persistent_session);
+    }
+
     async fn await_rivals(&mut self) {
-        while let Some((grant, rival)) = self.grant.zip(self.rivals.last().copied()) {
+        while let Some((grant, (rival, _))) = self.grant.zip(self.rivals.last().copied()) {
             // A connection on this node is taken over when the client attaches.
             let me = self.member.identity.node;
             let is_own =
-                self.member.replicated.with_head(|it| it.at_seat(rival.seat).is_some_and(|it| it.0 == me));
+                self.member.replicated.with_head(|it| it.at_seat(rival).is_some_and(|it| it.0 == me));
             if !is_own && self.fence(grant, rival).await.is_some_and(|it| it.is_connected) {
                 sleep(TICK).await;
             } else {
@@ -179,10 +194,10 @@ impl RaftClaim {
         }
     }
 
-    /// Asks an earlier owner. `None` once its answer no longer matters: it is out, or the watermark has passed the claim.
-    async fn fence(&self, Grant { index, epoch, .. }: Grant, owner: Ownership) -> Option<Whereabouts> {
+    /// Asks a possible earlier owner. `None` once its answer no longer matters: it is out, or the watermark has passed the claim.
+    async fn fence(&self, Grant { index, epoch, .. }: Grant, seat: Seat) -> Option<Whereabouts> {
         let node_in = |replica: &Replica| {
-            replica.table.head.at_seat(owner.seat).filter(|(_, record)| record.is_in()).map(|(node, _)| node)
+            replica.table.head.at_seat(seat).filter(|(_, record)| record.is_in()).map(|(node, _)| node)
         };
         let node = node_in(&self.member.replicated.replica.lock());
         let answer = async {
@@ -206,10 +221,6 @@ impl RaftClaim {
             whereabouts = answer => Some(whereabouts),
             () = self.member.replicated.until(is_void) => None,
         }
-    }
-
-    async fn await_watermark(&self, index: u64) {
-        self.member.replicated.until(|replica| (index <= replica.watermark).then_some(())).await;
     }
 
     fn is_session_away(&self) -> bool {
@@ -250,7 +261,8 @@ impl Drop for RaftClaim {
         if self.is_exclusive {
             replica.finish(self.ticket);
         } else {
-            let owner = self.rivals.first().copied().or(self.last_owner.map(|(owner, _)| owner));
+            let rival = self.rivals.first().and_then(|(_, claim)| *claim);
+            let owner = rival.or(self.last_owner.map(|(owner, _)| owner));
             replica.abandon(self.ticket, owner.map(Predecessor::Owner));
             replica.proposals.hurry();
             replicated.has_commands.notify_one();

@@ -31,7 +31,7 @@ use self::admitted::Earlier;
 pub(super) use self::admitted::Entrance;
 use self::bulk::BulkTurn;
 pub(super) use self::hold::HoldBudget;
-use self::linger::{LINGER, linger};
+use self::linger::linger;
 pub(super) use self::parked::Parked;
 use super::Shared;
 use super::connection::{Connection, Input, Wants};
@@ -163,8 +163,7 @@ impl Conversation {
             this.tell_end(end);
             let is_closing = end != End::Network;
             if is_closing {
-                // On timeout the remaining bytes are not written.
-                _ = Box::pin(tokio::time::timeout(LINGER, this.part())).await;
+                Box::pin(this.part(end)).await;
             }
             this.connection.tap().on_closed(end.name());
             let connection = Arc::clone(&this.connection);
@@ -325,17 +324,6 @@ impl Conversation {
         }
         if let Some(it) = self.attached() {
             self.shared.broker.on_writable(clock::now(), &it.client, it.generation);
-        }
-    }
-
-    /// Waits until the final packets have been written to the client's socket.
-    async fn part(&mut self) {
-        let Some(it) = self.attached() else { return };
-        while let Duty::Part { room } = it.client.duty(it.generation) {
-            if self.connection.next(Wants { bytes: false, room, turn: false }).await == Input::Writable {
-                self.shared.broker.on_writable(clock::now(), &it.client, it.generation);
-            }
-            it.client.settle(it.generation);
         }
     }
 

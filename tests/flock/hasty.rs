@@ -4,6 +4,7 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
+use crate::standbys::wait_copies;
 use crate::support::flock::Flock;
 use crate::support::inbox::Message;
 use crate::support::mqtt::{Client, Options, Version};
@@ -94,6 +95,20 @@ fn packets_pipelined_after_connect_are_handled() {
         }
         expect_nothing_more(&flock, vec![watcher]);
     }
+}
+
+#[test]
+fn connack_that_waits_for_a_standby_outlasts_the_disconnect_behind_it() {
+    let flock = Flock::start(2);
+    wait_copies(&flock, 0..2, 2);
+    let options = Options::new(Version::V5, "hasty").persistent();
+    Client::connect(flock.nodes[0].mqtt(), &options).disconnect();
+    flock.nodes[1].pause();
+    let (mut stream, mut answer) = (TcpStream::connect(flock.nodes[0].mqtt()).unwrap(), Vec::new());
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.write_all(&[options.connect_packet(), last_words(Version::V5, "said", 0)].concat()).unwrap();
+    stream.read_to_end(&mut answer).expect("the node closes in order");
+    assert!(matches!(answer[..], [wire::CONNACK, _, 1, 0, ..]), "{answer:x?}");
 }
 
 /// Connections of one client are served in accept order, however many are pending.

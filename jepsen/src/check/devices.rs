@@ -19,7 +19,7 @@ const SLOW_CONNECT: Nanos = SECOND / 4;
 const STALE_AFTER_PAUSE: Nanos = SECOND;
 
 /// Time for which a node holds the last replies of a client that has sent DISCONNECT.
-const LINGER: Nanos = SECOND / 2;
+const LINGER: Nanos = 10 * SECOND;
 
 /// Connections that clients with a Will have left, and the times.
 fn left(facts: &Facts<'_>) -> HashMap<Connection, Nanos> {

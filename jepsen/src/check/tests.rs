@@ -632,8 +632,9 @@ fn c18_a_connect_is_answered_though_its_client_is_gone() {
 fn c18_exempts_a_stale_or_unanswered_connect_only_at_a_node_that_was_slow() {
     // The node, start and duration of another client's CONNECT, and the violations.
     let cases = [(0, 8_200, 300, 0), (0, 8_200, 100, 1), (2, 8_200, 300, 1), (0, 7_000, 300, 1)];
-    for ((node, at, took_ms, violations), is_answered) in
-        cases.into_iter().flat_map(|it| [(it, false), (it, true)])
+    let closed_early = ((0, 8_200, 300, 1), false, 9_600);
+    for ((node, at, took_ms, violations), is_answered, closed_at) in
+        cases.into_iter().flat_map(|it| [(it, false, 19_100), (it, true, 9_600)]).chain([closed_early])
     {
         let (mut told, ..) = two();
         told.connect_slowly(at, took_ms, 8, node, false);
@@ -644,7 +645,7 @@ fn c18_exempts_a_stale_or_unanswered_connect_only_at_a_node_that_was_slow() {
         if is_answered {
             told.note(9_100, What::Connected { client: 7, connection: 9, present: false });
         }
-        told.close(9_600, device);
+        told.close(closed_at, device);
         told.drained(40_000);
         told.check("C18", violations);
     }

@@ -146,6 +146,10 @@ impl Slot {
             history.ends.insert(running.life, end);
         }
     }
+
+    pub(crate) fn is_moving_sessions(&self) -> bool {
+        self.running().is_some_and(|it| it.cluster.takeover().is_moving_sessions())
+    }
 }
 
 impl Running {

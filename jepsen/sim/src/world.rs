@@ -333,12 +333,10 @@ impl World {
 
     /// Notices that every fault is over, all nodes agree, and no move from that time is unfinished.
     fn note_recovery(&mut self) {
-        let is_moving =
-            |slot: &Arc<Slot>| slot.running().is_some_and(|it| it.cluster.takeover().is_moving_sessions());
         self.has_recovered = self.has_recovered
             || self.planned.is_empty()
                 && self.down.is_empty()
-                && !self.slots.iter().any(is_moving)
+                && !self.slots.iter().any(|slot| slot.is_moving_sessions())
                 && self.roamers.look_for_doubled(&self.history).is_none()
                 && check::convergence(&self.slots, &self.down).is_ok();
     }

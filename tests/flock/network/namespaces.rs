@@ -144,10 +144,7 @@ impl Namespaces {
     /// router.
     #[track_caller]
     pub(crate) fn forward_port(&self, node: usize, outside: u16, inside: u16) {
-        let namespace = self.namespace(node);
-        let nft = |command: &str| {
-            run("ip", &["netns", "exec", &namespace, "nft", command]).expect("nft works");
-        };
+        let nft = |command: &str| self.nft_at(node, command);
         nft("add table ip router");
         nft("add chain ip router arriving { type nat hook prerouting priority -100 ; }");
         nft("add chain ip router local { type filter hook input priority 0 ; }");
@@ -161,15 +158,16 @@ impl Namespaces {
     /// Runs `action` while a firewall resets the node's connections to its peers, as a closed port would.
     #[track_caller]
     pub(crate) fn while_rejecting_dials(&self, node: usize, action: impl FnOnce()) {
-        let namespace = self.namespace(node);
-        let nft = |command: &str| {
-            run("ip", &["netns", "exec", &namespace, "nft", command]).expect("nft works");
-        };
+        let nft = |command: &str| self.nft_at(node, command);
         nft("add table ip firewall");
         nft("add chain ip firewall leaving { type filter hook output priority 0 ; }");
         nft("add rule ip firewall leaving tcp dport 7946 reject with tcp reset");
         action();
         nft("delete table ip firewall");
+    }
+
+    fn nft_at(&self, node: usize, command: &str) {
+        run("ip", &["netns", "exec", &self.namespace(node), "nft", command]).expect("nft works");
     }
 
     #[track_caller]

@@ -1,6 +1,5 @@
 //! The roamers' part of a run: where they go and what they publish.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use flockmq_mqtt::codec::Qos;
@@ -11,7 +10,7 @@ use tracing::debug;
 use super::{TOPICS, World};
 use crate::check;
 use crate::history::{Life, NodeAt};
-use crate::host::{Act, Command, Slot};
+use crate::host::{Act, Command};
 use crate::roamer::Place;
 use crate::visit::Visit;
 
@@ -147,10 +146,7 @@ impl World {
                 return Err(format!("roamer{number} has not got everything"));
             }
             // Late messages may still be on their way to a moved session.
-            let is_moving = |slot: &&Arc<Slot>| {
-                slot.running().is_some_and(|it| it.cluster.takeover().is_moving_sessions())
-            };
-            let moving = world.slots.iter().find(is_moving);
+            let moving = world.slots.iter().find(|slot| slot.is_moving_sessions());
             moving.map_or(Ok(()), |slot| Err(format!("node{} still moves sessions", slot.node)))
         })?;
         self.settle()

@@ -81,8 +81,7 @@ impl Peers {
         let limit = self.dead_after * LIMIT_FACTOR;
         for (id, peer) in &mut self.peers {
             // A node that waits for a majority declares no silent peer down.
-            let is_silent = self.dead_after <= now.saturating_duration_since(peer.last_sign);
-            let is_gone = peer.is_down || peer.has_left || is_silent;
+            let is_gone = peer.is_down || peer.has_left || peer.is_silent_for(now, self.dead_after);
             let found = if is_gone { None } else { peer.witnesses.disagreement(now, peer.link_up, limit) };
             let before = std::mem::replace(&mut peer.disagreement, found);
             match found {

@@ -178,9 +178,14 @@ impl Peer {
         self.has_left || self.is_nobody_there && !self.link_up
     }
 
+    /// Whether its last sign of life is at least this old.
+    pub(super) fn is_silent_for(&self, now: Instant, time: Duration) -> bool {
+        time <= now.saturating_duration_since(self.last_sign)
+    }
+
     /// Whether it has shown a sign of life within this time, on a link or by gossip.
     pub(crate) fn is_heard_within(&self, now: Instant, time: Duration) -> bool {
-        self.was_heard && !self.state().is_gone() && now.saturating_duration_since(self.last_sign) < time
+        self.was_heard && !self.state().is_gone() && !self.is_silent_for(now, time)
     }
 
     /// Whether its clients may be publishing. A starting node has no clients until it has this node's routes.

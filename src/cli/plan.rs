@@ -14,8 +14,8 @@ pub(super) enum Command {
   flockmq cluster plan remove node3
   flockmq cluster plan remove 0f3a92c1 --json
 
-Nothing is changed. The exit code is 0 only when no session and no delayed message would be lost, and a Raft \
-group would keep its quorum.")]
+Nothing is changed. The exit code is 0 only when no session and no delayed message would be lost, and the other \
+nodes would keep the Raft quorum or the majority that they need.")]
     Remove {
         /// The node's id, or its short id or name if unique
         #[arg(value_name = "NODE")]
@@ -42,11 +42,20 @@ pub(super) struct Standby {
     pub(super) lag_bytes: u64,
 }
 
+/// The majority that `cluster.minority_wait` requires, as one node reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+struct MajorityStatus {
+    members: usize,
+    reachable: usize,
+    survives_loss: bool,
+}
+
 /// A live node and its own report.
 struct Member {
     id: String,
     name: String,
     copies: Copies,
+    majority: Option<MajorityStatus>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -65,6 +74,8 @@ struct Plan {
     below_copies: Vec<String>,
     /// `None` in gossip mode.
     quorum: Option<Quorum>,
+    /// `None` unless `cluster.minority_wait` is in effect.
+    majority: Option<MajorityStatus>,
     #[serde(skip)]
     keeps_state: bool,
     is_safe: bool,
@@ -78,15 +89,16 @@ pub(super) async fn run(address: &str, command: &Command, json: bool) -> Result<
     let gone = live.iter().take_while(|node| node.id != meant.id).count();
     let mut members = Vec::new();
     for node in &live {
-        let copies = match node.is_self {
-            true => own_report["copies"].clone(),
-            false => Place::other(address, &node.id, &node.http).get("cluster").await?["copies"].clone(),
+        let report = match node.is_self {
+            true => own_report.clone(),
+            false => Place::other(address, &node.id, &node.http).get("cluster").await?,
         };
-        let copies: Option<Copies> = parse(address, copies)?;
+        let copies: Option<Copies> = parse(address, report["copies"].clone())?;
         members.push(Member {
             id: node.id.clone(),
             name: node.name.clone(),
             copies: copies.unwrap_or_default(),
+            majority: parse(address, report["majority"].clone())?,
         });
     }
     let plan = Plan::of(&members[gone], &members).with_quorum(Quorum::without(address, &meant.id).await?);
@@ -96,6 +108,9 @@ pub(super) async fn run(address: &str, command: &Command, json: bool) -> Result<
     }
     match plan.is_safe {
         true => Ok(()),
+        false if plan.keeps_state && plan.quorum.is_none_or(|it| it.holds) => {
+            Err(Failure::new(visible(&format!("the cluster has no majority without {}", plan.node))))
+        }
         false if plan.keeps_state => {
             Err(Failure::new(visible(&format!("the Raft group has no quorum without {}", plan.node))))
         }
@@ -121,8 +136,9 @@ impl Plan {
             delayed: *delayed,
             adopting: *adopting,
             quorum: None,
+            majority: gone.majority,
             keeps_state,
-            is_safe: keeps_state,
+            is_safe: keeps_state && gone.majority.is_none_or(|it| it.survives_loss),
             adopters,
             refilled: names(&|it| {
                 !is_short(it) && it.copies.standbys.iter().any(|standby| standby.id == gone.id)
@@ -159,7 +175,14 @@ impl Plan {
                 if holds { "a quorum" } else { "no quorum: drain the node, which hands over its vote" };
             format!("{remaining} of {voters} Raft voters would remain, which is {verdict}")
         });
-        [held, outcome].into_iter().chain(refilled).chain(short).chain(quorum).collect()
+        let minority = self.majority.filter(|it| !it.survives_loss).map(|it| {
+            let remaining = it.reachable.saturating_sub(1);
+            format!(
+                "{remaining} of {} members would remain, and refuse clients for cluster.minority_wait",
+                it.members
+            )
+        });
+        [held, outcome].into_iter().chain(refilled).chain(short).chain(quorum).chain(minority).collect()
     }
 }
 
@@ -171,7 +194,7 @@ mod tests {
         let standbys = vec![Standby { id: standby.0.to_owned(), state: standby.1.to_owned(), lag_bytes: 0 }];
         let copies =
             Copies { wanted, present: 1, sessions, delayed: sessions.map(|_| 0), adopting: 0, standbys };
-        Member { id: name.to_owned(), name: name.to_owned(), copies }
+        Member { id: name.to_owned(), name: name.to_owned(), copies, majority: None }
     }
 
     #[test]

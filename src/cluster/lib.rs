@@ -99,7 +99,7 @@ pub use self::membership::gossip::task::LAST_PEERS_OBSTACLE;
 use self::membership::gossip::task::Rounds;
 use self::membership::gossip::tunnel::Tunnel;
 pub use self::membership::past::OutOfDate;
-pub use self::membership::peers::PeerState;
+pub use self::membership::peers::{MajorityStatus, PeerState};
 pub use self::membership::twins::Renewal;
 pub use self::node_id::NodeId;
 pub use self::raft::driver::{

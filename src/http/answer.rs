@@ -8,7 +8,7 @@ use axum::extract::DefaultBodyLimit;
 use axum::extract::State as Shared;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use flockmq_cluster::{Concern, CopiesStatus, NodeStatus, Status};
+use flockmq_cluster::{Concern, CopiesStatus, MajorityStatus, NodeStatus, Status};
 use flockmq_runtime::net::clock;
 use serde::Serialize;
 use serde_json::json;
@@ -216,10 +216,19 @@ fn weight(headers: &HeaderMap, media_type: &str) -> f32 {
     weights.fold(0.0, f32::max)
 }
 
+/// The cluster as this node sees it, with its majority.
+#[derive(Serialize, ToSchema)]
+struct ClusterReport {
+    #[serde(flatten)]
+    status: Status,
+    /// `None` unless `cluster.minority_wait` is in effect.
+    majority: Option<MajorityStatus>,
+}
+
 /// Get the cluster's status as this node sees it.
 #[utoipa::path(get, path = "/api/v1/cluster",
-    responses((status = 200, description = "The status. A standalone node is a cluster of one.", body = Status)))]
-async fn cluster(Shared(state): Shared<State>) -> Json<Status> {
+    responses((status = 200, description = "The status. A standalone node is a cluster of one.", body = ClusterReport)))]
+async fn cluster(Shared(state): Shared<State>) -> Json<ClusterReport> {
     let mut status = status(&state);
     if let Some(own) = status.nodes.iter_mut().find(|node| node.is_self) {
         let mut alarms = state.certificates.alarms();
@@ -228,7 +237,7 @@ async fn cluster(Shared(state): Shared<State>) -> Json<Status> {
         alarms.extend(raft.map(|raft| raft.operator().alarm()).filter(|alarm| !alarm.is_empty()));
         own.alarm = alarms.join("; ").into();
     }
-    Json(status)
+    Json(ClusterReport { status, majority: state.cluster.as_ref().and_then(|it| it.standby().majority()) })
 }
 
 /// The cluster as this node sees it, with the readiness of `/health/ready`.

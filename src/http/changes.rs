@@ -364,7 +364,7 @@ async fn leave(
 /// Drain this node: hand its state to its peers, then leave.
 #[utoipa::path(post, path = "/api/v1/cluster/drain", request_body = Nothing, responses(
     (status = 202, description = "The drain has begun.", body = DrainProgress),
-    (status = 409, description = "There is no live peer to take over.")))]
+    (status = 409, description = "There is no live peer to take over, or the peers would lose their majority.")))]
 async fn drain(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -385,8 +385,23 @@ async fn drain(
             "no other node can take this node's Raft vote: start one with a data_dir, or let the node leave";
         return Err(Refusal(StatusCode::CONFLICT, error.to_owned()));
     }
+    if order.report().is_none() {
+        check_majority_survives_stop(&state).map_err(|error| Refusal(StatusCode::CONFLICT, error))?;
+    }
     order.give();
     Ok((StatusCode::ACCEPTED, Json(progress(&state))).into_response())
+}
+
+/// Fails if the other nodes would refuse clients for `cluster.minority_wait` once this one has stopped.
+pub(super) fn check_majority_survives_stop(state: &State) -> Result<(), String> {
+    match state.cluster.as_ref().and_then(|it| it.standby().majority()) {
+        Some(majority) if !majority.survives_stop => Err(format!(
+            "the other nodes would lose their majority, since only {} of {} members are reachable: start the \
+             missing nodes, or remove them with `flockmq cluster forget`",
+            majority.reachable, majority.members
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Drain any node of the cluster.
@@ -395,7 +410,7 @@ async fn drain(
     responses(
         (status = 202, description = "The drain has begun.", body = DrainProgress),
         (status = 404, description = "No node has this id."),
-        (status = 409, description = "There is no live peer to take over."),
+        (status = 409, description = "There is no live peer to take over, or the peers would lose their majority."),
         (status = 502, description = "The node cannot be reached, or runs an earlier release.")))]
 async fn drain_node(
     Shared(state): Shared<State>,

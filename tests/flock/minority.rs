@@ -10,7 +10,7 @@ use crate::standbys::{destroy, json, wait_copies};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
-use crate::support::{PATIENCE, http, wait_for, wire};
+use crate::support::{PATIENCE, http, wait_for, wait_until, wire};
 
 /// A PUBLISH at QoS 1 to `post`.
 const LETTER: &[u8] = b"\x32\x09\x00\x04post\x00\x07\x00";
@@ -129,6 +129,30 @@ fn minority_outlasts_a_restart_until_an_operator_ends_it() {
 }
 
 #[test]
+fn node_on_which_the_majority_depends_is_neither_drained_nor_restarted() {
+    let mut flock = start("forever", |_, _| ());
+    // The dead node has the lowest id, so one of two members is no majority.
+    flock.nodes.sort_by_cached_key(|node| json(node, "/api/v1/cluster")["id"].to_string());
+    let names = Vec::from_iter(flock.nodes.iter().map(|node| node.spec.name.clone()));
+    let plan = ["plan", "remove", &names[2]];
+    wait_for("the node can be spared", PATIENCE, || cluster_command(&flock.nodes[1], &plan).ok());
+    flock.nodes[0].kill();
+    flock.wait_state(2, &names[0], &["down"]);
+    let node = &flock.nodes[1];
+    let refused: [(&[&str], _); 3] = [
+        (&plan, "has no majority without"),
+        (&["restart", "--dry-run"], "only 2 of 3 members are reachable"),
+        (&["drain", &names[2]], "only 2 of 3 members are reachable"),
+    ];
+    for (command, reason) in refused {
+        let is_refused = |it: &Result<_, String>| it.as_ref().is_err_and(|error| error.contains(reason));
+        _ = wait_until(reason, PATIENCE, || cluster_command(node, command), is_refused);
+    }
+    cluster_command(node, &["forget", &names[0]]).unwrap();
+    wait_for("a restart is allowed", PATIENCE, || cluster_command(node, &["restart", "--dry-run"]).ok());
+}
+
+#[test]
 fn one_returning_node_restores_the_majority() {
     let mut flock = start("forever", |_, _| ());
     let sleeper = sleeper(&flock.nodes[2]);
@@ -171,9 +195,13 @@ fn sleeper_once_accepted(node: &Node) -> Options {
     sleeper(node)
 }
 
-/// The command's output, or its error.
 fn serve_alone(node: &Node) -> Result<String, String> {
-    let output = flockmq(&["cluster", "serve-alone", "--node", &node.http().to_string()]);
+    cluster_command(node, &["serve-alone"])
+}
+
+/// The command's output, or its error.
+fn cluster_command(node: &Node, arguments: &[&str]) -> Result<String, String> {
+    let output = flockmq(&[&["cluster"], arguments, &["--node", &node.http().to_string()]].concat());
     let text = |bytes| String::from_utf8(bytes).unwrap();
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }

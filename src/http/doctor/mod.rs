@@ -132,6 +132,7 @@ async fn examine_self(state: &State) -> (ExaminedNode, Vec<Finding>) {
         probes,
     );
     findings.extend(of_machine.flatten().into_iter().flatten().chain(of_probes));
+    findings.extend(examine_minority_wait(state));
     let (node_id, version) = (state.identity.id, VERSION.to_owned());
     let node = ExaminedNode { node: name.clone(), node_id, version, began_ms, ended_ms: clock::unix_ms() };
     let label = NodeLabels::new(state.cluster.as_deref()).of(node_id, name);
@@ -196,6 +197,17 @@ fn compare_clocks(own: &str, peer: &ExaminedNode, asked_ms: u64, answered_ms: u6
     let skew = humantime::format_duration(Duration::from_secs(skew_ms.saturating_add(500) / 1_000));
     let text = format!("The clock is {skew} {side} that of {own}, so the two disagree about expiry times.");
     Finding::new("clock", severity, text, "Synchronize both machines by NTP: `timedatectl set-ntp true`.")
+}
+
+fn examine_minority_wait(state: &State) -> Option<Finding> {
+    let older = state.cluster.as_ref()?.standby().members_without_minority_wait();
+    (!older.is_empty()).then(|| {
+        let text = format!(
+            "`cluster.minority_wait` has no effect, because these members do not support it: {}.",
+            older.join(", ")
+        );
+        Finding::new("version", Severity::Warning, text, UPGRADE)
+    })
 }
 
 fn compare_versions(own: &str, version: &str) -> Finding {

@@ -7,8 +7,25 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use serde::Serialize;
+use utoipa::ToSchema;
+
 use super::{Peer, PeerEvent, PeerState, Peers};
 use crate::node_id::NodeId;
+
+/// The majority that `cluster.minority_wait` requires, and whether it depends on this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct MajorityStatus {
+    /// The number of members, including this node and those that are down.
+    pub members: usize,
+    /// The members that respond, including this node.
+    pub reachable: usize,
+    /// False if reachable peers would have no majority after this node's failure.
+    pub survives_loss: bool,
+    /// False if they would have none after it has stopped or drained, which ends its membership.
+    pub survives_stop: bool,
+}
 
 /// The state for counting the members of a node that stops without a majority.
 #[derive(Debug, Default)]
@@ -83,16 +100,28 @@ impl Peers {
         }
     }
 
-    /// Whether this node and the peers that have responded after `since` are more than half of the members. At exactly
-    /// half, the side with the lowest node id has the majority.
+    /// Whether this node and the peers that have responded after `since` are a majority.
     pub(crate) fn hears_majority(&self, since: Instant) -> bool {
-        let has_responded = |peer: &Peer| !peer.state().is_gone() && Some(since) < peer.responded_at;
-        let members = 1 + self.members().count() + self.unmet().count();
-        let heard = 1 + self.members().filter(|(_, peer)| has_responded(peer)).count();
-        let voices = self.members().map(|(id, peer)| (id, has_responded(peer))).take(1);
-        let lowest = voices.chain(self.unmet().map(|id| (id, false))).min();
-        let hears_lowest = lowest.is_none_or(|(id, is_heard)| self.me < id || is_heard);
-        members < 2 * heard || members == 2 * heard && hears_lowest
+        is_majority(self.responses(since).chain([(self.me, true)]))
+    }
+
+    /// What the peers that have responded after `since` would count without this node.
+    pub(crate) fn majority_status(&self, since: Instant) -> MajorityStatus {
+        let heard_peers = self.responses(since).filter(|(_, has_responded)| *has_responded).count();
+        MajorityStatus {
+            members: 1 + self.responses(since).count(),
+            reachable: 1 + heard_peers,
+            survives_loss: heard_peers == 0 || is_majority(self.responses(since).chain([(self.me, false)])),
+            survives_stop: heard_peers == 0 || is_majority(self.responses(since)),
+        }
+    }
+
+    /// Each other member, and whether it has responded after `since`.
+    fn responses(&self, since: Instant) -> impl Iterator<Item = (NodeId, bool)> {
+        let has_responded = move |peer: &Peer| !peer.state().is_gone() && Some(since) < peer.responded_at;
+        self.members()
+            .map(move |(id, peer)| (id, has_responded(peer)))
+            .chain(self.unmet().map(|id| (id, false)))
     }
 
     /// Whether more than half of the members may be serving without this node. Their ports do not refuse connections,
@@ -132,4 +161,12 @@ impl Peers {
     pub(crate) fn unmet(&self) -> impl Iterator<Item = NodeId> {
         self.electorate.iter().flat_map(|it| &it.unmet).copied()
     }
+}
+
+/// Whether more than half of the members are heard. At exactly half, the side with the lowest node id has the majority.
+fn is_majority(members: impl Iterator<Item = (NodeId, bool)>) -> bool {
+    let (mut all, mut heard) = (0, 0);
+    let lowest =
+        members.inspect(|(_, is_heard)| (all, heard) = (all + 1, heard + usize::from(*is_heard))).min();
+    all < 2 * heard || all == 2 * heard && lowest.is_some_and(|(_, is_heard)| is_heard)
 }

@@ -17,6 +17,7 @@ use flockmq_mqtt::seeded_bugs::{self, Bug};
 use self::disagreement::Witnesses;
 pub(crate) use self::disagreement::{DISAGREEMENTS, Disagreement};
 use self::majority::Electorate;
+pub use self::majority::MajorityStatus;
 use self::peer::Lived;
 pub(crate) use self::peer::Peer;
 use super::forgotten::{Floor, Forgotten};
@@ -503,7 +504,7 @@ impl Peers {
     pub(crate) fn on_tick(&mut self, now: Instant, events: &mut Vec<PeerEvent>) {
         self.forgive_own_pause(now);
         for (id, peer) in &mut self.peers {
-            let is_silent = now.saturating_duration_since(peer.last_sign) >= self.dead_after;
+            let is_silent = peer.is_silent_for(now, self.dead_after);
             if is_silent && !self.is_suspended && !peer.is_down && !peer.has_left {
                 (peer.is_down, peer.was_live, peer.link_up) = (true, false, false);
                 (peer.counts, peer.gone_since) = (false, Some(now));

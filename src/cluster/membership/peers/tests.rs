@@ -668,6 +668,24 @@ fn exactly_one_side_of_any_partition_has_the_majority() {
 }
 
 #[test]
+fn node_predicts_the_count_of_its_peers_after_its_loss_or_stop() {
+    for (nodes, running) in (2..=6).flat_map(|nodes| (1..1_u32 << nodes).map(move |it| (nodes, it))) {
+        let running = Vec::from_iter((1..=nodes).filter(|id| running >> (id - 1) & 1 == 1));
+        for &gone in &running {
+            let rest = Vec::from_iter(running.iter().copied().filter(|id| *id != gone));
+            let Some(&survivor) = rest.first() else { continue };
+            let (own, since) = view(gone, nodes, &running);
+            let status = own.majority_status(since);
+            assert_eq!((status.members as u128, status.reachable), (nodes, running.len()));
+            let (mut peers, since) = view(survivor, nodes, &rest);
+            assert_eq!(status.survives_loss, peers.hears_majority(since), "{rest:?} of {nodes}, {gone} lost");
+            peers.on_bye(since + ROUND, NodeId::new(gone), 1, &mut Vec::new());
+            assert_eq!(status.survives_stop, peers.hears_majority(since), "{rest:?} of {nodes}, {gone} left");
+        }
+    }
+}
+
+#[test]
 fn majority_needs_responses_and_does_not_count_nodes_that_have_left() {
     let (mut peers, since) = view(3, 3, &[]);
     [1, 2].iter().for_each(|id| peers.on_sign(since + ROUND, NodeId::new(*id), &mut Vec::new()));

@@ -10,7 +10,7 @@ use flockmq_mqtt::seeded_bugs::{self, Bug};
 use crate::context::Context;
 use crate::frame::feature_bits::FEATURE_MINORITY_WAIT;
 use crate::membership::driver::MembershipDriver;
-use crate::membership::peers::PeerState;
+use crate::membership::peers::{MajorityStatus, PeerState};
 use crate::node_id::NodeId;
 use crate::raft::driver::{Lease, RaftDriver};
 use crate::standby::failover::owner::Quorum;
@@ -56,8 +56,7 @@ impl Majority {
             return if lease.is_missing() { Quorum::NoLease } else { Quorum::Held };
         }
         let Some(wait) = self.wait() else { return Quorum::Held };
-        let since = now.checked_sub(FailoverTimer::Freeze.duration(&self.context.settings)).unwrap_or(now);
-        match self.membership.with_peers(|peers| peers.hears_majority(since)) {
+        match self.membership.with_peers(|peers| peers.hears_majority(self.responses_count_from(now))) {
             true => Quorum::Held,
             false => Quorum::NoMajority(wait),
         }
@@ -88,10 +87,24 @@ impl Majority {
         if wait.is_zero() || seeded_bugs::has(Bug::MinorityServes) {
             return None;
         }
-        let older = self.context.links.peers_where(|link| !link.may_have(FEATURE_MINORITY_WAIT));
-        let is_member =
-            |id: &NodeId| self.membership.with_peers(|it| it.members().any(|(member, _)| member == *id));
-        (!older.iter().any(is_member)).then_some(wait)
+        self.older_members().is_empty().then_some(wait)
+    }
+
+    /// The members whose release does not support `cluster.minority_wait`.
+    pub(super) fn older_members(&self) -> Vec<NodeId> {
+        let mut older = self.context.links.peers_where(|link| !link.may_have(FEATURE_MINORITY_WAIT));
+        older.retain(|id| self.membership.with_peers(|it| it.members().any(|(member, _)| member == *id)));
+        older
+    }
+
+    /// `None` unless the count of members decides whether this node serves.
+    pub(super) fn status(&self, now: Instant) -> Option<MajorityStatus> {
+        self.wait().filter(|_| self.lease().is_none())?;
+        Some(self.membership.with_peers(|peers| peers.majority_status(self.responses_count_from(now))))
+    }
+
+    fn responses_count_from(&self, now: Instant) -> Instant {
+        now.checked_sub(FailoverTimer::Freeze.duration(&self.context.settings)).unwrap_or(now)
     }
 
     /// Whether the members that may be waiting in a minority could have all replicas of a session.

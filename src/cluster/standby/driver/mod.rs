@@ -61,6 +61,7 @@ use crate::link::handshake::Hello;
 use crate::link::{Link, LinkError};
 use crate::membership::driver::MembershipDriver;
 use crate::membership::gossip::{Member, Membership};
+use crate::membership::peers::MajorityStatus;
 use crate::node_id::NodeId;
 use crate::raft::driver::RaftDriver;
 use crate::routing::driver::RoutingDriver;
@@ -256,6 +257,21 @@ impl StandbyDriver {
     /// The node does not wait, or needs a Raft lease.
     pub fn serve_alone(&self) -> Result<(), ServeAloneError> {
         self.resumption.serve_alone()
+    }
+
+    /// The majority, while `cluster.minority_wait` is in effect.
+    #[must_use]
+    pub fn majority(&self) -> Option<MajorityStatus> {
+        self.sender.majority.status(now())
+    }
+
+    /// The names of the members whose older release keeps a configured `cluster.minority_wait` from taking effect.
+    #[must_use]
+    pub fn members_without_minority_wait(&self) -> Vec<String> {
+        if self.context.settings.minority_wait.is_zero() {
+            return Vec::new();
+        }
+        self.sender.majority.older_members().into_iter().map(|id| self.context.name_of(id)).collect()
     }
 
     /// Whether unreachable members that may be waiting in a minority could have all replicas of a session.

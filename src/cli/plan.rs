@@ -109,7 +109,7 @@ pub(super) async fn run(address: &str, command: &Command, json: bool) -> Result<
     match plan.is_safe {
         true => Ok(()),
         false if plan.keeps_state && plan.quorum.is_none_or(|it| it.holds) => {
-            Err(Failure::new(visible(&format!("the cluster has no majority without {}", plan.node))))
+            Err(Failure::new(visible(&format!("the cluster would have no majority if {} failed", plan.node))))
         }
         false if plan.keeps_state => {
             Err(Failure::new(visible(&format!("the Raft group has no quorum without {}", plan.node))))
@@ -178,7 +178,7 @@ impl Plan {
         let minority = self.majority.filter(|it| !it.survives_loss).map(|it| {
             let remaining = it.reachable.saturating_sub(1);
             format!(
-                "{remaining} of {} members would remain, and refuse clients for cluster.minority_wait",
+                "if it failed, the remaining {remaining} of {} members would refuse clients for cluster.minority_wait",
                 it.members
             )
         });

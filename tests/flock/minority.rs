@@ -140,7 +140,7 @@ fn node_on_which_the_majority_depends_is_neither_drained_nor_restarted() {
     flock.wait_state(2, &names[0], &["down"]);
     let node = &flock.nodes[1];
     let refused: [(&[&str], _); 3] = [
-        (&plan, "has no majority without"),
+        (&plan, "would have no majority if"),
         (&["restart", "--dry-run"], "only 2 of 3 members are reachable"),
         (&["drain", &names[2]], "only 2 of 3 members are reachable"),
     ];
@@ -148,6 +148,7 @@ fn node_on_which_the_majority_depends_is_neither_drained_nor_restarted() {
         let is_refused = |it: &Result<_, String>| it.as_ref().is_err_and(|error| error.contains(reason));
         _ = wait_until(reason, PATIENCE, || cluster_command(node, command), is_refused);
     }
+    assert!(json(node, "/api/v1/doctor")["findings"].to_string().contains("would end the majority"));
     cluster_command(node, &["forget", &names[0]]).unwrap();
     wait_for("a restart is allowed", PATIENCE, || cluster_command(node, &["restart", "--dry-run"]).ok());
 }

@@ -132,7 +132,7 @@ async fn examine_self(state: &State) -> (ExaminedNode, Vec<Finding>) {
         probes,
     );
     findings.extend(of_machine.flatten().into_iter().flatten().chain(of_probes));
-    findings.extend(examine_minority_wait(state));
+    findings.extend(examine_minority_wait(state).or_else(|| examine_majority(state)));
     let (node_id, version) = (state.identity.id, VERSION.to_owned());
     let node = ExaminedNode { node: name.clone(), node_id, version, began_ms, ended_ms: clock::unix_ms() };
     let label = NodeLabels::new(state.cluster.as_deref()).of(node_id, name);
@@ -208,6 +208,16 @@ fn examine_minority_wait(state: &State) -> Option<Finding> {
         );
         Finding::new("version", Severity::Warning, text, UPGRADE)
     })
+}
+
+fn examine_majority(state: &State) -> Option<Finding> {
+    let majority = state.cluster.as_ref()?.standby().majority().filter(|it| !it.survives_loss)?;
+    let text = format!(
+        "This node's failure would end the majority: {} of {} members are reachable.",
+        majority.reachable, majority.members
+    );
+    let remedy = "Run at least three nodes, and remove lost ones with `flockmq cluster forget`.";
+    Some(Finding::new("majority", Severity::Warning, text, remedy))
 }
 
 fn compare_versions(own: &str, version: &str) -> Finding {

@@ -180,9 +180,13 @@ impl Conversation {
         }
     }
 
-    /// Waits out a freeze. A fenced node ends an established connection, and reads a new one in order to refuse it.
+    /// Waits out a freeze. A fenced node ends an established connection. A node that is fenced or has no lease reads a
+    /// new one in order to refuse it.
     async fn await_thaw(&mut self) -> Result<(), End> {
         let client = self.attached().map(|it| &*it.client);
+        if client.is_none() && self.shared.broker.claims().lacks_lease() {
+            return Ok(());
+        }
         if self.shared.broker.await_thaw(client).await || client.is_none() { Ok(()) } else { Err(End::Ours) }
     }
 

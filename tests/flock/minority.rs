@@ -177,6 +177,25 @@ fn raft_node_that_closes_its_clients_never_serves_alone() {
     wake(last, &sleeper_once_accepted(last));
 }
 
+#[test]
+fn resumed_raft_node_without_a_lease_refuses_clients_before_it_thaws() {
+    let flock = raft::start(3, |_, spec| {
+        spec.cluster_lines += "dead_after = \"10s\"\n";
+        spec.auth_lines += "[mqtt]\nmax_connect_hold = \"0s\"\n";
+    });
+    let node = &flock.nodes[0];
+    let sleeper = sleeper_once_accepted(node);
+    wait_copies(&flock, 0..3, 2);
+    node.pause();
+    wait_for("its lease has ended", PATIENCE, || {
+        flock.nodes[1].log().contains("a node is out").then_some(())
+    });
+    flock.nodes[1..].iter().for_each(Node::pause);
+    node.resume();
+    assert_eq!(Client::refusal(node.mqtt(), &sleeper), Some(0x88));
+    assert!(!node.log().contains("reads from its clients again"));
+}
+
 fn start(wait: &str, adapt: impl Fn(usize, &mut Spec)) -> Flock {
     let flock = Flock::start_with(3, |node, spec| {
         adapt(node, spec);

@@ -259,6 +259,10 @@ impl Conversation {
         };
         if let Earlier::Retry(until, cause) = *earlier {
             self.await_retry(until, cause).await?;
+            // The lease can return before the thaw.
+            if cause == self.shared.broker.isolation_cause() && self.shared.broker.is_frozen() {
+                return self.hold_connect(negotiated, cause);
+            }
         }
         let waiting = async {
             match &mut *earlier {

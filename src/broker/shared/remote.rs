@@ -177,8 +177,9 @@ impl Dispatcher {
             state.tried.note(me, Room::Away);
             return self.deliver_in_cluster(now, cluster, &mut copies, &group, state, burst);
         }
-        // A node that has just started may lack the group's routes, so it leaves the choice to the sender.
-        let sender = Some(NodeId::new(id.node)).filter(|it| *it != me && !self.catch_up.is_done());
+        // A node that has just started or resumed may lack the group's routes, so it leaves the choice to the sender.
+        let may_lack_routes = !self.catch_up.is_done() || self.context.is_frozen();
+        let sender = Some(NodeId::new(id.node)).filter(|it| *it != me && may_lack_routes);
         let reason = match roomiest.or(group.nodes.first().copied()).or(group.away).or(sender) {
             Some(node) if cluster.shared().spool_for_group(node, share, &copies.message(), burst.links()) => {
                 return;

@@ -180,7 +180,10 @@ fn a_blocked_gateway_holds_up_no_other_device() {
             flock.nodes[0].kill();
             flock.nodes[0].restart();
             flock.nodes[0].wait_ready();
-            wait_worker(&flock.nodes[0], |it| it["state"] == "retrying");
+            // A worker that is starting is also `retrying`, but has no failed message to skip yet.
+            wait_worker(&flock.nodes[0], |it| {
+                it["state"] == "retrying" && it["last_error"].to_string().contains("503")
+            });
         }
         command(&flock.nodes[0], &["bridges", "skip", "hook"]);
         target.expect_numbers((0..100).chain(0..3_000));

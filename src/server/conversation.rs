@@ -31,7 +31,7 @@ use self::admitted::Earlier;
 pub(super) use self::admitted::Entrance;
 use self::bulk::BulkTurn;
 pub(super) use self::hold::HoldBudget;
-use self::linger::linger;
+use self::linger::{linger, part};
 pub(super) use self::parked::Parked;
 use super::Shared;
 use super::connection::{Connection, Input, Wants};
@@ -163,7 +163,7 @@ impl Conversation {
             this.tell_end(end);
             let is_closing = end != End::Network;
             if is_closing {
-                Box::pin(this.part(end)).await;
+                Box::pin(part(&this.shared.broker, &this.connection, this.attached(), end)).await;
             }
             this.connection.tap().on_closed(end.name());
             let connection = Arc::clone(&this.connection);

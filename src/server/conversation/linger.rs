@@ -3,10 +3,10 @@
 use std::io;
 use std::time::Duration;
 
-use flockmq_broker::Duty;
+use flockmq_broker::{Attached, Broker, Duty};
 use flockmq_runtime::net::clock;
 
-use super::{Conversation, End, SCRATCH};
+use super::{End, SCRATCH};
 use crate::connection::{Connection, Input, Wants};
 
 /// Limits on closing: the time allowed for writing the final packets and again for the client to read them,
@@ -17,20 +17,18 @@ const LINGER_BYTES_MAX: usize = 1 << 20;
 /// silent standby.
 const HELD_REPLIES_WAIT_MAX: Duration = Duration::from_secs(10);
 
-impl Conversation {
-    /// Waits until the final packets have been written to the client's socket. On timeout the rest is not written.
-    pub(super) async fn part(&mut self, end: End) {
-        let Some(it) = self.attached() else { return };
-        let began = clock::now();
-        while let Duty::Part { room } = it.client.duty(it.generation) {
-            let limit = if end == End::Goodbye && !room { HELD_REPLIES_WAIT_MAX } else { LINGER };
-            let next = self.connection.next(Wants { bytes: false, room, turn: false });
-            let Ok(input) = tokio::time::timeout_at((began + limit).into(), next).await else { return };
-            if input == Input::Writable {
-                self.shared.broker.on_writable(clock::now(), &it.client, it.generation);
-            }
-            it.client.settle(it.generation);
+/// Waits until the final packets have been written to the client's socket. On timeout the rest is not written.
+pub(super) async fn part(broker: &Broker, connection: &Connection, attached: Option<&Attached>, end: End) {
+    let Some(it) = attached else { return };
+    let began = clock::now();
+    while let Duty::Part { room } = it.client.duty(it.generation) {
+        let limit = if end == End::Goodbye && !room { HELD_REPLIES_WAIT_MAX } else { LINGER };
+        let next = connection.next(Wants { bytes: false, room, turn: false });
+        let Ok(input) = tokio::time::timeout_at((began + limit).into(), next).await else { return };
+        if input == Input::Writable {
+            broker.on_writable(clock::now(), &it.client, it.generation);
         }
+        it.client.settle(it.generation);
     }
 }
 

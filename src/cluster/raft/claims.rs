@@ -19,7 +19,7 @@ use super::proposals::Ticket;
 pub(super) enum Predecessor {
     None,
     Owner(Ownership),
-    /// Any node, until the watermark has reached this index.
+    /// Any node, until the watermark has reached this index. Only nodes up to release 0.3.0 read the index.
     Unknown(u64),
 }
 

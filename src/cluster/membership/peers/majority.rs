@@ -105,7 +105,7 @@ impl Peers {
         is_majority(self.responses(since).chain([(self.me, true)]))
     }
 
-    /// What the peers that have responded after `since` would count without this node.
+    /// Predicts whether the peers would keep a majority without this node. Only responses after `since` count.
     pub(crate) fn majority_status(&self, since: Instant) -> MajorityStatus {
         let heard_peers = self.responses(since).filter(|(_, has_responded)| *has_responded).count();
         MajorityStatus {

@@ -194,7 +194,8 @@ impl RaftClaim {
         }
     }
 
-    /// Asks a possible earlier owner. `None` once its answer no longer matters: it is out, or the watermark has passed the claim.
+    /// Asks a possible earlier owner. `None` once its answer no longer matters: it is out, or the watermark has
+    /// passed the claim.
     async fn fence(&self, Grant { index, epoch, .. }: Grant, seat: Seat) -> Option<Whereabouts> {
         let node_in = |replica: &Replica| {
             replica.table.head.at_seat(seat).filter(|(_, record)| record.is_in()).map(|(node, _)| node)

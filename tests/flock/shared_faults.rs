@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::network::{Network, Traffic};
 use crate::raft;
 use crate::standbys::{destroy, start, wait_copies};
 use crate::support::flock::Flock;
@@ -100,4 +101,47 @@ fn unacknowledged_job_of_an_adopted_member_goes_to_a_connected_one() {
     wait_copies(&flock, 0..3, 2);
     destroy(&mut flock, 2);
     assert_eq!(steady.message(PATIENCE).expect("the job").payload, b"held");
+}
+
+#[test]
+fn cut_off_node_returns_a_job_whose_new_member_it_cannot_know() {
+    let Some(network) = Network::new(3) else { return };
+    let flock = Flock::start_with(3, |node, spec| {
+        network.place(node, spec);
+        spec.cluster_lines += "dead_after = \"10s\"\n";
+    });
+    let wait_route = |node: usize, expected: &[&str]| {
+        wait_until(
+            "the route is known",
+            PATIENCE,
+            || flock.nodes[node].nodes_of_route("jobs"),
+            |it| it == expected,
+        );
+    };
+    let mut old = join(&flock, 2, 2);
+    let mut new = admitted(&flock.nodes[1], &worker(1));
+    let mut publisher = admitted(&flock.nodes[0], &Options::new(Version::V5, "publisher"));
+    flock.wait_route("jobs", &["node3"]);
+    wait_copies(&flock, 0..3, 2);
+
+    // The sender's cut is short, so that the third node is not adopted.
+    network.cut(Traffic::Tcp, &[2], &[1]);
+    flock.wait_state(2, "node2", &["suspect"]);
+    network.cut(Traffic::All, &[2], &[0, 1]);
+    // The acknowledgements of these packets may wait for the end of the cut.
+    publisher.send(&wire::packet(0x34, b"\x00\x04jobs\x00\x07\x00job"));
+    let spooled = || flock.nodes[0].metric("flockmq_cluster_spool_messages");
+    wait_until("the job is spooled", PATIENCE, spooled, |count| *count == 1.0);
+    old.send(&wire::packet(0xa2, b"\x00\x07\x00\x00\x0d$share/g/jobs"));
+    wait_route(2, &[]);
+    new.send(&wire::packet(0x82, b"\x00\x07\x00\x00\x0d$share/g/jobs\x02"));
+    wait_route(0, &["node2", "node3"]);
+
+    network.cut(Traffic::Udp, &[2], &[0, 1]);
+    network.heal_cuts_of(Traffic::All);
+    wait_route(0, &["node2"]);
+    wait_until("the job has left the spool", PATIENCE, spooled, |count| *count == 0.0);
+    network.heal();
+    let mut packets = std::iter::from_fn(|| new.next_packet(PATIENCE).ok());
+    assert!(packets.any(|it| it.kind() == wire::PUBLISH && it.body.ends_with(b"job")));
 }

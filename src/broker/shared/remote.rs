@@ -177,10 +177,9 @@ impl Dispatcher {
             state.tried.note(me, Room::Away);
             return self.deliver_in_cluster(now, cluster, &mut copies, &group, state, burst);
         }
-        // A node that has just started or resumed may lack the group's routes, so it leaves the choice to the sender.
-        let may_lack_routes = !self.catch_up.is_done() || self.context.is_frozen();
-        let sender = Some(NodeId::new(id.node)).filter(|it| *it != me && may_lack_routes);
-        let reason = match roomiest.or(group.nodes.first().copied()).or(group.away).or(sender) {
+        let sender =
+            || Some(NodeId::new(id.node)).filter(|it| *it != me && self.may_lack_routes(now, cluster));
+        let reason = match roomiest.or(group.nodes.first().copied()).or(group.away).or_else(sender) {
             Some(node) if cluster.shared().spool_for_group(node, share, &copies.message(), burst.links()) => {
                 return;
             }
@@ -188,6 +187,12 @@ impl Dispatcher {
             None => DropReason::SessionEnded,
         };
         self.context.drop_copies(&share.to_string(), [copies.publication().tag], reason);
+    }
+
+    /// Whether a group without routes here may still have members, so that its messages go back to their sender. Each
+    /// condition is temporary, or two nodes would exchange the messages of an ended group for ever.
+    fn may_lack_routes(&self, now: Instant, cluster: &Cluster) -> bool {
+        !self.catch_up.is_done() || self.context.is_frozen() || cluster.membership().is_converging(now)
     }
 
     /// Redispatches a message that a member did not receive because it left or its session ended.

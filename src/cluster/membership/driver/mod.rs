@@ -359,6 +359,12 @@ impl MembershipDriver {
         self.heirs().is_empty() && self.with_peers(|peers| peers.iter().any(|(_, peer)| is_stopping(peer)))
     }
 
+    /// Whether links are failing or returning, so that other nodes may know routes that this one lacks.
+    #[must_use]
+    pub fn is_converging(&self, now: Instant) -> bool {
+        self.with_peers(|peers| peers.is_converging(now))
+    }
+
     /// The live peers that can take over this node's state, sorted by id.
     #[must_use]
     pub fn heirs(&self) -> Vec<NodeId> {

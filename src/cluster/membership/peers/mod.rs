@@ -468,6 +468,12 @@ impl Peers {
         }
     }
 
+    /// Whether a peer that may be running is not live, and some peer's state has changed within `dead_after`.
+    pub(crate) fn is_converging(&self, now: Instant) -> bool {
+        self.peers.values().any(|peer| peer.state() != PeerState::Live && !peer.has_ended())
+            && self.peers.values().any(|peer| peer.time_in_state(now) < self.dead_after)
+    }
+
     fn check_live(&mut self, id: NodeId, events: &mut Vec<PeerEvent>) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if peer.state() == PeerState::Live {

@@ -757,3 +757,15 @@ fn peers_of_the_last_run_count_until_a_majority_is_heard() {
         );
     }
 }
+
+#[test]
+fn lost_peer_counts_as_converging_only_after_a_change_of_state() {
+    let mut case = Case::live();
+    assert!(!case.peers.is_converging(case.now));
+    case.peers.on_link_down(case.now, PEER, "reset".to_owned());
+    assert!(case.peers.is_converging(case.now));
+    case.rounds(50, false);
+    assert!(!case.peers.is_converging(case.now));
+    case.round(true);
+    assert!(case.peers.is_converging(case.now));
+}

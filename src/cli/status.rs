@@ -52,6 +52,9 @@ impl Status {
         let is_meant = |node: &&NodeStatus| node.name == whom || 8 <= whom.len() && node.id.starts_with(whom);
         match self.nodes.iter().filter(|node| node.is_live()).filter(is_meant).collect::<Vec<_>>()[..] {
             [node] => Ok(node),
+            [] if self.nodes.iter().filter(is_meant).any(|node| node.state == "down") => Err(Failure::new(
+                format!("{whom:?} is down: start it, or remove it with `flockmq cluster forget`"),
+            )),
             [] => Err(Failure::new(format!("no live node has the name or id {whom:?}"))),
             _ => Err(Failure::new(format!("several nodes are {whom:?}: give the id"))),
         }

@@ -95,3 +95,12 @@ fn a_rewrite_takes_counted_word_characters() {
         assert_eq!(client.expect_message().topic, rewritten);
     }
 }
+
+#[test]
+fn plan_for_a_dead_node_points_to_forget() {
+    let mut flock = Flock::start(2);
+    flock.nodes[1].kill();
+    flock.wait_state(0, "node2", &["down"]);
+    let terminal = terminal_at(&flock.nodes[0]);
+    assert_has(&terminal.fail("flockmq cluster plan remove node2"), "flockmq cluster forget");
+}

@@ -44,7 +44,7 @@ pub(super) struct Standby {
 
 /// The majority that `cluster.minority_wait` requires, as one node reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
-struct MajorityStatus {
+struct Majority {
     members: usize,
     reachable: usize,
     survives_loss: bool,
@@ -55,7 +55,7 @@ struct Member {
     id: String,
     name: String,
     copies: Copies,
-    majority: Option<MajorityStatus>,
+    majority: Option<Majority>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -75,7 +75,7 @@ struct Plan {
     /// `None` in gossip mode.
     quorum: Option<Quorum>,
     /// `None` unless `cluster.minority_wait` is in effect.
-    majority: Option<MajorityStatus>,
+    majority: Option<Majority>,
     #[serde(skip)]
     keeps_state: bool,
     is_safe: bool,

@@ -373,23 +373,22 @@ async fn drain(
     let Nothing {} = permit(&state, &headers, body)?;
     let cluster = cluster(&state)?;
     let order = &state.changes.drain;
-    if order.report().is_none() && cluster.membership().heirs().is_empty() {
-        let error =
-            "there is no live peer to take over this node's state: wait for one, or let the node leave";
-        return Err(Refusal(StatusCode::CONFLICT, error.to_owned()));
-    }
-    if order.report().is_none()
-        && cluster.raft().is_some_and(|raft| raft.vote_handover() == VoteHandover::NoSuccessor)
-    {
-        let error =
-            "no other node can take this node's Raft vote: start one with a data_dir, or let the node leave";
-        return Err(Refusal(StatusCode::CONFLICT, error.to_owned()));
-    }
     if order.report().is_none() {
-        check_majority_survives_stop(&state).map_err(|error| Refusal(StatusCode::CONFLICT, error))?;
+        check_can_drain(&state, cluster).map_err(|error| Refusal(StatusCode::CONFLICT, error))?;
     }
     order.give();
     Ok((StatusCode::ACCEPTED, Json(progress(&state))).into_response())
+}
+
+fn check_can_drain(state: &State, cluster: &Cluster) -> Result<(), String> {
+    let error = if cluster.membership().heirs().is_empty() {
+        "there is no live peer to take over this node's state: wait for one, or let the node leave"
+    } else if cluster.raft().is_some_and(|raft| raft.vote_handover() == VoteHandover::NoSuccessor) {
+        "no other node can take this node's Raft vote: start one with a data_dir, or let the node leave"
+    } else {
+        return check_majority_survives_stop(state);
+    };
+    Err(error.to_owned())
 }
 
 /// Fails if the other nodes would refuse clients for `cluster.minority_wait` once this one has stopped.

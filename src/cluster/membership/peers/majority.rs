@@ -165,8 +165,13 @@ impl Peers {
 
 /// Whether more than half of the members are heard. At exactly half, the side with the lowest node id has the majority.
 fn is_majority(members: impl Iterator<Item = (NodeId, bool)>) -> bool {
-    let (mut all, mut heard) = (0, 0);
-    let lowest =
-        members.inspect(|(_, is_heard)| (all, heard) = (all + 1, heard + usize::from(*is_heard))).min();
+    let (mut all, mut heard, mut lowest) = (0, 0, None);
+    for (id, is_heard) in members {
+        all += 1;
+        heard += usize::from(is_heard);
+        if lowest.is_none_or(|(lowest_id, _)| id < lowest_id) {
+            lowest = Some((id, is_heard));
+        }
+    }
     all < 2 * heard || all == 2 * heard && lowest.is_some_and(|(_, is_heard)| is_heard)
 }

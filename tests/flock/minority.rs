@@ -77,6 +77,32 @@ fn node_gets_a_standby_again_after_a_firewall_has_rejected_its_dials() {
     wake(&flock.nodes[1], &sleeper);
 }
 
+/// [MQTT5-3.10.4-2]
+#[test]
+fn merge_does_not_undo_the_last_unsubscribe() {
+    let Some(network) = Network::new(3) else { return };
+    let flock = start("0s", |node, spec| network.place(node, spec));
+    let options = Options::new(Version::V5, "reader").persistent();
+    let mut reader = connect(&flock.nodes[1], &options);
+    reader.subscribe("post", 1);
+    let total = |name| flock.nodes.iter().map(|it| it.metric(name)).sum::<f64>();
+    let wait_sessions =
+        |count| wait_until("the sessions", PATIENCE, || total("flockmq_sessions"), |it| *it == count);
+
+    network.cut(Traffic::All, &[1], &[0, 2]);
+    wait_sessions(2.0);
+    reader.unsubscribe("post");
+    let mut reader = reader.move_to(flock.nodes[1].mqtt(), &options);
+    network.heal();
+    wait_sessions(1.0);
+
+    reader.subscribe("end", 1);
+    let mut publisher = connect(&flock.nodes[1], &Options::new(Version::V5, "publisher"));
+    publisher.publish("post", b"", 1);
+    publisher.publish("end", b"", 1);
+    assert!(reader.messages_before("end").is_empty());
+}
+
 /// [MQTT5-3.14.0-1]
 #[test]
 fn client_whose_connack_waits_for_a_standby_gets_no_disconnect() {

@@ -27,6 +27,8 @@ pub(crate) struct Rare {
     pub(super) expected: Option<Box<Expected>>,
     /// Work left over from the end of a connection.
     pub(super) ending: Option<Box<Ending>>,
+    /// The [`Stamp::time`](flockmq_cluster::Stamp::time) at which the client last ended a subscription on this node.
+    pub(crate) unsubscribed_at: Option<u64>,
 }
 
 impl Rare {
@@ -40,7 +42,8 @@ impl Rare {
                 exchange: None,
                 moving: None,
                 expected: None,
-                ending: None
+                ending: None,
+                unsubscribed_at: None
             }
         )
     }
@@ -57,6 +60,7 @@ impl Blank for Rare {
             moving: None,
             expected: None,
             ending: None,
+            unsubscribed_at: None,
         };
         &BLANK
     }

@@ -324,6 +324,13 @@ impl SubscribeHandler {
                 Err(code) => code,
             });
         }
+        let has_changed = codes.contains(&ReasonCode::Success);
+        if has_changed
+            && client.with_state(|state| state.session.is_persistent())
+            && let Some(stamp) = self.context.stamp()
+        {
+            client.with_state(|state| state.rare.unsubscribed_at = Some(stamp.time));
+        }
         let answered = client
             .with_connection(generation, |session, out| session.on_unsubscribed(packet_id, &codes, out));
         self.clients.hold(client, generation, self.context.ticket());

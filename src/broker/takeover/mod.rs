@@ -261,8 +261,9 @@ impl Sessions for Takeover {
         let _merging = self.awaits_tail(client).then(|| self.merging.lock());
         let older =
             arrived.first().and_then(|(was, newer)| self.take_older_adopted(now, client, *was, newer));
-        let (adopted, older) = older.unzip();
-        let arrived: Vec<Snapshot> = arrived.into_iter().map(|(_, snapshot)| snapshot).chain(older).collect();
+        let adopted = older.as_ref().map(|(was, _)| *was);
+        let last_connect = arrived.iter().map(|(was, _)| was.time).max();
+        let arrived: Vec<Snapshot> = arrived.into_iter().chain(older).map(|(_, snapshot)| snapshot).collect();
         let is_staged = arrived.iter().any(|snapshot| snapshot.staged().is_some());
         let mut snapshots = arrived.into_iter();
         let stays = |state: &mut ClientState| {
@@ -303,8 +304,9 @@ impl Sessions for Takeover {
         };
         for mut snapshot in snapshots {
             self.access.withhold_from(&client, &mut snapshot);
-            // The client has not subscribed on this node, so it keeps its earlier subscriptions.
-            if self.auto_subscriber.has_only_automatic(&client) {
+            // A client that has neither subscribed nor unsubscribed on this node keeps its earlier subscriptions.
+            let has_unsubscribed = client.with_state(|state| last_connect < state.rare.unsubscribed_at);
+            if !has_unsubscribed && self.auto_subscriber.has_only_automatic(&client) {
                 position = position.max(self.subscribe.subscribe_again(&client, &snapshot.subscriptions));
                 self.replayer.resume(now, &client, std::mem::take(&mut snapshot.outstanding));
             }

@@ -135,6 +135,10 @@ impl WillDriver {
 
     /// Runs the Will timers and updates the metrics.
     pub(crate) fn on_tick(&self) {
+        if let Some(zone) = &self.context.settings.zone {
+            let peers = self.context.links.peers_where(|link| link.zone().as_deref() == Some(zone));
+            self.wills.lock().set_same_zone(now(), peers.into_iter().collect());
+        }
         let is_idle = self.wills.lock().is_idle();
         if !is_idle && !self.context.is_fenced() {
             let dead_after = self.context.settings.dead_after;

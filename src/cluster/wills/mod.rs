@@ -147,6 +147,8 @@ pub struct Wills {
     bytes_max: usize,
     /// The linked peers that can hold replicas.
     linked: BTreeSet<NodeId>,
+    /// The peers in this node's zone, which may fail together with it.
+    same_zone: BTreeSet<NodeId>,
     /// Peers whose link has opened since they were last sent their replicas.
     renewed: BTreeSet<NodeId>,
     place_at: Option<Instant>,
@@ -196,6 +198,7 @@ impl Wills {
             me,
             bytes_max,
             linked: BTreeSet::new(),
+            same_zone: BTreeSet::new(),
             renewed: BTreeSet::new(),
             place_at: None,
             placement: None,

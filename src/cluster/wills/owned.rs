@@ -50,6 +50,14 @@ impl Wills {
         }
     }
 
+    /// Sets the peers in this node's zone. A change reassigns the holders.
+    pub(super) fn set_same_zone(&mut self, now: Instant, peers: BTreeSet<NodeId>) {
+        if self.same_zone != peers {
+            self.same_zone = peers;
+            self.place_at.get_or_insert(now);
+        }
+    }
+
     /// Replicates a local client's Will, or revokes it if `None` is given.
     pub fn replicate(&mut self, client: &ClientId, replica: Option<WillReplica>, out: &mut Vec<Action>) {
         let replica = replica.filter(|replica| {
@@ -91,8 +99,14 @@ impl Wills {
         }
     }
 
+    /// Chooses the holders of a Will. One is in another zone than this node, if any peer is.
     fn holders(&self, client: &ClientId) -> Vec<NodeId> {
-        first_nodes(HOLDERS, client, self.linked.iter().copied())
+        let mut holders = first_nodes(HOLDERS, client, self.linked.iter().copied());
+        if holders.iter().all(|it| self.same_zone.contains(it)) {
+            holders.splice(..0, first_nodes(1, client, self.linked.difference(&self.same_zone).copied()));
+            holders.truncate(HOLDERS);
+        }
+        holders
     }
 
     /// Builds the frame that replicates a Will to this peer. `None` if the Will was revoked or the peer is

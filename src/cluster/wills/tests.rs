@@ -739,3 +739,21 @@ fn many_wills_are_placed_and_published_in_slices() {
     }
     assert!(owner.is_idle() && holder.is_idle());
 }
+
+#[test]
+fn will_gets_a_holder_in_another_zone() {
+    for outside in 2..10 {
+        let (now, mut wills, mut out) = (clock::now(), Wills::new(node(OWNER), 0, 0), Vec::new());
+        (2..10).for_each(|peer| wills.on_open(now, node(peer), &mut out));
+        let epoch = Stamp { time: 1, node: node(OWNER) };
+        let replica = WillReplica { epoch, wait: Duration::ZERO, is_away: false, bytes: Vec::new() };
+        wills.replicate(&client(), Some(replica.clone()), &mut out);
+        let settled = now + SETTLE_PAUSE;
+        wills.place(settled, &mut out);
+        wills.set_same_zone(settled, (2..10).filter(|it| *it != outside).map(node).collect());
+        wills.place(settled, &mut out);
+        let holds = |peer: &u128| wills.replica_frame(node(*peer), &client(), replica.clone()).is_some();
+        assert!(holds(&outside), "node {outside}");
+        assert_eq!((2..10).filter(holds).count(), HOLDERS);
+    }
+}

@@ -33,7 +33,6 @@ use super::copies::{Address, Copies, is_expired};
 use super::history::{History, Name};
 use super::outbox::Outbox;
 use super::settings::Settings;
-use super::shared::Returned;
 use crate::codec::{PacketId, PacketType, Qos, ReasonCode};
 use crate::message::{Message, MessageId, Receipt, Step, Steps};
 use crate::seeded_bugs::{self, Bug};
@@ -136,59 +135,6 @@ impl Outbound {
     #[inline]
     pub(super) fn queued(&self) -> (usize, usize) {
         (self.queue.len() + self.spilled.len(), self.queue_bytes + self.spilled.bytes())
-    }
-
-    pub(super) fn take_waiting(&mut self, share: &SubscriptionFilter, max: usize) -> Vec<Returned> {
-        self.take_queued(max, |of| of == share)
-    }
-
-    pub(super) fn take_shared(&mut self) -> Vec<Returned> {
-        let mut taken = self.take_unacknowledged(&|_| true);
-        taken.extend(self.take_queued(usize::MAX, |_| true));
-        taken
-    }
-
-    /// Removes the matching shared messages that are in flight at QoS 1.
-    pub(super) fn take_unacknowledged(
-        &mut self,
-        wanted: &dyn Fn(&SubscriptionFilter) -> bool,
-    ) -> Vec<Returned> {
-        let mut taken = Vec::new();
-        let Self { journal, history, steps, .. } = self;
-        self.inflight.retain_mut(|entry| {
-            let Stage::Published(pending) = &mut entry.stage else { return true };
-            let returned = if pending.qos == Qos::AtLeastOnce {
-                pending.give_back(wanted, history, steps)
-            } else {
-                None
-            };
-            let is_kept = returned.is_none();
-            if !is_kept {
-                journal.note(|| pending.gone());
-            }
-            taken.extend(returned);
-            is_kept
-        });
-        self.recount();
-        taken
-    }
-
-    /// Removes up to `max` of the oldest matching shared messages, without scanning further.
-    fn take_queued(&mut self, max: usize, wanted: impl Fn(&SubscriptionFilter) -> bool) -> Vec<Returned> {
-        let (mut taken, mut passed) = (Vec::new(), Vec::new());
-        while taken.len() < max
-            && let Some(mut pending) = self.queue.pop_front()
-        {
-            let Some(returned) = pending.give_back(&wanted, &self.history, &mut self.steps) else {
-                passed.push(pending);
-                continue;
-            };
-            self.journal.note(|| pending.gone());
-            self.queue_bytes -= pending.bytes();
-            taken.push(returned);
-        }
-        passed.into_iter().rev().for_each(|pending| self.queue.push_front(pending));
-        taken
     }
 
     /// Releases the receipts of all queued and in-flight messages, so that their senders forget them.

@@ -72,7 +72,15 @@ impl Session {
     /// Takes back messages of one shared subscription that were never sent, oldest first and so many at most: another member
     /// can have them.
     pub fn take_waiting(&mut self, share: &SubscriptionFilter, max: usize) -> Vec<Returned> {
-        self.outbound.take_waiting(share, max)
+        let remembers = self.remembers_returned(share);
+        self.outbound.take_waiting(share, max, remembers)
+    }
+
+    /// Whether the group's messages enter the dedup window when they go to another member, so that a merge with an older
+    /// copy of the session cannot bring them back. The copy for an overlapping subscription can have the same id, and
+    /// would be dropped as a duplicate.
+    pub(super) fn remembers_returned(&self, share: &SubscriptionFilter) -> bool {
+        self.subscriptions().all(|it| it.filter == *share || !it.filter.filter.overlaps(&share.filter))
     }
 
     /// Takes back the messages of one shared subscription that are in flight at QoS 1. The client must be offline.

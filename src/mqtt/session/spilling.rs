@@ -120,7 +120,12 @@ impl Session {
 
     /// Takes messages of shared subscriptions out of the queue, now that they were read.
     pub fn take_read(&mut self, copies: Vec<ReadCopy>, out: &mut Outbox) -> Vec<Returned> {
-        self.outbound.take_read(copies, out)
+        let mut remembered: Vec<_> =
+            copies.iter().filter_map(|(_, it)| it.as_ref().ok()?.share.clone()).collect();
+        remembered.sort_unstable();
+        remembered.dedup();
+        remembered.retain(|share| self.remembers_returned(share));
+        self.outbound.take_read(copies, &remembered, out)
     }
 
     /// Clears an ended session except for its spilled shared subscription messages, and returns their number.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::spilled::Spilled;
 use super::{Outbound, Pending};
+use crate::codec::Qos;
 use crate::message::{Message, Step};
 use crate::session::changes::Change;
 use crate::session::outbox::Outbox;
@@ -164,14 +165,23 @@ impl Outbound {
         }
     }
 
-    /// Removes shared subscription messages that were read from disk and returns them for redispatch.
-    pub(in crate::session) fn take_read(&mut self, copies: Vec<ReadCopy>, out: &mut Outbox) -> Vec<Returned> {
+    /// Removes shared subscription messages that were read from disk and returns them for redispatch. Those of the
+    /// `remembered` groups enter the dedup window, at QoS 2.
+    pub(in crate::session) fn take_read(
+        &mut self,
+        copies: Vec<ReadCopy>,
+        remembered: &[Arc<SubscriptionFilter>],
+        out: &mut Outbox,
+    ) -> Vec<Returned> {
         let mut taken = Vec::new();
         for (place, copy) in copies {
             let Some(mut spilled) = self.spilled.take_if(place, |it| it.share().is_some()) else { continue };
             let tag = self.history.tag(spilled.name);
             match (copy, spilled.share().cloned()) {
-                (Ok(Queued { message, .. }), Some(share)) => {
+                (Ok(Queued { message, qos, .. }), Some(share)) => {
+                    if qos == Qos::ExactlyOnce && remembered.contains(&share) {
+                        self.history.note(spilled.name);
+                    }
                     self.journal.note(|| Change::Gone { place, message: Some(Arc::clone(&message)) });
                     message.restore_tag(tag);
                     self.steps.note(tag, Step::Returned);

@@ -9,9 +9,78 @@ use crate::session::changes::Change;
 use crate::session::copies::Copies;
 use crate::session::outbox::Outbox;
 use crate::session::settings::Settings;
+use crate::session::shared::Returned;
+use crate::topic::SubscriptionFilter;
 use crate::topic::TopicRef;
 
 impl Outbound {
+    pub(in crate::session) fn take_waiting(
+        &mut self,
+        share: &SubscriptionFilter,
+        max: usize,
+        remembers: bool,
+    ) -> Vec<Returned> {
+        self.take_queued(max, remembers, |of| of == share)
+    }
+
+    pub(in crate::session) fn take_shared(&mut self) -> Vec<Returned> {
+        let mut taken = self.take_unacknowledged(&|_| true);
+        taken.extend(self.take_queued(usize::MAX, false, |_| true));
+        taken
+    }
+
+    /// Removes the matching shared messages that are in flight at QoS 1.
+    pub(in crate::session) fn take_unacknowledged(
+        &mut self,
+        wanted: &dyn Fn(&SubscriptionFilter) -> bool,
+    ) -> Vec<Returned> {
+        let mut taken = Vec::new();
+        let Self { journal, history, steps, .. } = self;
+        self.inflight.retain_mut(|entry| {
+            let Stage::Published(pending) = &mut entry.stage else { return true };
+            let returned = if pending.qos == Qos::AtLeastOnce {
+                pending.give_back(wanted, history, steps)
+            } else {
+                None
+            };
+            let is_kept = returned.is_none();
+            if !is_kept {
+                journal.note(|| pending.gone());
+            }
+            taken.extend(returned);
+            is_kept
+        });
+        self.recount();
+        taken
+    }
+
+    /// Removes up to `max` of the oldest matching shared messages, without scanning further. If it `remembers`, those at
+    /// QoS 2 enter the dedup window.
+    fn take_queued(
+        &mut self,
+        max: usize,
+        remembers: bool,
+        wanted: impl Fn(&SubscriptionFilter) -> bool,
+    ) -> Vec<Returned> {
+        let (mut taken, mut passed) = (Vec::new(), Vec::new());
+        while taken.len() < max
+            && let Some(mut pending) = self.queue.pop_front()
+        {
+            let Some(returned) = pending.give_back(&wanted, &self.history, &mut self.steps) else {
+                passed.push(pending);
+                continue;
+            };
+            self.journal.note(|| pending.gone());
+            self.queue_bytes -= pending.bytes();
+            if remembers && pending.qos == Qos::ExactlyOnce {
+                self.history.note(pending.name);
+            }
+            taken.push(returned);
+        }
+        passed.into_iter().rev().for_each(|pending| self.queue.push_front(pending));
+        taken
+    }
+
     /// Counts the topic's expired messages in the queue. They are dropped when they reach the front.
     pub(in crate::session) fn expired(&self, now: Instant, topic: TopicRef<'_>) -> usize {
         let of_topic = self.queue.iter().filter(|it| it.message.topic().as_ref() == topic);

@@ -310,3 +310,48 @@ proptest! {
         prop_assert_eq!(accepted, acknowledged + returned + peer.session.load());
     }
 }
+
+/// Queues one message for each filter and gives that of the first to another member. Returns the session's queue length
+/// after an older copy has been merged into it, and that of the copy after the reverse merge.
+fn queued_after_merges(filters: &[&str]) -> [usize; 2] {
+    let offline_member = || {
+        let mut peer = Peer::v5();
+        peer.session.on_closed(peer.now, Closing::Ended);
+        let id = crate::message::MessageId { node: 1, incarnation: 1, seq: 1 };
+        for group in filters.iter().map(|it| share(it)) {
+            let (qos_max, filter) = (Qos::ExactlyOnce, (*group).clone());
+            peer.session.on_granted(&Subscription {
+                filter,
+                options: SubscribeOptions::with_qos(qos_max),
+                id: None,
+            });
+            let mut copies = Copies::new(publication("job", qos_max), peer.now, 1).named(Some(id));
+            let delivery = Delivery {
+                qos_max,
+                retain: false,
+                subscription_ids: &[],
+                share: Some(&group),
+                receipt: None,
+            };
+            assert!(peer.session.offer(peer.now, &mut copies, &delivery, Room::Away, &mut peer.out));
+        }
+        peer
+    };
+    let (older, mut newer) = (offline_member(), offline_member());
+    assert_eq!(newer.session.take_waiting(&share(filters[0]), usize::MAX).len(), 1);
+    let [of_older, of_newer] = [&older, &newer].map(|it| it.session.snapshot_to_join(None));
+    [(newer, of_older), (older, of_newer)].map(|(mut peer, other)| {
+        peer.session.join(other, 0, Place::Before, &mut peer.out);
+        peer.session.queued().0
+    })
+}
+
+#[test]
+fn merge_does_not_bring_back_a_message_that_went_to_another_member() {
+    assert_eq!(queued_after_merges(&["$share/g/job"]), [0, 0]);
+}
+
+#[test]
+fn merge_keeps_the_copy_for_an_overlapping_subscription() {
+    assert!(!queued_after_merges(&["$share/g/job", "$share/h/+"]).contains(&0));
+}

@@ -52,7 +52,7 @@ pub(super) fn default_port(has_tls: bool) -> u16 {
 pub(super) fn parse_plain(text: &str) -> Result<String, String> {
     let address = BrokerAddress::parse(text)?;
     if address.has_tls {
-        return Err("this command has no TLS: name a plain port".to_owned());
+        return Err("name the broker as HOST:PORT; a benchmark that has --cafile uses TLS with it".to_owned());
     }
     Ok(address.at(address.port.unwrap_or(default_port(false))))
 }

@@ -1,6 +1,7 @@
 //! A small MQTT client for `pub`, `sub`, `demo` and `bench`: one connection, one exchange at a time.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::codec::{
@@ -8,9 +9,11 @@ use flockmq_mqtt::codec::{
     PubRec, PubRel, Publish, Qos, ReasonCode, Subscribe, SubscribeFilter, Unsubscribe, decode, peek, pingreq,
 };
 use flockmq_runtime::net::clock::now;
-use flockmq_runtime::net::{TcpStream, names};
+use flockmq_runtime::net::{TcpStream, TlsStream, dial_tls, names};
 use flockmq_runtime::tls::FileError;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use rustls::ClientConfig;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio_util::either::Either;
 
 use super::message::Received;
 
@@ -74,9 +77,12 @@ impl std::fmt::Display for Reason<'_> {
     }
 }
 
+/// Plain TCP or TLS.
+pub(super) type Transport = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+
 /// A connection whose CONNECT was accepted.
-pub(super) struct Client<S = TcpStream> {
-    stream: S,
+pub(super) struct Client {
+    stream: Transport,
     version: ProtocolVersion,
     session_present: bool,
     receive_maximum: u16,
@@ -135,18 +141,27 @@ impl Session<'_> {
 impl Client {
     /// Connects over plain TCP and waits for the CONNACK.
     pub(super) async fn connect(session: &Session<'_>) -> Result<Self, ClientError> {
-        Self::connect_over(session.dial().await?, session).await
+        Self::connect_over(Either::Left(session.dial().await?), session).await
+    }
+
+    /// Connects over TLS and waits for the CONNACK.
+    pub(super) async fn connect_tls(
+        session: &Session<'_>,
+        config: Arc<ClientConfig>,
+    ) -> Result<Self, ClientError> {
+        let handshake = Box::pin(dial_tls(config, session.address, session.dial().await?));
+        let stream = tokio::time::timeout(session.patience, handshake).await;
+        let stream = stream.map_err(|_| ClientError::Silent("TLS handshake", session.patience))?;
+        Self::connect_over(Either::Right(Box::new(stream.map_err(ClientError::Tls)?)), session).await
     }
 
     /// Gives up the raw connection, with any bytes read but not yet decoded.
-    pub(super) fn into_parts(self) -> (TcpStream, ProtocolVersion, Vec<u8>) {
+    pub(super) fn into_parts(self) -> (Transport, ProtocolVersion, Vec<u8>) {
         (self.stream, self.version, self.inbox)
     }
-}
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     /// Sends the CONNECT on an open stream and waits for the CONNACK.
-    pub(super) async fn connect_over(stream: S, session: &Session<'_>) -> Result<Self, ClientError> {
+    async fn connect_over(stream: Transport, session: &Session<'_>) -> Result<Self, ClientError> {
         let Session { connect, patience, .. } = session;
         let mut client = Self {
             stream,

@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use flockmq_mqtt::codec::{Connect, ProtocolVersion, Publish, Qos};
 use flockmq_mqtt::topic::TopicRef;
-use flockmq_runtime::net::{TcpStream, TlsStream, dial_tls};
 use flockmq_runtime::tls::{KeyPairSettings, client_config};
 use flockmq_runtime::{files, memory};
-use tokio_util::either::Either;
 
 use super::broker_address::{BrokerAddress, default_port};
 use super::client::{Client, ClientError, Session};
@@ -70,21 +68,14 @@ pub(super) struct Connection {
     help: Option<bool>,
 }
 
-/// A client over plain TCP or over TLS.
-pub(super) type AnyClient = Client<Either<TcpStream, Box<TlsStream<TcpStream>>>>;
-
 impl Connection {
     /// Connects, over TLS if an option asks for it, and waits for the CONNACK.
-    pub(super) async fn connect(&self, session: &Session<'_>) -> Result<AnyClient, ClientError> {
+    pub(super) async fn connect(&self, session: &Session<'_>) -> Result<Client, ClientError> {
         if !self.uses_tls() {
-            return Client::connect_over(Either::Left(session.dial().await?), session).await;
+            return Client::connect(session).await;
         }
         let own = self.cert.clone().zip(self.key.clone()).map(|(cert, key)| KeyPairSettings { cert, key });
-        let config = client_config(self.cafile.as_deref(), own.as_ref())?;
-        let handshake = dial_tls(config, session.address, session.dial().await?);
-        let stream = tokio::time::timeout(session.patience, handshake).await;
-        let stream = stream.map_err(|_| ClientError::Silent("TLS handshake", session.patience))?;
-        Client::connect_over(Either::Right(Box::new(stream.map_err(ClientError::Tls)?)), session).await
+        Client::connect_tls(session, client_config(self.cafile.as_deref(), own.as_ref())?).await
     }
 
     fn uses_tls(&self) -> bool {

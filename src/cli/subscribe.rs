@@ -7,10 +7,11 @@ use flockmq_broker::StreamOffset;
 use flockmq_mqtt::codec::{Qos, RetainHandling, SubscribeFilter, SubscribeOptions};
 use flockmq_mqtt::topic::SubscriptionFilter;
 
+use super::client::Client;
 use super::cluster::parse_seconds;
 use super::console::{Failure, visible};
 use super::message::Received;
-use super::publish::{AnyClient, Connection, parse_qos};
+use super::publish::{Connection, parse_qos};
 use super::serve::runtime;
 use super::signal;
 
@@ -145,7 +146,7 @@ async fn listen(arguments: &Arguments) -> Result<(), Failure> {
     }
 }
 
-async fn receive(arguments: &Arguments, client: &mut AnyClient, seen: &mut u64) -> Result<(), Failure> {
+async fn receive(arguments: &Arguments, client: &mut Client, seen: &mut u64) -> Result<(), Failure> {
     while arguments.count.is_none_or(|count| *seen < count) {
         let received = client.next_message().await.map_err(|error| Failure::new(error.to_string()))?;
         print(arguments, &received)?;

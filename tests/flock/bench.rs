@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::door::{Door, TLS};
 use crate::support::flock::Flock;
 use crate::support::node::flockmq;
 
@@ -46,10 +47,31 @@ fn every_bench_of_messages_accounts_for_each_of_them() {
     run(&["p2p", "--pairs", "2", "--rate", "100", "--nodes", &here], 1);
     run(&["p2p", "--pairs", "2", "--topics", "3", "--nodes", &here], 1);
     run(&["fanout", "--subscribers", "7", "--nodes", &both], 7);
+    run(&["fanout", "--publishers", "2", "--subscribers", "3", "--persistent", "--nodes", &both], 3);
     run(&["fanin", "--publishers", "5", "--nodes", &both], 1);
     run(&["share", "--publishers", "3", "--members", "4", "--nodes", &both], 1);
     run(&["pub", "--publishers", "2", "--nodes", &here], 0);
     run(&["wildcard", "--subscriptions", "9000", "--pairs", "2", "--nodes", &both], 1);
+}
+
+#[test]
+fn bench_sends_large_messages_over_tls() {
+    let door = Door::new().start(&format!("[[listener]]\ntype = \"tls\"\nbind = \"ADDRESS0\"\n{TLS}"));
+    let (node, cafile) = (format!("localhost:{}", door.at[0].port()), door.fill("DIR/a/ca.crt"));
+    let load =
+        ["p2p", "--pairs", "2", "-q", "1", "--size", "200000", "--window", "10", "--duration", "200ms"];
+    check_complete(&[&load[..], &["--nodes", &node, "--cafile", &cafile]].concat(), 1);
+}
+
+#[test]
+fn bench_reports_a_rate_that_is_not_reached() {
+    let flock = Flock::start(1);
+    let node = flock.nodes[0].mqtt().to_string();
+    let load = ["p2p", "--pairs", "1", "--window", "1", "--rate", "10000000", "--duration", "200ms"];
+    let seen = bench(&[&load[..], &["--nodes", &node]].concat());
+    let [sent, unsent] = ["sent", "unsent"].map(|key| seen[key].as_u64().expect("a number"));
+    assert!(sent < unsent, "{seen}");
+    assert_eq!(sent + unsent, 2_000_000);
 }
 
 #[test]

@@ -32,16 +32,21 @@ pub(super) struct Arguments {
     /// Subscribe each client to a topic of its own
     #[arg(long)]
     subscribe: bool,
+    /// Give the clients persistent sessions, which are ended after the run
+    #[arg(long)]
+    persistent: bool,
     #[command(flatten)]
     load: Load,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    arguments.load.run(measure(arguments))
+    let Arguments { clients, persistent, load, .. } = arguments;
+    let guests = (0..*clients).filter(|_| *persistent).map(|number| load.guest("conn", number)).collect();
+    load.run_and_clean_up(measure(arguments), async { load.visit_all(guests, &mut Progress::new()).await })
 }
 
 async fn measure(arguments: &Arguments) -> Result<(), Failure> {
-    let Arguments { clients, rate, hold, subscribe, load } = arguments;
+    let Arguments { clients, rate, hold, subscribe, persistent, load } = arguments;
     let mut progress = Progress::new();
     let before = load.meter()?;
     let rss_before = before.read()?.broker.map(|usage| usage.rss_bytes);
@@ -52,8 +57,8 @@ async fn measure(arguments: &Arguments) -> Result<(), Failure> {
         let (load, gate, connected) = (load.clone(), Arc::clone(&gate), Arc::clone(&connected));
         let due = rate.map(|rate| begun + Duration::from_secs(number.into()) / rate);
         let topic = subscribe.then(|| format!("{}/conn/{number}", load.name));
+        let guest = load.guest("conn", number).persistent_if(*persistent);
         async move {
-            let guest = load.guest("conn", number);
             let (mut client, took) = match due {
                 Some(due) => {
                     tokio::time::sleep_until(due.into()).await;

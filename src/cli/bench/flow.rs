@@ -13,15 +13,18 @@ use super::clients::run_all;
 use super::latencies::Summary;
 use super::load::{Cost, Guest, Load};
 use super::mark::{Arrivals, Mark, Seen};
+use super::pacer::{self, Schedule};
 use super::publisher::{Plan, Published, Topics, publish};
 use super::subscriber::{Audience, Received, subscribe};
 use crate::cli::cluster::parse_seconds;
-use crate::cli::console::{Failure, Progress, say_json, say_table};
+use crate::cli::console::{Failure, Progress, complain, say_json, say_table};
 use crate::cli::publish::parse_qos;
 
 const CLIENTS_MAX: u64 = 20_000;
-/// Time after which a broker ends the persistent sessions of a bench that was killed.
-const SESSION_EXPIRY_S: u32 = 3_600;
+/// Time for starting one client's task, before a paced load begins.
+const START_PER_CLIENT: Duration = Duration::from_micros(50);
+/// Time after the end of a paced load in which overdue messages are still sent.
+const OVERDUE_MAX: Duration = Duration::from_millis(500);
 
 /// Options that shape the published traffic.
 #[derive(Clone, Debug, clap::Args)]
@@ -37,7 +40,7 @@ pub(super) struct Traffic {
     /// Length of the run: seconds, or a duration such as 500ms
     #[arg(long, value_name = "S", default_value = "10", value_parser = parse_seconds)]
     duration: Duration,
-    /// Messages per second across all publishers; by default as fast as the window allows
+    /// Messages per second across all publishers, each at a random phase; by default as fast as the window allows
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     rate: Option<u64>,
     /// Most messages in flight per publisher: unacknowledged or not yet delivered. At QoS 2 with MQTT 3, some
@@ -47,8 +50,8 @@ pub(super) struct Traffic {
     /// MQTT addresses for the subscribers, to measure forwarding between nodes; defaults to --nodes
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     subscribers_at: Vec<String>,
-    /// Set by `p2p --persistent`.
-    #[arg(skip)]
+    /// Give publishers and subscribers persistent sessions, which are ended after the run
+    #[arg(long = "persistent")]
     is_persistent: bool,
     /// Set by `p2p --topics`.
     #[arg(skip)]
@@ -71,7 +74,8 @@ pub(super) struct PubArguments {
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  flockmq bench p2p --pairs 50 -q 1 --pid $(pidof flockmq)
+  flockmq bench p2p --pairs 5000 --rate 5000 -q 1              # a fleet: one message a second each
+  flockmq bench p2p --pairs 50 -q 1 --pid $(pidof flockmq)     # bursts at full speed
   flockmq bench p2p --pairs 1 --rate 100                       # latency at light load
   flockmq bench p2p --pairs 50 -q 1 --persistent               # through the disk and the standbys
   flockmq bench p2p --nodes 127.0.0.1:1883 --subscribers-at 127.0.0.1:1884     # from node to node")]
@@ -82,18 +86,19 @@ pub(super) struct PairArguments {
     /// Let each publisher use so many topics in turn, for which its subscriber has one filter with `+`
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     topics: Option<u64>,
-    /// Give all clients persistent sessions, which are ended after the run
-    #[arg(long)]
-    persistent: bool,
     #[command(flatten)]
     traffic: Traffic,
 }
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Example:
+#[command(after_help = "Examples:
+  flockmq bench fanout --publishers 5 --subscribers 1000 --rate 25 -q 1
   flockmq bench fanout --subscribers 500 --pid $(pidof flockmq)")]
 pub(super) struct FanOutArguments {
-    /// Subscribers that all get each message of one publisher
+    /// Publishers, each with a topic of its own
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
+    publishers: u32,
+    /// Subscribers that all get each message
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=CLIENTS_MAX as i64))]
     subscribers: u32,
     #[command(flatten)]
@@ -112,7 +117,8 @@ pub(super) struct FanInArguments {
 }
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Example:
+#[command(after_help = "Examples:
+  flockmq bench share --publishers 5000 --members 50 --rate 5000 -q 1
   flockmq bench share --publishers 50 --members 50")]
 pub(super) struct ShareArguments {
     /// Number of publishers
@@ -126,36 +132,36 @@ pub(super) struct ShareArguments {
 }
 
 pub(super) fn run_pub(arguments: &PubArguments) -> Result<(), Failure> {
-    run(&arguments.traffic, &Flow { publishers: arguments.publishers, filters: Vec::new(), is_shared: false })
+    run(
+        &arguments.traffic,
+        &Flow { publishers: arguments.publishers, filters: Vec::new(), pattern: Pattern::Broadcast },
+    )
 }
 
 pub(super) fn run_pairs(arguments: &PairArguments) -> Result<(), Failure> {
-    let traffic = &Traffic {
-        is_persistent: arguments.persistent,
-        subtopics: arguments.topics,
-        ..arguments.traffic.clone()
-    };
+    let traffic = &Traffic { subtopics: arguments.topics, ..arguments.traffic.clone() };
     let wildcard = if arguments.topics.is_some() { "/+" } else { "" };
     let filters = (0..arguments.pairs).map(|pair| format!("{}{wildcard}", traffic.topic(pair))).collect();
-    run(traffic, &Flow { publishers: arguments.pairs, filters, is_shared: false })
+    run(traffic, &Flow { publishers: arguments.pairs, filters, pattern: Pattern::Pairs })
 }
 
 pub(super) fn run_fan_out(arguments: &FanOutArguments) -> Result<(), Failure> {
     let traffic = &arguments.traffic;
-    let filters = vec![traffic.topic(0); arguments.subscribers as usize];
-    run(traffic, &Flow { publishers: 1, filters, is_shared: false })
+    let filter = if arguments.publishers == 1 { traffic.topic(0) } else { format!("{}/+", traffic.root()) };
+    let filters = vec![filter; arguments.subscribers as usize];
+    run(traffic, &Flow { publishers: arguments.publishers, filters, pattern: Pattern::Broadcast })
 }
 
 pub(super) fn run_fan_in(arguments: &FanInArguments) -> Result<(), Failure> {
     let traffic = &arguments.traffic;
     let filters = vec![format!("{}/+", traffic.root())];
-    run(traffic, &Flow { publishers: arguments.publishers, filters, is_shared: false })
+    run(traffic, &Flow { publishers: arguments.publishers, filters, pattern: Pattern::Broadcast })
 }
 
 pub(super) fn run_share(arguments: &ShareArguments) -> Result<(), Failure> {
     let traffic = &arguments.traffic;
     let filters = vec![format!("$share/bench/{}/+", traffic.root()); arguments.members as usize];
-    run(traffic, &Flow { publishers: arguments.publishers, filters, is_shared: true })
+    run(traffic, &Flow { publishers: arguments.publishers, filters, pattern: Pattern::Shared })
 }
 
 /// The publishers and subscribers of a benchmark.
@@ -163,17 +169,26 @@ pub(super) struct Flow {
     pub(super) publishers: u32,
     /// The Topic Filter of each subscriber.
     pub(super) filters: Vec<String>,
-    /// Each message goes to one subscriber, and not to each that matches.
-    pub(super) is_shared: bool,
+    pub(super) pattern: Pattern,
+}
+
+/// The subscribers that get a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pattern {
+    /// The one that belongs to the publisher.
+    Pairs,
+    /// All of them.
+    Broadcast,
+    /// Any one of them.
+    Shared,
 }
 
 impl Flow {
     /// Expected deliveries per message, which is the same for every topic.
     fn copies(&self) -> u64 {
-        match (self.filters.len() as u64, self.is_shared) {
-            (0, _) => 0,
-            (_, true) => 1,
-            (count, false) => count.div_ceil(u64::from(self.publishers)),
+        match self.pattern {
+            Pattern::Pairs | Pattern::Shared => 1,
+            Pattern::Broadcast => self.filters.len() as u64,
         }
     }
 }
@@ -181,6 +196,8 @@ impl Flow {
 /// The result of a benchmark.
 pub(super) struct Outcome {
     sent: u64,
+    /// Messages that the rate called for, and that could not be sent in time.
+    unsent: u64,
     refused: u64,
     expected: u64,
     arrivals: Arrivals,
@@ -188,6 +205,8 @@ pub(super) struct Outcome {
     /// Time until the last message had arrived and all publishers had finished.
     time: Duration,
     latencies: Summary,
+    /// The times until the publishers had their acknowledgements.
+    acknowledgements: Summary,
     cost: Cost,
 }
 
@@ -211,13 +230,20 @@ impl Traffic {
 
     pub(super) async fn measure(&self, flow: &Flow) -> Result<Outcome, Failure> {
         let mut progress = Progress::new();
-        let subscribers = self.subscribers(flow).map(|guest| self.with_session(guest)).collect();
+        let subscribers =
+            self.subscribers(flow).map(|guest| guest.persistent_if(self.is_persistent)).collect();
         let subscribers = self.load.connect_all(subscribers, &mut progress).await?;
-        let publishers = self.publishers(flow).map(|guest| self.with_session(guest)).collect();
+        let publishers = self.publishers(flow).map(|guest| guest.persistent_if(self.is_persistent)).collect();
         let publishers = self.load.connect_all(publishers, &mut progress).await?;
 
         let meter = self.load.meter()?;
-        let begun = now();
+        let clients = (publishers.len() + subscribers.len()) as u32;
+        let begun = now() + self.rate.map_or(Duration::ZERO, |_| START_PER_CLIENT * clients);
+        let schedules =
+            self.rate.map(|rate| Schedule::spread(begun, flow.publishers, rate)).unwrap_or_default();
+        let scheduled: u64 = schedules.iter().map(|it| it.count_before(begun + self.duration)).sum();
+        pacer::start(schedules.clone(), begun + self.duration)
+            .map_err(|error| Failure::new(format!("cannot start a thread: {error}")))?;
         let (audience, published) = (Audience::new(begun, publishers.len()), Arc::<Published>::default());
         let tasks = Tasks::new();
         let (sender, mut results) = tokio::sync::mpsc::channel(subscribers.len().max(1));
@@ -232,11 +258,12 @@ impl Traffic {
         }
         drop(sender);
         let jobs = (0..).zip(publishers).map(|(number, client)| {
-            let plan = self.plan(number, flow, begun);
+            let plan = self.plan(number, flow, begun, schedules.get(number as usize));
             publish(client, plan, Arc::clone(&audience.arrived[number as usize]), Arc::clone(&published))
         });
         let shown = || format!("{} sent, {} arrived", published.sent(), audience.copies());
-        run_all(jobs.collect(), &mut progress, shown).await?;
+        // Closing the connections is not part of the cost.
+        let _connections = run_all(jobs.collect(), &mut progress, shown).await?;
         let acknowledged_at = now();
 
         let expected = published.sent() * flow.copies();
@@ -252,12 +279,14 @@ impl Traffic {
         let latencies = if is_heard { &audience.latencies } else { &published.latencies };
         Ok(Outcome {
             sent: published.sent(),
+            unsent: scheduled.saturating_sub(published.sent()),
             refused: published.refused(),
             expected,
             strange: received.iter().map(|it| it.strange).sum(),
-            arrivals: sum(received, flow.is_shared),
-            time: last_at.unwrap_or(begun).max(acknowledged_at) - begun,
+            arrivals: sum(received, flow.pattern == Pattern::Shared),
+            time: (last_at.unwrap_or(begun).max(acknowledged_at) - begun).max(self.duration),
             latencies: latencies.summary(),
+            acknowledgements: published.latencies.summary(),
             cost,
         })
     }
@@ -275,12 +304,7 @@ impl Traffic {
         })
     }
 
-    fn with_session(&self, guest: Guest) -> Guest {
-        let session_expiry = self.is_persistent.then_some(SESSION_EXPIRY_S);
-        Guest { clean_start: !self.is_persistent, session_expiry, ..guest }
-    }
-
-    async fn end_sessions(&self, flow: &Flow) -> Result<(), Failure> {
+    pub(super) async fn end_sessions(&self, flow: &Flow) -> Result<(), Failure> {
         if !self.is_persistent {
             return Ok(());
         }
@@ -289,8 +313,8 @@ impl Traffic {
         self.load.visit_all(guests, &mut Progress::new()).await
     }
 
-    fn plan(&self, number: u32, flow: &Flow, begun: Instant) -> Plan {
-        let interval = self.rate.map(|rate| Duration::from_secs(flow.publishers.into()).div_f64(rate as f64));
+    fn plan(&self, number: u32, flow: &Flow, begun: Instant, schedule: Option<&Schedule>) -> Plan {
+        let end = begun + self.duration;
         Plan {
             number,
             topics: match self.subtopics {
@@ -302,10 +326,10 @@ impl Traffic {
             size: self.size as usize,
             copies: flow.copies(),
             window: self.window,
-            interval,
-            messages_max: u64::MAX,
+            schedule: schedule.cloned(),
+            messages_max: schedule.map_or(u64::MAX, |it| it.count_before(end)),
             begun,
-            until: begun + self.duration,
+            until: schedule.map_or(end, |_| end + OVERDUE_MAX),
             patience: self.load.timeout,
         }
     }
@@ -329,6 +353,8 @@ impl Outcome {
         let Self { sent, refused, expected, arrivals, strange, latencies, cost, .. } = self;
         json!({
             "sent": sent, "refused": refused, "expected": expected, "arrived": arrivals.came,
+            "unsent": self.unsent,
+            "acknowledgement": self.acknowledgements.json(),
             "lost": self.lost(), "doubled": arrivals.doubled, "out_of_order": arrivals.late, "strange": strange,
             "per_second": self.per_second(), "latency": latencies.json(), "cost": cost.json(self.counted()),
         })
@@ -346,6 +372,9 @@ impl Outcome {
         let times = [p50_ms, p99_ms, p999_ms, max_ms].map(|ms| format!("{ms:.2} ms"));
         let row = counts.into_iter().chain([format!("{:.0}", self.per_second())]).chain(times);
         let row = row.chain(cost.cells(self.counted()));
+        if 0 < self.unsent {
+            complain(&format!("note: the rate was not reached: {} more messages were due", self.unsent));
+        }
         say_table(&header, [row.collect()])
     }
 }
@@ -366,14 +395,15 @@ mod tests {
 
     #[test]
     fn a_message_has_as_many_copies_as_subscribers_want_it() {
-        let check = |publishers, subscribers, is_shared, expected| {
-            let flow = Flow { publishers, filters: vec![String::new(); subscribers], is_shared };
+        let check = |publishers, subscribers, pattern, expected| {
+            let flow = Flow { publishers, filters: vec![String::new(); subscribers], pattern };
             assert_eq!(flow.copies(), expected, "{publishers} to {subscribers}");
         };
-        check(5, 0, false, 0); // pub
-        check(5, 5, false, 1); // p2p
-        check(1, 500, false, 500); // fanout
-        check(500, 1, false, 1); // fanin
-        check(50, 20, true, 1); // share
+        check(5, 0, Pattern::Broadcast, 0); // pub
+        check(5, 5, Pattern::Pairs, 1); // p2p
+        check(1, 500, Pattern::Broadcast, 500); // fanout
+        check(5, 500, Pattern::Broadcast, 500);
+        check(500, 1, Pattern::Broadcast, 1); // fanin
+        check(50, 20, Pattern::Shared, 1); // share
     }
 }

@@ -1,9 +1,13 @@
 //! Shared by all client benchmarks: connection options, and measurement of the broker's resource use.
 
+use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::codec::{Connect, ProtocolVersion, Qos, SubscribeFilter, SubscribeOptions};
 use flockmq_runtime::net::clock::now;
+use flockmq_runtime::tls::{FileError, client_config};
+use rustls::ClientConfig;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
@@ -35,6 +39,9 @@ pub(super) struct Load {
     /// Password of all clients; the environment variable keeps it hidden from other users of the machine
     #[arg(short = 'P', long, value_name = "PASSWORD", env = "FLOCKMQ_PASSWORD", hide_env_values = true)]
     password: Option<String>,
+    /// Use TLS, and trust only the authorities in this file
+    #[arg(long = "cafile", value_name = "FILE", value_parser = read_authorities)]
+    tls: Option<Arc<ClientConfig>>,
     /// Process ids of the broker on this machine, to report their CPU and memory use
     #[arg(long, value_name = "PID,...", value_delimiter = ',')]
     pid: Vec<u32>,
@@ -49,6 +56,13 @@ pub(super) struct Load {
     pub(super) json: bool,
 }
 
+fn read_authorities(path: &str) -> Result<Arc<ClientConfig>, FileError> {
+    let mut config = client_config(Some(Path::new(path)), None)?;
+    // Separate devices cannot resume each other's TLS sessions.
+    Arc::make_mut(&mut config).resumption = rustls::client::Resumption::disabled();
+    Ok(config)
+}
+
 /// A client to be connected.
 #[derive(Clone, Debug)]
 pub(super) struct Guest {
@@ -60,6 +74,14 @@ pub(super) struct Guest {
     pub(super) receive_maximum: Option<std::num::NonZeroU16>,
     /// A filter to subscribe to right after connecting.
     pub(super) filter: Option<(String, Qos)>,
+}
+
+impl Guest {
+    pub(super) fn persistent_if(self, is_persistent: bool) -> Self {
+        /// Ends the sessions of a run that could not clean up.
+        const EXPIRY_S: u32 = 3_600;
+        Self { clean_start: !is_persistent, session_expiry: is_persistent.then_some(EXPIRY_S), ..self }
+    }
 }
 
 impl Load {
@@ -107,7 +129,10 @@ impl Load {
         }
         let begun = now();
         let session = Session { address: &guest.node, connect, patience: self.timeout };
-        let mut client = Client::connect(&session).await?;
+        let mut client = match &self.tls {
+            Some(config) => Client::connect_tls(&session, Arc::clone(config)).await?,
+            None => Client::connect(&session).await?,
+        };
         let took = now() - begun;
         if let Some((filter, qos)) = &guest.filter {
             let options = SubscribeOptions { qos: *qos, ..SubscribeOptions::default() };

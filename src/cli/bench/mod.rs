@@ -9,6 +9,7 @@ mod flow;
 mod latencies;
 mod load;
 mod mark;
+mod pacer;
 mod phase;
 mod process;
 mod publisher;
@@ -40,7 +41,7 @@ enum Command {
     Sub(sub::Arguments),
     /// Send messages between pairs of clients, as fast as possible or at a rate
     P2p(flow::PairArguments),
-    /// Send each message of one publisher to many subscribers
+    /// Send each message of one or a few publishers to many subscribers
     Fanout(flow::FanOutArguments),
     /// Send the messages of many publishers to one subscriber
     Fanin(flow::FanInArguments),

@@ -11,11 +11,15 @@ use tokio::sync::Notify;
 
 use super::latencies::Latencies;
 use super::mark::Mark;
+use super::pacer::Schedule;
 use super::wire::Wire;
 use crate::cli::client::{Client, ClientError};
 
 /// After this long without an arrival, missing messages are presumed lost and the publisher continues.
 const STALL_MAX: Duration = Duration::from_millis(500);
+/// The time allowed for waking a publisher. Any further delay of a due message counts as latency, so that a broker
+/// cannot improve its figures by blocking the publishers.
+const WAKE_MAX: Duration = Duration::from_millis(1);
 
 /// The number of delivered copies of one publisher's messages. Subscribers increment it and the publisher
 /// waits on it.
@@ -49,8 +53,8 @@ pub(super) struct Plan {
     pub(super) copies: u64,
     /// Most messages in flight: unacknowledged or not yet delivered.
     pub(super) window: u64,
-    /// Time between messages, if there is a rate.
-    pub(super) interval: Option<Duration>,
+    /// Set if there is a rate.
+    pub(super) schedule: Option<Schedule>,
     pub(super) messages_max: u64,
     pub(super) begun: Instant,
     pub(super) until: Instant,
@@ -74,7 +78,7 @@ impl Plan {
             size,
             copies: 0,
             window: BATCH_WINDOW,
-            interval: None,
+            schedule: None,
             messages_max: messages,
             begun,
             until: begun + BATCH_MAX,
@@ -127,13 +131,14 @@ impl Published {
     }
 }
 
-/// Publishes until time is up or all messages are sent, and waits for the acknowledgements.
+/// Publishes until time is up or all messages are sent, and waits for the acknowledgements. Returns the open
+/// connection.
 pub(super) async fn publish(
     client: Client,
     plan: Plan,
     arrived: Arc<Arrived>,
     published: Arc<Published>,
-) -> Result<(), ClientError> {
+) -> Result<Wire, ClientError> {
     let window = plan.window.min(client.receive_maximum().into());
     let mut publisher = Publisher {
         wire: Wire::new(client),
@@ -147,7 +152,8 @@ pub(super) async fn publish(
         lost: 0,
         plan: Plan { window, ..plan },
     };
-    publisher.run(&arrived, &published).await
+    publisher.run(&arrived, &published).await?;
+    Ok(publisher.wire)
 }
 
 struct Publisher {
@@ -193,13 +199,18 @@ impl Publisher {
             }
             self.wire.write()?;
             let goes_on = !is_over && self.may_send(time, copies);
-            let look_at = self.next_look(time);
+            let (notify, look_at) = match &self.plan.schedule {
+                Some(schedule) if !is_over && time < schedule.due(self.sent) => {
+                    (&*schedule.on_due, self.plan.until.min(time + self.plan.patience))
+                }
+                _ => (&arrived.changed, time + STALL_MAX / 4),
+            };
             let wake = async {
                 if goes_on {
                     return tokio::task::yield_now().await;
                 }
                 tokio::select! {
-                    () = arrived.changed.notified() => {}
+                    () = notify.notified() => {}
                     () = tokio::time::sleep_until(look_at.into()) => {}
                 }
             };
@@ -211,7 +222,7 @@ impl Publisher {
     }
 
     fn may_send(&self, time: Instant, copies: u64) -> bool {
-        let is_due = self.plan.interval.is_none() || self.due() <= time;
+        let is_due = self.due().is_none_or(|due| due <= time);
         let has_arrived = match self.plan.copies {
             0 => true,
             each => self.sent < copies / each + self.lost + self.plan.window,
@@ -225,20 +236,15 @@ impl Publisher {
     }
 
     /// When the next message is to be sent, if there is a rate.
-    fn due(&self) -> Instant {
-        let interval = self.plan.interval.unwrap_or_default();
-        self.plan.begun + interval.mul_f64(self.sent as f64)
-    }
-
-    fn next_look(&self, time: Instant) -> Instant {
-        let look = time + STALL_MAX / 4;
-        if self.plan.interval.is_some() && time < self.due() { look.min(self.due()) } else { look }
+    fn due(&self) -> Option<Instant> {
+        self.plan.schedule.as_ref().map(|schedule| schedule.due(self.sent))
     }
 
     fn add(&mut self, time: Instant) -> Result<(), ClientError> {
         let number = self.sent;
+        let sent_at = self.due().map_or(time, |due| time.min(due + WAKE_MAX));
         if Mark::BYTES <= self.payload.len() {
-            let sent_us = (time - self.plan.begun).as_micros() as u64;
+            let sent_us = (sent_at - self.plan.begun).as_micros() as u64;
             let (publisher, number) = match &self.plan.topics {
                 Topics::Apart(_, count) => ((number % count) as u32, number / count),
                 _ => (self.plan.number, number),
@@ -257,7 +263,7 @@ impl Publisher {
             if self.unacknowledged.is_empty() {
                 self.heard_at = time;
             }
-            self.unacknowledged.insert(self.next_id, time);
+            self.unacknowledged.insert(self.next_id, sent_at);
             self.next_id = self.next_id.next();
         }
         self.wire.add(&Packet::Publish(publish))?;

@@ -10,7 +10,7 @@ use flockmq_runtime::tasks::Tasks;
 use serde_json::json;
 
 use super::clients::{Changes, hold, run_all, subscribe};
-use super::flow::{Flow, Traffic};
+use super::flow::{Flow, Pattern, Traffic};
 use super::load::Cost;
 use crate::cli::client::Client;
 use crate::cli::cluster::parse_seconds;
@@ -50,11 +50,14 @@ struct Crowd {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    arguments.traffic.load.run(measure(arguments))
+    let Arguments { pairs, traffic, .. } = arguments;
+    let filters = (0..*pairs).map(|it| traffic.topic(it)).collect();
+    let flow = Flow { publishers: *pairs, filters, pattern: Pattern::Pairs };
+    traffic.load.run_and_clean_up(measure(arguments, &flow), traffic.end_sessions(&flow))
 }
 
-async fn measure(arguments: &Arguments) -> Result<(), Failure> {
-    let Arguments { subscriptions, pairs, traffic, .. } = arguments;
+async fn measure(arguments: &Arguments, flow: &Flow) -> Result<(), Failure> {
+    let Arguments { subscriptions, traffic, .. } = arguments;
     let (clients, crowd) = arguments.gather().await?;
     let (tasks, gone) = (Tasks::new(), Arc::new(AtomicU64::new(0)));
     for client in clients {
@@ -64,8 +67,7 @@ async fn measure(arguments: &Arguments) -> Result<(), Failure> {
             gone.fetch_add(1, Ordering::Relaxed);
         });
     }
-    let filters = (0..*pairs).map(|pair| traffic.topic(pair)).collect();
-    let outcome = traffic.measure(&Flow { publishers: *pairs, filters, is_shared: false }).await?;
+    let outcome = traffic.measure(flow).await?;
     if gone.load(Ordering::Relaxed) > 0 {
         return Err(Failure::new("the broker did not keep the clients that have the subscriptions"));
     }

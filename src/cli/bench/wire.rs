@@ -1,13 +1,15 @@
 //! A connection that is written and read in bursts, so that the bench itself costs little: many packets in one write, and
 //! whatever is there in one read.
 
-use std::io::ErrorKind;
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker, ready};
 
 use flockmq_mqtt::codec::{Packet, ProtocolVersion, decode, peek};
-use flockmq_runtime::net::TcpStream;
-use tokio::io::Interest;
+use tokio::io::{AsyncReadExt, AsyncWrite};
 
-use crate::cli::client::{Client, ClientError};
+use crate::cli::client::{Client, ClientError, Transport};
 
 /// Buffer space reserved for each read.
 const READ_BYTES: usize = 64 << 10;
@@ -16,7 +18,7 @@ const OUTBOX_BYTES: usize = 64 << 10;
 
 /// A connected client's stream, with its read and write buffers.
 pub(super) struct Wire {
-    stream: TcpStream,
+    stream: Transport,
     version: ProtocolVersion,
     inbox: Vec<u8>,
     outbox: Vec<u8>,
@@ -27,7 +29,7 @@ impl Wire {
     /// Takes over a client that has connected and, if needed, subscribed.
     pub(super) fn new(client: Client) -> Self {
         let (stream, version, inbox) = client.into_parts();
-        Self { stream, version, inbox, outbox: Vec::with_capacity(OUTBOX_BYTES), written: 0 }
+        Self { stream, version, inbox, outbox: Vec::new(), written: 0 }
     }
 
     /// Whether another packet may be added before the next turn.
@@ -49,43 +51,43 @@ impl Wire {
     /// completes. Cancel-safe.
     pub(super) async fn turn(&mut self, wake: impl Future<Output = ()>) -> Result<(), ClientError> {
         self.write()?;
-        let mut interest = Interest::READABLE;
-        if !self.outbox.is_empty() {
-            interest |= Interest::WRITABLE;
-        }
-        tokio::select! {
-            ready = self.stream.ready(interest) => {
-                if ready?.is_readable() {
-                    self.read()?;
-                }
+        let mut wake = pin!(wake);
+        poll_fn(|context| {
+            let has_written = !self.is_written() && self.poll_write(context)?.is_ready();
+            if self.poll_read(context)?.is_ready() || has_written {
+                return Poll::Ready(Ok(()));
             }
-            () = wake => {}
-        }
-        Ok(())
+            wake.as_mut().poll(context).map(Ok)
+        })
+        .await
     }
 
     /// Writes what the socket takes at once.
     pub(super) fn write(&mut self) -> Result<(), ClientError> {
-        while self.written < self.outbox.len() {
-            match self.stream.try_write(&self.outbox[self.written..]) {
-                Ok(written) => self.written += written,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
-                Err(error) => return Err(error.into()),
-            }
+        if !self.is_written() {
+            _ = self.poll_write(&mut Context::from_waker(Waker::noop()))?;
         }
-        self.outbox.clear();
-        self.written = 0;
         Ok(())
     }
 
-    fn read(&mut self) -> Result<(), ClientError> {
-        self.inbox.reserve(READ_BYTES);
-        match self.stream.try_read_buf(&mut self.inbox) {
-            Ok(0) => Err(ClientError::Closed("more")),
-            Ok(_) => Ok(()),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
-            Err(error) => Err(error.into()),
+    fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.written < self.outbox.len() {
+            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.outbox[self.written..]))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.written += written,
+            }
         }
+        // TLS buffers the records that the socket has not taken.
+        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+        self.outbox.clear();
+        self.written = 0;
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
+        self.inbox.reserve(READ_BYTES);
+        let read = ready!(pin!(self.stream.read_buf(&mut self.inbox)).poll(context))?;
+        Poll::Ready(if read == 0 { Err(ClientError::Closed("more")) } else { Ok(()) })
     }
 
     /// Calls `take` for every complete packet read, with a sink for replies.

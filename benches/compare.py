@@ -266,13 +266,16 @@ def compare(own: Flock, others: list[list[Broker]], workloads: list[Workload], o
 
 
 def profile(own: Flock, workload: Workload, options: argparse.Namespace) -> list[str]:
-    """Returns a row with the share of the kernel, and the busiest functions outside it."""
     with ExitStack() as stack:
-        data = f"{stack.enter_context(tempfile.TemporaryDirectory())}/perf.data"
         nodes = start(stack, own, workload)
-        load(
-            workload, nodes, options, ("perf", "record", "-qN", "-e", "cpu-clock", "-o", data, "-p", pids(nodes), "--")
-        )
+        return [workload.title, *sample(pids(nodes), lambda wrapper: load(workload, nodes, options, wrapper))]
+
+
+def sample(processes: str, run_under: Callable[[tuple[str, ...]], object]) -> list[str]:
+    """Returns the share of the kernel, and the busiest functions outside it."""
+    with tempfile.TemporaryDirectory() as directory:
+        data = f"{directory}/perf.data"
+        run_under(("perf", "record", "-qN", "-e", "cpu-clock", "-o", data, "-p", processes, "--"))
         report = subprocess.check_output(["perf", "report", "-qn", "-i", data, "--sort", "symbol"], text=True)
     samples: Counter[str] = Counter()
     for count, place, symbol in re.findall(r"(\d+) +\[(.)\] (.+?)(?:  .*)?$", report, re.MULTILINE):
@@ -280,7 +283,7 @@ def profile(own: Flock, workload: Workload, options: argparse.Namespace) -> list
     total = max(samples.total(), 1)
     kernel = 100 * samples.pop("kernel", 0) / total
     busiest = (f"`{name}` {100 * count / total:.0f} %" for name, count in samples.most_common(BUSIEST_FUNCTIONS))
-    return [workload.title, f"{kernel:.0f} %", ", ".join(busiest)]
+    return [f"{kernel:.0f} %", ", ".join(busiest)]
 
 
 def short(symbol: str) -> str:

@@ -42,7 +42,7 @@ use flockmq_mqtt::session::{self, ClientId};
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::net::seeds::SeedSources;
-use flockmq_runtime::tasks::Tasks;
+use flockmq_runtime::tasks::{Batching, Tasks};
 use flockmq_runtime::{info, warn};
 use flockmq_server as server;
 use flockmq_spans::Exporter;
@@ -91,6 +91,10 @@ pub struct Node {
 }
 
 impl Node {
+    pub(crate) fn batching(&self) -> Arc<Batching> {
+        Arc::clone(self.tasks.batching())
+    }
+
     /// The Node Id.
     #[must_use]
     pub fn id(&self) -> NodeId {

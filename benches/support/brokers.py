@@ -1,4 +1,7 @@
-"""Starts FlockMQ and other brokers on loopback, for scripts/benchmarks compare."""
+"""Starts FlockMQ and other brokers on loopback, for the comparisons.
+
+`security` is a directory with the files of `flockmq cert demo`, and with the file `acl`. It turns on TLS and that ACL.
+"""
 
 import os
 import re
@@ -11,8 +14,10 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
+from benches.support import nats
 from tests.harness.checks import wait
 from tests.harness.cluster import Cluster
 from tests.harness.node import Node
@@ -24,23 +29,26 @@ START_S = 10
 START_SETTLE_S = 0.2
 
 
-def mosquitto(port: int) -> str:
+def mosquitto(port: int, security: Path | None) -> str:
+    secured = f"certfile {security}/server.crt\nkeyfile {security}/server.key\nacl_file {security}/acl\n"
     return (
         f"listener {port} 127.0.0.1\nallow_anonymous true\nset_tcp_nodelay true\nlog_type error\n"
         "max_inflight_messages 128\nmax_queued_messages 100000\nmax_queued_bytes 16777216\n"
-    )
+    ) + (secured if security else "")
 
 
-def flashmq(port: int, nodelay: str) -> str:
+def flashmq(nodelay: str, port: int, security: Path | None) -> str:
+    tls = f"fullchain {security}/server.crt\nprivkey {security}/server.key\n" if security else ""
+    acl = f"mosquitto_acl_file {security}/acl\n" if security else ""
     return (
         "allow_anonymous true\nlog_level warning\nmax_qos_msg_pending_per_client 65535\n"
         "max_qos_bytes_pending_per_client 16777216\nclient_max_write_buffer_size 16777216\n"
         f"listen {{\nprotocol mqtt\ninet_protocol ip4\ninet4_bind_address 127.0.0.1\nport {port}\n"
-        f"tcp_nodelay {nodelay}\n}}\n"
+        f"tcp_nodelay {nodelay}\n{tls}}}\n{acl}"
     )
 
 
-def rumqttd(port: int) -> str:
+def rumqttd(port: int, _security: Path | None) -> str:
     return f"""id = 0
 [router]
 id = 0
@@ -60,7 +68,7 @@ dynamic_filters = true
 """
 
 
-Configure = Callable[[int], str]
+Configure = Callable[[int, Path | None], str]
 
 # By the start of the program's file name: the title, the option that prints the version, the arguments, and the
 # configurations to try. Each has the limits that FlockMQ has by default.
@@ -69,7 +77,7 @@ KNOWN: dict[str, tuple[str, str, str, list[Configure]]] = {
         "FlashMQ",
         "--version",
         "--config-file {config}",
-        [lambda port: flashmq(port, "true"), lambda port: flashmq(port, "false")],
+        [partial(flashmq, "true"), partial(flashmq, "false")],
     ),
     "mosquitto": ("mosquitto", "-h", "-c {config}", [mosquitto]),
     "rumqttd": ("rumqttd", "--version", "-q -c {config}", [rumqttd]),
@@ -90,11 +98,17 @@ class Flock:
     program: str
     setting: str = ""
 
-    def start(self, stack: ExitStack, count: int, disk: Path | None) -> list[Node]:
+    def start(self, stack: ExitStack, count: int, disk: Path | None, security: Path | None = None) -> list[Node]:
         """Starts a cluster, with data directories below `disk`. Even a single node has a [cluster] section."""
         # Without a secret, links on loopback would not be encrypted.
         lines = f'{self.setting}\ncluster.secret = "{secrets.token_hex()}"'
-        nodes = Cluster(stack, self.program, lines, directory=scratch(stack, disk), durable=bool(disk)).start(count)
+        listener = ""
+        if security:
+            lines += f'\nauth.acl_file = "{security}/acl"'
+            listener = f'type = "tls"\ntls = {{ cert = "{security}/server.crt", key = "{security}/server.key" }}'
+        directory = scratch(stack, disk)
+        cluster = Cluster(stack, self.program, lines, listener, directory=directory, durable=bool(disk), logs=True)
+        nodes = cluster.start(count)
         if count > 1:
             wait(lambda: all(is_complete(node, count) for node in nodes))
         time.sleep(START_SETTLE_S)
@@ -110,7 +124,7 @@ class OtherProcess(Process):
     mqtt: int
 
 
-Running = Sequence[Node | OtherProcess]
+Running = Sequence[Node | OtherProcess | nats.NatsServer]
 
 
 @dataclass(frozen=True)
@@ -121,12 +135,12 @@ class Other:
     command: tuple[str, ...]
     configure: Configure | None = None
 
-    def start(self, stack: ExitStack, _count: int, _disk: Path | None) -> Running:
+    def start(self, stack: ExitStack, _count: int, _disk: Path | None, security: Path | None = None) -> Running:
         directory = scratch(stack)
         directory.chmod(0o755)  # mosquitto gives up its rights before it reads.
         port, config, log = free_port(), directory / "broker.toml", directory / "log"
         if self.configure:
-            config.write_text(self.configure(port))
+            config.write_text(self.configure(port, security))
         command = [word.replace("{port}", str(port)).replace("{config}", str(config)) for word in self.command]
         process = OtherProcess(stack, *command, log=log, process_group=0)
         process.start()
@@ -157,7 +171,16 @@ def listener(group: int, port: int) -> int:
     raise OSError(f"port {port} belongs to no process of this command, so the broker cannot be measured")
 
 
-Broker = Flock | Other
+@dataclass(frozen=True)
+class Nats:
+    title: str
+    program: str
+
+    def start(self, stack: ExitStack, count: int, disk: Path | None, _security: Path | None = None) -> Running:
+        return nats.start_cluster(stack, self.program, count, disk)
+
+
+Broker = Flock | Other | Nats
 
 
 def recognise(command: str) -> list[Broker]:
@@ -171,6 +194,8 @@ def recognise(command: str) -> list[Broker]:
         return [Other(file_name, (program, *arguments))]
     if file_name.startswith("flockmq"):
         return [Flock(titled(file_name, program), program)]
+    if file_name.startswith("nats-server"):
+        return [Nats(titled("NATS", program), program)]
     for prefix, (title, option, words, configurations) in KNOWN.items():
         if file_name.lower().startswith(prefix):
             return [Other(titled(title, program, option), (program, *words.split()), it) for it in configurations]

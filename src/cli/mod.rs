@@ -53,6 +53,7 @@ mod streams;
 mod subscribe;
 mod subscriptions;
 mod table;
+mod threads;
 mod trace;
 mod verify;
 mod why;

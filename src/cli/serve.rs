@@ -6,7 +6,6 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use flockmq_runtime::net::turns;
 use flockmq_runtime::{info, warn};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -16,6 +15,7 @@ use super::installed::{CHECK_PASSED, Installed};
 use super::logging;
 use super::service_manager::ServiceManager;
 use super::signal::{HangUp, HangUps, StopSignals};
+use super::threads::Workers;
 use crate::config::{self, Basis, Config, ConfigError, Machine, Overrides};
 use crate::node::{AccessEntry, Archiver, Invited, Node, Process, Renewal, UserFileReader};
 
@@ -155,7 +155,9 @@ pub(super) fn run_checked(
 
 fn run_from(sources: Sources, check: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
     logging::guard_stderr()?;
-    let runtime = runtime()?;
+    let threads = config::peek_threads(sources.file.as_deref(), environment(), &sources.overrides);
+    let workers = Arc::<Workers>::default();
+    let runtime = Arc::clone(&workers).start(threads)?;
     let (mut signals, mut hang_ups) = {
         let _context = runtime.enter();
         (StopSignals::listen(), HangUps::listen())
@@ -182,6 +184,10 @@ fn run_from(sources: Sources, check: impl FnOnce() -> Result<(), Failure>) -> Re
                 return Ok(());
             }
         };
+        workers.follow(node.batching());
+        if config.threads != threads {
+            warn!("node.threads has no effect in a configuration from a pipe: set FLOCKMQ__NODE__THREADS");
+        }
         if let Some(Err(failure)) = check.take().map(|check| check()) {
             _ = runtime.block_on(node.stop());
             return Err(failure);
@@ -411,9 +417,5 @@ pub(super) fn environment() -> impl Iterator<Item = (String, String)> {
 
 /// The runtime of a command.
 pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
-    tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .on_thread_park(turns::on_sleep)
-        .build()
-        .map_err(|error| Failure::new(format!("cannot start the threads of the runtime: {error}")))
+    Arc::<Workers>::default().start(None)
 }

@@ -29,6 +29,7 @@ use super::stamp::{Stamp, StampClock, TooFarAhead};
 use super::standby::StandbyHost;
 use super::takeover::awaited::AwaitedPeers;
 use super::takeover::sessions::Sessions;
+use super::ticker::Ticker;
 use crate::counters::{ClusterMetrics, CopiesMetrics, RaftMetrics};
 
 /// Minimum interval between warnings that a remote party can trigger.
@@ -75,6 +76,7 @@ pub struct Context {
     /// The peers of this node's last run, if its readiness waits for them.
     pub(super) last_peers: OnceLock<BTreeSet<NodeId>>,
     pub(super) pauses: PauseDetector,
+    pub(super) ticker: Ticker,
     inbound: OnceLock<Arc<dyn Inbound>>,
     /// The hybrid logical clock, which orders local writes after all observed timestamps.
     stamps: StampClock,
@@ -102,6 +104,7 @@ impl Context {
         let links = Links::new(Arc::clone(&queues), stop.clone(), connect);
         Arc::new(Self {
             stamps: StampClock::new(identity.id),
+            ticker: Ticker::new(settings.idle_tick(), settings.dead_after),
             settings,
             identity,
             endpoint,

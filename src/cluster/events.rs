@@ -23,6 +23,7 @@ const FLUSH_MARKERS_PAUSE: Duration = Duration::from_millis(200);
 
 impl PeerObserver for Cluster {
     fn on_peer(&self, event: PeerEvent) {
+        self.context.ticker.on_activity();
         let name = |peer| self.context.name_of(peer);
         if matches!(event, PeerEvent::Live { .. } | PeerEvent::Down { .. } | PeerEvent::Left { .. }) {
             self.standby.remember_peers();
@@ -162,12 +163,12 @@ impl Cluster {
 
     /// Runs the takeover, registry and Will timers until the cluster stops.
     pub(super) async fn run_session_timer(&self) {
-        let mut ticks = tokio::time::interval(self.context.settings.tick());
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let next_tick = || self.context.ticker.tick(self.context.settings.tick());
+        let mut tick = std::pin::pin!(next_tick());
         let mut looked_at = now();
         loop {
             tokio::select! {
-                _ = ticks.tick() => {}
+                _ = &mut tick => tick.set(next_tick()),
                 () = self.publish_order.changed() => {
                     self.publish_order.look_at_awaited_publishes();
                     continue;

@@ -45,6 +45,7 @@ mod start;
 pub mod takeover;
 #[cfg(test)]
 mod tests;
+mod ticker;
 pub mod wills;
 
 use std::collections::BTreeSet;

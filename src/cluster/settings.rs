@@ -14,6 +14,7 @@ pub use self::raft::{Compression, Consistency, HealthSettings, Isolated, RaftSet
 use super::node_id::NodeId;
 
 const TICKS_PER_HEARTBEAT: u32 = 25;
+const IDLE_TICKS_PER_HEARTBEAT: u32 = 5;
 const TICK_MIN: Duration = Duration::from_millis(20);
 /// A longer gap between two ticks could be taken for a pause of the process.
 const TICK_MAX: Duration = Duration::from_millis(100);
@@ -118,6 +119,12 @@ impl Settings {
     /// The interval at which timeouts are checked. Each check looks at every peer, so slow heartbeats get slow ticks.
     pub(crate) fn tick(&self) -> Duration {
         (self.heartbeat_interval.min(self.forward_timeout) / TICKS_PER_HEARTBEAT).clamp(TICK_MIN, TICK_MAX)
+    }
+
+    /// The same on an idle node.
+    pub(crate) fn idle_tick(&self) -> Duration {
+        (self.heartbeat_interval.min(self.forward_timeout) / IDLE_TICKS_PER_HEARTBEAT)
+            .clamp(TICK_MIN, TICK_MAX)
     }
 
     /// The number of ticks in this time; at least two.

@@ -90,6 +90,10 @@ pub struct Config {
     pub waits_for_restore: bool,
     /// Whether the node takes the cluster configuration.
     pub takes_cluster_config: bool,
+    /// The number of worker threads of `flockmq serve`. An embedded node uses the runtime of its program.
+    pub threads: Option<usize>,
+    /// The interval at which events are handled while many clients are active; zero turns batching off.
+    pub batch_interval: std::time::Duration,
     /// Cluster settings; `None` for a standalone node.
     pub cluster: Option<flockmq_cluster::Settings>,
     /// The settings of the sources that the cluster's seeds name.
@@ -361,6 +365,17 @@ fn read_sources(
     Ok((root, host_name))
 }
 
+/// Reads `node.threads` before the runtime exists. The start reports any error.
+pub(crate) fn peek_threads(
+    file: Option<&Path>,
+    environment: impl IntoIterator<Item = (String, String)>,
+    flags: &Overrides,
+) -> Option<usize> {
+    // A pipe cannot be read a second time.
+    let (root, _) = read_sources(file.filter(|file| file.is_file()), environment, flags).ok()?;
+    Some(Reader::new(root).section("node").ok()?.get("threads").ok()??.value)
+}
+
 /// Reads a configuration file in any usual encoding.
 pub(crate) fn read_text(file: &Path) -> Result<String, ConfigError> {
     let path = file.display().to_string();
@@ -386,6 +401,8 @@ struct Draft {
     node_name: Option<String>,
     waits_for_restore: bool,
     takes_cluster_config: bool,
+    threads: Option<usize>,
+    batch_interval: std::time::Duration,
     rate_limits: Vec<flockmq_server::RateLimitSettings>,
     cluster: Option<cluster::Draft>,
     session: flockmq_mqtt::session::Settings,
@@ -422,6 +439,9 @@ impl Draft {
         node.set("wait_for_restore", &mut waits_for_restore)?;
         let mut takes_cluster_config = true;
         node.set("cluster_config", &mut takes_cluster_config)?;
+        let threads = node.get("threads")?.map(|it| it.value);
+        let mut batch_interval = flockmq_runtime::tasks::BATCH_INTERVAL;
+        node.set("batch_interval", &mut batch_interval)?;
         // `managed` reads it from the tree.
         node.take("files_dir", kind::path)?;
         reader.close(node);
@@ -452,6 +472,8 @@ impl Draft {
             node_name,
             waits_for_restore,
             takes_cluster_config,
+            threads,
+            batch_interval,
             rate_limits,
             cluster,
             session,
@@ -543,6 +565,8 @@ impl Draft {
             node_name: self.node_name.unwrap_or_else(|| default_name(host_name)),
             waits_for_restore: self.waits_for_restore,
             takes_cluster_config: self.takes_cluster_config,
+            threads: self.threads,
+            batch_interval: self.batch_interval,
             rate_limits: self.rate_limits,
             cluster,
             discovery,

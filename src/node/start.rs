@@ -13,7 +13,7 @@ use flockmq_identity::OpenedSources;
 use flockmq_mqtt::session;
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::clock;
-use flockmq_runtime::tasks::Tasks;
+use flockmq_runtime::tasks::{Tasks, with_thread_name};
 use flockmq_runtime::tls::{Certificates, Watcher};
 use flockmq_runtime::{info, warn};
 use flockmq_server::{Listeners, Server};
@@ -201,7 +201,8 @@ struct Base {
 impl Base {
     /// Takes the backing store, and reads from it the identity and the users, rules and keys of the API.
     async fn open(config: Config, renewal: Option<Renewal>) -> Result<(Self, ManagedAccess), ConfigError> {
-        let (tasks, failed) = (Tasks::new(), |error: EngineError| Backing::error(&config, error));
+        let tasks = Tasks::with_batch_interval(config.batch_interval);
+        let failed = |error: EngineError| Backing::error(&config, error);
         let backing = Backing::open(&config, &tasks).await.map_err(failed)?;
         let (Incarnation { node, incarnation }, data_of) = match &backing {
             Some(backing) => backing.next_incarnation(renewal).map_err(failed)?,
@@ -521,7 +522,9 @@ fn bind_listeners(config: &Config) -> Result<(Server, session::Settings), Config
 async fn write(store: Arc<Store>, writer: Writer, tasks: Tasks) {
     // A dropped runtime waits for its blocking threads, so the writer must be told to stop.
     let _closing = Closing(store);
-    if tasks.compute("storage", move || writer.run()).await.is_some() {
+    let batching = Arc::clone(tasks.batching());
+    let run = move || with_thread_name("store", || writer.run_batched(&batching));
+    if tasks.compute("storage", run).await.is_some() {
         tasks.stopping().cancelled().await;
     }
 }
@@ -538,7 +541,7 @@ impl Drop for Closing {
 async fn tick(broker: Arc<Broker>, tasks: Tasks) {
     loop {
         tokio::select! {
-            () = tokio::time::sleep(BROKER_TICK) => {
+            () = tokio::time::sleep(clock::until_multiple(BROKER_TICK)) => {
                 let (now, unix_ms) = clock::both();
                 broker.recovery().on_wall_clock(now, unix_ms);
                 while broker.on_tick(clock::now()) && !tasks.stopping().is_cancelled() {

@@ -38,6 +38,7 @@ pub struct Node {
     judge: Box<Judge>,
     pause: Mutex<Pause>,
     next_task: AtomicU64,
+    polls: AtomicU64,
 }
 
 #[derive(Default)]
@@ -51,12 +52,18 @@ impl Node {
     /// Creates a running node; `judge` chooses the fault for each datagram by its destination.
     pub fn new(judge: impl Fn(SocketAddr) -> Fate + Send + Sync + 'static) -> Arc<Self> {
         let (judge, pause, next_task) = (Box::new(judge), Mutex::default(), AtomicU64::new(0));
-        Arc::new(Self { judge, pause, next_task })
+        Arc::new(Self { judge, pause, next_task, polls: AtomicU64::new(0) })
     }
 
     /// Pauses all of the node's tasks. Their input and timers wait.
     pub fn pause(&self) {
         self.pause.lock().is_paused = true;
+    }
+
+    /// The number of times that its tasks were polled.
+    #[doc(hidden)]
+    pub fn polls(&self) -> u64 {
+        self.polls.load(Ordering::Relaxed)
     }
 
     /// Resumes the node's tasks.
@@ -105,6 +112,7 @@ impl<F: Future> Future for OfNode<F> {
         if self.node.is_paused(self.number, context.waker()) {
             return Poll::Pending;
         }
+        self.node.polls.fetch_add(1, Ordering::Relaxed);
         let node = Arc::clone(&self.node);
         NODE.sync_scope(node, || self.task.as_mut().poll(context))
     }

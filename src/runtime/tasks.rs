@@ -1,6 +1,9 @@
 //! The one place that spawns tasks: each has a name, all stop together, and an essential one that ends
 //! early stops the node loudly.
 
+mod batching;
+
+use std::cell::Cell;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -14,10 +17,14 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub use self::batching::{BATCH_INTERVAL, Batching, ReadCount};
 use crate::{error, warn};
 
 /// Work on fewer entries than this takes only milliseconds.
 const BULK_MIN: usize = 20_000;
+
+/// The name of a thread of the runtime that has no lasting job.
+pub const BLOCKING_THREAD: &str = "blocking";
 
 /// A handle to the node's tasks; clones share them.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +32,7 @@ pub struct Tasks {
     tracker: TaskTracker,
     stopping: CancellationToken,
     failed: Arc<AtomicBool>,
+    batching: Arc<Batching>,
 }
 
 impl Tasks {
@@ -32,6 +40,21 @@ impl Tasks {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Like [`Tasks::new`], with this `node.batch_interval`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_batch_interval(interval: Duration) -> Self {
+        Self { batching: Arc::new(Batching::new(interval)), ..Self::default() }
+    }
+
+    /// Whether these tasks handle their events in batches at present.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn batching(&self) -> &Arc<Batching> {
+        &self.batching
     }
 
     /// Runs a task whose panic harms only itself: it is logged and the node carries on.
@@ -107,7 +130,34 @@ impl Tasks {
 /// Runs work on this many entries that cannot be done in slices. If they are many, another thread takes over this one's
 /// tasks, sockets and timers meanwhile, so that heartbeats go on.
 pub fn in_bulk<T>(entries: usize, work: impl FnOnce() -> T) -> T {
-    if needs_own_thread(entries) { tokio::task::block_in_place(work) } else { work() }
+    if needs_own_thread(entries) {
+        name_thread(BLOCKING_THREAD);
+        tokio::task::block_in_place(work)
+    } else {
+        work()
+    }
+}
+
+/// Names this thread for its present job, for `top` and profilers on Linux. Returns its former name. Tokio takes all its
+/// threads from one pool, so their jobs are unknown when they start.
+pub fn name_thread(name: &'static str) -> &'static str {
+    thread_local! {
+        static NAME: Cell<&'static str> = const { Cell::new(BLOCKING_THREAD) };
+    }
+    let former = NAME.replace(name);
+    // Threads of an embedding program keep their names.
+    if former != name && std::thread::current().name() == Some(BLOCKING_THREAD) {
+        _ = std::fs::write("/proc/thread-self/comm", name);
+    }
+    former
+}
+
+/// Runs long work under a thread name of its own.
+pub fn with_thread_name<T>(name: &'static str, work: impl FnOnce() -> T) -> T {
+    let former = name_thread(name);
+    let result = work();
+    name_thread(former);
+    result
 }
 
 /// Frees a value with this many entries, on another thread if they are many.

@@ -24,6 +24,7 @@ use flockmq_mqtt::visible::quoted;
 use flockmq_runtime::info;
 use flockmq_runtime::metrics::ReasonLabel;
 use flockmq_runtime::net::{clock, turns};
+use flockmq_runtime::tasks::ReadCount;
 use futures_util::FutureExt as _;
 use tracing::field::display;
 
@@ -123,6 +124,7 @@ pub(super) struct Conversation {
     throttle: Option<Box<Throttle>>,
     /// The number of reloads before the rates in `throttle`.
     reloads: u32,
+    reads: ReadCount,
 }
 
 impl Conversation {
@@ -147,6 +149,7 @@ impl Conversation {
             bulk_turn: BulkTurn::Unneeded,
             has_more: false,
             throttle: None,
+            reads: ReadCount::default(),
         }
     }
 
@@ -457,6 +460,12 @@ impl Conversation {
         self.set_being_read(true);
         let read = SCRATCH.with_borrow_mut(|scratch| self.read_all(now, scratch, &mut burst));
         self.set_being_read(false);
+        if let Stage::Attached(it) = &self.stage {
+            let needs_responses = || burst.has_received() || it.client.has_queued();
+            self.shared.tasks.batching().on_read(now, &mut self.reads, needs_responses);
+        }
+        // An acknowledgement in a batch has no output to share.
+        let is_shared = is_shared && (burst.has_received() || !self.shared.tasks.batching().is_on(now));
         let may_wait = read.is_ok() && self.held_until().is_none();
         let must_wait = may_wait && (is_shared || self.has_backlog || burst.is_large());
         (burst, read, must_wait)

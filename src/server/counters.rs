@@ -8,6 +8,7 @@ pub(crate) type ListenerLabel = [(&'static str, String); 1];
 flockmq_runtime::metrics! {
     /// The metrics of listeners.
     pub struct ServerMetrics {
+        batching: Gauge = "batching", "Whether the node handles its events in batches at present";
         connections_delayed: Counter = "connections_delayed",
             "Network connections delayed because too many arrived at once";
         connects_held: Counter = "connects_held", "CONNECTs that have waited for the end of a transient fault";

@@ -251,10 +251,11 @@ async fn watch_silence(shared: Arc<Shared>) {
     let stopping = shared.tasks.stopping().clone();
     for tick in 1_u64.. {
         tokio::select! {
-            () = tokio::time::sleep(TICK) => {}
+            () = tokio::time::sleep(clock::until_multiple(TICK)) => {}
             () = stopping.cancelled() => break,
         }
         let now_ms = shared.ms(clock::now());
+        shared.counters.batching.set(shared.tasks.batching().is_on(clock::now()).into());
         let due = shared.silent.lock().advance(now_ms);
         for watch in due {
             let Some(connection) = watch.connection.upgrade() else { continue };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flockmq_mqtt::session::Absent;
+use flockmq_runtime::tasks::Batching;
 use flockmq_runtime::{error, info, warn};
 
 use super::backlog::Load;
@@ -68,10 +69,24 @@ impl Writer {
 
     /// Runs until the store is closed and all writes are committed. If the disk is failing at that point,
     /// pending writes are lost.
-    pub fn run(mut self) {
+    pub fn run(self) {
+        self.run_batched(&Batching::new(Duration::ZERO));
+    }
+
+    /// Like [`Writer::run`], with a pause between commits while the node batches its events.
+    #[doc(hidden)]
+    pub fn run_batched(mut self, batching: &Batching) {
         loop {
             let is_closed = self.collect();
+            let began = (self.clock)().now;
             self.write();
+            // Long queues are read between commits, and need the writer at once.
+            let is_free =
+                |_: &Duration| !self.store.backlog.is_due() && self.store.open.lock().readings.is_empty();
+            if let Some(interval) = batching.commit_interval().filter(is_free) {
+                let next = began + interval;
+                std::thread::sleep(next.saturating_duration_since((self.clock)().now));
+            }
             if is_closed && (self.is_failing || self.store.open.lock().writes.is_empty()) {
                 return;
             }

@@ -5,6 +5,7 @@ use serde_json::Value;
 use crate::door::{Door, TLS};
 use crate::support::flock::Flock;
 use crate::support::node::flockmq;
+use crate::support::{PATIENCE, wait_until};
 
 /// Runs a benchmark and returns its JSON output.
 #[track_caller]
@@ -16,7 +17,7 @@ fn bench(arguments: &[&str]) -> Value {
 }
 
 #[track_caller]
-fn check_complete(arguments: &[&str], copies: u64) {
+pub(crate) fn check_complete(arguments: &[&str], copies: u64) {
     let seen = bench(arguments);
     let sent = seen["sent"].as_u64().expect("a number");
     assert!(sent > 0, "{arguments:?}: {seen}");
@@ -52,6 +53,15 @@ fn every_bench_of_messages_accounts_for_each_of_them() {
     run(&["share", "--publishers", "3", "--members", "4", "--nodes", &both], 1);
     run(&["pub", "--publishers", "2", "--nodes", &here], 0);
     run(&["wildcard", "--subscriptions", "9000", "--pairs", "2", "--nodes", &both], 1);
+}
+
+#[test]
+fn bench_of_connections_ends_its_persistent_sessions() {
+    let flock = Flock::start(1);
+    let node = &flock.nodes[0];
+    bench(&["conn", "--clients", "30", "--persistent", "--nodes", &node.mqtt().to_string()]);
+    assert!(30.0 <= node.metric("flockmq_storage_writes_total"));
+    wait_until("no session is left", PATIENCE, || node.metric("flockmq_sessions"), |it| *it == 0.0);
 }
 
 #[test]

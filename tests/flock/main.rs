@@ -130,6 +130,7 @@ mod takeover;
 mod tasks;
 mod tenants;
 mod terminal;
+mod threads;
 mod tls;
 mod traces;
 mod transient_faults;

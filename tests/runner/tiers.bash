@@ -60,6 +60,7 @@ build_simulation() {
 }
 
 simulations() {
+    step "the work for a paced message" "$FLOCKMQ_SIM" --paced benches/paced.json
     step "simulation" "$FLOCKMQ_SIM" --seeds 0..300
     step "simulation with copies" "$FLOCKMQ_SIM" --copies --seeds 0..60
     step "simulation in Raft mode" "$FLOCKMQ_SIM" --raft --seeds 0..40

@@ -4,10 +4,12 @@
 
 mod contenders;
 mod dialer;
+mod disk;
 mod journal;
 mod machine;
 mod messenger;
 pub mod one_fault;
+pub mod paced;
 mod presence;
 mod probes;
 pub mod raft;

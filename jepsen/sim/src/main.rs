@@ -22,6 +22,7 @@ mod world;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -83,6 +84,12 @@ struct Arguments {
     /// without random faults, and shows the traffic per node.
     #[arg(long, value_parser = nodes)]
     nodes: Option<usize>,
+    /// Counts the work of three nodes under a paced load, and compares it with this file of stored counts.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["copies", "raft", "one_fault", "nodes", "seeds"])]
+    paced: Option<PathBuf>,
+    /// Stores the counts instead.
+    #[arg(long, requires = "paced")]
+    store: bool,
     /// Runs one seed in this process.
     #[arg(long, hide = true)]
     one: bool,
@@ -237,6 +244,9 @@ fn main() -> ExitCode {
     }
     if arguments.one {
         return run_here(arguments.seeds.start, &arguments);
+    }
+    if let Some(file) = arguments.paced {
+        return end(run_fresh(0, move || copies::paced::run(&file, arguments.store)));
     }
     if let Some(nodes) = arguments.measured_nodes() {
         let seed = arguments.seeds.start;

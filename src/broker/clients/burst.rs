@@ -67,6 +67,13 @@ impl Burst {
         CLIENTS_AT_ONCE < self.clients.len() || self.is_spent()
     }
 
+    /// Whether a client has published since the last flush.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_received(&self) -> bool {
+        self.received.0 != [0; 3]
+    }
+
     /// A client has published messages with so many bytes of payload.
     pub(crate) fn on_received(&mut self, qos: Qos, messages: usize, payload_bytes: usize) {
         self.received.0[qos as usize] += messages as u32;

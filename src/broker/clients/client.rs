@@ -606,6 +606,20 @@ impl Client {
         }
     }
 
+    /// Whether messages wait for room in the client's window.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_queued(&self) -> bool {
+        self.has_replays.load(Ordering::Relaxed) || 0 < self.state.lock().session.queued().0
+    }
+
+    /// Whether some output waits for a commit or a peer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.is_held.load(Ordering::Relaxed)
+    }
+
     /// Frees the memory that only a busy client needs.
     pub fn shrink(&self) {
         self.state.lock().shrink();

@@ -13,6 +13,8 @@ use crate::cli::client::{Client, ClientError, Transport};
 
 /// Buffer space reserved for each read.
 const READ_BYTES: usize = 64 << 10;
+/// The size of a read until one has filled the buffer. Thousands of large buffers would miss the CPU's caches.
+const READ_BYTES_MIN: usize = 256;
 /// Enough for one write; nothing is added beyond it.
 const OUTBOX_BYTES: usize = 64 << 10;
 
@@ -85,8 +87,11 @@ impl Wire {
     }
 
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
-        self.inbox.reserve(READ_BYTES);
+        self.inbox.reserve(READ_BYTES_MIN);
         let read = ready!(pin!(self.stream.read_buf(&mut self.inbox)).poll(context))?;
+        if self.inbox.len() == self.inbox.capacity() {
+            self.inbox.reserve(READ_BYTES);
+        }
         Poll::Ready(if read == 0 { Err(ClientError::Closed("more")) } else { Ok(()) })
     }
 

@@ -280,7 +280,9 @@ async fn read_dialer(
     };
     let pacing = link.state::<DiskPacing>();
     loop {
+        let mut needs_answer = false;
         while let Some(frame) = next_frame(reader, on_other)? {
+            needs_answer = true;
             match frame {
                 Incoming::Heartbeat(Heartbeat::Ping(number)) => *pong.lock() = Some(number),
                 Incoming::Heartbeat(_) => return Err(frame.misplaced()),
@@ -302,8 +304,12 @@ async fn read_dialer(
             connections.context.await_disk().await;
             // The dialer's pings wait behind the unread frames.
             pong.lock().get_or_insert(0);
+            needs_answer = true;
         }
-        wake.notify_one();
+        // The frames of features are answered on this node's own connection.
+        if needs_answer {
+            wake.notify_one();
+        }
         fill(connections, link, reader).await?;
     }
 }

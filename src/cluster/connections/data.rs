@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_runtime::net::clock::now;
+use flockmq_runtime::tasks::Batching;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 
@@ -140,7 +141,7 @@ pub(super) async fn run_accepted(
     let (taken, wake) = (Progress::default(), Notify::new());
     tokio::select! {
         Err(error) = read_publishes(connections, intake, numbering, &taken, &wake, reader) => error,
-        Err(error) = write_acks(&taken, &wake, &link.queue.incoming, writer) => error,
+        Err(error) = write_acks(connections.context.tasks.batching(), &taken, &wake, &link.queue.incoming, writer) => error,
     }
 }
 
@@ -221,6 +222,7 @@ async fn read_publishes(
 }
 
 async fn write_acks(
+    batching: &Batching,
     taken: &Progress,
     wake: &Notify,
     incoming: &Incoming,
@@ -246,7 +248,12 @@ async fn write_acks(
         }
 
         tokio::select! {
-            () = wake.notified() => {}
+            () = wake.notified() => {
+                // A report of stored messages takes the acknowledgement along.
+                if let Some(interval) = batching.commit_interval() {
+                    _ = tokio::time::timeout(interval, incoming.bell.notified()).await;
+                }
+            }
             () = incoming.bell.notified() => {}
         }
     }

@@ -4,7 +4,7 @@ use super::Form::{Optional, Plain};
 use super::Reload::Always;
 use super::Scope::{InheritedNode, Node};
 use super::Secrecy::{Secret, Url};
-use super::Type::{Boolean, Duration, Path, Size, Text, Word};
+use super::Type::{Boolean, Duration, Integer, Path, Size, Text, Word};
 use super::{Key, Section, ms, secs};
 
 pub(super) const SECTIONS: &[Section] = sections! {
@@ -74,5 +74,10 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// The directory with the certificates and secrets that the cluster configuration may name. If unset, it can
         /// name none.
         files_dir: Path, example(r#""/run/secrets""#).scope(InheritedNode).reload(Always);
+        /// The number of threads that serve clients and peers: 1 to 1024. If unset: one for each available core.
+        threads: Integer(1, 1_024), example("4").scope(Node);
+        /// The interval at which the node handles its events while about 1,000 or more clients are active each second:
+        /// up to 2ms. Batching saves CPU and adds latency; "0s" turns it off. See docs/scaling.md.
+        batch_interval: Duration(ms(0), ms(2)), default(r#""1ms""#).scope(InheritedNode);
     }
 };

@@ -43,6 +43,12 @@ pub fn since_boot() -> Duration {
     }
 }
 
+/// The time until the next multiple of `period`. Periodic tasks that sleep for it share their wake-ups.
+#[must_use]
+pub fn until_multiple(period: Duration) -> Duration {
+    period - Duration::from_nanos((since_boot().as_nanos() % period.as_nanos().max(1)) as u64)
+}
+
 /// Reads both clocks at nearly the same instant; the wall clock as in [`unix_ms`].
 #[must_use]
 pub fn both() -> (Instant, u64) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use flockmq_broker::{Attached, Client, Generation};
 use flockmq_mqtt::codec::ProtocolVersion;
 use flockmq_mqtt::session::Settings;
+use flockmq_runtime::tasks::ReadCount;
 
 use super::{Conversation, Stage};
 use crate::Shared;
@@ -20,6 +21,7 @@ pub(crate) struct Parked {
     version: ProtocolVersion,
     throttle: Option<Box<Throttle>>,
     reloads: u32,
+    reads: ReadCount,
 }
 
 impl Parked {
@@ -29,10 +31,10 @@ impl Parked {
     }
 
     pub(crate) fn into_conversation(self, shared: &Arc<Shared>) -> Box<Conversation> {
-        let Self { connection, client, generation, settings, version, throttle, reloads } = self;
+        let Self { connection, client, generation, settings, version, throttle, reloads, reads } = self;
         let mut conversation = Conversation::new(Arc::clone(shared), settings, connection, reloads, None);
         conversation.stage = Stage::Attached(Attached { client, generation });
-        (conversation.version, conversation.throttle) = (version, throttle);
+        (conversation.version, conversation.throttle, conversation.reads) = (version, throttle, reads);
         Box::new(conversation)
     }
 }
@@ -42,7 +44,8 @@ pub(super) fn may_park(conversation: &Conversation, wants: Wants) -> bool {
     !conversation.connection.activity().is_busy()
         && wants == Wants::BYTES
         && conversation.tail.is_empty()
-        && conversation.attached().is_some()
+        // Held output wakes the task within milliseconds.
+        && conversation.attached().is_some_and(|it| !it.client.is_held())
 }
 
 /// Parks the connection. Dropping the conversation does not close it afterwards.
@@ -60,6 +63,7 @@ pub(super) fn park(conversation: &mut Conversation) {
         version: conversation.version,
         throttle: conversation.throttle.take(),
         reloads: conversation.reloads,
+        reads: conversation.reads,
     };
     if let Some(refused) = conversation.shared.parking.park(parked) {
         refused.resume(&conversation.shared);

@@ -143,7 +143,7 @@ const ROWS: &[Folder] = &[
     // The ground on which every driver stands. It calls no driver.
     folder("feature", &[]),
     folder("intake", &["forwarding"]),
-    folder("context", &["standby", "takeover", "forwarding", "node_names", "pause"]),
+    folder("context", &["standby", "takeover", "forwarding", "node_names", "pause", "ticker"]),
     folder("inbound", &["standby", "takeover", "membership", "retained", "shared", "bans", "forwarding"]),
     folder("link", &["takeover", "forwarding", "routing"]),
     // The features' state machines, queues and frames.
@@ -173,5 +173,6 @@ const ROWS: &[Folder] = &[
     folder("stamp", &[]),
     folder("hash", &[]),
     folder("node_names", &[]),
+    folder("ticker", &[]),
     folder("node_id", &[]),
 ];

@@ -16,12 +16,13 @@ use flockmq_runtime::net::clock;
 use flockmq_runtime::simulated;
 use flockmq_runtime::tasks::Tasks;
 use flockmq_server::{self as server, Acceptor, Listener};
-use flockmq_storage::{self as storage, Memory, Moment, Recovered, Store};
+use flockmq_storage::{self as storage, Moment, Recovered, Store};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{advance, sleep, timeout};
 
 use super::Mode;
+use super::disk::CountingDisk;
 use super::raft_disk::SimulatedDisk;
 use crate::history::NodeAt;
 use crate::host::{CLIENT_STEP, DEVICES_ADDRESS, LEAVE_GRACE};
@@ -75,7 +76,7 @@ pub struct Machine {
 
 #[derive(Default)]
 struct State {
-    disk: Memory,
+    disk: CountingDisk,
     raft_disk: Arc<SimulatedDisk>,
     /// The number of disks before this one. Each has its own node ID.
     replaced: u128,
@@ -329,6 +330,16 @@ impl Machine {
     pub fn log_bytes(&self) -> u64 {
         self.running()
             .map_or(0, |running| flockmq_cluster::CopiesMetrics::new(&running.metrics).log_bytes.get())
+    }
+
+    /// The bytes that its disk has taken.
+    pub fn store_bytes(&self) -> u64 {
+        self.state.lock().disk.written()
+    }
+
+    /// The number of times that its node's tasks were polled.
+    pub fn polls(&self) -> u64 {
+        self.state.lock().process.as_ref().map_or(0, |it| it.polls())
     }
 
     /// An error if the node's ledger has a difference.

@@ -216,7 +216,7 @@ impl ForwardingDriver {
         let mut swept_at = now();
         loop {
             tokio::select! {
-                () = tokio::time::sleep(pause) => {}
+                _ = self.context.ticker.tick(pause) => {}
                 () = self.context.stop.cancelled() => return,
             }
             let now = now();

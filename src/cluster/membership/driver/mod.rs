@@ -122,6 +122,14 @@ impl MembershipDriver {
         peer.link_up && !peer.state().is_gone() && now < peer.last_sign + self.silence_max()
     }
 
+    /// Whether every peer that has not left is live, and has answered its last heartbeat.
+    pub(crate) fn are_all_punctual(&self, now: Instant) -> bool {
+        let is_recent = |at: Instant| now < at + self.context.settings.heartbeat_interval * 3 / 2;
+        let is_punctual =
+            |it: &Peer| it.state() == PeerState::Live && it.link_up && it.responded_at.is_some_and(is_recent);
+        self.with_peers(|peers| peers.iter().all(|(_, it)| it.state() == PeerState::Left || is_punctual(it)))
+    }
+
     /// Whether this incarnation of a peer is heard.
     pub(crate) fn hears(&self, (id, incarnation): (NodeId, u64)) -> bool {
         self.peer_is(id, |peer| peer.incarnation == incarnation && self.is_heard(now(), peer))

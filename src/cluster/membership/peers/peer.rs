@@ -58,7 +58,7 @@ pub(crate) struct Peer {
     /// The last time that anything showed it alive.
     pub(crate) last_sign: Instant,
     /// The last time at which it responded to a heartbeat, which shows that both directions work.
-    pub(super) responded_at: Option<Instant>,
+    pub(crate) responded_at: Option<Instant>,
     /// The time at which this incarnation became known.
     pub(super) known_since: Instant,
     /// Whether this incarnation has shown a sign of life. Stale gossip does not count.

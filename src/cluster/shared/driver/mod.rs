@@ -341,7 +341,7 @@ impl SharedDriver {
         let mut pause = LOOK_PAUSE;
         loop {
             tokio::select! {
-                () = tokio::time::sleep(pause) => {}
+                _ = self.context.ticker.tick(pause) => {}
                 () = self.context.stop.cancelled() => return,
             }
             let started = now();
@@ -351,6 +351,7 @@ impl SharedDriver {
             let states = members.states();
             let version = self.groups.lock().set_own(unix_ms(), states);
             if version != told {
+                self.context.ticker.on_activity();
                 told = version;
                 self.context.links.wake_control();
             }

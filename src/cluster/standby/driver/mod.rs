@@ -223,8 +223,11 @@ impl StandbyDriver {
         let ticks = async {
             loop {
                 let is_used = self.is_used.load(Ordering::Relaxed);
-                tokio::time::sleep(self.context.settings.tick()).await;
-                let judges_peers = self.resumption.on_tick(|| !self.adopter.running().is_empty());
+                let ticks = self.context.ticker.tick(self.context.settings.tick()).await;
+                if !self.is_idle() {
+                    self.context.ticker.on_activity();
+                }
+                let judges_peers = self.resumption.on_tick(ticks, || !self.adopter.running().is_empty());
                 let now = now();
                 if is_used {
                     self.comeback.on_tick(now);
@@ -240,9 +243,22 @@ impl StandbyDriver {
             }
         };
         let all = async {
-            tokio::join!(ticks, self.absences.run(), self.sender.run_fills(), self.sender.run_supplies())
+            let sender = &self.sender;
+            tokio::join!(
+                ticks,
+                self.absences.run(),
+                sender.run_fills(),
+                sender.run_supplies(),
+                sender.run_delayed()
+            )
         };
         self.context.stop.run_until_cancelled(all).await;
+    }
+
+    /// Whether no timeout of a failover is running or about to start.
+    fn is_idle(&self) -> bool {
+        let is_steady = !self.context.is_frozen() && self.adopter.raft.is_none() && self.sender.is_flushed();
+        is_steady && self.adopter.running().is_empty() && self.membership.are_all_punctual(now())
     }
 
     /// Whether this incarnation has left everything to its adopter. It must then stop as if it were killed.
@@ -676,6 +692,7 @@ impl Feature for StandbyDriver {
             StandbyFrame::Question(piece) => self.questions.on_piece(link, piece)?,
             StandbyFrame::Answer(number, answer) => self.questions.on_answer(from.node, number, answer),
         }
+        self.context.ticker.on_activity();
         self.heard.wake();
         Ok(())
     }

@@ -77,7 +77,7 @@ impl Resumption {
 
     /// Notices a pause or a lost majority, thaws, and runs the timeouts of the standbys. Returns false while this node
     /// must not judge its peers by their silence.
-    pub(super) fn on_tick(self: &Arc<Self>, is_adopting: impl FnOnce() -> bool) -> bool {
+    pub(super) fn on_tick(self: &Arc<Self>, ticks: u32, is_adopting: impl FnOnce() -> bool) -> bool {
         // Taken first, so that a pause within this call is noticed by the next.
         let (began, settings) = (now(), &self.context.settings);
         let mut state = self.state.lock();
@@ -121,7 +121,7 @@ impl Resumption {
         drop(state);
         self.membership.suspend_verdicts(began, is_suspended);
         let now = now();
-        self.sender.on_tick(now, |silent_since| {
+        self.sender.on_tick(now, ticks, |silent_since| {
             let is_backed = silent_since.is_none_or(|since| self.sender.majority.is_heard_since(now, since));
             is_exempt || !is_waiting && is_backed
         });

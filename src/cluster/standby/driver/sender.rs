@@ -48,6 +48,8 @@ pub(super) struct LogSender {
     batching: Mutex<()>,
     /// The links to the standbys, for the log's waker.
     links: Arc<ArcSwap<Vec<Arc<Link>>>>,
+    /// Notified when entries begin to wait while the node batches its events.
+    delayed: Arc<Notify>,
     /// Wakes the fill when a standby is added or confirms.
     progressed: Notify,
     /// Wakes the supply when one is requested or a standby confirms.
@@ -81,6 +83,7 @@ impl LogSender {
             streams: Mutex::new(streams),
             batching: Mutex::default(),
             links: Arc::default(),
+            delayed: Arc::default(),
             progressed: Notify::new(),
             supply_progressed: Notify::new(),
             short_since: Mutex::default(),
@@ -89,8 +92,12 @@ impl LogSender {
     }
 
     pub(super) fn start(&self, log: Arc<dyn Log>) {
-        let links = Arc::clone(&self.links);
-        log.set_waker(Box::new(move || links.load().iter().for_each(|link| link.wake_control())));
+        let (links, delayed) = (Arc::clone(&self.links), Arc::clone(&self.delayed));
+        let batching = Arc::clone(self.context.tasks.batching());
+        log.set_waker(Box::new(move || match batching.interval() {
+            Some(_) => delayed.notify_one(),
+            None => links.load().iter().for_each(|link| link.wake_control()),
+        }));
         self.log.get_or_init(|| log);
     }
 
@@ -138,7 +145,7 @@ impl LogSender {
     }
 
     /// No standby is given up or replaced unless `may_decide` agrees, which gets [`Streams::pending_loss`].
-    pub(super) fn on_tick(&self, now: Instant, may_decide: impl FnOnce(Option<Instant>) -> bool) {
+    pub(super) fn on_tick(&self, now: Instant, ticks: u32, may_decide: impl FnOnce(Option<Instant>) -> bool) {
         let Some(log) = self.log.get() else { return };
         // A writer that is blocked on its socket closes no batches.
         self.close_batch();
@@ -155,7 +162,7 @@ impl LogSender {
             if may_decide {
                 streams.set_locations(locations);
                 streams.on_tick(now, &reachable);
-                streams.count_solitude(&sealers, has_heard);
+                (0..ticks).for_each(|_| streams.count_solitude(&sealers, has_heard));
             }
             (streams.peers().collect::<Vec<_>>(), streams.needs_log(), was_complete != streams.is_complete())
         });
@@ -347,8 +354,17 @@ impl LogSender {
         self.is_flushed()
     }
 
-    fn is_flushed(&self) -> bool {
+    pub(super) fn is_flushed(&self) -> bool {
         self.streams.lock().is_flushed()
+    }
+
+    /// Sends the entries that no other write has taken along, so that their confirmation comes about with their commit.
+    pub(super) async fn run_delayed(&self) {
+        loop {
+            self.delayed.notified().await;
+            tokio::time::sleep(self.context.tasks.batching().commit_interval().unwrap_or_default() / 2).await;
+            self.links.load().iter().for_each(|link| link.wake_control());
+        }
     }
 
     /// Sends the standbys the long queues that they lack, until the task is dropped.

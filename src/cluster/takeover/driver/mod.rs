@@ -510,6 +510,9 @@ impl ControlWriter for SessionWriter<'_> {
     fn write(&mut self, out: &mut Vec<u8>) -> Result<(), LinkError> {
         let frames = self.link.session_sender.encode_next(now(), out)?;
         self.driver.context.counters.session_frames.inc_by(frames);
+        if 0 < frames {
+            self.driver.context.ticker.on_activity();
+        }
         self.driver.read_missing(self.link);
         Ok(())
     }

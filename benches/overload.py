@@ -1,0 +1,62 @@
+"""Offers a durable cluster twice the rate that it sustains: scripts/benchmarks overload PROGRAM
+
+The run fails if a running peer is declared down, a message is lost, or a node's memory exceeds its bound.
+"""
+
+import sys
+from contextlib import ExitStack
+
+from benches.support.brokers import Flock
+from benches.support.paced import DEPLOYMENTS, PAIRS, Result, Trial
+from tests.harness import script
+
+# Far more than any machine sustains with one generator.
+PROBE_RATE, PROBE_S = 1_000_000, 10
+
+
+def main() -> None:
+    parser = script.parser(__doc__)
+    parser.add_argument("--rate", type=int, help="messages a second; by default twice the throughput at saturation")
+    parser.add_argument("--seconds", type=float, default=60, help="of the overload")
+    parser.add_argument("--max-mib", type=int, default=1_024, help="the bound for the peak RSS of a node")
+    parser.add_argument("--deployment", choices=("cluster", "replicated", "durable"), default="durable")
+    options = parser.parse_args()
+    problems: list[str] = []
+    with ExitStack() as stack:
+        trial = Trial(stack, options.program, Flock("", options.program), DEPLOYMENTS[options.deployment], PAIRS)
+
+        def logged(text: str) -> int:
+            return sum(node.output().count(text) for node in trial.nodes)
+
+        def phase(name: str, rate: int, seconds: float) -> Result:
+            result, peak = trial.load(rate, seconds), max(node.peak_mib() for node in trial.nodes)
+            faults = {
+                "messages lost": result["lost"],
+                "peers declared down so far": logged("peer down"),
+                "pauses that a node has detected so far": logged("this node was paused"),
+            }
+            figures = {
+                "offered per second": rate,
+                "delivered per second": round(result["per_second"]),
+                "p99, ms": round(result["latency"]["p99_ms"], 1),
+                "peak RSS of a node so far, MiB": peak,
+                "warnings of a missing replica so far": logged("fewer copies"),
+            }
+            for label, figure in (figures | faults).items():
+                print(f"[{name}] {label}: {figure:,}", flush=True)
+            problems.extend(f"{name}: {count} {label}" for label, count in faults.items() if count)
+            if options.max_mib < peak:
+                problems.append(f"{name}: a node has taken {peak} MiB")
+            return result
+
+        phase("before", PAIRS.rate, PROBE_S)
+        rate = options.rate or round(2 * phase("saturation", PROBE_RATE, PROBE_S)["per_second"])
+        phase("overload", rate, options.seconds)
+        phase("after", PAIRS.rate, PROBE_S)
+        if problems:
+            warnings = sorted(line for node in trial.nodes for line in node.output().splitlines() if "WARN" in line)
+            sys.exit("\n".join(warnings[:30] + problems))
+
+
+if __name__ == "__main__":
+    script.run(main)

@@ -97,6 +97,10 @@ impl Inbound for Broker {
         self.backpressure.is_bottleneck(Bottleneck::Store)
     }
 
+    fn on_standby_relief(&self, now: Instant, publishers_max: usize) {
+        self.backpressure.resume(now, Bottleneck::Standby, publishers_max);
+    }
+
     fn on_relief(&self, now: Instant, peer: NodeId, publishers_max: usize) {
         self.backpressure.resume(now, Bottleneck::Peer(peer), publishers_max);
     }

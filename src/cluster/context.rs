@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::forwarding::congestion::Congestion;
 use super::forwarding::peer_queue::QueueLimits;
 use super::forwarding::peer_queues::PeerQueues;
 use super::forwarding::spool_store::SpoolStore;
@@ -44,6 +45,8 @@ const PROLONGED_JOIN_MAX: Duration = Duration::from_secs(600);
 /// Longest time between two checks of an awaited condition. Some conditions come true without a wake-up, by the
 /// passing of time or a change in another driver.
 const RECHECK_PAUSE: Duration = Duration::from_millis(5);
+/// Publishers wait for a standby that lags by `cluster.link_buffer`, and by this much, which a fill alone does not reach.
+const LOG_BACKLOG_BYTES_MIN: usize = 4 << 20;
 
 /// Longest time for which one step of a long queue waits for the disk.
 const DISK_WAIT_MAX: Duration = Duration::from_millis(100);
@@ -71,6 +74,8 @@ pub struct Context {
     pub(super) queues: Arc<PeerQueues>,
     /// Whether the standbys lack messages of a staged queue that a session of this node has taken over.
     pub(super) is_supplying: AtomicBool,
+    /// Whether publishers wait for the standbys to confirm more of the session log.
+    pub(super) log_congestion: Congestion,
     /// The peers for which moves wait. No other lock is taken while this one is held.
     pub(super) awaited: Mutex<AwaitedPeers>,
     /// The peers of this node's last run, if its readiness waits for them.
@@ -101,6 +106,8 @@ impl Context {
         let stop = tasks.stopping().child_token();
         let limits = QueueLimits { volatile: settings.link_buffer_bytes, durable: settings.spool_bytes_max };
         let queues = Arc::new(PeerQueues::new(identity.incarnation, limits, Arc::clone(&metrics)));
+        let log_bytes = settings.link_buffer_bytes.max(LOG_BACKLOG_BYTES_MIN).saturating_mul(2);
+        let log_congestion = Congestion::new(log_bytes, Arc::clone(queues.congested()));
         let links = Links::new(Arc::clone(&queues), stop.clone(), connect);
         Arc::new(Self {
             stamps: StampClock::new(identity.id),
@@ -117,6 +124,7 @@ impl Context {
             links,
             names: NodeNames::default(),
             queues,
+            log_congestion,
             is_supplying: AtomicBool::new(false),
             awaited: Mutex::default(),
             last_peers: OnceLock::new(),

@@ -85,6 +85,9 @@ pub trait Inbound: Send + Sync + 'static {
     /// again as more room becomes free.
     fn on_relief(&self, _now: Instant, _peer: NodeId, _publishers_max: usize) {}
 
+    /// Like [`Self::on_relief`], for the publishers that wait for this node's standbys.
+    fn on_standby_relief(&self, _now: Instant, _publishers_max: usize) {}
+
     /// Invalidates the topic's local retained message if it is older than this timestamp. Another node has
     /// the newer one.
     fn on_retain_moved(&self, _topic: TopicRef<'_>, _stamp: Stamp) {}

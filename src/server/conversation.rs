@@ -3,12 +3,12 @@
 
 mod admitted;
 mod auth_waits;
-mod bulk;
 mod hold;
 mod last_packets;
 mod linger;
 mod parked;
 mod refusals;
+mod turn;
 
 use std::cell::OnceCell;
 use std::cell::RefCell;
@@ -23,17 +23,18 @@ use flockmq_mqtt::session::{Negotiated, Settings};
 use flockmq_mqtt::visible::quoted;
 use flockmq_runtime::info;
 use flockmq_runtime::metrics::ReasonLabel;
-use flockmq_runtime::net::{clock, turns};
+use flockmq_runtime::net::clock;
 use flockmq_runtime::tasks::ReadCount;
 use futures_util::FutureExt as _;
 use tracing::field::display;
 
 use self::admitted::Earlier;
 pub(super) use self::admitted::Entrance;
-use self::bulk::BulkTurn;
 pub(super) use self::hold::HoldBudget;
 use self::linger::{linger, part};
 pub(super) use self::parked::Parked;
+use self::turn::BulkTurn;
+pub(super) use self::turn::publish_turns;
 use super::Shared;
 use super::connection::{Connection, Input, Wants};
 use super::throttle::{Limit, Throttle};
@@ -125,6 +126,7 @@ pub(super) struct Conversation {
     /// The number of reloads before the rates in `throttle`.
     reloads: u32,
     reads: ReadCount,
+    has_published: bool,
 }
 
 impl Conversation {
@@ -150,6 +152,7 @@ impl Conversation {
             has_more: false,
             throttle: None,
             reads: ReadCount::default(),
+            has_published: false,
         }
     }
 
@@ -266,14 +269,23 @@ impl Conversation {
             } else {
                 self.connection.next(wants).await
             };
+            let mut permit = None;
+            if turn::may_publish(self, &input, is_working) {
+                permit = Arc::clone(&self.shared.publish_turns).try_acquire_owned().ok();
+                if permit.is_none() && !self.shared.broker.is_frozen_at(clock::now()) {
+                    let Some(it) = Box::pin(turn::await_publish_turn(self)).await else { continue };
+                    permit = Some(it);
+                }
+            }
             let mut now = clock::now();
             if self.shared.broker.is_frozen_at(now) {
+                drop(permit.take());
                 Box::pin(self.await_thaw()).await?;
                 now = clock::now();
             }
             match input {
                 Input::Readable => {
-                    let (mut burst, read, must_wait) = self.read_burst(now);
+                    let (mut burst, read, must_wait) = turn::read_burst(self, now);
                     if must_wait {
                         tokio::task::yield_now().await;
                     }
@@ -290,7 +302,7 @@ impl Conversation {
                 }
                 Input::Woken => {}
                 Input::Idle if is_working && self.bulk_turn == BulkTurn::Wanted => {
-                    Box::pin(bulk::take_turn(self)).await?;
+                    Box::pin(turn::take_turn(self)).await?;
                 }
                 Input::Idle => {
                     if is_working {
@@ -449,28 +461,6 @@ impl Conversation {
         may
     }
 
-    /// Reads and handles the available bytes. The returned flag says whether to yield before flushing, so
-    /// that output from the thread's other connections to the same clients is batched. Yielding before a
-    /// large flush also lets another thread poll the network.
-    fn read_burst(&mut self, now: Instant) -> (Burst, Result<(), End>, bool) {
-        let (is_shared, mut burst) = (turns::begin(), Burst::default());
-        if let Err(end) = self.follow_reload() {
-            return (burst, Err(end), false);
-        }
-        self.set_being_read(true);
-        let read = SCRATCH.with_borrow_mut(|scratch| self.read_all(now, scratch, &mut burst));
-        self.set_being_read(false);
-        if let Stage::Attached(it) = &self.stage {
-            let needs_responses = || burst.has_received() || it.client.has_queued();
-            self.shared.tasks.batching().on_read(now, &mut self.reads, needs_responses);
-        }
-        // An acknowledgement in a batch has no output to share.
-        let is_shared = is_shared && (burst.has_received() || !self.shared.tasks.batching().is_on(now));
-        let may_wait = read.is_ok() && self.held_until().is_none();
-        let must_wait = may_wait && (is_shared || self.has_backlog || burst.is_large());
-        (burst, read, must_wait)
-    }
-
     fn read_all(&mut self, now: Instant, scratch: &mut [u8], burst: &mut Burst) -> Result<(), End> {
         for _ in 0..READS_MAX {
             let must_wait = self.is_waiting() || self.held_until().is_some();
@@ -580,7 +570,7 @@ impl Conversation {
             };
             burst.on_taken(header.total_len);
             let frame = &bytes[used..used + header.total_len];
-            if bulk::needs_turn(self, frame, &mut filter_bytes) {
+            if turn::needs_turn(self, frame, &mut filter_bytes) {
                 return Ok(used);
             }
             match &codec::decode_peeked(self.version, header, frame) {

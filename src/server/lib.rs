@@ -91,6 +91,7 @@ pub struct Shared {
     grants: GrantKeepers,
     /// The one permit to subscribe or unsubscribe in bulk.
     bulk_turn: tokio::sync::Semaphore,
+    publish_turns: Arc<tokio::sync::Semaphore>,
     /// Total bytes of incomplete or unhandled CONNECTs.
     unfinished: Arc<AtomicUsize>,
     held: conversation::HoldBudget,
@@ -204,6 +205,7 @@ impl Shared {
         let password_checks = PasswordChecks::new(tasks.clone());
         let shared = Arc::new(Self {
             bulk_turn: tokio::sync::Semaphore::new(1),
+            publish_turns: conversation::publish_turns(),
             grants: GrantKeepers::new(&broker, tasks, &password_checks),
             broker,
             tracer: Tracer::new(metrics.black_box.clone()),

@@ -1,9 +1,9 @@
 //! Single-threaded connection tests over in-memory streams: the effect of one client's input on the others.
 
-mod bulk;
 mod login_backoff;
 mod parking;
 mod takeover;
+mod turn;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -34,6 +34,8 @@ use crate::context::Context;
 pub(crate) enum Bottleneck {
     /// The writes that wait for the disk.
     Store,
+    /// The part of the session log that a standby has not confirmed.
+    Standby,
     /// The outgoing queue to this peer.
     Peer(NodeId),
     /// The time after a pause of this node in which a retained message may be stale.
@@ -45,6 +47,7 @@ impl Bottleneck {
     fn name(self) -> &'static str {
         match self {
             Self::Store => "store",
+            Self::Standby => "standby",
             Self::Peer(_) => "link",
             Self::StaleInput => "pause",
         }
@@ -186,11 +189,11 @@ impl Backpressure {
         let (topic, is_delayed) = (publication.topic, destination.is_delayed());
         let workers = admission.capacity.capture.candidates(topic, publication.publisher);
         let may_be_kept = qos != Qos::AtMostOnce || retain || is_delayed || !workers.is_empty();
-        if is_store_behind
+        if (is_store_behind || self.is_bottleneck(Bottleneck::Standby))
             && may_be_kept
             && admission.capacity.needs_disk(Some(client), &publication, is_delayed)
         {
-            return Some(Bottleneck::Store);
+            return Some(if is_store_behind { Bottleneck::Store } else { Bottleneck::Standby });
         }
         let forwarding = cluster.filter(|_| !is_delayed)?.forwarding();
         let of_workers =
@@ -219,6 +222,9 @@ impl Backpressure {
     pub(crate) fn is_bottleneck(&self, bottleneck: Bottleneck) -> bool {
         match bottleneck {
             Bottleneck::Store => self.context.store.as_ref().is_some_and(|store| store.is_behind()),
+            Bottleneck::Standby => {
+                self.context.cluster.as_ref().is_some_and(|it| it.forwarding().is_standby_behind())
+            }
             Bottleneck::StaleInput => self.suspects_input(),
             Bottleneck::Peer(peer) => {
                 self.context.cluster.as_ref().is_some_and(|it| it.forwarding().is_congested_to(peer))

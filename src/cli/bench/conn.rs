@@ -41,8 +41,8 @@ pub(super) struct Arguments {
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let Arguments { clients, persistent, load, .. } = arguments;
-    let guests = (0..*clients).filter(|_| *persistent).map(|number| load.guest("conn", number)).collect();
-    load.run_and_clean_up(measure(arguments), async { load.visit_all(guests, &mut Progress::new()).await })
+    let guests = (0..*clients).map(|number| load.guest("conn", number));
+    load.run_and_clean_up(measure(arguments), load.end_sessions(*persistent, guests))
 }
 
 async fn measure(arguments: &Arguments) -> Result<(), Failure> {

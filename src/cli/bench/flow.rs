@@ -140,9 +140,7 @@ pub(super) fn run_pub(arguments: &PubArguments) -> Result<(), Failure> {
 
 pub(super) fn run_pairs(arguments: &PairArguments) -> Result<(), Failure> {
     let traffic = &Traffic { subtopics: arguments.topics, ..arguments.traffic.clone() };
-    let wildcard = if arguments.topics.is_some() { "/+" } else { "" };
-    let filters = (0..arguments.pairs).map(|pair| format!("{}{wildcard}", traffic.topic(pair))).collect();
-    run(traffic, &Flow { publishers: arguments.pairs, filters, pattern: Pattern::Pairs })
+    run(traffic, &traffic.pairs(arguments.pairs))
 }
 
 pub(super) fn run_fan_out(arguments: &FanOutArguments) -> Result<(), Failure> {
@@ -228,6 +226,12 @@ impl Traffic {
         format!("{}/{publisher}", self.root())
     }
 
+    pub(super) fn pairs(&self, count: u32) -> Flow {
+        let wildcard = if self.subtopics.is_some() { "/+" } else { "" };
+        let filters = (0..count).map(|pair| format!("{}{wildcard}", self.topic(pair))).collect();
+        Flow { publishers: count, filters, pattern: Pattern::Pairs }
+    }
+
     pub(super) async fn measure(&self, flow: &Flow) -> Result<Outcome, Failure> {
         let mut progress = Progress::new();
         let subscribers =
@@ -305,12 +309,8 @@ impl Traffic {
     }
 
     pub(super) async fn end_sessions(&self, flow: &Flow) -> Result<(), Failure> {
-        if !self.is_persistent {
-            return Ok(());
-        }
         let guests = self.publishers(flow).chain(self.subscribers(flow));
-        let guests = guests.map(|guest| Guest { filter: None, ..guest }).collect();
-        self.load.visit_all(guests, &mut Progress::new()).await
+        self.load.end_sessions(self.is_persistent, guests).await
     }
 
     fn plan(&self, number: u32, flow: &Flow, begun: Instant, schedule: Option<&Schedule>) -> Plan {

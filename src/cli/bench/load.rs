@@ -175,6 +175,19 @@ impl Load {
         Ok(clients)
     }
 
+    /// Ends the sessions of these clients, if the run has made them persistent.
+    pub(super) async fn end_sessions(
+        &self,
+        are_persistent: bool,
+        guests: impl Iterator<Item = Guest>,
+    ) -> Result<(), Failure> {
+        if !are_persistent {
+            return Ok(());
+        }
+        self.visit_all(guests.map(|guest| Guest { filter: None, ..guest }).collect(), &mut Progress::new())
+            .await
+    }
+
     /// Connects the clients, then disconnects them cleanly.
     pub(super) async fn visit_all(&self, guests: Vec<Guest>, progress: &mut Progress) -> Result<(), Failure> {
         for client in self.connect_all(guests, progress).await? {

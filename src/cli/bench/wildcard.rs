@@ -10,7 +10,7 @@ use flockmq_runtime::tasks::Tasks;
 use serde_json::json;
 
 use super::clients::{Changes, hold, run_all, subscribe};
-use super::flow::{Flow, Pattern, Traffic};
+use super::flow::{Flow, Traffic};
 use super::load::Cost;
 use crate::cli::client::Client;
 use crate::cli::cluster::parse_seconds;
@@ -51,8 +51,7 @@ struct Crowd {
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let Arguments { pairs, traffic, .. } = arguments;
-    let filters = (0..*pairs).map(|it| traffic.topic(it)).collect();
-    let flow = Flow { publishers: *pairs, filters, pattern: Pattern::Pairs };
+    let flow = traffic.pairs(*pairs);
     traffic.load.run_and_clean_up(measure(arguments, &flow), traffic.end_sessions(&flow))
 }
 

@@ -52,10 +52,10 @@ impl Wire {
     /// Writes and reads as much as the socket allows. If neither is possible, waits until one is or `wake`
     /// completes. Cancel-safe.
     pub(super) async fn turn(&mut self, wake: impl Future<Output = ()>) -> Result<(), ClientError> {
-        self.write()?;
-        let mut wake = pin!(wake);
+        let (mut wake, mut was_blocked) = (pin!(wake), false);
         poll_fn(|context| {
-            let has_written = !self.is_written() && self.poll_write(context)?.is_ready();
+            let is_blocked = !self.is_written() && self.poll_write(context)?.is_pending();
+            let has_written = std::mem::replace(&mut was_blocked, is_blocked) && !is_blocked;
             if self.poll_read(context)?.is_ready() || has_written {
                 return Poll::Ready(Ok(()));
             }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::queue::Claim;
+use super::window;
 
 /// Number of publishers resumed at a time while the queue is not empty. They may refill it before the next
 /// batch resumes.
@@ -63,15 +64,22 @@ impl Congestion {
 
     /// Records the queue's current size in bytes.
     pub(crate) fn on_level(&self, bytes: usize) {
+        self.on_level_within(bytes, None);
+    }
+
+    /// Like [`Self::on_level`]. Publishers also wait above the limit of a [`window`].
+    #[inline]
+    pub(super) fn on_level_within(&self, bytes: usize, limit: Option<usize>) {
+        let limit = limit.unwrap_or(usize::MAX);
         let before = self.bytes.swap(bytes, Ordering::Relaxed);
         if bytes < before {
             self.on_sign();
             self.is_stuck.store(false, Ordering::Relaxed);
         }
-        if self.bytes_high < bytes && !self.is_stuck() {
+        if self.bytes_high.min(limit) < bytes && !self.is_stuck() {
             self.is_awaited.store(true, Ordering::SeqCst);
             self.set(true);
-        } else if bytes <= self.bytes_high / 2 {
+        } else if bytes <= (self.bytes_high / 2).min(limit - window::BYTES_MIN / 4) {
             self.set(false);
         }
     }

@@ -11,3 +11,4 @@ pub mod queue;
 pub(super) mod run;
 pub(super) mod spool_store;
 pub(super) mod watermark;
+mod window;

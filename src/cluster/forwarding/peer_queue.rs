@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::time::Instant;
 
 use flockmq_runtime::metrics::{Account, Arrival, Departure, Metrics, Place};
 use parking_lot::Mutex;
@@ -16,6 +17,7 @@ use super::incoming::Incoming;
 use super::queue::spool::{Excess, Spool};
 use super::queue::{Claim, Full, Queue};
 use super::watermark::Watermark;
+use super::window::Window;
 use crate::node_id::NodeId;
 
 /// The memory for each kind of entry, in bytes.
@@ -59,6 +61,7 @@ struct AccountedQueue {
     queue: Queue,
     volatile: Account,
     durable: Account,
+    window: Window,
 }
 
 impl PeerQueue {
@@ -74,6 +77,7 @@ impl PeerQueue {
             queue: Queue::new(Spool::new(incarnation, limits.durable), limits.volatile),
             volatile: Account::new(metrics, Place::Links),
             durable: Account::new(metrics, Place::Spools),
+            window: Window::default(),
         };
         Self {
             peer,
@@ -129,11 +133,17 @@ impl PeerQueue {
         let result = act(&mut locked.queue);
         locked.settle();
         self.volatile_congestion.on_level(locked.queue.volatile_bytes());
-        let spool = &locked.queue.spool;
-        self.durable_congestion.on_level(spool.pressure());
+        let AccountedQueue { queue: Queue { spool, .. }, window, .. } = &mut *locked;
+        self.durable_congestion.on_level_within(spool.pressure(), window.on_level(spool.pressure()));
         let is_refusing = spool.excess == Excess::Tolerated && spool.is_at_limit();
         self.durable_congestion.set_refusing(is_refusing);
         result
+    }
+
+    /// Adjusts the spool's [`Window`], with effect from the next change. The peer should have stored the messages of `due`.
+    pub(crate) fn check_window(&self, due: Instant, idle_checks_max: u32) {
+        let AccountedQueue { queue, window, .. } = &mut *self.locked.lock();
+        window.check(queue.spool.has_any_of(due), idle_checks_max);
     }
 
     /// Whether the spool has reached the limit of its memory, so that a message with a choice should go elsewhere.

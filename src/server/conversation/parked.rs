@@ -22,6 +22,7 @@ pub(crate) struct Parked {
     throttle: Option<Box<Throttle>>,
     reloads: u32,
     reads: ReadCount,
+    has_published: bool,
 }
 
 impl Parked {
@@ -31,10 +32,21 @@ impl Parked {
     }
 
     pub(crate) fn into_conversation(self, shared: &Arc<Shared>) -> Box<Conversation> {
-        let Self { connection, client, generation, settings, version, throttle, reloads, reads } = self;
+        let Self {
+            connection,
+            client,
+            generation,
+            settings,
+            version,
+            throttle,
+            reloads,
+            reads,
+            has_published,
+        } = self;
         let mut conversation = Conversation::new(Arc::clone(shared), settings, connection, reloads, None);
         conversation.stage = Stage::Attached(Attached { client, generation });
         (conversation.version, conversation.throttle, conversation.reads) = (version, throttle, reads);
+        conversation.has_published = has_published;
         Box::new(conversation)
     }
 }
@@ -64,6 +76,7 @@ pub(super) fn park(conversation: &mut Conversation) {
         throttle: conversation.throttle.take(),
         reloads: conversation.reloads,
         reads: conversation.reads,
+        has_published: conversation.has_published,
     };
     if let Some(refused) = conversation.shared.parking.park(parked) {
         refused.resume(&conversation.shared);

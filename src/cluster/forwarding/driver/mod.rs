@@ -125,6 +125,13 @@ impl ForwardingDriver {
         self.context.links.get(peer).is_some_and(|link| link.queue.is_congested())
     }
 
+    /// Whether the publishers of messages that are replicated wait for [`crate::Inbound::on_standby_relief`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_standby_behind(&self) -> bool {
+        self.context.log_congestion.is_on()
+    }
+
     /// Waits until such a message would enter no congested queue.
     pub async fn decongested(&self, topic: TopicRef<'_>, qos: Qos, retain: bool) {
         self.relieved
@@ -224,6 +231,7 @@ impl ForwardingDriver {
     /// Checks a queue for a stall and logs drops. Call every `pause`. Publishers wait at most
     /// `cluster.dead_after` for a peer that accepts nothing.
     fn look_at_congestion(&self, now: Instant, queue: &PeerQueue, pause: Duration) {
+        queue.check_window(self.due(now), spool::LOOKS_PER_TIMEOUT);
         self.change(queue, |entries| {
             let looks = self.patience(entries.first_bytes()).as_millis() / pause.as_millis().max(1);
             let looks_max = u32::try_from(looks).unwrap_or(u32::MAX).max(1);

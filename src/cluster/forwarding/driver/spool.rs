@@ -81,7 +81,9 @@ impl ForwardingDriver {
                 count += 1;
             }
             if let Some(spool_store) = spool_store.filter(|_| 0 < count) {
-                if claim.is_none() || entries.spool.has_stored() || is_for_own_disk(spool_store, &messages[0])
+                if claim.is_none()
+                    || entries.spool.writes_through(|| self.due(now))
+                    || is_for_own_disk(spool_store, &messages[0])
                 {
                     self.store(spool_store, queue, &mut entries.spool, now);
                 } else if spool_store.is_waited_for() {
@@ -90,6 +92,11 @@ impl ForwardingDriver {
             }
             count as usize
         })
+    }
+
+    /// A peer that keeps up has stored the messages that were spooled until this time.
+    pub(super) fn due(&self, now: Instant) -> Instant {
+        now.checked_sub(self.context.settings.forward_timeout / 2).unwrap_or(now)
     }
 
     /// Whether a durable entry must wait for this node's disk before it is sent.

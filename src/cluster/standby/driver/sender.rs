@@ -118,8 +118,14 @@ impl LogSender {
         if is_covered {
             log.on_covered();
         }
+        self.context.log_congestion.on_level(streams.backlog_bytes());
         drop(streams);
         released.inspect(|through| log.on_copied(*through));
+        if let Some(publishers_max) = self.context.log_congestion.relief()
+            && let Some(inbound) = self.context.inbound()
+        {
+            inbound.on_standby_relief(now(), publishers_max);
+        }
         result
     }
 

@@ -493,6 +493,12 @@ impl Streams {
         self.is_complete
     }
 
+    /// The most bytes that a responsive standby has not confirmed. Publishers wait for them, so that overload costs no replica.
+    pub(super) fn backlog_bytes(&self) -> usize {
+        let awaited = self.streams.values().filter(|stream| !stream.is_silent);
+        awaited.map(|stream| stream.bytes).max().unwrap_or_default()
+    }
+
     /// Whether every standby has confirmed every batch.
     pub(super) fn is_flushed(&self) -> bool {
         self.streams.values().all(|stream| stream.unconfirmed.is_empty())

@@ -571,6 +571,17 @@ impl Spool {
         self.entries.front().map(|entry| (entry.number, entry.since)).or_else(|| self.overflow.oldest())
     }
 
+    /// Whether an entry that was appended at this time or earlier is still here.
+    pub(crate) fn has_any_of(&self, time: Instant) -> bool {
+        self.oldest().is_some_and(|(_, since)| since <= time)
+    }
+
+    /// Whether new messages are persisted without waiting for the peer. That ends when it has stored those of `due`,
+    /// because a busy spool is never empty.
+    pub(crate) fn writes_through(&self, due: impl FnOnce() -> Instant) -> bool {
+        !self.overflow.is_empty() || self.has_stored() && self.has_any_of(due())
+    }
+
     /// The number of the first entry not known to be sent on the current connection.
     pub(super) fn first_unsent(&self) -> Option<u64> {
         let sent = if self.is_open { self.sent } else { 0 };

@@ -176,15 +176,15 @@ def main() -> None:
         parser.error("--nodes must be from 3 to 200, and the other numbers at least 1")
     figures = Figures(arguments.json)
     slowdown = arguments.slowdown or min(8, 1 + arguments.nodes // (NODES_PER_CORE * len(os.sched_getaffinity(0))))
-    timers = "\n".join(f'cluster.{key} = "{ms * slowdown}ms"' for key, ms in TIMERS_MS.items())
+    settings = "\n".join(f'cluster.{key} = "{ms * slowdown}ms"' for key, ms in TIMERS_MS.items())
     dead_after_s = TIMERS_MS["dead_after"] * slowdown / 1_000
     figures.add("timers of the cluster", f"{slowdown} × the defaults, so dead_after is {dead_after_s:g} s")
     if slowdown > 1:
         # A process that is woken then waits for its turn, and finds more to do at once.
         os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
-        os.environ["TOKIO_WORKER_THREADS"] = "1"
+        settings += "\nnode.threads = 1"
     with ExitStack() as device_stack, ExitStack() as node_stack:
-        cluster = LargeCluster(node_stack, arguments.program, timers)
+        cluster = LargeCluster(node_stack, arguments.program, settings)
         for _ in range(arguments.nodes):
             cluster.add()
         node_stack.callback(cluster.kill_all)

@@ -37,7 +37,7 @@ def start_cluster(stack: ExitStack, program: str, count: int, disk: Path | None)
             "http": f"127.0.0.1:{server.http}",
             "jetstream": {"store_dir": str(directory / str(number)), "sync_interval": "always"},
             "cluster": {"name": "bench", "listen": route, "routes": [f"nats://{it}" for it in routes]},
-            "mqtt": {"listen": f"127.0.0.1:{server.mqtt}", "stream_replicas": count},
+            "mqtt": {"listen": f"127.0.0.1:{server.mqtt}", "stream_replicas": count, "js_api_timeout": "60s"},
         }
         config.write_text(json.dumps(settings, indent=2))
         server.start()

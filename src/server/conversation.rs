@@ -539,7 +539,20 @@ impl Conversation {
 
     /// Handles complete packets until one has to wait or the burst is spent. Returns the number of bytes
     /// consumed.
-    fn on_bytes(&mut self, mut now: Instant, bytes: &[u8], burst: &mut Burst) -> Result<usize, End> {
+    fn on_bytes(&mut self, now: Instant, bytes: &[u8], burst: &mut Burst) -> Result<usize, End> {
+        let mut packets = 0;
+        let used = self.on_frames(now, bytes, burst, &mut packets);
+        self.shared.metrics.packets_received.inc_by(packets as u64);
+        used
+    }
+
+    fn on_frames(
+        &mut self,
+        mut now: Instant,
+        bytes: &[u8],
+        burst: &mut Burst,
+        packets: &mut usize,
+    ) -> Result<usize, End> {
         let (mut used, mut filter_bytes) = (0, 0);
         self.has_backlog = false;
         // A PROXY header of version 1 begins like a PUBREC of 82 bytes, for whose rest the node would wait.
@@ -587,7 +600,7 @@ impl Conversation {
                     return Ok(used);
                 }
                 Ok(packet) => {
-                    self.shared.metrics.packets_received.inc();
+                    *packets += 1;
                     self.has_more = used + header.total_len < bytes.len();
                     if packets_left == 0 {
                         packets_left = PACKETS_PER_LOCK;
@@ -606,9 +619,7 @@ impl Conversation {
                     let mut run = Run::new(self.version, size_max, frame, rest);
                     self.on_packet(now, packet, &mut run, burst)?;
                     let (more, more_bytes) = run.taken();
-                    if 0 < more {
-                        self.shared.metrics.packets_received.inc_by(more as u64);
-                    }
+                    *packets += more;
                     (used, packets_left) = (used + more_bytes, packets_left.saturating_sub(1 + more));
                 }
                 Err(error) => return Err(self.on_malformed(frame, error)),

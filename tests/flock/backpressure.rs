@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
+use crate::standbys::{wait_copies, with_copies};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::{PATIENCE, wait_until, wire};
@@ -210,4 +211,32 @@ fn large_messages_in_a_row_for_a_member_of_a_shared_subscription_elsewhere_all_a
     arrived.sort_unstable();
     assert_eq!(arrived, (0..MESSAGES).collect::<Vec<u8>>());
     assert_eq!(flock.nodes[0].metric("flockmq_messages_dropped_total"), 0.0);
+}
+
+#[test]
+fn publisher_waits_for_a_lagging_standby() {
+    const MESSAGES: u16 = 12;
+    let flock = Flock::start_with(2, |_, spec| {
+        with_copies(spec, 2);
+        spec.cluster_lines =
+            "link_buffer = \"4MiB\"\ndead_after = \"30s\"\nforward_timeout = \"20s\"\n".into();
+    });
+    let node = &flock.nodes[0];
+    let mut subscriber = Client::connect(node.mqtt(), &Options::new(Version::V5, "subscriber").persistent());
+    subscriber.subscribe("near", 1);
+    wait_copies(&flock, [0], 2);
+    let mut publisher = client(&flock, 0, "publisher");
+    let mut publish = |id: u16, len: usize| {
+        let body = [&b"\0\x04near"[..], &id.to_be_bytes(), &[0], &vec![id as u8; len]].concat();
+        publisher.send(&wire::packet(wire::PUBLISH | 2, &body));
+    };
+    flock.nodes[1].pause();
+    (1..=5).for_each(|id| publish(id, LARGE));
+    let lag = || node.metric("flockmq_standby_lag_bytes");
+    wait_until("the standby lags", PATIENCE, lag, |bytes| (5 * LARGE) as f64 <= *bytes);
+    (6..=MESSAGES).for_each(|id| publish(id, 1));
+    let paused = || node.metric_of("flockmq_throttled_total", "reason=\"standby\"");
+    wait_until("the publisher waits", PATIENCE, paused, |times| *times == 1.0);
+    flock.nodes[1].resume();
+    (1..=MESSAGES).for_each(|id| assert_eq!(subscriber.expect_message().payload[0], id as u8));
 }

@@ -40,7 +40,7 @@ use self::majority::Majority;
 use self::questions::{Questions, Reply, Respondent};
 use self::records::Records;
 pub use self::records::Verdict;
-use self::relay::{MetAt, Relay};
+use self::relay::Relay;
 use self::replicas::{Life, Replicas};
 pub use self::resumption::ServeAloneError;
 use self::resumption::{Resumption, ResumptionState};
@@ -727,7 +727,6 @@ impl Feature for StandbyDriver {
 
     fn on_handshake(&self, peer: NodeId) {
         let Some(link) = self.context.links.get(peer) else { return };
-        *link.state::<MetAt>().0.lock() = Some(now());
         self.is_used
             .fetch_or(link.has(FEATURE_COPIED) || 1 < self.context.settings.copies, Ordering::Relaxed);
         self.relay.on_handshake(&link);

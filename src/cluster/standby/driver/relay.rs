@@ -79,9 +79,13 @@ impl State {
     }
 }
 
-/// The time of the last handshake with a peer.
+/// The last handshake with a peer.
 #[derive(Default)]
-pub(super) struct MetAt(pub(super) Mutex<Option<Instant>>);
+struct Handshake {
+    at: Option<Instant>,
+    /// The last entry of the peer's queue at that time; 0 if nothing was spooled.
+    backlog_through: u64,
+}
 
 impl Relay {
     pub(super) fn new(
@@ -103,7 +107,7 @@ impl Relay {
 
     /// Whether this node has had a handshake with the peer since then.
     pub(super) fn has_met_since(&self, peer: NodeId, since: Instant) -> bool {
-        let met_at = self.context.links.get(peer).and_then(|link| *link.state::<MetAt>().0.lock());
+        let met_at = self.context.links.get(peer).and_then(|link| link.state::<Mutex<Handshake>>().lock().at);
         met_at.is_some_and(|at| since <= at)
     }
 
@@ -177,6 +181,8 @@ impl Relay {
     /// Handles a handshake. The routes of an adopted incarnation stay out of use: its successor would pass such messages
     /// on to the sessions, and these duplicates could overtake older messages.
     pub(super) fn on_handshake(&self, link: &Link) {
+        let backlog_through = link.queue.read(|it| if it.spool.is_empty() { 0 } else { it.last() });
+        *link.state::<Mutex<Handshake>>().lock() = Handshake { at: Some(now()), backlog_through };
         let life = self.membership.with_peers(|peers| peers.get(link.peer).map(|it| it.incarnation));
         let adopted =
             self.adoption_of(link.peer).filter(|(_, it)| it.is_done).map(|(_, it)| it.position.incarnation);
@@ -205,9 +211,17 @@ impl Relay {
                 self.on_returned(owner);
                 // The owner may still take this node for dead. It would then fetch a session without waiting until this
                 // node has the new route, and the old one would be withdrawn first.
-                if state == PeerState::Live { Answer::No } else { Answer::Wait }
+                if state == PeerState::Live && !self.has_backlog(owner) { Answer::No } else { Answer::Wait }
             }
         }
+    }
+
+    /// Whether the peer has yet to receive messages from before its return. Its adopter may have only newer ones.
+    fn has_backlog(&self, peer: NodeId) -> bool {
+        self.context.links.get(peer).is_some_and(|link| {
+            let through = link.state::<Mutex<Handshake>>().lock().backlog_through;
+            link.queue.read(|it| it.received() < through)
+        })
     }
 
     /// The node that got the messages for an incarnation before its return.

@@ -298,3 +298,13 @@ fn loss_of_a_standby_is_announced_before_the_tick_that_decides_it() {
     owner.confirm(0, 2);
     assert_eq!(owner.streams.pending_loss(later, &reachable), None);
 }
+
+#[test]
+fn backlog_is_that_of_the_slowest_responsive_standby() {
+    let mut owner = Owner::new(3);
+    owner.push(30);
+    owner.confirm(0, 2);
+    assert_eq!(owner.streams.backlog_bytes(), 30);
+    (0..PATIENCE.silent_ticks).for_each(|_| _ = owner.tick());
+    assert_eq!(owner.streams.backlog_bytes(), 0);
+}

@@ -383,3 +383,16 @@ fn overflow_keeps_the_order_and_the_memory_limit() {
         assert_eq!((arrived, disk.len(), has_overflowed), (expected, 0, true), "seed {seed}");
     }
 }
+
+#[test]
+fn busy_spool_stops_writing_through_when_the_peer_has_caught_up() {
+    let (due, now) = (clock::now(), clock::now() + Duration::from_secs(1));
+    let mut spool = filled(due, 1..=1);
+    spool.append(now, 2, message(now, 2, None), LIVE).unwrap();
+    assert!(!spool.writes_through(|| due), "nothing has timed out");
+    assert_eq!(spool.store(now).count(), 2);
+    assert!(spool.writes_through(|| due));
+    spool.open(position(2));
+    spool.on_kept(position(1));
+    assert!(spool.has_stored() && !spool.writes_through(|| due));
+}

@@ -187,6 +187,8 @@ impl Publisher {
                 self.add(time)?;
             }
             published.sent.fetch_add(self.sent - before, Ordering::Relaxed);
+            self.wire.write()?;
+            let is_over = is_over || self.plan.messages_max <= self.sent;
             if is_over && self.unacknowledged.is_empty() && self.wire.is_written() {
                 return Ok(());
             }
@@ -197,7 +199,6 @@ impl Publisher {
             {
                 return Err(ClientError::Silent("room for the last messages", self.plan.patience));
             }
-            self.wire.write()?;
             let goes_on = !is_over && self.may_send(time, copies);
             let (notify, look_at) = match &self.plan.schedule {
                 Some(schedule) if !is_over && time < schedule.due(self.sent) => {

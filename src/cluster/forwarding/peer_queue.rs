@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use flockmq_runtime::metrics::{Account, Arrival, Departure, Metrics, Place};
@@ -77,7 +77,7 @@ impl PeerQueue {
             queue: Queue::new(Spool::new(incarnation, limits.durable), limits.volatile),
             volatile: Account::new(metrics, Place::Links),
             durable: Account::new(metrics, Place::Spools),
-            window: Window::default(),
+            window: Window::new(limits.volatile),
         };
         Self {
             peer,
@@ -134,7 +134,13 @@ impl PeerQueue {
         locked.settle();
         self.volatile_congestion.on_level(locked.queue.volatile_bytes());
         let AccountedQueue { queue: Queue { spool, .. }, window, .. } = &mut *locked;
-        self.durable_congestion.on_level_within(spool.pressure(), window.on_level(spool.pressure()));
+        let limit = window.on_level(spool.size().1);
+        if self.is_adopted.load(Ordering::Relaxed) {
+            // The adopter must put the spool in front of all newer messages, so each of those prolongs the failover.
+            self.durable_congestion.on_level_within(spool.size().1, Some(window.bytes_max));
+        } else {
+            self.durable_congestion.on_level_within(spool.pressure(), limit);
+        }
         let is_refusing = spool.excess == Excess::Tolerated && spool.is_at_limit();
         self.durable_congestion.set_refusing(is_refusing);
         result
@@ -225,6 +231,23 @@ mod tests {
         let number = queue.push(&[0; 10], Claim::Rest).unwrap();
         queue.end_waits(0);
         assert!(queue.received_or_overdue.has_kept(number) && !queue.received.has_kept(number));
+    }
+
+    #[test]
+    fn publishers_wait_while_a_long_spool_goes_to_an_adopter() {
+        use crate::forwarding::queue::spool::tests::message;
+
+        let (now, limits) =
+            (flockmq_runtime::net::clock::now(), QueueLimits { volatile: 0, durable: 1 << 30 });
+        let queue = PeerQueue::new(NodeId::new(1), 1, limits, &Arc::default(), &Arc::default());
+        (1..=30_000).for_each(|seq| _ = queue.with(|it| it.push_durable(now, message(now, seq, None), None)));
+        (0..2).for_each(|_| queue.check_window(now, 0));
+        for (is_adopted, stored, is_congested) in [(false, 0, false), (true, 1, true), (true, 29_000, false)]
+        {
+            queue.is_adopted.store(is_adopted, Ordering::Relaxed);
+            queue.with(|it| it.spool.on_adopter_stored(message(now, stored, None).position));
+            assert_eq!(queue.is_congested(), is_congested, "{stored} are stored");
+        }
     }
 
     #[test]

@@ -7,10 +7,12 @@
 pub(super) const BYTES_MIN: usize = 2 << 20;
 
 /// The size of a spool above which its publishers wait.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Window {
-    /// `None` while the peer keeps up, or stores nothing at all.
+    /// `None` while the peer stores nothing at all.
     limit: Option<usize>,
+    /// The limit for a peer that keeps up.
+    pub(super) bytes_max: usize,
     bytes: usize,
     is_lagging: bool,
     /// The checks since the spool last shrank.
@@ -18,6 +20,11 @@ pub(super) struct Window {
 }
 
 impl Window {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        let bytes_max = bytes_max.max(BYTES_MIN);
+        Self { limit: Some(bytes_max), bytes_max, bytes: 0, is_lagging: false, idle_checks: 0 }
+    }
+
     /// Records the spool's size, and returns its limit.
     pub(super) fn on_level(&mut self, bytes: usize) -> Option<usize> {
         let drained = std::mem::replace(&mut self.bytes, bytes).saturating_sub(bytes);
@@ -34,13 +41,14 @@ impl Window {
     /// Call at regular intervals. `is_old` says whether the oldest message has waited too long. That counts only just
     /// after the peer has stored some, because a peer may commit rarely and still keep up.
     pub(super) fn check(&mut self, is_old: bool, idle_checks_max: u32) {
-        if self.idle_checks == 0 {
-            self.is_lagging = is_old;
-            self.limit = if is_old {
-                Some(self.limit.unwrap_or(usize::MAX).min(self.bytes + BYTES_MIN))
+        if self.idle_checks == 0 || self.bytes == 0 {
+            let limit = self.limit.unwrap_or(usize::MAX);
+            (self.is_lagging, self.idle_checks) = (is_old, 0);
+            self.limit = Some(if is_old {
+                limit.min(self.bytes + BYTES_MIN)
             } else {
-                self.limit.and_then(|limit| limit.checked_add(limit / 8))
-            };
+                limit.saturating_add(limit / 8).min(self.bytes_max)
+            });
         } else if idle_checks_max < self.idle_checks {
             self.limit = None;
         }
@@ -64,8 +72,9 @@ mod tests {
     }
 
     fn lagging() -> Window {
-        let mut window = Window::default();
-        window.on_level(40 * MB);
+        let mut window = Window::new(16 * MB);
+        (0..20).for_each(|check| _ = step(&mut window, 0, 2 < check));
+        assert_eq!(window.bytes, 40 * MB, "an outage");
         for _ in 0..100 {
             assert!(MB / 2 <= step(&mut window, MB, true), "publishers never stand still");
         }
@@ -86,15 +95,15 @@ mod tests {
     }
 
     #[test]
-    fn limit_ends_when_the_peer_keeps_up() {
+    fn limit_grows_when_the_peer_keeps_up() {
         let mut window = lagging();
-        (0..300).for_each(|_| _ = step(&mut window, 2 * MB, false));
-        assert_eq!(window.limit, None);
+        (0..30).for_each(|_| _ = step(&mut window, 2 * MB, false));
+        assert_eq!(window.limit, Some(16 * MB));
     }
 
     #[test]
     fn peer_that_commits_rarely_is_not_limited() {
-        let mut window = Window::default();
+        let mut window = Window::new(16 * MB);
         for check in 0..40 {
             let stored = if check % 4 == 0 { usize::MAX } else { 0 };
             assert_eq!(step(&mut window, stored, stored == 0), 2 * MB);

@@ -104,7 +104,11 @@ impl ForwardingDriver {
                 if is_kept { &link.queue.durable_congestion } else { &link.queue.volatile_congestion };
             congestion.is_on().then_some(link.peer)
         };
-        if let Some(peer) = live.iter().find_map(is_full) {
+        let is_adopted = |node: &NodeIdx| {
+            let link = links.get(node.index()).and_then(Option::as_ref);
+            link.is_some_and(|link| link.queue.is_adopted.load(Ordering::Relaxed))
+        };
+        if let Some(peer) = live.iter().chain(durable.iter().filter(is_adopted)).find_map(is_full) {
             return Some(peer);
         }
         if !is_shared {

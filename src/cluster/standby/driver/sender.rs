@@ -33,8 +33,9 @@ const FILL_STEP_BYTES: usize = 256 << 10;
 const SUPPLY_STEP_BYTES: usize = 1 << 20;
 /// Longest pause of a fill that waits for the disk or for room.
 const FILL_PAUSE: Duration = Duration::from_millis(5);
-/// `cluster.link_buffer` times this is the memory for one standby's unconfirmed batches.
-const BUFFERS_PER_STANDBY: usize = 4;
+/// `cluster.link_buffer` times this is the memory for one standby's unconfirmed batches. Publishers wait
+/// long before that, but the messages that are already between the nodes still enter the log.
+const BUFFERS_PER_STANDBY: usize = 16;
 
 /// The owner's driver.
 pub(super) struct LogSender {

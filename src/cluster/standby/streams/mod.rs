@@ -24,6 +24,8 @@ const SILENT_PAUSE: Duration = Duration::from_secs(10);
 const CRAMPED_PAUSE: Duration = Duration::from_secs(600);
 /// Unconfirmed bytes up to which a fill goes on.
 const FILL_WINDOW_BYTES: usize = 1 << 20;
+/// A silent standby is given up at this fraction of [`Patience::bytes_max`], because publishers do not wait for it.
+const SILENT_LAG_DIVISOR: usize = 4;
 
 /// The limits of the streams. Times are counted in ticks, so that a pause of this node is not held against others.
 #[derive(Clone, Copy, Debug)]
@@ -131,6 +133,8 @@ struct Stream {
     confirmed: u64,
     /// The next piece for the current connection: the index of its batch, and its offset.
     next: (usize, usize),
+    /// The furthest piece that any connection has taken: the number of its batch, and its offset.
+    furthest: (u64, usize),
     is_full: bool,
     /// The standby has dropped messages for lack of room.
     is_cut: bool,
@@ -138,6 +142,12 @@ struct Stream {
     is_silent: bool,
     /// The time since which the standby has been unreachable, or halfway to silent.
     suspected_since: Option<Instant>,
+}
+
+impl Stream {
+    fn bytes_max(&self, patience: Patience) -> usize {
+        patience.bytes_max / if self.is_silent { SILENT_LAG_DIVISOR } else { 1 }
+    }
 }
 
 #[derive(Debug)]
@@ -182,7 +192,7 @@ impl Streams {
         let (mut latest, silent_ticks) = (None, self.patience.silent_ticks);
         for (peer, stream) in &mut self.streams {
             let is_failing =
-                !reachable.contains(&(*peer, stream.life)) || self.patience.bytes_max < stream.bytes;
+                !reachable.contains(&(*peer, stream.life)) || stream.bytes_max(self.patience) < stream.bytes;
             let is_suspected = is_failing || silent_ticks <= stream.idle_ticks.saturating_mul(2);
             stream.suspected_since = is_suspected.then(|| stream.suspected_since.unwrap_or(now));
             if is_failing || silent_ticks <= stream.idle_ticks.saturating_add(1) {
@@ -215,7 +225,9 @@ impl Streams {
             let oldest = oldest.unwrap_or_default();
             let ticks_max =
                 self.patience.lost_ticks as usize + self.patience.silent_ticks as usize * (oldest >> 20);
-            if ticks_max <= stream.idle_ticks as usize || self.patience.bytes_max < stream.bytes - oldest {
+            if ticks_max <= stream.idle_ticks as usize
+                || stream.bytes_max(self.patience) < stream.bytes - oldest
+            {
                 self.shunned.insert(*peer, now + SILENT_PAUSE);
                 lost.push(*peer);
             } else if !reachable.contains(&(*peer, stream.life)) {
@@ -366,6 +378,10 @@ impl Streams {
         let (index, offset) = stream.next;
         let batch = stream.unconfirmed.get(index)?;
         let piece = Piece::of(batch.number, &batch.bytes, offset);
+        // A long batch is confirmed only at its end. A socket that goes on taking it shows that the standby reads.
+        if index == 0 && 0 < offset && stream.furthest < (batch.number, offset) && !stream.is_silent {
+            (stream.furthest, stream.idle_ticks) = ((batch.number, offset), 0);
+        }
         stream.next = if piece.is_last { (index + 1, 0) } else { (index, offset + piece.bytes.len()) };
         Some(StandbyFrame::Log { stream: stream.id, before: batch.before, piece })
     }

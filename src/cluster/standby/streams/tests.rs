@@ -308,3 +308,19 @@ fn backlog_is_that_of_the_slowest_responsive_standby() {
     (0..PATIENCE.silent_ticks).for_each(|_| _ = owner.tick());
     assert_eq!(owner.streams.backlog_bytes(), 0);
 }
+
+#[test]
+fn standby_that_reads_a_long_batch_is_not_silent() {
+    for (is_repeated, present) in [(false, 2), (true, 1)] {
+        let mut owner = Owner::new(2);
+        owner.push(20 * crate::frame::PIECE_BYTES_MAX);
+        for _ in 0..=PATIENCE.silent_ticks {
+            if is_repeated {
+                owner.streams.rewind(owner.peers[0]);
+            }
+            (0..2).for_each(|_| _ = owner.streams.next_frame(owner.peers[0], LIFE));
+            owner.tick();
+        }
+        assert_eq!(owner.streams.status().present, present);
+    }
+}

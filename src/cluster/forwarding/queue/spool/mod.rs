@@ -690,4 +690,4 @@ impl Progress {
 }
 
 #[cfg(test)]
-pub(super) mod tests;
+pub(in crate::forwarding) mod tests;

@@ -1,10 +1,11 @@
 """Offers a durable cluster twice the rate that it sustains: scripts/benchmarks overload PROGRAM
 
-The run fails if a running peer is declared down, a message is lost, or a node's memory exceeds its bound.
+The run fails if a running peer is declared down, a message or a replica is lost, or a node's memory exceeds its bound.
 """
 
 import sys
 from contextlib import ExitStack
+from dataclasses import replace
 
 from benches.support.brokers import Flock
 from benches.support.paced import DEPLOYMENTS, PAIRS, Result, Trial
@@ -18,12 +19,14 @@ def main() -> None:
     parser = script.parser(__doc__)
     parser.add_argument("--rate", type=int, help="messages a second; by default twice the throughput at saturation")
     parser.add_argument("--seconds", type=float, default=60, help="of the overload")
-    parser.add_argument("--max-mib", type=int, default=1_024, help="the bound for the peak RSS of a node")
+    parser.add_argument("--max-mib", type=int, default=512, help="the bound for the peak RSS of a node")
     parser.add_argument("--deployment", choices=("cluster", "replicated", "durable"), default="durable")
+    parser.add_argument("--size", type=int, default=PAIRS.size, help="of a payload, in bytes")
     options = parser.parse_args()
+    scenario = replace(PAIRS, size=options.size)
     problems: list[str] = []
     with ExitStack() as stack:
-        trial = Trial(stack, options.program, Flock("", options.program), DEPLOYMENTS[options.deployment], PAIRS)
+        trial = Trial(stack, options.program, Flock("", options.program), DEPLOYMENTS[options.deployment], scenario)
 
         def logged(text: str) -> int:
             return sum(node.output().count(text) for node in trial.nodes)
@@ -34,13 +37,13 @@ def main() -> None:
                 "messages lost": result["lost"],
                 "peers declared down so far": logged("peer down"),
                 "pauses that a node has detected so far": logged("this node was paused"),
+                "warnings of a missing replica so far": logged("fewer copies"),
             }
             figures = {
                 "offered per second": rate,
                 "delivered per second": round(result["per_second"]),
                 "p99, ms": round(result["latency"]["p99_ms"], 1),
                 "peak RSS of a node so far, MiB": peak,
-                "warnings of a missing replica so far": logged("fewer copies"),
             }
             for label, figure in (figures | faults).items():
                 print(f"[{name}] {label}: {figure:,}", flush=True)

@@ -94,7 +94,7 @@ impl Inbound for Broker {
     }
 
     fn is_behind(&self) -> bool {
-        self.backpressure.is_bottleneck(Bottleneck::Store)
+        [Bottleneck::Store, Bottleneck::Standby].into_iter().any(|it| self.backpressure.is_bottleneck(it))
     }
 
     fn on_standby_relief(&self, now: Instant, publishers_max: usize) {

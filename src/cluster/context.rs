@@ -45,7 +45,8 @@ const PROLONGED_JOIN_MAX: Duration = Duration::from_secs(600);
 /// Longest time between two checks of an awaited condition. Some conditions come true without a wake-up, by the
 /// passing of time or a change in another driver.
 const RECHECK_PAUSE: Duration = Duration::from_millis(5);
-/// Publishers wait for a standby that lags by `cluster.link_buffer`, and by this much, which a fill alone does not reach.
+/// Publishers wait for a standby that lags by half of `cluster.link_buffer`, and by at least this much. A fill alone
+/// stays below it.
 const LOG_BACKLOG_BYTES_MIN: usize = 4 << 20;
 
 /// Longest time for which one step of a long queue waits for the disk.
@@ -106,7 +107,7 @@ impl Context {
         let stop = tasks.stopping().child_token();
         let limits = QueueLimits { volatile: settings.link_buffer_bytes, durable: settings.spool_bytes_max };
         let queues = Arc::new(PeerQueues::new(identity.incarnation, limits, Arc::clone(&metrics)));
-        let log_bytes = settings.link_buffer_bytes.max(LOG_BACKLOG_BYTES_MIN).saturating_mul(2);
+        let log_bytes = settings.link_buffer_bytes.max(2 * LOG_BACKLOG_BYTES_MIN);
         let log_congestion = Congestion::new(log_bytes, Arc::clone(queues.congested()));
         let links = Links::new(Arc::clone(&queues), stop.clone(), connect);
         Arc::new(Self {

@@ -76,7 +76,7 @@ pub trait Inbound: Send + Sync + 'static {
     /// [`super::RetainedDriver::fetch_retained`].
     fn on_arriving(&self, _now: Instant, _peer: NodeId) {}
 
-    /// Whether the disk is falling behind, so peers should be slowed down.
+    /// Whether the disk or a standby is falling behind, so peers should be slowed down.
     fn is_behind(&self) -> bool {
         false
     }

@@ -191,7 +191,8 @@ impl Backpressure {
         let may_be_kept = qos != Qos::AtMostOnce || retain || is_delayed || !workers.is_empty();
         if (is_store_behind || self.is_bottleneck(Bottleneck::Standby))
             && may_be_kept
-            && admission.capacity.needs_disk(Some(client), &publication, is_delayed)
+            && (admission.capacity.needs_disk(Some(client), &publication, is_delayed)
+                || self.context.cluster.as_ref().is_some_and(|it| it.forwarding().writes_through(topic, qos)))
         {
             return Some(if is_store_behind { Bottleneck::Store } else { Bottleneck::Standby });
         }

@@ -29,18 +29,20 @@ impl Overflows<'_> {
         let is_refusing = |peer: NodeId| {
             self.context.queues.get(peer).is_some_and(|it| it.durable_congestion.is_refusing())
         };
-        let (mut live, mut durable) = (NodeSet::new(), NodeSet::new());
-        let mut peers: Vec<NodeId> = {
-            let table = self.routing.table();
-            table.nodes(topic, &mut live, &mut durable);
-            durable.iter().filter_map(|node| table.node(node)).collect()
-        };
+        let mut peers = self.durable_peers(topic);
         peers.extend(self.routing.offline_interest().peers(topic));
         let has_no_room = |group: &RemoteGroup| {
             group.nodes.iter().copied().chain(group.away).all(is_refusing)
                 && !self.routing.table().holders(&group.share).has_own
         };
         peers.into_iter().any(is_refusing) || self.routing.remote_groups(topic, qos).iter().any(has_no_room)
+    }
+
+    /// The peers in the route table that have a persistent subscriber for this topic.
+    pub(super) fn durable_peers(&self, topic: TopicRef<'_>) -> Vec<NodeId> {
+        let (table, mut live, mut durable) = (self.routing.table(), NodeSet::new(), NodeSet::new());
+        table.nodes(topic, &mut live, &mut durable);
+        durable.iter().filter_map(|node| table.node(node)).collect()
     }
 
     /// Decides for each spool what happens to messages beyond its memory. Call at regular intervals, and when a peer goes.

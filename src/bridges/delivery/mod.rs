@@ -7,6 +7,7 @@ mod item;
 mod look_ahead;
 mod scout;
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 pub(crate) use errands::{Errand, Errands, Report};
@@ -62,6 +63,8 @@ pub(crate) struct Delivery<'a> {
     policy: Policy<Item>,
     renderer: Renderer<'a>,
     scout: Scout,
+    /// The routes of the last preview, by position and time. The next one mostly has the same events.
+    previewed: BTreeMap<(u64, u64), policy::Route>,
     /// The acknowledgements that the driver has yet to hand to the session.
     pub(crate) steps: Vec<ToBroker>,
     /// The jobs that are to be set aside, and those whose errand is under way.
@@ -100,6 +103,7 @@ impl<'a> Delivery<'a> {
             policy,
             renderer: Renderer::new(&worker.context),
             scout: Scout::new(settings.window().into()),
+            previewed: BTreeMap::new(),
             steps: Vec::new(),
             condemned: Vec::new(),
             storing: Vec::new(),
@@ -265,12 +269,7 @@ impl<'a> Delivery<'a> {
         match report {
             Report::Stored(stored) => self.on_stored(now, &stored),
             Report::Previewed(after, preview) => {
-                let route = |(position, event): &(u64, Event)| {
-                    let Rendered { route, proves, .. } = self.renderer.render(event);
-                    proves.into_iter().for_each(|templates| self.policy.on_rendered(templates));
-                    (*position, route)
-                };
-                let entries: Vec<_> = preview.events.iter().map(route).collect();
+                let entries = self.routes_of(&preview.events);
                 let run = look_ahead::Run {
                     after,
                     entries: &entries,
@@ -286,6 +285,25 @@ impl<'a> Delivery<'a> {
                 self.skips_until = self.policy.is_repeating().then_some(now + SKIP_WAIT_MAX);
             }
         }
+    }
+
+    /// Renders the events that the last preview lacked. While a job fails it renders all, as evidence for the policy.
+    fn routes_of(&mut self, events: &[(u64, Event)]) -> Vec<(u64, policy::Route)> {
+        if events.is_empty() {
+            return Vec::new();
+        }
+        let (known, is_healthy) = (std::mem::take(&mut self.previewed), !self.policy.has_failed_jobs());
+        let route = |(position, event): &(u64, Event)| {
+            let key = (*position, event.unix_ns);
+            let route = known.get(&key).copied().filter(|_| is_healthy).unwrap_or_else(|| {
+                let Rendered { route, proves, .. } = self.renderer.render(event);
+                proves.into_iter().for_each(|templates| self.policy.on_rendered(templates));
+                route
+            });
+            self.previewed.insert(key, route);
+            (*position, route)
+        };
+        events.iter().map(route).collect()
     }
 
     /// Returns the errands that are due, and shows the state. Call when the driver has taken all batches that it can.

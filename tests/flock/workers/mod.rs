@@ -62,12 +62,16 @@ impl Target {
     /// Waits for `count` different ids, and returns the first arrival of each.
     #[track_caller]
     fn events(&self, count: usize) -> Vec<Value> {
-        let firsts = || {
-            let (mut all, mut ids) = (self.all(), BTreeSet::new());
-            all.retain(|event| ids.insert(event["id"].to_string()));
-            all
+        let (mut firsts, mut ids, mut seen) = (Vec::new(), BTreeSet::new(), 0);
+        // Each event is copied once, because the target needs this lock to answer.
+        let collect = || {
+            let accepted = self.accepted.lock();
+            let new = &accepted[std::mem::replace(&mut seen, accepted.len())..];
+            firsts.extend(new.iter().filter(|event| ids.insert(event["id"].to_string())).cloned());
+            (firsts.len(), firsts.last().cloned())
         };
-        wait_until(&format!("{count} events arrive"), PATIENCE, firsts, |all| count <= all.len())
+        wait_until(&format!("{count} events arrive"), PATIENCE, collect, |(len, _)| count <= *len);
+        firsts
     }
 
     /// Waits for these payloads, which must first arrive in this order. A repeat with another id would be among them.

@@ -37,23 +37,16 @@ pub fn since_boot() -> Duration {
         Duration::try_from(time).unwrap_or(Duration::MAX)
     }
     #[cfg(not(target_os = "linux"))]
-    since_first_call()
-}
-
-fn since_first_call() -> Duration {
-    static FIRST: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
-    #[cfg(feature = "simulation")]
-    if let Some(elapsed) = turmoil::sim_elapsed() {
-        return elapsed;
+    {
+        static FIRST: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
+        now().saturating_duration_since(*FIRST.get_or_init(now))
     }
-    now().saturating_duration_since(*FIRST.get_or_init(now))
 }
 
 /// The time until the next multiple of `period`. Periodic tasks that sleep for it share their wake-ups.
 #[must_use]
 pub fn until_multiple(period: Duration) -> Duration {
-    // `since_boot` crashes under valgrind, which unmaps the vDSO.
-    period - Duration::from_nanos((since_first_call().as_nanos() % period.as_nanos().max(1)) as u64)
+    period - Duration::from_nanos((since_boot().as_nanos() % period.as_nanos().max(1)) as u64)
 }
 
 /// Reads both clocks at nearly the same instant; the wall clock as in [`unix_ms`].

@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use flockmq_cluster::NodeId;
+use flockmq_cluster::forwarding::driver::Recipients;
 use flockmq_mqtt::codec::{Publish, Qos};
 use flockmq_runtime::metrics::{Metrics, ReasonLabel};
 use parking_lot::Mutex;
@@ -189,17 +190,18 @@ impl Backpressure {
         let (topic, is_delayed) = (publication.topic, destination.is_delayed());
         let workers = admission.capacity.capture.candidates(topic, publication.publisher);
         let may_be_kept = qos != Qos::AtMostOnce || retain || is_delayed || !workers.is_empty();
+        let peers = admission.capacity.recipients(&publication);
         if (is_store_behind || self.is_bottleneck(Bottleneck::Standby))
             && may_be_kept
-            && (admission.capacity.needs_disk(Some(client), &publication, is_delayed)
-                || self.context.cluster.as_ref().is_some_and(|it| it.forwarding().writes_through(topic, qos)))
+            && (admission.capacity.needs_disk(Some(client), &publication, is_delayed, peers.as_ref())
+                || peers.as_ref().is_some_and(Recipients::are_lagging))
         {
             return Some(if is_store_behind { Bottleneck::Store } else { Bottleneck::Standby });
         }
         let forwarding = cluster.filter(|_| !is_delayed)?.forwarding();
         let of_workers =
             || workers.iter().find_map(|it| forwarding.congested(it.topic(), Qos::AtLeastOnce, false));
-        forwarding.congested(topic, qos, retain).or_else(of_workers).map(Bottleneck::Peer)
+        peers?.congested(retain).or_else(of_workers).map(Bottleneck::Peer)
     }
 
     /// Whether the client may have moved unnoticed during a pause that has just ended. If it hangs up while it waits, its

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use flockmq_auth::Rights;
-use flockmq_cluster::forwarding::driver::ForwardingDriver;
+use flockmq_cluster::forwarding::driver::{ForwardingDriver, Recipients};
 use flockmq_mqtt::codec::ProtocolVersion;
 use flockmq_mqtt::message::{Publication, Qos};
 use flockmq_mqtt::session::Room;
@@ -66,7 +66,7 @@ impl Capacity {
         }
         let client = if let Publisher::Connected(client) = publisher { Some(client) } else { None };
         if self.context.store.as_ref().is_some_and(|store| !store.takes_messages())
-            && self.needs_disk(client, publication, is_delayed)
+            && self.needs_disk(client, publication, is_delayed, self.recipients(publication).as_ref())
         {
             return Err(Refusal::Disk);
         }
@@ -91,8 +91,8 @@ impl Capacity {
             self.context.cluster.as_ref().map(|it| it.forwarding()).filter(|it| it.is_congested());
         let needs_full_spool = |forwarding: &ForwardingDriver| {
             let workers = self.capture.candidates(publication.topic, publication.publisher);
-            forwarding.overflows().refuses(publication.topic, publication.qos)
-                || workers.iter().any(|it| forwarding.overflows().refuses(it.topic(), publication.qos))
+            let refuses = |topic| forwarding.recipients(topic, publication.qos).refuse();
+            refuses(publication.topic) || workers.iter().any(|it| refuses(it.topic()))
         };
         if forwarding.is_some_and(needs_full_spool) {
             return Err(Refusal::Full(DropReason::SpoolFull));
@@ -132,24 +132,25 @@ impl Capacity {
             || targets.named.iter().any(|share| is_kept_by(self.subscriptions.members(share)))
     }
 
+    /// The peers that want the message; `None` on a standalone node.
+    pub(super) fn recipients(&self, publication: &Publication<'_>) -> Option<Recipients<'_>> {
+        Some(self.context.cluster.as_ref()?.forwarding().recipients(publication.topic, publication.qos))
+    }
+
     /// Whether the message must be persisted. QoS 0 is treated like QoS 1.
     pub(super) fn needs_disk(
         &self,
         client: Option<&Client>,
         publication: &Publication<'_>,
         is_delayed: bool,
+        peers: Option<&Recipients<'_>>,
     ) -> bool {
         let is_noted =
             publication.qos == Qos::ExactlyOnce && client.is_some_and(|client| self.clients.is_kept(client));
         if publication.retain || is_delayed || is_noted || self.capture.needs_disk(publication) {
             return true;
         }
-        if self
-            .context
-            .cluster
-            .as_ref()
-            .is_some_and(|cluster| cluster.forwarding().needs_disk(publication.topic, publication.qos))
-        {
+        if peers.is_some_and(Recipients::need_disk) {
             return true;
         }
         let targets = self.subscriptions.targets(publication, Sharing::Here);

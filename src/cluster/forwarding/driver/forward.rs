@@ -373,21 +373,6 @@ impl ForwardingDriver {
         is_current
     }
 
-    /// Whether such a message must be persisted here for peers' persistent sessions: when the peer is
-    /// offline, and always at QoS 2.
-    #[must_use]
-    pub fn needs_disk(&self, topic: TopicRef<'_>, qos: Qos) -> bool {
-        let (mut live, mut durable) = (NodeSet::new(), NodeSet::new());
-        self.routing.table().nodes(topic, &mut live, &mut durable);
-        let is_for_disk = |node| qos == Qos::ExactlyOnce || !live.contains(node);
-        durable.iter().any(is_for_disk)
-            || !self.routing.offline_interest().peers(topic).is_empty()
-            || self.routing.remote_groups(topic, qos).iter().any(|group| {
-                let is_spooled = |node: &NodeId| self.routing.has_copied_members(*node, &group.share, qos);
-                group.away.is_some() || qos == Qos::ExactlyOnce && group.nodes.iter().any(is_spooled)
-            })
-    }
-
     /// Forwards a retained message or deletion with this timestamp to every live peer, regardless of routes.
     /// Returns the number of copies that match a route.
     ///

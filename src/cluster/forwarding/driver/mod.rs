@@ -3,6 +3,7 @@
 pub(crate) mod forward;
 mod overflow;
 pub(crate) mod receive;
+mod recipients;
 mod spool;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use flockmq_runtime::net::clock::now;
 use flockmq_runtime::warn;
 
 pub use self::overflow::Overflows;
+pub use self::recipients::Recipients;
 use super::frame::{ForwardData, Kept};
 use super::peer_queue::PeerQueue;
 use super::queue::spool::{Excess, Gone};
@@ -30,7 +32,6 @@ use crate::membership::driver::MembershipDriver;
 use crate::membership::peers::PeerState;
 use crate::node_id::NodeId;
 use crate::routing::driver::RoutingDriver;
-use crate::routing::table::{NodeIdx, NodeSet};
 
 /// Minimum assumed throughput. A peer's timeout is extended by the time that a long frame takes at this rate,
 /// because older releases send no sign of life while receiving one.
@@ -71,56 +72,22 @@ impl ForwardingDriver {
 
     /// Returns the first peer whose congested queue this message would enter. The publisher must then wait
     /// for [`crate::Inbound::on_relief`].
-    ///
-    /// A shared subscription counts only if all its nodes are congested, since otherwise another node gets
-    /// the message.
     #[must_use]
     pub fn congested(&self, topic: TopicRef<'_>, qos: Qos, retain: bool) -> Option<NodeId> {
-        let (mut live, mut durable) = (NodeSet::new(), NodeSet::new());
-        let is_shared = {
-            let routes = self.routing.table();
-            let is_shared = routes.nodes(topic, &mut live, &mut durable);
-            if retain && !self.context.settings.retained_fetch {
-                routes.live_nodes(&mut live);
-            }
-            is_shared
-        };
-        let links = self.context.links.by_index();
-        if retain && self.context.settings.retained_fetch {
-            let is_full = |link: &&Arc<Link>| {
-                link.queue.is_standby.load(Ordering::Relaxed) && link.queue.is_congested()
-            };
-            if let Some(standby) =
-                links.iter().flatten().find(is_full).filter(|it| self.routing.table().is_live(it.peer))
-            {
-                return Some(standby.peer);
-            }
-        }
-        let is_full = |node: NodeIdx| {
-            let link = links.get(node.index())?.as_ref()?;
-            let is_copy = retain && link.queue.is_standby.load(Ordering::Relaxed);
-            let is_kept = qos != Qos::AtMostOnce && (is_copy || durable.contains(node));
-            let congestion =
-                if is_kept { &link.queue.durable_congestion } else { &link.queue.volatile_congestion };
-            congestion.is_on().then_some(link.peer)
-        };
-        let is_adopted = |node: &NodeIdx| {
-            let link = links.get(node.index()).and_then(Option::as_ref);
-            link.is_some_and(|link| link.queue.is_adopted.load(Ordering::Relaxed))
-        };
-        if let Some(peer) = live.iter().chain(durable.iter().filter(is_adopted)).find_map(is_full) {
-            return Some(peer);
-        }
-        if !is_shared {
-            return None;
-        }
-        let is_full = |peer: &NodeId| self.is_congested_to(*peer);
-        let groups = self.routing.remote_groups(topic, qos).into_iter();
-        groups
-            .filter(|group| {
-                group.nodes.iter().all(is_full) && !self.routing.table().holders(&group.share).has_own
-            })
-            .find_map(|group| group.nodes.first().copied())
+        self.recipients(topic, qos).congested(retain)
+    }
+
+    /// Whether such a message must be persisted here for peers' persistent sessions.
+    #[must_use]
+    pub fn needs_disk(&self, topic: TopicRef<'_>, qos: Qos) -> bool {
+        self.recipients(topic, qos).need_disk()
+    }
+
+    /// The peers that want such a message, for a caller with several questions about them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recipients(&self, topic: TopicRef<'_>, qos: Qos) -> Recipients<'_> {
+        Recipients::look_up(self, topic, qos)
     }
 
     /// Whether publishers still wait for a queue to this peer.

@@ -4,16 +4,13 @@
 use std::sync::atomic::Ordering;
 
 use flockmq_mqtt::log_position::LogPosition;
-use flockmq_mqtt::message::{MessageId, Qos};
-use flockmq_mqtt::topic::TopicRef;
+use flockmq_mqtt::message::MessageId;
 use flockmq_runtime::net::clock::now;
 
 use crate::context::Context;
 use crate::forwarding::queue::spool::{Excess, SpooledMessage};
 use crate::node_id::NodeId;
 use crate::routing::driver::RoutingDriver;
-use crate::routing::table::NodeSet;
-use crate::shared::RemoteGroup;
 
 /// The overflow of all spools.
 #[derive(Clone, Copy)]
@@ -23,28 +20,6 @@ pub struct Overflows<'a> {
 }
 
 impl Overflows<'_> {
-    /// Whether this message, at QoS 1 or 2, needs a spool that is full and must not drop it. Its publisher must then be refused.
-    #[must_use]
-    pub fn refuses(&self, topic: TopicRef<'_>, qos: Qos) -> bool {
-        let is_refusing = |peer: NodeId| {
-            self.context.queues.get(peer).is_some_and(|it| it.durable_congestion.is_refusing())
-        };
-        let mut peers = self.durable_peers(topic);
-        peers.extend(self.routing.offline_interest().peers(topic));
-        let has_no_room = |group: &RemoteGroup| {
-            group.nodes.iter().copied().chain(group.away).all(is_refusing)
-                && !self.routing.table().holders(&group.share).has_own
-        };
-        peers.into_iter().any(is_refusing) || self.routing.remote_groups(topic, qos).iter().any(has_no_room)
-    }
-
-    /// The peers in the route table that have a persistent subscriber for this topic.
-    pub(super) fn durable_peers(&self, topic: TopicRef<'_>) -> Vec<NodeId> {
-        let (table, mut live, mut durable) = (self.routing.table(), NodeSet::new(), NodeSet::new());
-        table.nodes(topic, &mut live, &mut durable);
-        durable.iter().filter_map(|node| table.node(node)).collect()
-    }
-
     /// Decides for each spool what happens to messages beyond its memory. Call at regular intervals, and when a peer goes.
     pub(crate) fn review(&self) {
         let queues = self.context.queues.all();

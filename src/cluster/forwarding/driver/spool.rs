@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::message::{DurabilityWait, Keep, Message, MessageId, Qos};
-use flockmq_mqtt::topic::TopicRef;
 use flockmq_runtime::metrics::{DropReason, PeerLabel};
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::{info, warn};
@@ -93,19 +92,6 @@ impl ForwardingDriver {
             }
             count as usize
         })
-    }
-
-    /// Whether such a message may be written to this node's store, because a peer that wants it is lagging.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn writes_through(&self, topic: TopicRef<'_>, qos: Qos) -> bool {
-        if qos == Qos::AtMostOnce {
-            return false;
-        }
-        let mut peers = self.overflows().durable_peers(topic);
-        peers.extend(self.routing.remote_groups(topic, qos).iter().flat_map(|group| group.nodes.iter()));
-        let mut queues = peers.into_iter().filter_map(|peer| self.context.queues.get(peer));
-        queues.any(|queue| queue.read(|it| it.spool.writes_through(|| self.due(now()))))
     }
 
     /// A peer that keeps up has stored the messages that were spooled until this time.

@@ -14,11 +14,11 @@ use std::cell::OnceCell;
 use std::cell::RefCell;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use flockmq_broker::external::{Login, without_token};
-use flockmq_broker::{Admission, Attached, Burst, Candidate, Claim, Duty, PasswordCheck, Wire as _};
-use flockmq_mqtt::codec::{self, Connect, Packet, ProtocolVersion, Publish, ReasonCode, Run};
+use flockmq_broker::external::Login;
+use flockmq_broker::{Attached, Burst, Candidate, Claim, Duty, PasswordCheck, Wire as _};
+use flockmq_mqtt::codec::{self, Packet, ProtocolVersion, Publish, ReasonCode, Run};
 use flockmq_mqtt::session::{Negotiated, Settings};
 use flockmq_mqtt::visible::quoted;
 use flockmq_runtime::info;
@@ -38,7 +38,7 @@ pub(super) use self::turn::publish_turns;
 use super::Shared;
 use super::connection::{Connection, Input, Wants};
 use super::throttle::{Limit, Throttle};
-use super::transport::{Security, protocol_of};
+use super::transport::protocol_of;
 use super::unfinished::TooMuch;
 
 /// Bytes read at once. All connections of a thread share one such buffer.
@@ -49,8 +49,6 @@ const READS_MAX: usize = 8;
 const PACKETS_PER_LOCK: usize = 32;
 /// Size limit for packets from a client that is not yet admitted.
 const CONNECT_BYTES_MAX: u32 = 64 << 10;
-/// Longest delay before a client is told that the node is busy.
-const TURNED_AWAY_MAX: Duration = Duration::from_secs(2);
 
 thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; SCRATCH_BYTES].into());
@@ -270,7 +268,7 @@ impl Conversation {
                 self.connection.next(wants).await
             };
             let mut permit = None;
-            if turn::may_publish(self, &input, is_working) {
+            if turn::needs_publish_turn(self, &input, is_working) {
                 permit = Arc::clone(&self.shared.publish_turns).try_acquire_owned().ok();
                 if permit.is_none() && !self.shared.broker.is_frozen_at(clock::now()) {
                     let Some(it) = Box::pin(turn::await_publish_turn(self)).await else { continue };
@@ -583,7 +581,7 @@ impl Conversation {
             };
             burst.on_taken(header.total_len);
             let frame = &bytes[used..used + header.total_len];
-            if turn::needs_turn(self, frame, &mut filter_bytes) {
+            if turn::needs_bulk_turn(self, frame, &mut filter_bytes) {
                 return Ok(used);
             }
             match &codec::decode_peeked(self.version, header, frame) {
@@ -679,100 +677,6 @@ impl Conversation {
                 _,
             ) => Err(End::Ours),
         }
-    }
-
-    fn on_connect(&mut self, now: Instant, connect: &Connect<'_>, burst: &mut Burst) -> Result<(), End> {
-        self.version = connect.version;
-        if let Some(entrance) = &mut self.entrance {
-            entrance.packet_size_max = connect.properties.packet_size_max.map_or(u32::MAX, |size| size.get());
-            let user =
-                connect.user_name.filter(|name| !name.is_empty()).map(without_token).map(str::to_owned);
-            let gatekeeper = self.shared.broker.gatekeeper();
-            gatekeeper.report_connect(connect, &self.settings, user.as_deref(), entrance.address);
-            entrance.names = Some(Box::new((connect.client_id.to_owned(), user)));
-        }
-        if let Some(away) = self.busy() {
-            return self.on_busy(now, away);
-        }
-        let mut security = Security::default();
-        self.connection.socket().describe(&mut security).map_err(|error| self.on_transport_error(&error))?;
-        let certified = security.user_name.clone();
-        let connect = &self.screen(connect, certified.as_deref())?;
-        let address = self.entrance.as_ref().map(|entrance| entrance.address.ip());
-        let (gatekeeper, random) = (self.shared.broker.gatekeeper(), rand::random());
-        let admission = match &security.user_name {
-            Some(user) => gatekeeper.admit_certified(connect, &self.settings, random, address, user),
-            None => gatekeeper.admit(connect, &self.settings, random, address),
-        };
-        if let Some(entrance) = self.entrance.as_mut().filter(|_| security != Security::default()) {
-            if let Some((names, user)) = entrance.names.as_mut().zip(security.user_name.clone()) {
-                names.1 = Some(user);
-            }
-            entrance.security = Some(Box::new(security));
-        }
-        let is_exchange = connect.properties.authentication_method.is_some();
-        let outcome = self.on_admission(now, admission, is_exchange, burst);
-        // From here on, other connections find this client through the broker or the connect queue.
-        self.entrance.as_mut().map(|entrance| entrance.newcomer.take());
-        outcome
-    }
-
-    fn busy(&self) -> Option<Duration> {
-        self.entrance.as_ref().and_then(|entrance| entrance.busy)
-    }
-
-    /// Refuses a client because the connect rate is exceeded. Versions before MQTT 5 have no retry hint and
-    /// the client would reconnect at once, so their refusal is delayed.
-    fn on_busy(&mut self, now: Instant, away: Duration) -> Result<(), End> {
-        if self.version.has_properties() {
-            return Err(self.refuse_connect(ReasonCode::ServerBusy, ""));
-        }
-        self.stage = Stage::TurnedAway(now + away.min(TURNED_AWAY_MAX));
-        Ok(())
-    }
-
-    /// Sends the refusal at `until`, unless the client disconnects first.
-    async fn turn_away(&mut self, until: Instant) -> End {
-        let connection = Arc::clone(&self.connection);
-        tokio::select! {
-            () = tokio::time::sleep_until(until.into()) => self.refuse_connect(ReasonCode::ServerBusy, ""),
-            () = connection.hung_up() => End::Network,
-            () = connection.overdue() => self.on_overdue(),
-        }
-    }
-
-    fn on_admission(
-        &mut self,
-        now: Instant,
-        admission: Result<Admission, ReasonCode>,
-        is_exchange: bool,
-        burst: &mut Burst,
-    ) -> Result<(), End> {
-        if is_exchange && matches!(admission, Err(ReasonCode::NotAuthorized)) {
-            return Err(self.refuse_connect(ReasonCode::NotAuthorized, "enhanced_authentication"));
-        }
-        match admission.map_err(|reason| self.refuse_connect(reason, ""))? {
-            Admission::Granted(negotiated) => self.on_granted(now, negotiated, None, burst)?,
-            Admission::Password(negotiated, check) => {
-                self.wait_for_node(&negotiated.client_id)?;
-                self.stage = Stage::Checking(negotiated, Box::new(check));
-            }
-            Admission::Source(negotiated, login) => {
-                self.wait_for_node(&negotiated.client_id)?;
-                self.stage = Stage::Asking(negotiated, Some(login));
-            }
-            Admission::Challenged(candidate, packet) => {
-                self.stage = Stage::Proving(candidate);
-                // Only challenges were written so far and each was answered, so a few bytes fit in the socket
-                // buffer.
-                self.shared.metrics.packets_sent.inc();
-                let written = self.connection.try_write(&packet);
-                if !written.is_ok_and(|written| written == packet.len()) {
-                    return Err(End::Network);
-                }
-            }
-        }
-        Ok(())
     }
 
     fn on_overdue(&self) -> End {

@@ -1,5 +1,5 @@
-//! Attaches an authenticated client to its session: waits for its earlier connections on this node, then
-//! claims the session if it is on another node.
+//! Takes a client from its CONNECT to its session: has it authenticated, waits for its earlier connections on this
+//! node, then claims the session if it is on another node.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -7,11 +7,12 @@ use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use flockmq_broker::external::without_token;
 use flockmq_broker::{
-    Attached, Burst, Claim, Claimant, LAST_PACKETS_WAIT_MAX, LastPackets, Located, NotYet, SessionRefusal,
-    Wire,
+    Admission, Attached, Burst, Claim, Claimant, LAST_PACKETS_WAIT_MAX, LastPackets, Located, NotYet,
+    SessionRefusal, Wire,
 };
-use flockmq_mqtt::codec::ReasonCode;
+use flockmq_mqtt::codec::{Connect, ReasonCode};
 use flockmq_mqtt::session::{ClientId, Negotiated, Settings};
 use flockmq_runtime::net::clock;
 use flockmq_runtime::net::places::{self, PutOut};
@@ -27,6 +28,9 @@ use crate::connection::Connection;
 use crate::newcomers::{Newcomer, QUICK_CHECKS};
 use crate::transport::Security;
 use crate::unfinished::Unfinished;
+
+/// Longest delay before a client is told that the node is busy.
+const TURNED_AWAY_MAX: Duration = Duration::from_secs(2);
 
 /// The state of a connection until its client is admitted.
 pub(crate) struct Entrance {
@@ -77,6 +81,105 @@ const OLDER_WAIT_MAX: Duration = Duration::from_millis(500);
 const OLDER_PAUSE: Duration = Duration::from_millis(1);
 
 impl Conversation {
+    pub(super) fn on_connect(
+        &mut self,
+        now: Instant,
+        connect: &Connect<'_>,
+        burst: &mut Burst,
+    ) -> Result<(), End> {
+        self.version = connect.version;
+        if let Some(entrance) = &mut self.entrance {
+            entrance.packet_size_max = connect.properties.packet_size_max.map_or(u32::MAX, |size| size.get());
+            let user =
+                connect.user_name.filter(|name| !name.is_empty()).map(without_token).map(str::to_owned);
+            let gatekeeper = self.shared.broker.gatekeeper();
+            gatekeeper.report_connect(connect, &self.settings, user.as_deref(), entrance.address);
+            entrance.names = Some(Box::new((connect.client_id.to_owned(), user)));
+        }
+        if let Some(away) = self.busy() {
+            return self.on_busy(now, away);
+        }
+        let mut security = Security::default();
+        self.connection.socket().describe(&mut security).map_err(|error| self.on_transport_error(&error))?;
+        let certified = security.user_name.clone();
+        let connect = &self.screen(connect, certified.as_deref())?;
+        let address = self.entrance.as_ref().map(|entrance| entrance.address.ip());
+        let (gatekeeper, random) = (self.shared.broker.gatekeeper(), rand::random());
+        let admission = match &security.user_name {
+            Some(user) => gatekeeper.admit_certified(connect, &self.settings, random, address, user),
+            None => gatekeeper.admit(connect, &self.settings, random, address),
+        };
+        if let Some(entrance) = self.entrance.as_mut().filter(|_| security != Security::default()) {
+            if let Some((names, user)) = entrance.names.as_mut().zip(security.user_name.clone()) {
+                names.1 = Some(user);
+            }
+            entrance.security = Some(Box::new(security));
+        }
+        let is_exchange = connect.properties.authentication_method.is_some();
+        let outcome = self.on_admission(now, admission, is_exchange, burst);
+        // From here on, other connections find this client through the broker or the connect queue.
+        self.entrance.as_mut().map(|entrance| entrance.newcomer.take());
+        outcome
+    }
+
+    pub(super) fn busy(&self) -> Option<Duration> {
+        self.entrance.as_ref().and_then(|entrance| entrance.busy)
+    }
+
+    /// Refuses a client because the connect rate is exceeded. Versions before MQTT 5 have no retry hint and
+    /// the client would reconnect at once, so their refusal is delayed.
+    fn on_busy(&mut self, now: Instant, away: Duration) -> Result<(), End> {
+        if self.version.has_properties() {
+            return Err(self.refuse_connect(ReasonCode::ServerBusy, ""));
+        }
+        self.stage = Stage::TurnedAway(now + away.min(TURNED_AWAY_MAX));
+        Ok(())
+    }
+
+    /// Sends the refusal at `until`, unless the client disconnects first.
+    pub(super) async fn turn_away(&mut self, until: Instant) -> End {
+        let connection = Arc::clone(&self.connection);
+        tokio::select! {
+            () = tokio::time::sleep_until(until.into()) => self.refuse_connect(ReasonCode::ServerBusy, ""),
+            () = connection.hung_up() => End::Network,
+            () = connection.overdue() => self.on_overdue(),
+        }
+    }
+
+    pub(super) fn on_admission(
+        &mut self,
+        now: Instant,
+        admission: Result<Admission, ReasonCode>,
+        is_exchange: bool,
+        burst: &mut Burst,
+    ) -> Result<(), End> {
+        if is_exchange && matches!(admission, Err(ReasonCode::NotAuthorized)) {
+            return Err(self.refuse_connect(ReasonCode::NotAuthorized, "enhanced_authentication"));
+        }
+        match admission.map_err(|reason| self.refuse_connect(reason, ""))? {
+            Admission::Granted(negotiated) => self.on_granted(now, negotiated, None, burst)?,
+            Admission::Password(negotiated, check) => {
+                self.wait_for_node(&negotiated.client_id)?;
+                self.stage = Stage::Checking(negotiated, Box::new(check));
+            }
+            Admission::Source(negotiated, login) => {
+                self.wait_for_node(&negotiated.client_id)?;
+                self.stage = Stage::Asking(negotiated, Some(login));
+            }
+            Admission::Challenged(candidate, packet) => {
+                self.stage = Stage::Proving(candidate);
+                // Only challenges were written so far and each was answered, so a few bytes fit in the socket
+                // buffer.
+                self.shared.metrics.packets_sent.inc();
+                let written = self.connection.try_write(&packet);
+                if !written.is_ok_and(|written| written == packet.len()) {
+                    return Err(End::Network);
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Takes the new rates after a reload. Fails if the listener is gone.
     pub(super) fn follow_reload(&mut self) -> Result<(), End> {
         let reloads = self.shared.reloads.load(Ordering::Acquire);

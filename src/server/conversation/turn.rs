@@ -28,7 +28,7 @@ pub(crate) fn publish_turns() -> Arc<Semaphore> {
 
 /// Whether this event needs one of the [`publish_turns`]. A mere subscriber needs none, since it only finishes work.
 #[inline]
-pub(super) fn may_publish(conversation: &Conversation, input: &Input, is_working: bool) -> bool {
+pub(super) fn needs_publish_turn(conversation: &Conversation, input: &Input, is_working: bool) -> bool {
     match input {
         Input::Readable => conversation.has_published,
         Input::Idle => {
@@ -77,7 +77,11 @@ pub(super) enum BulkTurn {
 
 /// Whether this packet has to wait for the turn. `filter_bytes` adds up the packets of one read.
 #[inline]
-pub(super) fn needs_turn(conversation: &mut Conversation, frame: &[u8], filter_bytes: &mut usize) -> bool {
+pub(super) fn needs_bulk_turn(
+    conversation: &mut Conversation,
+    frame: &[u8],
+    filter_bytes: &mut usize,
+) -> bool {
     let packet_type = frame.first().and_then(|first| PacketType::from_u8(first >> 4));
     if !matches!(packet_type, Some(PacketType::Subscribe | PacketType::Unsubscribe)) {
         return false;

@@ -47,6 +47,8 @@ pub(super) enum ClientError {
         "the TLS handshake failed: {0}; is this a TLS port, and --cafile the authority of its certificate?"
     )]
     Tls(std::io::Error),
+    #[error("{0}; if this is a TLS port, add --cafile")]
+    NoPlainMqtt(Box<ClientError>),
     #[error("the connection broke: {0}")]
     Broken(#[from] std::io::Error),
     #[error("the broker closed the connection while we waited for {0}")]
@@ -141,7 +143,12 @@ impl Session<'_> {
 impl Client {
     /// Connects over plain TCP and waits for the CONNACK.
     pub(super) async fn connect(session: &Session<'_>) -> Result<Self, ClientError> {
-        Self::connect_over(Either::Left(session.dial().await?), session).await
+        Self::connect_over(Either::Left(session.dial().await?), session).await.map_err(|error| match error {
+            ClientError::Broken(_) | ClientError::Closed(_) | ClientError::Malformed(_) => {
+                ClientError::NoPlainMqtt(Box::new(error))
+            }
+            other => other,
+        })
     }
 
     /// Connects over TLS and waits for the CONNACK.

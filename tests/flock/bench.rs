@@ -1,10 +1,14 @@
 //! `flockmq bench` against real nodes. Checks the message counts, not the speed.
 
+use std::time::Duration;
+
 use serde_json::Value;
 
 use crate::door::{Door, TLS};
 use crate::support::flock::Flock;
 use crate::support::node::flockmq;
+use crate::support::ports::free_port;
+use crate::support::relay::Relay;
 use crate::support::{PATIENCE, wait_until};
 
 /// Runs a benchmark and returns its JSON output.
@@ -71,6 +75,20 @@ fn bench_sends_large_messages_over_tls() {
     let load =
         ["p2p", "--pairs", "2", "-q", "1", "--size", "200000", "--window", "10", "--duration", "200ms"];
     check_complete(&[&load[..], &["--nodes", &node, "--cafile", &cafile]].concat(), 1);
+
+    let plain = flockmq(&[&["bench"], &load[..], &["--nodes", &node]].concat());
+    let complaint = String::from_utf8_lossy(&plain.stderr);
+    assert!(!plain.status.success() && complaint.contains("add --cafile"), "{complaint}");
+}
+
+#[test]
+fn bench_does_not_count_late_messages_as_lost() {
+    let flock = Flock::start(1);
+    let (node, port) = (flock.nodes[0].mqtt(), free_port());
+    let _relay = Relay::start_distant(port, node, Duration::from_secs(8));
+    let (near, far) = (node.to_string(), format!("127.0.0.1:{port}"));
+    let load = ["p2p", "--pairs", "1", "-q", "1", "--rate", "50", "--duration", "200ms"];
+    check_complete(&[&load[..], &["--nodes", &near, "--subscribers-at", &far]].concat(), 1);
 }
 
 #[test]

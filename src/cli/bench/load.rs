@@ -45,7 +45,7 @@ pub(super) struct Load {
     /// Process ids of the broker on this machine, to report their CPU and memory use
     #[arg(long, value_name = "PID,...", value_delimiter = ',')]
     pid: Vec<u32>,
-    /// The longest wait for each answer of the broker: seconds, or a duration such as 500ms
+    /// The longest wait for each response of the broker, and for missing messages: seconds, or a duration such as 500ms
     #[arg(long, value_name = "S", default_value = "30", value_parser = parse_seconds)]
     pub(super) timeout: Duration,
     /// Prefix of all topics and Client Identifiers; use a different one for each concurrent benchmark

@@ -80,7 +80,7 @@ pub(super) async fn take(
         while connected.load(Ordering::Relaxed) < count {
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
-        audience.wait_for(expected).await;
+        audience.wait_for(expected, load.timeout).await;
         audience.stop.cancel();
         Ok(())
     };

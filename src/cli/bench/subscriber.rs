@@ -13,8 +13,6 @@ use super::publisher::Arrived;
 use super::wire::Wire;
 use crate::cli::client::{Client, ClientError};
 
-/// After this long without an arrival, the remaining messages count as lost.
-const QUIET_MAX: Duration = Duration::from_secs(3);
 /// Polling interval while waiting for all messages.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -42,10 +40,10 @@ impl Audience {
         self.arrived.iter().map(|arrived| arrived.copies()).sum()
     }
 
-    /// Waits until `expected` messages have arrived or the flow stops.
-    pub(super) async fn wait_for(&self, expected: u64) {
+    /// Waits until `expected` messages have arrived, or none has for `quiet_max`. The rest then counts as lost.
+    pub(super) async fn wait_for(&self, expected: u64, quiet_max: Duration) {
         let (mut last, mut moved_at) = (self.copies(), now());
-        while last < expected && now() < moved_at + QUIET_MAX {
+        while last < expected && now() < moved_at + quiet_max {
             tokio::time::sleep(LOOK_INTERVAL).await;
             if last != self.copies() {
                 (last, moved_at) = (self.copies(), now());

@@ -109,6 +109,7 @@ async fn run(connections: &Connections, stream: TcpStream, from: SocketAddr, str
         ConnectionKind::Renewal => connections.proofs.renew(connection).await,
         ConnectionKind::Gossip => gossip::run_accepted(connections, from, connection).await,
         ConnectionKind::Settlement => {
+            connections.membership.on_fenced_by(connection.opened.peer.node);
             let is_forgotten = connections
                 .membership
                 .refuses(connection.opened.peer.node, connection.opened.peer.incarnation);

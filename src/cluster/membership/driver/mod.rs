@@ -255,6 +255,11 @@ impl MembershipDriver {
         since.is_some_and(|since| self.with_peers(|peers| peers.hears_majority(since)))
     }
 
+    /// The peer has called to settle this node's fence.
+    pub(crate) fn on_fenced_by(&self, peer: NodeId) {
+        self.state.lock().peers.on_fenced_by(now(), peer);
+    }
+
     /// Sets the incarnations that get no link.
     pub(crate) fn set_sealed(&self, sealed: BTreeMap<NodeId, u64>) {
         self.state.lock().peers.set_sealed(sealed);

@@ -50,16 +50,18 @@ pub(super) struct Witnesses {
     pub(super) gossip_at: Instant,
     /// The time at which the link was last lost; initially, when the peer became known.
     pub(super) link_lost_at: Instant,
+    /// The time at which the peer last said that it has fenced this node; initially, when it became known.
+    fenced_at: Instant,
 }
 
 impl Witnesses {
     pub(super) fn new(now: Instant) -> Self {
-        Self { gossip_at: now, link_lost_at: now }
+        Self { gossip_at: now, link_lost_at: now, fenced_at: now }
     }
 
     /// Discounts a pause of this process that ended at `now`.
     pub(super) fn forgive(&mut self, pause: Duration, now: Instant) {
-        for at in [&mut self.gossip_at, &mut self.link_lost_at] {
+        for at in [&mut self.gossip_at, &mut self.link_lost_at, &mut self.fenced_at] {
             *at = (*at + pause).min(now);
         }
     }
@@ -69,7 +71,7 @@ impl Witnesses {
         let (at, kind) = if is_linked {
             (self.gossip_at, Disagreement::NoGossip)
         } else {
-            (self.link_lost_at, Disagreement::NoLink)
+            (self.link_lost_at.max(self.fenced_at), Disagreement::NoLink)
         };
         (limit <= now.saturating_duration_since(at)).then_some(kind)
     }
@@ -89,6 +91,13 @@ impl Peers {
                 None if before.is_some() && !is_gone => events.push(PeerEvent::Agrees { peer: *id }),
                 Some(_) | None => {}
             }
+        }
+    }
+
+    /// The peer refuses links on purpose, because this node's sessions are failing over. The network is not to blame.
+    pub(crate) fn on_fenced_by(&mut self, now: Instant, id: NodeId) {
+        if let Some(peer) = self.peers.get_mut(&id) {
+            peer.witnesses.fenced_at = now;
         }
     }
 

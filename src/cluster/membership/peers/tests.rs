@@ -240,6 +240,17 @@ fn gossip_and_link_that_disagree_for_long_are_an_alarm_until_they_agree() {
 }
 
 #[test]
+fn peer_that_fences_this_node_is_no_blocked_port() {
+    let mut case = Case::live();
+    case.peers.on_link_down(case.now, PEER, "reset".to_owned());
+    for _ in 0..5 {
+        case.peers.on_fenced_by(case.now, PEER);
+        assert_eq!(case.rounds(49, true), []);
+    }
+    assert_eq!(case.rounds(1, true), [PeerEvent::Disagrees { peer: PEER, kind: Disagreement::NoLink }]);
+}
+
+#[test]
 fn node_in_a_minority_does_not_call_a_silent_peer_alive() {
     let mut case = Case::live();
     case.peers.set_suspended(true);

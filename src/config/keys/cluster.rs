@@ -70,7 +70,8 @@ pub(super) const SECTIONS: &[Section] = sections! {
         max_held_will_bytes: Auto(&Size(0, 1 << 40)), default(r#""auto""#);
         /// Bytes of unsent and unacknowledged messages per peer; a single message may be larger. Above half, clients
         /// that publish to the peer are slowed down. Messages are dropped and counted only if the peer stops accepting
-        /// any.
+        /// any. It also sets how far a standby or a peer's store may lag before publishers wait. A standby that falls
+        /// 16 times this far behind is replaced.
         link_buffer: Auto(&Size(64 << 10, 16 << 30)), default(r#""auto""#);
         /// Longest time that a QoS 1 or 2 acknowledgement waits for peers with persistent subscribers to store the
         /// message. This node then stores it instead. A standby that is silent for this long is replaced by the next

@@ -54,7 +54,16 @@ gate_simulations() {
 }
 
 build_simulation() {
-    step "build the simulation" cargo build --locked --quiet --package flockmq-sim --example flockmq-sim
+    # These crates are compiled again for the simulation anyway. Below level 2, rustc shares generic functions between
+    # crates instead of inlining them, and the runs take twice as long. The assertions stay on.
+    local crate setting optimised=()
+    for crate in mqtt runtime auth storage cluster broker server sim; do
+        for setting in opt-level=2 codegen-units=1; do
+            optimised+=(--config "profile.dev.package.flockmq-$crate.$setting")
+        done
+    done
+    step "build the simulation" \
+        cargo build --locked --quiet "${optimised[@]}" --package flockmq-sim --example flockmq-sim
     # The simulator is named, because cargo would wait for the lints.
     export FLOCKMQ_SIM="$target/debug/examples/flockmq-sim"
 }

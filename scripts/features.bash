@@ -4,6 +4,9 @@
 # Every feature that a user can have, except jemalloc, which a debug build would compile and not use.
 features=(--locked --no-default-features --features "jwt,kafka,ldap,mysql,opentelemetry,postgres,quic,raft,redis")
 
+# One unit for each crate compiles each inline function once. An incremental build needs many units.
+if [ "${CARGO_INCREMENTAL:-${CI:+0}}" = 0 ]; then export CARGO_PROFILE_DEV_CODEGEN_UNITS=1; fi
+
 has_protoc() {
     command -v "${PROTOC:-protoc}" >/dev/null
 }

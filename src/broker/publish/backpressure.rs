@@ -15,6 +15,7 @@
 //!    last packets of a connection, which skip the check: see
 //!    [`Duty::TakeLastPackets`](crate::Duty::TakeLastPackets).
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -190,18 +191,25 @@ impl Backpressure {
         let (topic, is_delayed) = (publication.topic, destination.is_delayed());
         let workers = admission.capacity.capture.candidates(topic, publication.publisher);
         let may_be_kept = qos != Qos::AtMostOnce || retain || is_delayed || !workers.is_empty();
-        let peers = admission.capacity.recipients(&publication);
+        let looked_up = OnceCell::new();
+        let look_up = || admission.capacity.recipients(&publication);
+        let peers = || looked_up.get_or_init(look_up).as_ref();
         if (is_store_behind || self.is_bottleneck(Bottleneck::Standby))
             && may_be_kept
-            && (admission.capacity.needs_disk(Some(client), &publication, is_delayed, peers.as_ref())
-                || peers.as_ref().is_some_and(Recipients::are_lagging))
+            && (admission.capacity.needs_disk(Some(client), &publication, is_delayed, peers())
+                || peers().is_some_and(Recipients::are_lagging))
         {
             return Some(if is_store_behind { Bottleneck::Store } else { Bottleneck::Standby });
         }
         let forwarding = cluster.filter(|_| !is_delayed)?.forwarding();
         let of_workers =
             || workers.iter().find_map(|it| forwarding.congested(it.topic(), Qos::AtLeastOnce, false));
-        peers?.congested(retain).or_else(of_workers).map(Bottleneck::Peer)
+        looked_up
+            .into_inner()
+            .unwrap_or_else(look_up)?
+            .congested(retain)
+            .or_else(of_workers)
+            .map(Bottleneck::Peer)
     }
 
     /// Whether the client may have moved unnoticed during a pause that has just ended. If it hangs up while it waits, its

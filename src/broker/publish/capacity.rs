@@ -70,8 +70,7 @@ impl Capacity {
         {
             return Err(Refusal::Disk);
         }
-        let is_congested = || self.context.cluster.as_ref().is_some_and(|it| it.forwarding().is_congested());
-        if has_qos && !is_delayed && (self.full_queues.has_any() || is_congested()) {
+        if has_qos && !is_delayed && (self.full_queues.has_any() || self.refusing_spools().is_some()) {
             self.check_queues(publication)?;
         }
         if has_qos && self.capture.is_on() {
@@ -84,17 +83,21 @@ impl Capacity {
         Ok(())
     }
 
+    /// The queues to the peers, if a spool among them refuses messages.
+    #[inline]
+    fn refusing_spools(&self) -> Option<&ForwardingDriver> {
+        self.context.cluster.as_ref().map(|it| it.forwarding()).filter(|it| it.is_refusing())
+    }
+
     /// Refuses a message that needs a spool or a queue that is full and must not drop it.
     #[cold]
     fn check_queues(&self, publication: &Publication<'_>) -> Result<(), Refusal> {
-        let forwarding =
-            self.context.cluster.as_ref().map(|it| it.forwarding()).filter(|it| it.is_congested());
         let needs_full_spool = |forwarding: &ForwardingDriver| {
             let workers = self.capture.candidates(publication.topic, publication.publisher);
             let refuses = |topic| forwarding.recipients(topic, publication.qos).refuse();
             refuses(publication.topic) || workers.iter().any(|it| refuses(it.topic()))
         };
-        if forwarding.is_some_and(needs_full_spool) {
+        if self.refusing_spools().is_some_and(needs_full_spool) {
             return Err(Refusal::Full(DropReason::SpoolFull));
         }
         if self.full_queues.refuses(publication) { Err(Refusal::Full(DropReason::QueueFull)) } else { Ok(()) }

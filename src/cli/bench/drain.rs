@@ -72,7 +72,7 @@ impl Arguments {
         let window = if says_how_many { plan.window } else { MQTT3_WINDOW };
         let plan = Plan { qos: self.qos, window, ..plan };
         let stored = store(load, "store", plan, &mut progress).await?;
-        let drained = take(load, "drain", guests.collect(), count, true, &mut progress).await?;
+        let drained = take(load, "drain", guests.collect(), (count, self.qos), true, &mut progress).await?;
         drop(progress);
         say(json!({ "clients": clients, "queued": queued }), &[stored, drained], load.json)
     }

@@ -25,8 +25,6 @@ const CLIENTS_MAX: u64 = 20_000;
 const START_PER_CLIENT: Duration = Duration::from_micros(50);
 /// Time after the end of a paced load in which overdue messages are still sent.
 const OVERDUE_MAX: Duration = Duration::from_millis(500);
-/// The wait for missing messages at QoS 0, where losses are normal. Others may be waiting for a failover.
-const QOS_0_QUIET_MAX: Duration = Duration::from_secs(3);
 
 /// Options that shape the published traffic.
 #[derive(Clone, Debug, clap::Args)]
@@ -273,8 +271,7 @@ impl Traffic {
         let acknowledged_at = now();
 
         let expected = published.sent() * flow.copies();
-        let quiet_max = if self.qos == Qos::AtMostOnce { QOS_0_QUIET_MAX } else { Duration::MAX };
-        audience.wait_for(expected, self.load.timeout.min(quiet_max)).await;
+        audience.wait_for(expected, self.qos, self.load.timeout).await;
         let cost = meter.read()?;
         audience.stop.cancel();
         let mut received: Vec<Received> = Vec::with_capacity(count);

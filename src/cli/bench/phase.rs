@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use flockmq_mqtt::codec::Qos;
 use flockmq_runtime::net::clock::now;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
@@ -60,7 +61,7 @@ pub(super) async fn take(
     load: &Load,
     name: &'static str,
     guests: Vec<Guest>,
-    expected: u64,
+    (expected, qos): (u64, Qos),
     has_order: bool,
     progress: &mut Progress,
 ) -> Result<Phase, Failure> {
@@ -80,7 +81,7 @@ pub(super) async fn take(
         while connected.load(Ordering::Relaxed) < count {
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
-        audience.wait_for(expected, load.timeout).await;
+        audience.wait_for(expected, qos, load.timeout).await;
         audience.stop.cancel();
         Ok(())
     };

@@ -66,6 +66,6 @@ impl Arguments {
     async fn replay(&self, progress: &mut Progress) -> Result<Phase, Failure> {
         let filter = Some((format!("{}/retained/+", self.load.name), Qos::AtMostOnce));
         let guest = Guest { filter, ..self.load.guest("replay", 0) };
-        take(&self.load, "replay", vec![guest], self.topics.into(), false, progress).await
+        take(&self.load, "replay", vec![guest], (self.topics.into(), Qos::AtMostOnce), false, progress).await
     }
 }

@@ -15,6 +15,8 @@ use crate::cli::client::{Client, ClientError};
 
 /// Polling interval while waiting for all messages.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+/// The wait for missing messages at QoS 0, where losses are normal. Others may be waiting for a failover.
+const QOS_0_QUIET_MAX: Duration = Duration::from_secs(3);
 
 /// State shared by all subscribers of a benchmark.
 #[derive(Debug)]
@@ -40,8 +42,9 @@ impl Audience {
         self.arrived.iter().map(|arrived| arrived.copies()).sum()
     }
 
-    /// Waits until `expected` messages have arrived, or none has for `quiet_max`. The rest then counts as lost.
-    pub(super) async fn wait_for(&self, expected: u64, quiet_max: Duration) {
+    /// Waits until `expected` messages have arrived, or none has for `timeout`. The rest then counts as lost.
+    pub(super) async fn wait_for(&self, expected: u64, qos: Qos, timeout: Duration) {
+        let quiet_max = if qos == Qos::AtMostOnce { timeout.min(QOS_0_QUIET_MAX) } else { timeout };
         let (mut last, mut moved_at) = (self.copies(), now());
         while last < expected && now() < moved_at + quiet_max {
             tokio::time::sleep(LOOK_INTERVAL).await;

@@ -18,6 +18,8 @@ use super::window;
 const PUBLISHERS_AT_ONCE: usize = 64;
 /// Minimum interval between log lines about messages dropped because a queue was full.
 const TOLD_PAUSE: Duration = Duration::from_secs(60);
+/// The weight of a refusing queue in the count of congested queues, so that one load answers both questions.
+pub(super) const REFUSING: usize = 1 << (usize::BITS / 2);
 
 /// The fill level and backpressure state of one queue.
 #[derive(Debug)]
@@ -28,7 +30,7 @@ pub(crate) struct Congestion {
     is_on: AtomicBool,
     /// The queue has stopped draining.
     is_stuck: AtomicBool,
-    /// The queue is full and must not drop, so its publishers are refused. It then counts in `all`.
+    /// The queue is full and must not drop, so its publishers are refused. It then adds [`REFUSING`] to `all`.
     is_refusing: AtomicBool,
     /// Some publishers may still be waiting to be resumed.
     is_awaited: AtomicBool,
@@ -114,9 +116,9 @@ impl Congestion {
         if self.is_refusing() != is_refusing {
             self.is_refusing.store(is_refusing, Ordering::Relaxed); // The value changes only under the queue's lock.
             _ = if is_refusing {
-                self.all.fetch_add(1, Ordering::SeqCst)
+                self.all.fetch_add(REFUSING, Ordering::SeqCst)
             } else {
-                self.all.fetch_sub(1, Ordering::SeqCst)
+                self.all.fetch_sub(REFUSING, Ordering::SeqCst)
             };
         }
     }

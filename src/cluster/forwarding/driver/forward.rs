@@ -12,6 +12,7 @@ use flockmq_runtime::net::clock::now;
 use smallvec::SmallVec;
 
 use super::ForwardingDriver;
+use super::interest::Interest;
 use crate::forwarding::queue::spool::Purpose;
 use crate::forwarding::queue::{Claim, Queue};
 use crate::forwarding::run::PublishRun;
@@ -20,6 +21,7 @@ use crate::frame::publish::Publish;
 use crate::link::Link;
 use crate::node_id::NodeId;
 use crate::retained::frame::{Retain, RetainMoved};
+use crate::routing::driver::RoutingDriver;
 use crate::routing::table::NodeSet;
 use crate::shared::RemoteGroup;
 use crate::stamp::Stamp;
@@ -35,13 +37,8 @@ pub struct Touched {
     copies: u64,
     /// The steps since the last flush, by peer, each with a time that is not after the first.
     steps: Vec<(NodeId, Instant, Steps)>,
-    /// The remote groups that match the last forwarded message.
-    groups: Vec<RemoteGroup>,
-    nodes: NodeSet,
-    /// The nodes, live or not, with a matching persistent session.
-    durable: NodeSet,
-    /// The nodes that have left and have matching offline interest.
-    offline: SmallVec<[NodeId; 2]>,
+    /// The peers that want the last forwarded message.
+    interest: Interest,
     /// The durability wait that must complete before the message is acknowledged.
     durability_wait: DurabilityWait,
     /// Every live node, whatever its routes.
@@ -119,6 +116,13 @@ impl Touched {
         &mut self.durability_wait
     }
 
+    /// Begins the next message.
+    fn look_up(&mut self, routing: &RoutingDriver, publication: &Publication<'_>) {
+        self.interest.look_up(routing, publication.topic, publication.qos);
+        self.durability_wait = DurabilityWait::default();
+        self.live.clear();
+    }
+
     fn give_back_memory(&mut self) {
         for frame in [&mut self.frame, &mut self.retain_frame] {
             if FRAME_BYTES_KEPT_MAX < frame.capacity() {
@@ -131,7 +135,7 @@ impl Touched {
     /// them.
     #[must_use]
     pub fn take_groups(&mut self) -> Vec<RemoteGroup> {
-        std::mem::take(&mut self.groups)
+        std::mem::take(&mut self.interest.groups)
     }
 
     /// Takes the durability wait that must complete before the last forwarded message is acknowledged.
@@ -169,10 +173,9 @@ impl ForwardingDriver {
         if publication.topic.as_str().starts_with(SYS_PREFIX) && publication.topic.is_reserved() {
             return 0;
         }
-        self.look_up(publication, touched);
-        touched.live.clear();
-        let is_spooled = !touched.durable.is_empty() || !touched.offline.is_empty();
-        if touched.nodes.is_empty() && !is_spooled {
+        touched.look_up(&self.routing, publication);
+        let is_spooled = touched.interest.needs_spool();
+        if touched.interest.nodes.is_empty() && !is_spooled {
             return 0;
         }
         // An expired message is not forwarded and does not count as dropped [MQTT5-3.3.2-5].
@@ -183,12 +186,12 @@ impl ForwardingDriver {
         if is_spooled {
             peers += self.spool_all(run, &frame, &Purpose::Deliver, &links, touched);
         }
-        let nodes = std::mem::take(&mut touched.nodes);
+        let nodes = std::mem::take(&mut touched.interest.nodes);
         for node in nodes.iter() {
             let Some(Some(link)) = links.get(node.index()) else { continue };
             peers += usize::from(self.push_volatile(link, run, &frame, touched));
         }
-        touched.nodes = nodes;
+        touched.interest.nodes = nodes;
         touched.give_back_memory();
         peers
     }
@@ -225,38 +228,6 @@ impl ForwardingDriver {
         dropped < len
     }
 
-    /// Finds the live nodes with a matching route, and the nodes, live or offline, with a matching persistent
-    /// session. QoS 0 messages are not spooled for offline nodes.
-    fn look_up(&self, publication: &Publication<'_>, touched: &mut Touched) {
-        touched.nodes.clear();
-        touched.durable.clear();
-        touched.offline.clear();
-        touched.durability_wait = DurabilityWait::default();
-        let is_shared =
-            self.routing.table().nodes(publication.topic, &mut touched.nodes, &mut touched.durable);
-        let may_wait = || publication.qos != Qos::AtMostOnce && self.routing.offline_interest().has_groups();
-        touched.groups = match is_shared || may_wait() {
-            true => self.routing.remote_groups(publication.topic, publication.qos),
-            false => Vec::new(),
-        };
-        if publication.qos == Qos::AtMostOnce {
-            touched.durable.clear();
-            return;
-        }
-        let offline = self.routing.offline_interest();
-        if offline.is_empty() {
-            return;
-        }
-        for peer in offline.peers(publication.topic) {
-            // The peer may have just returned, with only some of its routes known.
-            match self.routing.table().index(peer) {
-                Some(node) if touched.nodes.contains(node) => _ = touched.durable.insert(node),
-                Some(node) if touched.durable.contains(node) => {}
-                _ => touched.offline.push(peer),
-            }
-        }
-    }
-
     /// Spools a run for the nodes that must store it, and removes them from the direct recipients. Returns the number of
     /// nodes that get any message for their subscribers.
     fn spool_all(
@@ -291,11 +262,11 @@ impl ForwardingDriver {
             touched.copies += spooled as u64;
             spooled
         };
-        let durable = std::mem::take(&mut touched.durable);
+        let durable = std::mem::take(&mut touched.interest.durable);
         touched.spooled.clear();
         for node in durable.iter() {
             let Some(Some(link)) = links.get(node.index()) else { continue };
-            let is_wanted = touched.nodes.remove(node);
+            let is_wanted = touched.interest.nodes.remove(node);
             let is_live = is_wanted || touched.live.contains(node);
             if link.queue.is_adopted.load(Ordering::Acquire) || self.has_adopted_routes(link) {
                 continue;
@@ -309,7 +280,7 @@ impl ForwardingDriver {
                 } else if *purpose == Purpose::Deliver {
                     is_reached |= self.push_volatile(link, &PublishRun::single(id, &message), frame, touched);
                 } else {
-                    touched.nodes.insert(node);
+                    touched.interest.nodes.insert(node);
                 }
             };
             if 0 < spool(link, is_live.then_some(touched.claim), touched, &mut on_full) {
@@ -319,8 +290,8 @@ impl ForwardingDriver {
             }
             reached += usize::from(is_reached);
         }
-        touched.durable = durable;
-        for peer in std::mem::take(&mut touched.offline) {
+        touched.interest.durable = durable;
+        for peer in std::mem::take(&mut touched.interest.offline) {
             let link = self.context.links.get_or_create(peer);
             let mut on_full = |index: usize, touched: &mut Touched| {
                 self.on_spool_full(&link, run.message(index).1.tag, touched)
@@ -385,10 +356,9 @@ impl ForwardingDriver {
         stamp: Stamp,
         touched: &mut Touched,
     ) -> usize {
-        self.look_up(publication, touched);
-        touched.live.clear();
+        touched.look_up(&self.routing, publication);
         self.routing.table().live_nodes(&mut touched.live);
-        if touched.live.is_empty() && touched.durable.is_empty() && touched.offline.is_empty() {
+        if touched.live.is_empty() && !touched.interest.needs_spool() {
             return 0;
         }
         let Ok(publish) = Publish::new(id.seq, publication, now) else { return 0 };
@@ -405,7 +375,7 @@ impl ForwardingDriver {
         let run = PublishRun::single(id, publication);
         let mut wanted = self.spool_all(&run, &retain.publish, &Purpose::Retain(stamp), &links, touched);
         let (mut copies, mut dropped) = (0, 0);
-        for node in touched.durable.iter().filter(|node| !touched.nodes.contains(*node)) {
+        for node in touched.interest.durable.iter().filter(|node| !touched.interest.nodes.contains(*node)) {
             touched.live.remove(node);
         }
         let needs_copy = publication.qos != Qos::AtMostOnce
@@ -416,7 +386,7 @@ impl ForwardingDriver {
             (copies, wanted) = (copies + spooled, wanted + for_subscribers);
         }
         let lacks_copy = needs_copy && touched.spooled.is_empty();
-        let (live, nodes) = (std::mem::take(&mut touched.live), std::mem::take(&mut touched.nodes));
+        let (live, nodes) = (std::mem::take(&mut touched.live), std::mem::take(&mut touched.interest.nodes));
         for node in live.iter() {
             let Some(Some(link)) = links.get(node.index()) else { continue };
             let is_wanted = nodes.contains(node);
@@ -454,7 +424,7 @@ impl ForwardingDriver {
             wanted += usize::from(is_wanted);
             touched.touch(link);
         }
-        (touched.live, touched.nodes, touched.retain_frame) = (live, nodes, kept);
+        (touched.live, touched.interest.nodes, touched.retain_frame) = (live, nodes, kept);
         touched.give_back_memory();
         self.count_forwarded(copies, dropped, touched);
         wanted
@@ -486,7 +456,7 @@ impl ForwardingDriver {
                     continue;
                 }
                 // A copy that is only to be retained is on no subscriber's way.
-                let is_wanted = touched.nodes.contains(node);
+                let is_wanted = touched.interest.nodes.contains(node);
                 let tag = if is_wanted { publication.tag } else { Tag::NONE };
                 let copy = match is_wanted {
                     true => publication.to_message(),

@@ -1,6 +1,7 @@
 //! Forwards publishes to the peers that want them, and makes publishers wait while the queues to those peers are too full.
 
 pub(crate) mod forward;
+mod interest;
 mod overflow;
 pub(crate) mod receive;
 mod recipients;
@@ -19,6 +20,7 @@ use flockmq_runtime::warn;
 
 pub use self::overflow::Overflows;
 pub use self::recipients::Recipients;
+use super::congestion::REFUSING;
 use super::frame::{ForwardData, Kept};
 use super::peer_queue::PeerQueue;
 use super::queue::spool::{Excess, Gone};
@@ -68,6 +70,14 @@ impl ForwardingDriver {
     #[inline]
     pub fn is_congested(&self) -> bool {
         0 < self.context.queues.congested().load(Ordering::SeqCst)
+    }
+
+    /// Whether any spool is full and must not drop messages. A cheap check before [`Recipients::refuse`].
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn is_refusing(&self) -> bool {
+        REFUSING <= self.context.queues.congested().load(Ordering::SeqCst)
     }
 
     /// Returns the first peer whose congested queue this message would enter. The publisher must then wait

@@ -9,32 +9,24 @@ use flockmq_runtime::net::clock::now;
 use smallvec::SmallVec;
 
 use super::ForwardingDriver;
+use super::interest::Interest;
 use crate::link::Link;
 use crate::node_id::NodeId;
-use crate::routing::table::{NodeIdx, NodeSet};
+use crate::routing::table::NodeIdx;
 use crate::shared::RemoteGroup;
 
 /// The peers that want a message with one topic and QoS.
 pub struct Recipients<'a> {
     driver: &'a ForwardingDriver,
     qos: Qos,
-    /// The live nodes with a matching route.
-    live: NodeSet,
-    /// The nodes, live or not, with a matching persistent session.
-    durable: NodeSet,
-    /// The nodes that have left and have a matching persistent session.
-    offline: SmallVec<[NodeId; 2]>,
-    groups: Vec<RemoteGroup>,
+    interest: Interest,
 }
 
 impl<'a> Recipients<'a> {
     pub(super) fn look_up(driver: &'a ForwardingDriver, topic: TopicRef<'_>, qos: Qos) -> Self {
-        let (routing, mut live, mut durable) = (&driver.routing, NodeSet::new(), NodeSet::new());
-        let is_shared = routing.table().nodes(topic, &mut live, &mut durable);
-        let has_groups = is_shared || routing.offline_interest().has_groups();
-        let groups = if has_groups { routing.remote_groups(topic, qos) } else { Vec::new() };
-        let offline = routing.offline_interest().peers(topic);
-        Self { driver, qos, live, durable, offline, groups }
+        let mut interest = Interest::default();
+        interest.look_up(&driver.routing, topic, qos);
+        Self { driver, qos, interest }
     }
 
     /// Whether the message must be persisted here for peers' persistent sessions: when the peer is offline, and always
@@ -48,9 +40,13 @@ impl<'a> Recipients<'a> {
                 .iter()
                 .any(|node| self.driver.routing.has_copied_members(*node, &group.share, self.qos))
         };
-        self.durable.iter().any(|node| is_exactly_once || !self.live.contains(node))
-            || !self.offline.is_empty()
-            || self.groups.iter().any(|group| group.away.is_some() || is_exactly_once && is_spooled(group))
+        self.interest.durable.iter().any(|node| is_exactly_once || !self.interest.nodes.contains(node))
+            || !self.interest.offline.is_empty()
+            || self
+                .interest
+                .groups
+                .iter()
+                .any(|group| group.away.is_some() || is_exactly_once && is_spooled(group))
     }
 
     /// Whether the message may be written to this node's store, because a peer that wants it is lagging.
@@ -60,7 +56,7 @@ impl<'a> Recipients<'a> {
             let queue = self.driver.context.queues.get(peer);
             queue.is_some_and(|queue| queue.read(|it| it.spool.writes_through(|| self.driver.due(now()))))
         };
-        let members = self.groups.iter().flat_map(|group| group.nodes.iter().copied());
+        let members = self.interest.groups.iter().flat_map(|group| group.nodes.iter().copied());
         self.qos != Qos::AtMostOnce && self.durable_peers().chain(members).any(is_lagging)
     }
 
@@ -74,8 +70,8 @@ impl<'a> Recipients<'a> {
         let has_no_room = |group: &RemoteGroup| {
             group.nodes.iter().copied().chain(group.away).all(is_refusing) && !self.has_own_member(group)
         };
-        self.durable_peers().chain(self.offline.iter().copied()).any(is_refusing)
-            || self.groups.iter().any(has_no_room)
+        self.durable_peers().chain(self.interest.offline.iter().copied()).any(is_refusing)
+            || self.interest.groups.iter().any(has_no_room)
     }
 
     /// Returns the first peer whose congested queue the message would enter. The publisher must then wait for
@@ -86,7 +82,7 @@ impl<'a> Recipients<'a> {
     pub fn congested(mut self, retain: bool) -> Option<NodeId> {
         let ForwardingDriver { context, routing, .. } = self.driver;
         if retain && !context.settings.retained_fetch {
-            routing.table().live_nodes(&mut self.live);
+            routing.table().live_nodes(&mut self.interest.nodes);
         }
         let links = context.links.by_index();
         if retain && context.settings.retained_fetch {
@@ -102,7 +98,7 @@ impl<'a> Recipients<'a> {
         let is_full = |node: NodeIdx| {
             let link = links.get(node.index())?.as_ref()?;
             let is_copy = retain && link.queue.is_standby.load(Ordering::Relaxed);
-            let is_kept = self.qos != Qos::AtMostOnce && (is_copy || self.durable.contains(node));
+            let is_kept = self.qos != Qos::AtMostOnce && (is_copy || self.interest.durable.contains(node));
             let congestion =
                 if is_kept { &link.queue.durable_congestion } else { &link.queue.volatile_congestion };
             congestion.is_on().then_some(link.peer)
@@ -111,16 +107,27 @@ impl<'a> Recipients<'a> {
             let link = links.get(node.index()).and_then(Option::as_ref);
             link.is_some_and(|link| link.queue.is_adopted.load(Ordering::Relaxed))
         };
-        self.live.iter().chain(self.durable.iter().filter(is_adopted)).find_map(is_full).or_else(|| {
-            let is_full = |peer: &NodeId| self.driver.is_congested_to(*peer);
-            let mut full =
-                self.groups.iter().filter(|it| it.nodes.iter().all(is_full) && !self.has_own_member(it));
-            full.find_map(|group| group.nodes.first().copied())
-        })
+        self.interest
+            .nodes
+            .iter()
+            .chain(self.interest.durable.iter().filter(is_adopted))
+            .find_map(is_full)
+            .or_else(|| {
+                let is_full = |peer: &NodeId| self.driver.is_congested_to(*peer);
+                let mut full = self
+                    .interest
+                    .groups
+                    .iter()
+                    .filter(|it| it.nodes.iter().all(is_full) && !self.has_own_member(it));
+                full.find_map(|group| group.nodes.first().copied())
+            })
     }
 
     fn durable_peers(&self) -> impl Iterator<Item = NodeId> {
-        self.durable.iter().filter_map(|node| self.driver.routing.table().node(node))
+        let table = self.driver.routing.table();
+        let peers: SmallVec<[NodeId; 4]> =
+            self.interest.durable.iter().filter_map(|node| table.node(node)).collect();
+        peers.into_iter()
     }
 
     fn has_own_member(&self, group: &RemoteGroup) -> bool {

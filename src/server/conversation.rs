@@ -265,7 +265,11 @@ impl Conversation {
                 let Some(input) = self.connection.next(wants).now_or_never() else { return Ok(()) };
                 input
             } else {
-                self.connection.next(wants).await
+                let input = self.connection.next(wants).await;
+                if turn::needs_budget(self, &input) && !self.shared.event_budget.try_take() {
+                    Box::pin(self.shared.event_budget.wait()).await;
+                }
+                input
             };
             let mut permit = None;
             if turn::needs_publish_turn(self, &input, is_working) {

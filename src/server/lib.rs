@@ -11,6 +11,7 @@ mod connect_queue;
 mod connection;
 mod conversation;
 mod counters;
+mod event_budget;
 mod gate;
 mod grants;
 mod listeners;
@@ -40,6 +41,7 @@ pub use acceptor::Acceptor;
 use connect_queue::ConnectQueue;
 use connection::Connection;
 pub use counters::ServerMetrics;
+use event_budget::EventBudget;
 use flockmq_broker::Broker;
 use flockmq_mqtt::session;
 use flockmq_runtime::metrics::Metrics;
@@ -92,6 +94,8 @@ pub struct Shared {
     /// The one permit to subscribe or unsubscribe in bulk.
     bulk_turn: tokio::sync::Semaphore,
     publish_turns: Arc<tokio::sync::Semaphore>,
+    /// Paces the events of connections that have a task, except those that need a publish turn.
+    event_budget: EventBudget,
     /// Total bytes of incomplete or unhandled CONNECTs.
     unfinished: Arc<AtomicUsize>,
     held: conversation::HoldBudget,
@@ -206,6 +210,7 @@ impl Shared {
         let shared = Arc::new(Self {
             bulk_turn: tokio::sync::Semaphore::new(1),
             publish_turns: conversation::publish_turns(),
+            event_budget: EventBudget::new(),
             grants: GrantKeepers::new(&broker, tasks, &password_checks),
             broker,
             tracer: Tracer::new(metrics.black_box.clone()),
@@ -227,6 +232,11 @@ impl Shared {
             rate_limits: Mutex::default(),
         });
         tasks.spawn_essential("silence", watch_silence(Arc::clone(&shared)));
+        let this = Arc::clone(&shared);
+        tasks.spawn_essential(
+            "event-budget",
+            async move { this.event_budget.run(this.tasks.stopping()).await },
+        );
         tasks.spawn_essential("parking", Resumer(Arc::clone(&shared)).run());
         shared
     }

@@ -4,6 +4,7 @@
 //! The next event starts a new task. A connection with frequent events is *busy*, and keeps its task and its client's
 //! buffers until it has been quiet for a whole period.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Wake, Waker};
@@ -22,6 +23,9 @@ use super::conversation::Parked;
 pub(super) const PERIOD_TICKS: u64 = 4;
 /// Most parkings of a connection in one period. Connecting and subscribing need fewer.
 pub(super) const PARKINGS_MAX: u8 = 6;
+/// Most connections that get a task between two turns of any other task. When a whole fleet sends at once, timers and
+/// heartbeats would otherwise wait in the runtime's queue behind all of it.
+pub(super) const RESUMED_AT_ONCE: usize = 64;
 /// The slot of a connection that is not parked.
 const NO_SLOT: u32 = u32::MAX;
 
@@ -39,7 +43,7 @@ pub(super) struct Parking {
 struct Lot {
     slots: Slab<Slot>,
     /// Connections that wait for a task, in the order of their events.
-    woken: Vec<Parked>,
+    woken: VecDeque<Parked>,
     /// The server stops, and parks nothing more.
     is_closed: bool,
 }
@@ -185,8 +189,17 @@ impl Parking {
         }
     }
 
+    /// Takes the connections that have waited longest for a task. Also returns whether others still wait.
+    fn take_woken(&self) -> (VecDeque<Parked>, bool) {
+        let woken = &mut self.lot.lock().woken;
+        if woken.len() <= RESUMED_AT_ONCE {
+            return (std::mem::take(woken), false);
+        }
+        (woken.drain(..RESUMED_AT_ONCE).collect(), true)
+    }
+
     /// Takes all connections, and parks no more.
-    fn close(&self) -> Vec<Parked> {
+    fn close(&self) -> VecDeque<Parked> {
         let mut lot = self.lot.lock();
         lot.is_closed = true;
         (0..lot.slots.capacity()).for_each(|slot| lot.wake(slot));
@@ -205,7 +218,7 @@ impl Lot {
             *is_woken = true;
         } else if let Some(Slot::Taken(parked)) = self.slots.try_remove(slot) {
             parked.connection.activity().slot.store(NO_SLOT, Ordering::Relaxed);
-            self.woken.push(parked);
+            self.woken.push_back(parked);
         }
     }
 }
@@ -240,8 +253,12 @@ impl Resumer {
                 () = &mut stopped => break,
                 () = parking.has_woken.notified() => {}
             }
-            let woken = std::mem::take(&mut parking.lot.lock().woken);
+            let (woken, has_more) = parking.take_woken();
             woken.into_iter().for_each(|parked| parked.resume(shared));
+            if has_more {
+                parking.has_woken.notify_one();
+                tokio::task::yield_now().await;
+            }
         }
         parking.close().into_iter().for_each(|parked| parked.resume(shared));
     }

@@ -114,6 +114,7 @@ mod secrets;
 mod sessions;
 mod shared;
 mod shared_faults;
+mod slow_links;
 mod small_buffers;
 mod spans;
 mod spilling;

@@ -20,7 +20,7 @@ use crate::link::endpoint::Connection;
 use crate::link::handshake::{ConnectionKind, Opened, StreamKind};
 use crate::link::socket::Socket;
 use crate::link::stream::{Reader, Writer};
-use crate::link::{HANDSHAKE_MAX, Link, LinkError};
+use crate::link::{Link, LinkError};
 
 /// Maximum number of concurrent unauthenticated connections. [`Places`] chooses which one to evict for a new
 /// one, so a flood of idle connections cannot lock out a peer, even one with high latency.
@@ -171,7 +171,9 @@ async fn run_stream(connections: &Connections, kind: StreamKind, connection: Con
 /// Runs the handshake. On failure returns `None`; the reason is counted and logged, but not sent to the other
 /// end.
 async fn prove(connections: &Connections, stream: TcpStream, from: SocketAddr) -> Option<Connection> {
-    match timeout(HANDSHAKE_MAX, connections.context.endpoint.accept(stream)).await {
+    match timeout(connections.context.settings.handshake_max(), connections.context.endpoint.accept(stream))
+        .await
+    {
         Ok(Ok(connection)) => Some(connection),
         Ok(Err(error)) => {
             // Errors that an operator can fix get a rate-limited warning.

@@ -18,7 +18,7 @@ use crate::frame::heartbeat::Heartbeat;
 use crate::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, heartbeat, open, peek};
 use crate::link::handshake::{Hello, StreamKind};
 use crate::link::stream::{Reader, Writer};
-use crate::link::{HANDSHAKE_MAX, Link, LinkError};
+use crate::link::{Link, LinkError};
 use crate::membership::driver::announcer::Announcer;
 use crate::membership::frame::MemberFrame;
 use crate::routing;
@@ -26,6 +26,7 @@ use crate::routing::driver::stream::{Push, RouteReceiver, RouteResponder, on_rou
 use crate::routing::frame::RouteFrame;
 use crate::routing::snapshot::SnapshotResume;
 use crate::routing::table::{Digest, PackedSnapshot};
+use crate::settings::HANDSHAKE_MAX;
 
 /// A task that has handled this many routes, or written this many bytes, lets the others run.
 const BULK_ROUTES_MIN: usize = 256;
@@ -39,12 +40,12 @@ pub(super) async fn run_dialed(
     reader: &mut Reader<impl AsyncRead + Unpin>,
     writer: &mut Writer<impl AsyncWrite + Unpin>,
 ) -> LinkError {
-    let Greeting { own, have, resume } =
-        match timeout(HANDSHAKE_MAX, greet(connections, reader, writer)).await {
-            Err(_) => return LinkError::Silent,
-            Ok(Err(error)) => return error,
-            Ok(Ok(greeting)) => greeting,
-        };
+    let limit = connections.context.settings.handshake_max();
+    let Greeting { own, have, resume } = match timeout(limit, greet(connections, reader, writer)).await {
+        Err(_) => return LinkError::Silent,
+        Ok(Err(error)) => return error,
+        Ok(Ok(greeting)) => greeting,
+    };
     connections.on_link_up(link.peer, own);
     let moves_sessions = connections.context.settings.sessions && peer.features & FEATURE_SESSIONS != 0;
     let _session_sender = moves_sessions.then(|| OpenSessionSender::new(connections, link));
@@ -224,7 +225,8 @@ pub(super) async fn run_accepted(
 ) -> LinkError {
     let requests = Mutex::default();
     let mut routes = RouteReceiver::new(&connections.routing, link, &requests).await;
-    let acked = match timeout(HANDSHAKE_MAX, greet_back(connections, &mut routes, reader, writer)).await {
+    let limit = connections.context.settings.handshake_max();
+    let acked = match timeout(limit, greet_back(connections, &mut routes, reader, writer)).await {
         Err(_) => return LinkError::Silent,
         Ok(Err(error)) => return error,
         Ok(Ok(acked)) => acked,

@@ -16,7 +16,7 @@ use crate::link::endpoint::{Connection, DialError};
 use crate::link::handshake::{Hello, Opened, StreamKind};
 use crate::link::socket::Socket;
 use crate::link::stream::{Reader, Writer};
-use crate::link::{HANDSHAKE_MAX, Link, LinkError};
+use crate::link::{Link, LinkError};
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -106,8 +106,9 @@ async fn connect(
         StreamKind::Data => data::opening(link),
     };
     let dialed = connections.context.endpoint.dial(address, kind.into(), Some(link.peer), opening);
+    let limit = connections.context.settings.handshake_max();
     let connection =
-        timeout(HANDSHAKE_MAX, dialed).await.unwrap_or(Err(DialError::Timeout)).inspect_err(|error| {
+        timeout(limit, dialed).await.unwrap_or(Err(DialError::Timeout(limit))).inspect_err(|error| {
             if let DialError::Handshake(error) = error
                 && let Some(reason) = error.reason()
             {

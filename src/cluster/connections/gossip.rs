@@ -18,12 +18,12 @@ use tokio::time::{sleep, timeout};
 use super::Connections;
 use super::renewal::Lease;
 use crate::context::Context;
-use crate::link::HANDSHAKE_MAX;
 use crate::link::endpoint::{Connection, DialError};
 use crate::link::handshake::{ConnectionKind, HandshakeError};
 use crate::link::socket::Socket;
 use crate::membership::gossip::seal::DATAGRAM_BYTES_MAX;
 use crate::membership::gossip::tunnel::Tunnel;
+use crate::settings::HANDSHAKE_MAX;
 
 /// Most destinations at a time: every peer, and as many seeds and former addresses.
 const DESTINATIONS_MAX: usize = 2_048;
@@ -62,7 +62,8 @@ pub(crate) async fn run_dialers(context: Arc<Context>, tunnel: Arc<Tunnel>) {
 async fn keep_dialing(context: &Context, address: &str, mut waiting: mpsc::Receiver<Vec<u8>>) {
     while let Ok(Some(first)) = timeout(IDLE_MAX, waiting.recv()).await {
         let dialed = context.endpoint.dial(address, ConnectionKind::Gossip, None, Vec::new);
-        let pause = match timeout(HANDSHAKE_MAX, dialed).await.unwrap_or(Err(DialError::Timeout)) {
+        let limit = context.settings.handshake_max();
+        let pause = match timeout(limit, dialed).await.unwrap_or(Err(DialError::Timeout(limit))) {
             Ok(Connection { opened, mut socket, proof }) => {
                 let lease = Lease::new(&opened, proof);
                 let patience = context.settings.dead_after.max(HANDSHAKE_MAX);

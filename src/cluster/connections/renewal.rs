@@ -16,11 +16,12 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::context::Context;
+use crate::link::LinkError;
 use crate::link::endpoint::{Connection, DialError, Proof, Validity};
 use crate::link::handshake::{ConnectionKind, Opened, Transcript};
 use crate::link::stream::{Reader, Writer};
-use crate::link::{HANDSHAKE_MAX, LinkError};
 use crate::node_id::NodeId;
+use crate::settings::HANDSHAKE_MAX;
 
 /// Time that a connection outlasts its credential, so that a renewal under way can finish.
 const GRACE: Duration = Duration::from_secs(5);
@@ -91,7 +92,7 @@ impl Lease {
             let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX, rand::random());
             while self.validity(context) != Validity::Current {
                 let renewed = timeout(HANDSHAKE_MAX, self.renew(context, address)).await;
-                match renewed.unwrap_or(Err(DialError::Timeout)) {
+                match renewed.unwrap_or(Err(DialError::Timeout(HANDSHAKE_MAX))) {
                     Ok(Some(proof)) => {
                         debug!(peer = context.name_of(self.peer), "mesh connection renewed");
                         *self.proof.lock() = proof;

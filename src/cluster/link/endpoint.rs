@@ -12,7 +12,6 @@ use flockmq_runtime::tls::NodeConfig;
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 
-use super::HANDSHAKE_MAX;
 use super::handshake::{self, ConnectionKind, Credentials, HandshakeError, Hello, Opened, cluster_hash};
 use super::invitation::Invitations;
 use super::release::Release;
@@ -85,8 +84,8 @@ pub(crate) enum DialError {
     Connect(#[from] io::Error),
     #[error(transparent)]
     Handshake(#[from] HandshakeError),
-    #[error("no answer within {HANDSHAKE_MAX:?}")]
-    Timeout,
+    #[error("no answer within {0:?}")]
+    Timeout(Duration),
     #[error("an older incarnation of the node answers there")]
     OlderLife,
     #[error("{0}")]

@@ -17,7 +17,7 @@ pub(super) mod table;
 use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedMutexGuard, watch};
@@ -34,9 +34,6 @@ use super::frame::FrameError;
 use super::frame::feature_bits::{FEATURE_COPIED, FEATURE_DISK, FEATURE_FETCH, FEATURE_SESSIONS};
 use super::node_id::NodeId;
 use super::routing::snapshot::AssemblyError;
-
-/// Timeout for the handshake.
-pub(super) const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
 
 /// Why a link ended.
 #[derive(Debug, thiserror::Error)]

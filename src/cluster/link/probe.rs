@@ -2,9 +2,9 @@
 
 use tokio::time::timeout;
 
-use super::HANDSHAKE_MAX;
 use super::endpoint::{DialError, Endpoint};
 use super::handshake::{HandshakeError, Hello};
+use crate::settings::HANDSHAKE_MAX;
 
 /// The reason why no node of the cluster was found at an address.
 #[derive(Debug, thiserror::Error)]
@@ -13,7 +13,8 @@ pub struct ProbeError(#[from] DialError);
 
 /// Returns the hello of the cluster node at an address. The probe does not affect that node.
 pub(crate) async fn probe(own: &Endpoint, address: &str) -> Result<Hello, ProbeError> {
-    let hello = timeout(HANDSHAKE_MAX, own.ask(address)).await.unwrap_or(Err(DialError::Timeout))?;
+    let hello =
+        timeout(HANDSHAKE_MAX, own.ask(address)).await.unwrap_or(Err(DialError::Timeout(HANDSHAKE_MAX)))?;
     if hello.node == own.hello.node {
         return Err(DialError::Handshake(HandshakeError::OwnNode).into());
     }

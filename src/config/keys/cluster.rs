@@ -47,7 +47,7 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// "forever". Afterwards it serves alone. "60s" suits three or more nodes. With "0s" both sides of a partition
         /// serve at once, and can lose or duplicate messages. Use the same value on all nodes.
         minority_wait: Forever(&Duration(ms(0), hours(10_000))), default(r#""0s""#);
-        /// Time between heartbeats on a link.
+        /// Time between heartbeats on a link. The handshake of a link may take six times as long, and at least 3 s.
         heartbeat_interval: Duration(ms(10), secs(60)), default(r#""500ms""#);
         /// "reachable": SUBACK waits until every live peer has the route, so a later message from any node is
         /// delivered.

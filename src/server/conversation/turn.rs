@@ -38,6 +38,17 @@ pub(super) fn needs_publish_turn(conversation: &Conversation, input: &Input, is_
     }
 }
 
+/// Whether this event counts against the [event budget](crate::event_budget). Publishers take turns instead.
+#[inline]
+pub(super) fn needs_budget(conversation: &Conversation, input: &Input) -> bool {
+    let is_light = match input {
+        Input::Readable => !conversation.has_published,
+        Input::Writable | Input::Woken => true,
+        Input::Idle => false,
+    };
+    is_light && conversation.attached().is_some()
+}
+
 /// Returns `None` if the connection has to do something else first.
 pub(super) async fn await_publish_turn(conversation: &mut Conversation) -> Option<OwnedSemaphorePermit> {
     let acquiring = Arc::clone(&conversation.shared.publish_turns).acquire_owned();
@@ -129,6 +140,9 @@ async fn await_turn<T>(conversation: &mut Conversation, acquiring: impl Future<O
             permit = &mut acquiring => return Some(permit),
             input = connection.next(Wants { bytes: false, ..wants }) => input,
         };
+        if needs_budget(conversation, &input) && !shared.event_budget.try_take() {
+            shared.event_budget.wait().await;
+        }
         shared.broker.await_thaw(Some(client)).await.then_some(())?;
         match input {
             Input::Writable => shared.broker.on_writable(clock::now(), client, generation),

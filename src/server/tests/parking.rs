@@ -1,10 +1,12 @@
 //! Idle connections without a task.
 
+use std::cell::Cell;
+
 use flockmq_mqtt::session::Settings;
 use tokio::runtime::{Builder, Handle};
 
 use super::{Arc, Node, PINGREQ, PINGRESP, Stream, publish, subscribe_overlapping, until};
-use crate::parking::PARKINGS_MAX;
+use crate::parking::{PARKINGS_MAX, RESUMED_AT_ONCE};
 
 fn tasks() -> usize {
     Handle::current().metrics().num_alive_tasks()
@@ -53,6 +55,25 @@ async fn a_busy_connection_keeps_its_task_until_a_period_is_quiet() {
     node.shared.parking.end_period().await;
     until_parked(&node, 1).await;
     ping(&client).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fleet_that_wakes_at_once_does_not_fill_the_run_queue() {
+    let node = Node::new(Settings::default());
+    let (before, mut fleet) = (tasks(), Vec::new());
+    for _ in 0..16 * RESUMED_AT_ONCE {
+        // Without a Client Identifier, each client is assigned its own.
+        fleet.push(node.arrive(&[0x10, 12, 0, 4, b'M', b'Q', b'T', b'T', 4, 2, 0, 0, 0, 0]));
+        until_parked(&node, fleet.len()).await;
+    }
+    fleet.iter().for_each(|device| device.send(&PINGREQ));
+    let most = Cell::new(0);
+    until(|| {
+        most.set(most.get().max(tasks() - before));
+        fleet.iter().all(|device| device.has_got(&PINGRESP))
+    })
+    .await;
+    assert!((1..=4 * RESUMED_AT_ONCE).contains(&most.get()), "{} tasks at once", most.get());
 }
 
 #[tokio::test]

@@ -12,10 +12,11 @@ use tokio::time::timeout;
 
 use crate::context::Context;
 use crate::frame::{CONTROL_FRAME_LEN_MAX, FrameError, PIECE_BYTES_MAX, client_id, get, open, peek, put};
+use crate::link::LinkError;
 use crate::link::endpoint::Connection;
 use crate::link::socket::Socket;
 use crate::link::stream::{Reader, Writer};
-use crate::link::{HANDSHAKE_MAX, LinkError};
+use crate::settings::HANDSHAKE_MAX;
 use crate::stamp::Stamp;
 use crate::standby::LocalMessages;
 

@@ -163,7 +163,7 @@ def main() -> None:
     parser = script.parser(__doc__)
     parser.add_argument("--nodes", type=int, default=53)
     parser.add_argument("--devices", type=int, default=1_000_000)
-    parser.add_argument("--grow-seconds", type=float, default=600, help="time after which no devices are added")
+    parser.add_argument("--grow-seconds", type=float, default=1_200, help="time after which no devices are added")
     parser.add_argument("--seconds", type=float, default=60, help="length of the steady phase, and of the kill's")
     parser.add_argument("--period", type=float, default=60, help="seconds between two messages of a device")
     parser.add_argument("--slowdown", type=int, choices=range(1, 9), help="factor for the timers; 1 for the defaults")

@@ -1,13 +1,13 @@
 """Writes the figures of docs/benchmarks.md from one release build: scripts/benchmarks [SECTION...]
 
-    scripts/benchmarks --broker /usr/bin/flashmq         # everything, in about 40 minutes
+    scripts/benchmarks --broker flashmq --broker nats-server     # everything, in about 150 minutes
     scripts/benchmarks routes                            # one section again
     scripts/benchmarks routes PROGRAM --routes 1000      # one benchmark with its own arguments; writes no page
     scripts/benchmarks --list                            # the benchmarks; each has --help
 
 It needs an idle machine with 24 GiB of memory and 30 GB of disk, perf, and the programs of scripts/setup-tests. Each
-section is written when it is measured, with a digest of the program. A section that fails keeps its old figures, and
-the others go on. The exit code is 0 only if all sections then come from this program.
+section is written when it is measured, with a digest of the program and the machine. A section that fails keeps its old
+figures, and the others go on. The page lists the sections with another digest, and the exit code is 0 only without any.
 """
 
 import hashlib
@@ -16,13 +16,16 @@ import os
 import platform
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import textwrap
 import time
+from collections.abc import Callable
 from pathlib import Path
 
-from benches.support.brokers import recognise, titled
+from benches.support.brokers import Nats, recognise, titled
+from benches.support.paced import SCENARIOS
 from tests.harness import ROOT, TARGET, script
 
 PAGES = (ROOT / "docs/benchmarks.md", ROOT / "docs/internals/profiling.md")
@@ -30,9 +33,17 @@ SECTION_S_MAX = 3_600
 FIGURE = re.compile(r"(?:\[(?P<column>[^]]+)\] )?(?P<label>[^:|]+): (?P<figure>.+)")
 BLOCK = re.compile(r"<!-- (?P<name>[\w-]+), measured with (?P<digest>\w+) -->\n.*?<!-- end -->", re.DOTALL)
 
-# The command that measures each section.
+PACED = "scripts/benchmarks paced PROGRAM"
+
+# The command that measures each section. PEERS stands for the other brokers, and SINGLE_PEERS for those without a cluster.
 SECTIONS = {
-    "comparison": "scripts/benchmarks compare --program PROGRAM --peers mosquitto --seconds 1.5",
+    **{name: f"{PACED} {name} --charts docs/images PEERS --broker mosquitto" for name in SCENARIOS},
+    "highest": f"{PACED} pairs fanout fanin connections --highest --seconds 10 --only clean --only durable PEERS --broker mosquitto",
+    "highest-more": f"{PACED} tls large slow-disk --highest --seconds 10 PEERS --broker mosquitto",
+    "paced-profile": f"{PACED} pairs --perf",
+    "overload": "scripts/benchmarks overload PROGRAM",
+    "idle": "scripts/benchmarks idle PROGRAM",
+    "comparison": "scripts/benchmarks compare --program PROGRAM --peers mosquitto --seconds 1.5 SINGLE_PEERS",
     "profile": "scripts/benchmarks compare --program PROGRAM --perf qos0 qos1 mixed1 single fanin across0 across1 queued persistent",
     "routes": "scripts/benchmarks routes PROGRAM --json",
     "sizes": "scripts/benchmarks sizes PROGRAM --json",
@@ -89,12 +100,16 @@ def as_markdown(output: str) -> str:
 
 def measure(command: str, program: str, brokers: list[str]) -> str:
     """Returns the command and its results as the page shows them."""
-    words = [program if word == "PROGRAM" else word for word in command.split()]
-    shown = command.removesuffix(" --json")
-    for broker in brokers:
-        words += ["--broker", broker]
-        shown += " --broker " + shlex.quote(broker if "{port}" in broker else Path(broker).name)
-    with subprocess.Popen([ROOT / words[0], *words[1:]], stdout=subprocess.PIPE, text=True) as child:
+    peers = {"PEERS": brokers, "SINGLE_PEERS": [it for it in brokers if not isinstance(recognise(it)[0], Nats)]}
+
+    def spell(program: str, name: Callable[[str], str]) -> list[str]:
+        words = {key: [word for it in peers[key] for word in ("--broker", name(it))] for key in peers}
+        words["PROGRAM"] = [program]
+        return [it for word in command.split() for it in words.get(word, [word])]
+
+    words = spell(program, lambda it: it if "{port}" in it else os.path.abspath(shutil.which(it) or it))
+    shown = shlex.join(spell("PROGRAM", lambda it: it if "{port}" in it else Path(it).name)).removesuffix(" --json")
+    with subprocess.Popen([ROOT / words[0], *words[1:]], cwd=ROOT, stdout=subprocess.PIPE, text=True) as child:
         try:
             output = child.communicate(timeout=SECTION_S_MAX)[0].strip()
         finally:
@@ -118,6 +133,15 @@ def digests() -> dict[str, str]:
     return dict(BLOCK.findall("".join(path.read_text(encoding="utf-8") for path in PAGES)))
 
 
+def label(digest: str, description: str) -> list[str]:
+    """Describes the build and the machine on the page. Returns the sections that come from others, which it lists."""
+    stale = [name for name, measured in digests().items() if measured != digest and name != "machine"]
+    if stale:
+        description += f" These sections come from another build or machine: {', '.join(stale)}."
+    write("machine", digest, textwrap.fill(description, 120))
+    return stale
+
+
 def main() -> None:
     parser = script.parser(__doc__, takes_program=False)
     parser.add_argument("sections", nargs="*", metavar="SECTION", help=f"of {', '.join(SECTIONS)}; all by default")
@@ -137,22 +161,23 @@ def main() -> None:
     if not options.program:
         subprocess.run(["cargo", "build", "--profile=profiling", "--locked", "--bin", "flockmq"], cwd=ROOT, check=True)
     program = options.program or str(TARGET / "profiling/flockmq")
-    digest = hashlib.sha256(Path(program).read_bytes()).hexdigest()[:12]
+    description = machine(program)
+    digest = hashlib.sha256(Path(program).read_bytes() + description.encode()).hexdigest()[:12]
 
-    write("machine", digest, machine(program))
     failed = []
     for name in options.sections or SECTIONS:
         began = time.monotonic()
         try:
-            write(name, digest, measure(SECTIONS[name], program, options.broker if name == "comparison" else []))
+            write(name, digest, measure(SECTIONS[name], program, options.broker))
+            label(digest, description)
         except (OSError, ValueError, subprocess.SubprocessError) as error:
             print(f"benchmarks: {name}: {error}", file=sys.stderr)
             failed.append(name)
         print(f"{name} took {time.monotonic() - began:.0f} s", file=sys.stderr)
     if failed:
         sys.exit(f"benchmarks: these sections have failed, and keep their old figures: {' '.join(failed)}")
-    if stale := [name for name, measured in digests().items() if measured != digest]:
-        sys.exit(f"benchmarks: these sections come from another build: {' '.join(stale)}")
+    if stale := label(digest, description):
+        sys.exit(f"benchmarks: these sections come from another build or machine: {' '.join(stale)}")
 
 
 if __name__ == "__main__":

@@ -10,6 +10,9 @@ from tests.harness.client import connect
 from tests.harness.ports import free_port
 from tests.harness.process import Process, scratch
 
+# Each subscription at QoS 1 is a consumer, of which a stream has 1,000 at most by default.
+LIMITS = {"default_max_consumers": -1}
+
 
 class NatsServer(Process):
     mqtt: int
@@ -35,7 +38,7 @@ def start_cluster(stack: ExitStack, program: str, count: int, disk: Path | None)
             "server_name": f"node{number}",
             "listen": f"127.0.0.1:{free_port()}",
             "http": f"127.0.0.1:{server.http}",
-            "jetstream": {"store_dir": str(directory / str(number)), "sync_interval": "always"},
+            "jetstream": {"store_dir": str(directory / str(number)), "sync_interval": "always", "limits": LIMITS},
             "cluster": {"name": "bench", "listen": route, "routes": [f"nats://{it}" for it in routes]},
             "mqtt": {"listen": f"127.0.0.1:{server.mqtt}", "stream_replicas": count, "js_api_timeout": "60s"},
         }

@@ -16,6 +16,9 @@ use super::console::Failure;
 const STAND_BY_INTERVALS: u32 = 4;
 /// It resumes if a batch has taken more intervals than this.
 const BATCH_INTERVALS_MAX: u32 = 2;
+/// A worker takes every second task from the global queue. A flood of events overflows into that queue, with the links'
+/// events among them, and by default one task leaves it every 200 µs.
+const GLOBAL_QUEUE_INTERVAL: u32 = 2;
 
 /// Makes idle workers sleep while the node batches its events, so that no single event wakes them.
 #[derive(Default)]
@@ -35,6 +38,7 @@ impl Workers {
         }
         builder
             .enable_all()
+            .global_queue_interval(GLOBAL_QUEUE_INTERVAL)
             .thread_name(BLOCKING_THREAD)
             .on_thread_park(move || self.on_idle())
             .build()

@@ -64,32 +64,35 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use flockmq_runtime::tasks::Tasks;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn other_tasks_run_between_the_batches_of_a_crowd() {
         const CROWD: usize = 20 * EVENTS_PER_WORKER;
         let (budget, handled) = (Arc::new(EventBudget::new()), Arc::new(AtomicUsize::new(0)));
-        let renewed = Arc::clone(&budget);
-        tokio::spawn(async move { renewed.run(&CancellationToken::new()).await });
+        let (tasks, renewed) = (Tasks::new(), Arc::clone(&budget));
+        tasks.spawn("budget", async move { renewed.run(&CancellationToken::new()).await });
         for _ in 0..CROWD {
             let (budget, handled) = (Arc::clone(&budget), Arc::clone(&handled));
-            tokio::spawn(async move {
+            tasks.spawn("connection", async move {
                 if !budget.try_take() {
                     budget.wait().await;
                 }
                 handled.fetch_add(1, Ordering::Relaxed);
             });
         }
-        let bystander = tokio::spawn(async move {
+        let (report, steps) = tokio::sync::oneshot::channel();
+        tasks.spawn("bystander", async move {
             let mut steps = Vec::new();
             for _ in 0..CROWD {
                 steps.push(handled.swap(0, Ordering::Relaxed));
                 tokio::task::yield_now().await;
             }
-            steps
+            report.send(steps).unwrap();
         });
-        let steps = bystander.await.unwrap();
+        let steps = steps.await.unwrap();
         assert_eq!(steps.iter().sum::<usize>(), CROWD);
         assert!(steps.iter().all(|step| *step <= 2 * EVENTS_PER_WORKER), "{steps:?}");
     }

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::session::{ClientId, Mountpoint, Snapshot};
 
 use super::frame::PublishVote;
-use super::{ANSWER_MAX, Action, RETRY_PAUSE, SLICE, SPENT_MAX, Spent, TURN_MAX, WillOutcome, Wills};
+use super::{
+    ANSWER_MAX, Action, NOTICE_MAX, RETRY_PAUSE, SLICE, SPENT_MAX, Spent, TURN_MAX, WillOutcome, Wills,
+};
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
 
@@ -32,6 +34,8 @@ pub(super) struct Held {
     claimed_at: Option<Instant>,
     /// The publication time, set once the owner is gone.
     due: Option<Instant>,
+    /// `due` dates from an earlier incarnation of the owner, which is running again and has a timer for the Will too.
+    is_raced: bool,
     /// The holders whose votes are pending, and the deadline for them.
     asked: Option<(BTreeSet<NodeId>, Instant)>,
     /// The earliest time to request the votes again.
@@ -62,6 +66,7 @@ impl Held {
             is_back: false,
             claimed_at: None,
             due: None,
+            is_raced: false,
             asked: None,
             retry_at: None,
             is_awaited: false,
@@ -76,6 +81,19 @@ impl Held {
         self.due.filter(|due| is_same && *due + TURN_MAX <= next.told_at + next.wait)
     }
 
+    /// Leaves the Will to a restarted owner once that may publish it before it hears from this holder.
+    fn yields_to_owner(&mut self, now: Instant) -> bool {
+        let is_late = self.is_raced && self.wait <= now.saturating_duration_since(self.told_at) + NOTICE_MAX;
+        if is_late {
+            self.cancel();
+        }
+        is_late
+    }
+
+    fn cancel(&mut self) {
+        (self.due, self.asked, self.retry_at, self.is_raced) = (None, None, None, false);
+    }
+
     /// The mountpoint of the Will's client, if the replica names one.
     fn mountpoint(&self, now: Instant) -> Option<Mountpoint> {
         let mut snapshot = Snapshot::default();
@@ -87,7 +105,7 @@ impl Held {
         let begin = if self.is_away { self.told_at } else { since };
         // A delay that overflows the clock never ends.
         let due = begin.checked_add(self.wait).map(|due| due.max(now));
-        self.due = self.due.or(due);
+        (self.due, self.is_raced) = (self.due.or(due), false);
         self.is_back |= self.claimed_at.is_some_and(|at| since <= at);
     }
 }
@@ -111,6 +129,7 @@ impl Wills {
             return;
         }
         held.due = before.and_then(|before| before.due_before(&held));
+        held.is_raced = held.due.is_some();
         let bytes = cost(&key.0, &held);
         if self.bytes_max < self.held_bytes + bytes {
             out.push(Action::Count(WillOutcome::Refused));
@@ -183,7 +202,7 @@ impl Wills {
     /// Cancels pending publications because a node that was down is alive and handles its own Wills.
     pub fn on_back(&mut self, owner: NodeId, out: &mut Vec<Action>) {
         for (_, held) in self.held.iter_mut().filter(|((_, it), held)| *it == owner && !held.is_orphan) {
-            (held.due, held.asked, held.retry_at) = (None, None, None);
+            held.cancel();
         }
         self.tell_spent(owner, out);
     }
@@ -247,7 +266,7 @@ impl Wills {
             self.give_up(key, out);
             return;
         }
-        if !held.is_orphan && self.deferred.contains(&key.1) {
+        if held.yields_to_owner(now) || !held.is_orphan && self.deferred.contains(&key.1) {
             return;
         }
         let epoch = held.epoch;
@@ -382,11 +401,10 @@ impl Wills {
                 self.send_vote(from, &key, epoch, answer, out);
             }
             PublishVote::Yes => {
-                let Some((waiting, _)) = self.held.get_mut(&key).and_then(|held| held.asked.as_mut()) else {
-                    return;
-                };
+                let Some(held) = self.held.get_mut(&key) else { return };
+                let Some((waiting, _)) = &mut held.asked else { return };
                 waiting.remove(&from);
-                if waiting.is_empty() {
+                if waiting.is_empty() && !held.yields_to_owner(now) {
                     self.publish_will(&key, out);
                 }
             }

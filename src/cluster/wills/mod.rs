@@ -39,6 +39,8 @@ const SETTLE_PAUSE: Duration = Duration::from_millis(250);
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// Maximum time that connected holders need to publish a due Will.
 const TURN_MAX: Duration = Duration::from_secs(2 * ANSWER_MAX.as_secs());
+/// Time that a holder leaves for the news of its publication to reach a restarted owner, which would publish too.
+const NOTICE_MAX: Duration = Duration::from_secs(1);
 /// Delay before asking a holder again that still hears from the owner.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum number of spent Wills that are remembered, in case the owner is not dead or returns with its

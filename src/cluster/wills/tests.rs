@@ -483,6 +483,24 @@ fn will_published_for_a_dead_node_is_not_repeated_after_restart() {
     }
 }
 
+/// One holder dies during the vote, and the other learns of that only when the restarted owner's timer is about to end.
+#[test]
+fn a_holder_that_is_late_leaves_the_will_to_its_restarted_owner() {
+    for dead in World::holders(3) {
+        let mut world = World::armed(3, DELAY, 99);
+        world.kill(OWNER);
+        world.restart(OWNER);
+        world.pass(SETTLE_PAUSE);
+        world.run();
+        world.pass(RESTART_PAUSE - SETTLE_PAUSE - DEAD_AFTER);
+        world.kill(dead);
+        world.miss(dead);
+        world.pass(NO_DELAY);
+        world.settle();
+        assert_eq!(world.published, [OWNER], "holder {dead} dies");
+    }
+}
+
 /// No holder could publish the Will, since all nodes were dead.
 #[test]
 fn the_will_is_published_once_when_all_nodes_were_killed() {

@@ -18,10 +18,10 @@ const IDLE_TICKS_PER_HEARTBEAT: u32 = 5;
 const TICK_MIN: Duration = Duration::from_millis(20);
 /// A longer gap between two ticks could be taken for a pause of the process.
 const TICK_MAX: Duration = Duration::from_millis(100);
-/// With the default `heartbeat_interval`, this makes [`HANDSHAKE_MAX`].
+/// With the default `heartbeat_interval`, this makes [`DEFAULT_HANDSHAKE_MAX`].
 const HEARTBEATS_PER_HANDSHAKE: u32 = 6;
-/// Timeout for a handshake between nodes. A link gets [`Settings::handshake_max`].
-pub(crate) const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
+/// The default and least value of [`Settings::handshake_max`].
+pub(crate) const DEFAULT_HANDSHAKE_MAX: Duration = Duration::from_secs(3);
 
 /// The `[cluster]` settings. `config` fills them and checks what concerns more than one of them.
 #[derive(Clone, Debug)]
@@ -120,10 +120,10 @@ impl Settings {
     /// The value of `advertise` that stands for this machine's address on the route to its seeds.
     pub const ADVERTISE_AUTO: &'static str = "auto";
 
-    /// The time for the handshake of a link, and again for its greeting. Slow heartbeats are for slow nodes or networks,
-    /// where a fixed limit would keep a lost link from ever coming back under load.
+    /// The time for a handshake between nodes, and again for each short exchange after it. Slow heartbeats are for slow
+    /// nodes or networks, where a fixed limit would keep a lost link from ever coming back under load.
     pub(crate) fn handshake_max(&self) -> Duration {
-        HANDSHAKE_MAX.max(self.heartbeat_interval.saturating_mul(HEARTBEATS_PER_HANDSHAKE))
+        DEFAULT_HANDSHAKE_MAX.max(self.heartbeat_interval.saturating_mul(HEARTBEATS_PER_HANDSHAKE))
     }
 
     /// The interval at which timeouts are checked. Each check looks at every peer, so slow heartbeats get slow ticks.

@@ -106,7 +106,7 @@ async fn run(connections: &Connections, stream: TcpStream, from: SocketAddr, str
     drop(stranger);
     match connection.opened.kind {
         ConnectionKind::Stream(kind) => run_stream(connections, kind, connection).await,
-        ConnectionKind::Renewal => connections.proofs.renew(connection).await,
+        ConnectionKind::Renewal => connections.proofs.renew(&connections.context, connection).await,
         ConnectionKind::Gossip => gossip::run_accepted(connections, from, connection).await,
         ConnectionKind::Settlement => {
             connections.membership.on_fenced_by(connection.opened.peer.node);
@@ -138,7 +138,7 @@ async fn run_stream(connections: &Connections, kind: StreamKind, connection: Con
                 let (read_half, write_half) = tokio::io::split(socket);
                 let mut reader = Reader::new(read_half, opened.opener);
                 let mut writer = Writer::new(write_half, opened.sealer);
-                control::send_away(&opened.peer, &mut reader, &mut writer).await;
+                control::send_away(connections, &opened.peer, &mut reader, &mut writer).await;
             }
         } else if !connections.membership.is_forgotten()
             && !connections

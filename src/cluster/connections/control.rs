@@ -26,11 +26,12 @@ use crate::routing::driver::stream::{Push, RouteReceiver, RouteResponder, on_rou
 use crate::routing::frame::RouteFrame;
 use crate::routing::snapshot::SnapshotResume;
 use crate::routing::table::{Digest, PackedSnapshot};
-use crate::settings::HANDSHAKE_MAX;
 
 /// A task that has handled this many routes, or written this many bytes, lets the others run.
 const BULK_ROUTES_MIN: usize = 256;
 const BULK_BYTES_MIN: usize = 16 * 1_024;
+/// The same for frames of features. After a failover, every link asks the adopter for thousands of sessions at once.
+const BULK_FRAMES_MIN: usize = 64;
 
 /// Runs a control connection that this node dialed to a peer with these features, to its end.
 pub(super) async fn run_dialed(
@@ -202,6 +203,7 @@ async fn write_dialed(
 
 /// Tells a node that it has been forgotten.
 pub(super) async fn send_away(
+    connections: &Connections,
     peer: &Hello,
     reader: &mut Reader<impl AsyncRead + Unpin>,
     writer: &mut Writer<impl AsyncWrite + Unpin>,
@@ -212,7 +214,8 @@ pub(super) async fn send_away(
         send(writer, MemberFrame::Forgotten(vec![(peer.node, peer.incarnation)])).await
     };
     // If this fails, the node still learns it through gossip.
-    let _: Result<Result<(), LinkError>, _> = timeout(HANDSHAKE_MAX, told).await;
+    let _: Result<Result<(), LinkError>, _> =
+        timeout(connections.context.settings.handshake_max(), told).await;
 }
 
 /// Runs a control connection dialed by this incarnation of the peer until it ends.
@@ -280,20 +283,30 @@ async fn read_dialer(
     let on_other = |kind, body: &[u8]| {
         connections.features.owner(StreamKind::Control, kind)?.on_control(link, peer, kind, body)
     };
+    let let_others_run = || {
+        // The dialer's pings may wait behind many more frames.
+        pong.lock().get_or_insert(0);
+        wake.notify_one();
+        tokio::task::yield_now()
+    };
     let pacing = link.state::<DiskPacing>();
     loop {
-        let mut needs_answer = false;
-        while let Some(frame) = next_frame(reader, on_other)? {
+        let (mut needs_answer, mut feature_frames) = (false, 0);
+        while let Some(taken) = take_frame(reader, on_other)? {
+            let Taken::Own(frame) = taken else {
+                feature_frames = (feature_frames + 1) % BULK_FRAMES_MIN;
+                if feature_frames == 0 {
+                    let_others_run().await;
+                }
+                continue;
+            };
             needs_answer = true;
             match frame {
                 Incoming::Heartbeat(Heartbeat::Ping(number)) => *pong.lock() = Some(number),
                 Incoming::Heartbeat(_) => return Err(frame.misplaced()),
                 Incoming::Routes(frame) => {
                     if is_bulk(&frame) {
-                        // The dialer's pings may wait behind many such frames.
-                        pong.lock().get_or_insert(0);
-                        wake.notify_one();
-                        tokio::task::yield_now().await;
+                        let_others_run().await;
                     }
                     if let Some(snapshot) = routes.on_frame(frame)? {
                         take(connections, snapshot, pong, wake).await;
@@ -380,19 +393,34 @@ fn next_frame(
     on_other: impl Fn(u8, &[u8]) -> Result<(), LinkError>,
 ) -> Result<Option<Incoming>, LinkError> {
     loop {
-        let bytes = reader.bytes();
-        let Some(len) = peek(bytes, CONTROL_FRAME_LEN_MAX)? else { return Ok(None) };
-        let Some(frame) = bytes.get(..len) else { return Ok(None) };
-        let (kind, body) = open(frame, CONTROL_FRAME_LEN_MAX)?;
-        let incoming = Incoming::decode(kind, body)?;
-        if incoming.is_none() {
-            on_other(kind, body)?;
-        }
-        reader.consume(len);
-        if incoming.is_some() {
-            return Ok(incoming);
+        match take_frame(reader, &on_other)? {
+            Some(Taken::Own(frame)) => return Ok(Some(frame)),
+            Some(Taken::Other) => {}
+            None => return Ok(None),
         }
     }
+}
+
+/// Like [`next_frame`], but also returns after a frame that has gone to `on_other`.
+fn take_frame(
+    reader: &mut Reader<impl AsyncRead + Unpin>,
+    on_other: impl Fn(u8, &[u8]) -> Result<(), LinkError>,
+) -> Result<Option<Taken>, LinkError> {
+    let bytes = reader.bytes();
+    let Some(len) = peek(bytes, CONTROL_FRAME_LEN_MAX)? else { return Ok(None) };
+    let Some(frame) = bytes.get(..len) else { return Ok(None) };
+    let (kind, body) = open(frame, CONTROL_FRAME_LEN_MAX)?;
+    let taken = match Incoming::decode(kind, body)? {
+        Some(frame) => Taken::Own(frame),
+        None => on_other(kind, body).map(|()| Taken::Other)?,
+    };
+    reader.consume(len);
+    Ok(Some(taken))
+}
+
+enum Taken {
+    Own(Incoming),
+    Other,
 }
 
 /// The frames that travel in both directions of a control connection.

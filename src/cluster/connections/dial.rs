@@ -8,7 +8,6 @@ use flockmq_runtime::net::clock::now;
 use flockmq_runtime::net::mesh::shows_nobody;
 use flockmq_runtime::{debug, info};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::timeout;
 
 use super::renewal::Lease;
 use super::{Connections, control, data};
@@ -106,15 +105,13 @@ async fn connect(
         StreamKind::Data => data::opening(link),
     };
     let dialed = connections.context.endpoint.dial(address, kind.into(), Some(link.peer), opening);
-    let limit = connections.context.settings.handshake_max();
-    let connection =
-        timeout(limit, dialed).await.unwrap_or(Err(DialError::Timeout(limit))).inspect_err(|error| {
-            if let DialError::Handshake(error) = error
-                && let Some(reason) = error.reason()
-            {
-                connections.context.count_rejected(reason);
-            }
-        })?;
+    let connection = dialed.await.inspect_err(|error| {
+        if let DialError::Handshake(error) = error
+            && let Some(reason) = error.reason()
+        {
+            connections.context.count_rejected(reason);
+        }
+    })?;
     if let Some(objection) = connections.objection(&connection.opened.peer) {
         return Err(DialError::Objection(objection));
     }

@@ -23,7 +23,6 @@ use crate::link::handshake::{ConnectionKind, HandshakeError};
 use crate::link::socket::Socket;
 use crate::membership::gossip::seal::DATAGRAM_BYTES_MAX;
 use crate::membership::gossip::tunnel::Tunnel;
-use crate::settings::HANDSHAKE_MAX;
 
 /// Most destinations at a time: every peer, and as many seeds and former addresses.
 const DESTINATIONS_MAX: usize = 2_048;
@@ -61,12 +60,10 @@ pub(crate) async fn run_dialers(context: Arc<Context>, tunnel: Arc<Tunnel>) {
 /// Dials whenever there is something to send. Returns when there has been nothing for long.
 async fn keep_dialing(context: &Context, address: &str, mut waiting: mpsc::Receiver<Vec<u8>>) {
     while let Ok(Some(first)) = timeout(IDLE_MAX, waiting.recv()).await {
-        let dialed = context.endpoint.dial(address, ConnectionKind::Gossip, None, Vec::new);
-        let limit = context.settings.handshake_max();
-        let pause = match timeout(limit, dialed).await.unwrap_or(Err(DialError::Timeout(limit))) {
+        let pause = match context.endpoint.dial(address, ConnectionKind::Gossip, None, Vec::new).await {
             Ok(Connection { opened, mut socket, proof }) => {
                 let lease = Lease::new(&opened, proof);
-                let patience = context.settings.dead_after.max(HANDSHAKE_MAX);
+                let patience = context.settings.dead_after.max(context.settings.handshake_max());
                 let error = tokio::select! {
                     Err(error) = send(&mut socket, first, &mut waiting, patience) => error.to_string(),
                     error = lease.hold_dialed(context, address) => error.to_string(),

@@ -21,14 +21,14 @@ use crate::link::endpoint::{Connection, DialError, Proof, Validity};
 use crate::link::handshake::{ConnectionKind, Opened, Transcript};
 use crate::link::stream::{Reader, Writer};
 use crate::node_id::NodeId;
-use crate::settings::HANDSHAKE_MAX;
+use crate::settings::DEFAULT_HANDSHAKE_MAX;
 
 /// Time that a connection outlasts its credential, so that a renewal under way can finish.
 const GRACE: Duration = Duration::from_secs(5);
 /// Bounds of the pause after a failed renewal.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-const _: () = assert!(HANDSHAKE_MAX.as_millis() + PAUSE_MAX.as_millis() <= GRACE.as_millis());
+const _: () = assert!(DEFAULT_HANDSHAKE_MAX.as_millis() + PAUSE_MAX.as_millis() <= GRACE.as_millis());
 
 /// The proofs of the connections that this node has accepted, one entry for each that is open.
 #[derive(Default)]
@@ -91,8 +91,9 @@ impl Lease {
             }
             let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX, rand::random());
             while self.validity(context) != Validity::Current {
-                let renewed = timeout(HANDSHAKE_MAX, self.renew(context, address)).await;
-                match renewed.unwrap_or(Err(DialError::Timeout(HANDSHAKE_MAX))) {
+                let limit = context.settings.handshake_max();
+                let renewed = timeout(limit, self.renew(context, address)).await;
+                match renewed.unwrap_or(Err(DialError::Timeout(limit))) {
                     Ok(Some(proof)) => {
                         debug!(peer = context.name_of(self.peer), "mesh connection renewed");
                         *self.proof.lock() = proof;
@@ -128,12 +129,13 @@ const CONFIRMED: &[u8] = &[1];
 
 impl AcceptedProofs {
     /// Answers a renewal: the connection that it names gets the proof of the renewal's own handshake.
-    pub(super) async fn renew(&self, Connection { opened, socket, proof }: Connection) {
+    pub(super) async fn renew(&self, context: &Context, Connection { opened, socket, proof }: Connection) {
         let named = Transcript::try_from(opened.opening.as_slice()).ok();
         let Some(held) = named.and_then(|named| self.0.lock().get(&named).cloned()) else { return };
         *held.lock() = proof;
         // The dialer repeats a renewal whose answer is lost.
-        _ = timeout(HANDSHAKE_MAX, Writer::new(socket, opened.sealer).send(CONFIRMED)).await;
+        _ = timeout(context.settings.handshake_max(), Writer::new(socket, opened.sealer).send(CONFIRMED))
+            .await;
     }
 }
 

@@ -11,6 +11,7 @@ use flockmq_runtime::net::names;
 use flockmq_runtime::tls::NodeConfig;
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::handshake::{self, ConnectionKind, Credentials, HandshakeError, Hello, Opened, cluster_hash};
 use super::invitation::Invitations;
@@ -33,6 +34,7 @@ pub(crate) struct Endpoint {
     /// The feature bits of `hello` with those of the features' frames.
     announced: OnceLock<u64>,
     has_secret: bool,
+    handshake_max: Duration,
     /// Set while a starting node accepts nothing but gossip.
     pub(crate) is_starting: watch::Sender<bool>,
 }
@@ -111,6 +113,7 @@ impl Endpoint {
             release,
             announced: OnceLock::new(),
             has_secret,
+            handshake_max: settings.handshake_max(),
             is_starting: watch::Sender::new(false),
         }
     }
@@ -126,7 +129,7 @@ impl Endpoint {
     }
 
     /// Opens a connection to `peer`, or to any node of the cluster. `opening` is called once the address has
-    /// answered. The caller sets the deadline.
+    /// answered.
     pub(crate) async fn dial(
         &self,
         address: &str,
@@ -134,15 +137,22 @@ impl Endpoint {
         peer: Option<NodeId>,
         opening: impl FnOnce() -> Vec<u8>,
     ) -> Result<Connection, DialError> {
-        let Prepared { mut socket, own, proof } = self.connect(address).await?;
-        let opened = handshake::dial(&mut socket, kind, &own, peer, &opening()).await.map_err(explained)?;
-        Ok(Connection { proof: proof.unwrap_or(Proof::Key(opened.key)), opened, socket })
+        let dialed = timeout(self.handshake_max, async {
+            let Prepared { mut socket, own, proof } = self.connect(address).await?;
+            let opened =
+                handshake::dial(&mut socket, kind, &own, peer, &opening()).await.map_err(explained)?;
+            Ok(Connection { proof: proof.unwrap_or(Proof::Key(opened.key)), opened, socket })
+        });
+        dialed.await.map_err(|_| DialError::Timeout(self.handshake_max))?
     }
 
-    /// Returns the hello of the node at an address, which ignores the connection. The caller sets the deadline.
+    /// Returns the hello of the node at an address, which ignores the connection.
     pub(crate) async fn ask(&self, address: &str) -> Result<Hello, DialError> {
-        let Prepared { mut socket, own, .. } = self.connect(address).await?;
-        Ok(handshake::probe(&mut socket, &own).await.map_err(explained)?)
+        let asked = timeout(self.handshake_max, async {
+            let Prepared { mut socket, own, .. } = self.connect(address).await?;
+            Ok(handshake::probe(&mut socket, &own).await.map_err(explained)?)
+        });
+        asked.await.map_err(|_| DialError::Timeout(self.handshake_max))?
     }
 
     /// Authenticates a connection to the cluster port. The caller sets the deadline.

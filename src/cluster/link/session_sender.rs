@@ -105,10 +105,10 @@ impl SessionSender {
         }
     }
 
-    /// Appends the next frames: short ones, then one piece of the session whose turn it is. Returns their number,
+    /// Appends the next frames: short ones, then about one piece of the sessions whose turn it is. Returns their number,
     /// without those of remote queries.
     pub(crate) fn encode_next(&self, now: Instant, out: &mut Vec<u8>) -> Result<u64, LinkError> {
-        let (frames, transfer, list) = {
+        let (frames, mut transfer, list) = {
             let mut queue = self.0.lock();
             let count = queue.frames.len().min(FRAMES_PER_TURN_MAX);
             let frames: Vec<Box<dyn ControlFrame>> = queue.frames.drain(..count).collect();
@@ -126,12 +126,32 @@ impl SessionSender {
             put(&*frame)?;
             self.0.lock().lists.push_back(list);
         }
-        if let Some(mut transfer) = transfer {
-            let request = transfer.request;
-            let epoch = transfer.epoch;
-            if !std::mem::replace(&mut transfer.has_begun, true) {
-                put(&SessionFrame::Begin { request, epoch })?;
-            }
+        let until = out.len() + PIECE_BYTES_MAX;
+        while let Some(turn) = transfer {
+            sent += self.encode_transfer(now, turn, until, out)?;
+            // A short frame that has come meanwhile may be older than the next session.
+            let mut queue = self.0.lock();
+            let has_room = out.len() < until && queue.frames.is_empty();
+            transfer = queue.transfers.pop_front_if(|_| has_room);
+        }
+        Ok(sent)
+    }
+
+    /// Appends a session's frames until it ends or `out` has this length. Returns their number. Runs without the lock,
+    /// because it is slow and other threads queue frames meanwhile.
+    fn encode_transfer(
+        &self,
+        now: Instant,
+        mut transfer: Transfer,
+        until: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<u64, LinkError> {
+        let (request, epoch, mut sent) = (transfer.request, transfer.epoch, 0);
+        if !std::mem::replace(&mut transfer.has_begun, true) {
+            SessionFrame::Begin { request, epoch }.encode(out)?;
+            sent += 1;
+        }
+        while out.len() < until {
             if let Some((session, places)) = transfer.snapshot.take_missing(READ_BYTES) {
                 let mut queue = self.0.lock();
                 if queue.is_open && !queue.has(request) {
@@ -142,15 +162,14 @@ impl SessionSender {
                 }
                 return Ok(sent);
             }
-            // Encode without the lock, because it is slow and other threads queue frames meanwhile.
-            match transfer.snapshot.give_piece(now, PIECE_BYTES_MAX) {
-                Some(bytes) => {
-                    put(&SessionFrame::Piece { request, bytes })?;
-                    self.give_back(transfer);
-                }
-                None => put(&SessionFrame::End { request, is_last: epoch.is_none() })?,
-            }
+            sent += 1;
+            let Some(bytes) = transfer.snapshot.give_piece(now, PIECE_BYTES_MAX) else {
+                SessionFrame::End { request, is_last: epoch.is_none() }.encode(out)?;
+                return Ok(sent);
+            };
+            SessionFrame::Piece { request, bytes }.encode(out)?;
         }
+        self.give_back(transfer);
         Ok(sent)
     }
 
@@ -181,5 +200,35 @@ impl SendQueue {
     fn has(&self, request: u64) -> bool {
         let incomplete = self.incomplete.iter().map(|(_, transfer)| transfer);
         self.transfers.iter().chain(incomplete).any(|transfer| transfer.request == request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use flockmq_runtime::net::clock::now;
+
+    use super::*;
+
+    #[test]
+    fn many_small_sessions_share_a_write() {
+        const SESSIONS: u64 = 20_000;
+        let (sender, mut writes, mut frames) = (SessionSender::default(), 0, 0);
+        sender.open();
+        for request in 0..SESSIONS {
+            let snapshot = Box::default();
+            sender.0.lock().transfers.push_back(Transfer {
+                request,
+                epoch: None,
+                has_begun: false,
+                snapshot,
+            });
+        }
+        while !sender.0.lock().transfers.is_empty() {
+            let mut out = Vec::new();
+            frames += sender.encode_next(now(), &mut out).unwrap();
+            assert!(out.len() < 2 * PIECE_BYTES_MAX);
+            writes += 1;
+        }
+        assert!(2 * SESSIONS <= frames && (2..SESSIONS / 100).contains(&writes), "{frames} in {writes}");
     }
 }

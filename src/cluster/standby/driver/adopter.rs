@@ -21,6 +21,7 @@ use super::relay::{Relay, id_of};
 use super::replicas::{Life, Replicas};
 use super::sealer::Sealer;
 use super::spreader::Spreader;
+use super::time_share::TimeShare;
 use super::waits;
 use crate::context::Context;
 use crate::frame::feature_bits::FEATURE_DISK;
@@ -41,8 +42,8 @@ use crate::standby::seal::{Seal, SealStage};
 use crate::standby::{AdopterRank, StandbyHost};
 use crate::takeover::driver::TakeoverDriver;
 
-/// Sessions that are installed or asked about before other tasks get their turn.
-const SESSIONS_PER_TURN: usize = 256;
+/// Sessions that are installed or asked about in one slice.
+const SESSIONS_PER_SLICE: usize = 256;
 
 /// The adopter's driver.
 pub(super) struct Adopter {
@@ -391,10 +392,10 @@ impl Adopter {
         heard_at: Instant,
         has_left: bool,
     ) -> u64 {
-        let mut ticket = 0;
+        let (mut ticket, mut share) = (0, TimeShare::new(&self.context.settings));
         while 0 < replica.sessions() {
             let (now, mut sessions, mut with_will) = (now(), Vec::new(), Vec::new());
-            for session in std::iter::from_fn(|| replica.take_session(now, heard_at)).take(SESSIONS_PER_TURN)
+            for session in std::iter::from_fn(|| replica.take_session(now, heard_at)).take(SESSIONS_PER_SLICE)
             {
                 match session {
                     Ok(mut session) => {
@@ -412,7 +413,7 @@ impl Adopter {
             }
             ticket = ticket.max(host.collect(now, owner, sessions));
             self.change(owner, |adoption| adoption.with_will.extend(with_will));
-            tokio::task::yield_now().await;
+            share.after_slice().await;
         }
         ticket
     }
@@ -460,15 +461,16 @@ impl Adopter {
     async fn admit(&self, host: &dyn StandbyHost, owner: Life) {
         // The owner may have come back before the sessions were there to be told.
         self.set_owner_alive(host, owner.0, self.membership.hears(owner));
+        let mut share = TimeShare::new(&self.context.settings);
         loop {
-            let sessions = host.admit(now(), owner.0, SESSIONS_PER_TURN);
+            let sessions = host.admit(now(), owner.0, SESSIONS_PER_SLICE);
             if sessions.is_empty() {
                 break;
             }
             self.change(owner.0, |it| sessions.iter().for_each(|(client, _)| it.collecting.remove(client)));
             // Another node may have a session of the same client.
             self.takeover.announce_sessions(&sessions);
-            tokio::task::yield_now().await;
+            share.after_slice().await;
         }
         let ticket = self.change(owner.0, |adoption| {
             adoption.collecting = ReplicaClients::default();
@@ -545,7 +547,7 @@ impl Adopter {
             client: client.as_str().to_owned(),
             waited_ms: 0,
         };
-        for sessions in host.unused(owner.0).chunks(SESSIONS_PER_TURN) {
+        for sessions in host.unused(owner.0).chunks(SESSIONS_PER_SLICE) {
             let questions = sessions.iter().map(question).collect();
             let answers = self.questions.ask_all(owner.0, questions, self.context.settings.dead_after).await;
             if answers.is_none_or(|it| it.contains(&Answer::Done)) || !self.membership.hears(owner) {

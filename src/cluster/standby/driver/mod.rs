@@ -19,6 +19,7 @@ mod settling;
 mod spool_fill;
 mod spreader;
 mod tails;
+mod time_share;
 mod waits;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -19,7 +19,6 @@ use crate::link::handshake::ConnectionKind;
 use crate::link::{Link, LinkError};
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
-use crate::settings::HANDSHAKE_MAX;
 use crate::standby::failover::fencing::{FenceAction, Fencing};
 use crate::standby::frame::{Answer, FEATURE_SEAL, Piece, Question};
 use crate::standby::seal::{Seal, SealStage, Settlement};
@@ -201,8 +200,7 @@ impl Sealer {
         let address = address.ok_or(LinkError::Silent)?;
         let dialed =
             self.context.endpoint.dial(&address, ConnectionKind::Settlement, Some(seal.owner), Vec::new);
-        let connection = timeout(HANDSHAKE_MAX, dialed).await.ok().and_then(Result::ok);
-        let mut settling = Settling::new(connection.ok_or(LinkError::Silent)?, &self.context);
+        let mut settling = Settling::new(dialed.await.map_err(|_| LinkError::Silent)?, &self.context);
         settling.send(&seal).await?;
         let settlement: Settlement = settling.receive().await?;
         let has_names = settlement == Settlement::Frozen && self.fences.lock().on_frozen(now(), seal);
@@ -211,7 +209,8 @@ impl Sealer {
         let sessions = settling.receive_messages().await?;
         if !sessions.is_empty() {
             let ticket = host.add_local_messages(now(), seal.owner, sessions);
-            if timeout(HANDSHAKE_MAX, waits::written(&self.context, ticket)).await != Ok(true) {
+            let written = waits::written(&self.context, ticket);
+            if timeout(self.context.settings.handshake_max(), written).await != Ok(true) {
                 return Err(LinkError::Silent);
             }
             settling.send(&ticket.is_some()).await?;

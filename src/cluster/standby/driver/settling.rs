@@ -16,7 +16,6 @@ use crate::link::LinkError;
 use crate::link::endpoint::Connection;
 use crate::link::socket::Socket;
 use crate::link::stream::{Reader, Writer};
-use crate::settings::HANDSHAKE_MAX;
 use crate::stamp::Stamp;
 use crate::standby::LocalMessages;
 
@@ -35,24 +34,27 @@ pub(super) struct Settling {
     writer: Writer<WriteHalf<Socket>>,
     /// Longest wait for a frame. The other end may have to visit all sessions first.
     patience: Duration,
+    send_max: Duration,
 }
 
 impl Settling {
     pub(super) fn new(Connection { opened, socket, .. }: Connection, context: &Context) -> Self {
-        let patience = HANDSHAKE_MAX
-            + Duration::from_millis(context.metrics.sessions.get().unsigned_abs() / SESSIONS_PER_MS);
+        let send_max = context.settings.handshake_max();
+        let patience =
+            send_max + Duration::from_millis(context.metrics.sessions.get().unsigned_abs() / SESSIONS_PER_MS);
         let (read_half, write_half) = tokio::io::split(socket);
         Self {
             reader: Reader::new(read_half, opened.opener),
             writer: Writer::new(write_half, opened.sealer),
             patience,
+            send_max,
         }
     }
 
     pub(super) async fn send(&mut self, body: &impl Serialize) -> Result<(), LinkError> {
         let mut out = Vec::new();
         put(&mut out, KIND, body)?;
-        Ok(timeout(HANDSHAKE_MAX, self.writer.send(&out)).await.map_err(|_| LinkError::Silent)??)
+        Ok(timeout(self.send_max, self.writer.send(&out)).await.map_err(|_| LinkError::Silent)??)
     }
 
     pub(super) async fn receive<T: DeserializeOwned>(&mut self) -> Result<T, LinkError> {

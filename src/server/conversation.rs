@@ -266,7 +266,7 @@ impl Conversation {
                 input
             } else {
                 let input = self.connection.next(wants).await;
-                if turn::needs_budget(self, &input) && !self.shared.event_budget.try_take() {
+                if turn::exceeds_budget(self, &input) {
                     Box::pin(self.shared.event_budget.wait()).await;
                 }
                 input

@@ -6,7 +6,6 @@
 use std::future::poll_fn;
 use std::pin::pin;
 
-use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
@@ -21,8 +20,8 @@ pub(super) struct EventBudget {
 }
 
 impl EventBudget {
-    pub(super) fn new() -> Self {
-        let size = EVENTS_PER_WORKER * Handle::try_current().map_or(1, |it| it.metrics().num_workers());
+    pub(super) fn new(workers: usize) -> Self {
+        let size = EVENTS_PER_WORKER * workers;
         Self { left: Semaphore::new(size), size, is_wanted: Notify::new() }
     }
 
@@ -71,7 +70,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn other_tasks_run_between_the_batches_of_a_crowd() {
         const CROWD: usize = 20 * EVENTS_PER_WORKER;
-        let (budget, handled) = (Arc::new(EventBudget::new()), Arc::new(AtomicUsize::new(0)));
+        let (budget, handled) = (Arc::new(EventBudget::new(1)), Arc::new(AtomicUsize::new(0)));
         let (tasks, renewed) = (Tasks::new(), Arc::clone(&budget));
         tasks.spawn("budget", async move { renewed.run(&CancellationToken::new()).await });
         for _ in 0..CROWD {
@@ -99,7 +98,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stopping_server_has_no_limit() {
-        let (budget, stopping) = (EventBudget::new(), CancellationToken::new());
+        let (budget, stopping) = (EventBudget::new(1), CancellationToken::new());
         while budget.try_take() {}
         stopping.cancel();
         let waiting = async { tokio::join!(budget.wait(), budget.run(&stopping)) };

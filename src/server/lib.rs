@@ -207,10 +207,11 @@ impl Shared {
     #[must_use]
     pub fn start(broker: Arc<Broker>, metrics: Arc<Metrics>, tasks: &Tasks) -> Arc<Self> {
         let password_checks = PasswordChecks::new(tasks.clone());
+        let workers = tokio::runtime::Handle::try_current().map_or(1, |it| it.metrics().num_workers());
         let shared = Arc::new(Self {
             bulk_turn: tokio::sync::Semaphore::new(1),
-            publish_turns: conversation::publish_turns(),
-            event_budget: EventBudget::new(),
+            publish_turns: conversation::publish_turns(workers),
+            event_budget: EventBudget::new(workers),
             grants: GrantKeepers::new(&broker, tasks, &password_checks),
             broker,
             tracer: Tracer::new(metrics.black_box.clone()),

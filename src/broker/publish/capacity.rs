@@ -140,7 +140,7 @@ impl Capacity {
         Some(self.context.cluster.as_ref()?.forwarding().recipients(publication.topic, publication.qos))
     }
 
-    /// Whether the message must be persisted. QoS 0 is treated like QoS 1.
+    /// Whether the message must be persisted. For this node's sessions, QoS 0 is treated like QoS 1.
     pub(super) fn needs_disk(
         &self,
         client: Option<&Client>,

@@ -10,7 +10,6 @@ use std::time::Instant;
 use flockmq_broker::{Burst, Duty, Wire as _};
 use flockmq_mqtt::codec::PacketType;
 use flockmq_runtime::net::{clock, turns};
-use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{Conversation, End, Input, SCRATCH, Stage, Wants};
@@ -21,8 +20,7 @@ const PROMPT_BYTES_MAX: usize = 1_024;
 const PUBLISHERS_PER_WORKER: usize = 16;
 
 /// The permits to read from a publisher. A connection keeps one until it has yielded and flushed.
-pub(crate) fn publish_turns() -> Arc<Semaphore> {
-    let workers = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
+pub(crate) fn publish_turns(workers: usize) -> Arc<Semaphore> {
     Arc::new(Semaphore::new(PUBLISHERS_PER_WORKER * workers))
 }
 
@@ -38,15 +36,16 @@ pub(super) fn needs_publish_turn(conversation: &Conversation, input: &Input, is_
     }
 }
 
-/// Whether this event counts against the [event budget](crate::event_budget). Publishers take turns instead.
+/// Charges this event to the [event budget](crate::event_budget), and returns whether it has to wait for that instead.
+/// Publishers take turns and are not charged.
 #[inline]
-pub(super) fn needs_budget(conversation: &Conversation, input: &Input) -> bool {
+pub(super) fn exceeds_budget(conversation: &Conversation, input: &Input) -> bool {
     let is_light = match input {
         Input::Readable => !conversation.has_published,
         Input::Writable | Input::Woken => true,
         Input::Idle => false,
     };
-    is_light && conversation.attached().is_some()
+    is_light && conversation.attached().is_some() && !conversation.shared.event_budget.try_take()
 }
 
 /// Returns `None` if the connection has to do something else first.
@@ -140,7 +139,7 @@ async fn await_turn<T>(conversation: &mut Conversation, acquiring: impl Future<O
             permit = &mut acquiring => return Some(permit),
             input = connection.next(Wants { bytes: false, ..wants }) => input,
         };
-        if needs_budget(conversation, &input) && !shared.event_budget.try_take() {
+        if exceeds_budget(conversation, &input) {
             shared.event_budget.wait().await;
         }
         shared.broker.await_thaw(Some(client)).await.then_some(())?;

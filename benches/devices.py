@@ -6,6 +6,7 @@ when many nodes share a core: then each has one worker thread, and the cluster's
 if the nodes fall behind, and the report says so.
 """
 
+import math
 import os
 import sys
 import time
@@ -26,7 +27,7 @@ PEER_DESCRIPTORS = 4
 HEADROOM_BYTES = 1_500
 STEP_BYTES = 500 << 20
 IDLE_S = 5
-# The default timers of the cluster, and the number of nodes that can share a core with them.
+# The default timers of the cluster and its listeners, and the number of nodes that can share a core with them.
 TIMERS_MS = {
     "gossip_interval": 200,
     "heartbeat_interval": 500,
@@ -35,6 +36,7 @@ TIMERS_MS = {
     "forward_timeout": 500,
     "session_timeout": 2_000,
 }
+CONNECT_TIMEOUT_S = 10
 NODES_PER_CORE = 5
 
 
@@ -100,6 +102,17 @@ def collect(pipes: list[Connection]) -> list[Tally]:
     return [pipe.recv() for pipe in pipes]
 
 
+def await_messages(pipes: list[Connection]) -> list[Tally]:
+    """Waits while anything is outstanding and any process makes progress, so that a late message is not called lost."""
+    tallies, before = collect(pipes), math.inf
+    while 0 < (outstanding := sum(it.outstanding() for it in tallies)) < before:
+        print(f"still waiting for {outstanding:,} messages or devices", file=sys.stderr)
+        for pipe in pipes:
+            pipe.send(None)
+        tallies, before = collect(pipes), outstanding
+    return tallies
+
+
 def order_traffic(pipes: list[Connection], ports: list[int], seconds: float, period: float) -> None:
     began = time.monotonic()
     for pipe in pipes:
@@ -109,15 +122,11 @@ def order_traffic(pipes: list[Connection], ports: list[int], seconds: float, per
 def report(phase: str, tallies: list[Tally], figures: Figures) -> bool:
     """Returns whether all messages and sessions are there."""
     sent, acknowledged = sum(it.sent for it in tallies), sum(it.acknowledged for it in tallies)
-    lost, repeated = sum(it.lost for it in tallies), sum(it.repeated for it in tallies)
+    lost, repeated = sum(it.missing for it in tallies), sum(it.repeated for it in tallies)
     counts = f"{sent:,} sent, {acknowledged:,} acknowledged, {lost:,} of those lost, {repeated:,} repeated"
     figures.add(f"{phase}: messages", counts)
     if unsent := sum(it.unsent for it in tallies):
         figures.add(f"{phase}: rate not reached", f"{unsent:,} more messages were due, and waited for earlier ones")
-    if overdue := sum(it.overdue for it in tallies):
-        figures.add(
-            f"{phase}: undecided", f"{overdue:,} missing after {devices.WAIT_MAX_S} s, while packets still came"
-        )
     if delays := sorted(delay for it in tallies for delay in it.delays):
         median, late = delays[len(delays) // 2], delays[len(delays) * 99 // 100]
         label = f"{phase}: delay with devices that act every {devices.TURN_S} s"
@@ -126,7 +135,7 @@ def report(phase: str, tallies: list[Tally], figures: Figures) -> bool:
     sessions_lost = sum(it.sessions_lost for it in tallies)
     counts = f"{disconnected:,} disconnected, {offline:,} not back, {sessions_lost:,} without their session"
     figures.add(f"{phase}: devices", counts)
-    return sent == acknowledged and lost == overdue == offline == sessions_lost == 0
+    return sent == acknowledged and lost == offline == sessions_lost == 0
 
 
 def run_steadily(
@@ -134,7 +143,7 @@ def run_steadily(
 ) -> bool:
     began, before = time.monotonic(), cluster.cpu_seconds()
     order_traffic(pipes, [node.mqtt for node in cluster.nodes], seconds, period)
-    tallies = collect(pipes)
+    tallies = await_messages(pipes)
     took, cpu = time.monotonic() - began, cluster.cpu_seconds() - before
     if took > seconds + devices.LATE_S:
         figures.add(
@@ -153,7 +162,7 @@ def kill_a_node(
     time.sleep(seconds / 10)
     killed_at = time.monotonic()
     cluster.kill(0)
-    tallies = collect(pipes)
+    tallies = await_messages(pipes)
     if (back_at := max(it.last_connack_at for it in tallies)) > killed_at:
         figures.add("a node killed: last device back after", f"{back_at - killed_at:.1f} s")
     return report("a node killed", tallies, figures)
@@ -184,7 +193,8 @@ def main() -> None:
         os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
         settings += "\nnode.threads = 1"
     with ExitStack() as device_stack, ExitStack() as node_stack:
-        cluster = LargeCluster(node_stack, arguments.program, settings)
+        listener = f'connect_timeout = "{CONNECT_TIMEOUT_S * slowdown}s"'
+        cluster = LargeCluster(node_stack, arguments.program, settings, listener)
         for _ in range(arguments.nodes):
             cluster.add()
         node_stack.callback(cluster.kill_all)

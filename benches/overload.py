@@ -1,18 +1,42 @@
 """Offers a durable cluster twice the rate that it sustains: scripts/benchmarks overload PROGRAM
 
 The run fails if a running peer is declared down, a message or a replica is lost, or a node's memory exceeds its bound.
+With --starve, the rate stays and the nodes lose their CPU instead, so that the whole fleet is ready whenever a node runs.
 """
 
+import os
+import subprocess
 import sys
-from contextlib import ExitStack
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 
 from benches.support.brokers import Flock
 from benches.support.paced import DEPLOYMENTS, PAIRS, Result, Trial
 from tests.harness import script
+from tests.harness.checks import wait
 
 # Far more than any machine sustains with one generator.
 PROBE_RATE, PROBE_S = 1_000_000, 10
+
+
+def pin(trial: Trial, cores: set[int]) -> None:
+    for node in trial.nodes:
+        for thread in os.listdir(f"/proc/{node.pid}/task"):
+            with suppress(ProcessLookupError):
+                os.sched_setaffinity(int(thread), cores)
+
+
+def starve(trial: Trial, rivals: int, seconds: float) -> None:
+    """Once the clients are connected, confines the nodes to one core, which they share with busy processes."""
+    wait(lambda: 2 * PAIRS.rate <= sum(len(os.listdir(f"/proc/{it.pid}/fd")) for it in trial.nodes), 60, 0.3)
+    cores = os.sched_getaffinity(0)
+    loop = ["timeout", str(seconds), "taskset", "-c", str(min(cores)), "sh", "-c", "while :; do :; done"]
+    pin(trial, {min(cores)})
+    with ExitStack() as stack:
+        for _ in range(rivals):
+            stack.enter_context(subprocess.Popen(loop))
+    pin(trial, cores)
 
 
 def main() -> None:
@@ -22,6 +46,7 @@ def main() -> None:
     parser.add_argument("--max-mib", type=int, default=512, help="the bound for the peak RSS of a node")
     parser.add_argument("--deployment", choices=("cluster", "replicated", "durable"), default="durable")
     parser.add_argument("--size", type=int, default=PAIRS.size, help="of a payload, in bytes")
+    parser.add_argument("--starve", type=int, metavar="N", help="busy processes on the nodes' core, such as 20")
     options = parser.parse_args()
     scenario = replace(PAIRS, size=options.size)
     problems: list[str] = []
@@ -53,8 +78,14 @@ def main() -> None:
             return result
 
         phase("before", PAIRS.rate, PROBE_S)
-        rate = options.rate or round(2 * phase("saturation", PROBE_RATE, PROBE_S)["per_second"])
-        phase("overload", rate, options.seconds)
+        if options.starve:
+            with ThreadPoolExecutor() as pool:
+                starving = pool.submit(starve, trial, options.starve, options.seconds)
+                phase("starved", options.rate or PAIRS.rate, options.seconds)
+                starving.result()
+        else:
+            rate = options.rate or round(2 * phase("saturation", PROBE_RATE, PROBE_S)["per_second"])
+            phase("overload", rate, options.seconds)
         phase("after", PAIRS.rate, PROBE_S)
         if problems:
             warnings = sorted(line for node in trial.nodes for line in node.output().splitlines() if "WARN" in line)

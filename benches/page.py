@@ -1,6 +1,6 @@
 """Writes the figures of docs/benchmarks.md from one release build: scripts/benchmarks [SECTION...]
 
-    scripts/benchmarks --broker flashmq --broker nats-server     # everything, in about 150 minutes
+    scripts/benchmarks --broker flashmq --broker nats-server     # everything, in about three hours
     scripts/benchmarks routes                            # one section again
     scripts/benchmarks routes PROGRAM --routes 1000      # one benchmark with its own arguments; writes no page
     scripts/benchmarks --list                            # the benchmarks; each has --help
@@ -98,9 +98,8 @@ def as_markdown(output: str) -> str:
     return as_table(columns) if has_every_line else textwrap.indent(output, "    ")
 
 
-def measure(command: str, program: str, brokers: list[str]) -> str:
+def measure(command: str, program: str, peers: dict[str, list[str]]) -> str:
     """Returns the command and its results as the page shows them."""
-    peers = {"PEERS": brokers, "SINGLE_PEERS": [it for it in brokers if not isinstance(recognise(it)[0], Nats)]}
 
     def spell(program: str, name: Callable[[str], str]) -> list[str]:
         words = {key: [word for it in peers[key] for word in ("--broker", name(it))] for key in peers}
@@ -156,8 +155,9 @@ def main() -> None:
         parser.error(f"no such section or benchmark: {', '.join(unknown)}; see --help and --list")
     if missing := {"machine", *SECTIONS} - digests().keys():
         sys.exit(f"benchmarks: the pages have no place for {', '.join(sorted(missing))}")
-    for broker in options.broker:
-        recognise(broker)  # A wrong path fails before the build.
+    # A wrong path fails here, before the build.
+    single_peers = [it for it in options.broker if not isinstance(recognise(it)[0], Nats)]
+    peers = {"PEERS": options.broker, "SINGLE_PEERS": single_peers}
     if not options.program:
         subprocess.run(["cargo", "build", "--profile=profiling", "--locked", "--bin", "flockmq"], cwd=ROOT, check=True)
     program = options.program or str(TARGET / "profiling/flockmq")
@@ -168,7 +168,7 @@ def main() -> None:
     for name in options.sections or SECTIONS:
         began = time.monotonic()
         try:
-            write(name, digest, measure(SECTIONS[name], program, options.broker))
+            write(name, digest, measure(SECTIONS[name], program, peers))
             label(digest, description)
         except (OSError, ValueError, subprocess.SubprocessError) as error:
             print(f"benchmarks: {name}: {error}", file=sys.stderr)

@@ -63,8 +63,7 @@ class Tally:
     sent: int = 0
     unsent: int = 0
     acknowledged: int = 0
-    lost: int = 0
-    overdue: int = 0
+    missing: int = 0
     repeated: int = 0
     disconnected: int = 0
     offline: int = 0
@@ -72,6 +71,9 @@ class Tally:
     last_connack_at: float = 0
     cpu_seconds: float = 0
     delays: list[float] = field(default_factory=list)
+
+    def outstanding(self) -> int:
+        return self.sent - self.acknowledged + self.missing + self.offline
 
 
 class Devices:
@@ -116,12 +118,11 @@ class Devices:
                 self.publish(due)
                 due += traffic.period / self.count
         self.tally.unsent = max(0, math.ceil((traffic.end - due) * self.count / traffic.period))
+        self.await_messages()
+
+    def await_messages(self) -> None:
         self.run_until(lambda: not (self.undelivered or self.unacknowledged or 0 in self.is_online), TURN_S)
-        missing = len(self.undelivered.keys() - self.unacknowledged.values())
-        if self.is_silent():
-            self.tally.lost = missing
-        else:
-            self.tally.overdue = missing
+        self.tally.missing = len(self.undelivered.keys() - self.unacknowledged.values())
 
     def is_silent(self) -> bool:
         return time.monotonic() > self.heard_at + TIMEOUT_S
@@ -238,7 +239,7 @@ class Devices:
 
 
 def play(plan: Plan, orders: Connection) -> None:
-    """Connects the devices, and then follows orders. Reports a tally after each."""
+    """Connects the devices, and then follows orders. Reports a tally after each. None means to go on waiting."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     devices, cpu_before = Devices(plan), 0.0
     devices.connect_all()
@@ -247,8 +248,11 @@ def play(plan: Plan, orders: Connection) -> None:
             devices.tally.offline = devices.is_online.count(0)
             devices.tally.cpu_seconds = time.process_time() - cpu_before
             orders.send(devices.tally)
-            devices.tally, cpu_before = Tally(), time.process_time()
-            devices.publish_all(orders.recv())
+            if traffic := orders.recv():
+                devices.tally, cpu_before = Tally(), time.process_time()
+                devices.publish_all(traffic)
+            else:
+                devices.await_messages()
 
 
 def start(stack: ExitStack, plan: Plan) -> Connection:

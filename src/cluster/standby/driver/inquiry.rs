@@ -44,23 +44,16 @@ impl StandbyDriver {
             // A holder may have fallen silent between its own question and that to all nodes.
             let may_be_hidden =
                 was_hidden || inquiry.audience().is_none_or(|it| self.absences.may_hide_a_session(it));
-            let has = |wanted| answers.contains(&Some(wanted));
-            let is_reported = answers.iter().copied().any(means_wait);
-            // A node that is too busy to answer may be the standby.
-            let is_open = may_be_hidden || answers.contains(&None);
-            if has(Answer::Done) || !is_reported && has(Answer::OwnerAlive) {
-                return Finding::Running;
-            }
-            if !is_reported && !is_open {
-                return Finding::Nowhere;
-            }
-            if is_reported {
-                reported_after = inquiry.waited();
-            } else if reported_after + self.context.wait_max() <= inquiry.waited()
-                && inquiry.audience().is_some()
-            {
-                warn!(%client, "a node has not said whether it has the session of a client, and the search for it ends");
-                return Finding::Unanswered;
+            match Verdict::of(&answers, may_be_hidden, !self.relay.fresh_adoptions().is_empty()) {
+                Verdict::Done(finding) => return finding,
+                Verdict::Wait => reported_after = inquiry.waited(),
+                Verdict::Unknown => {
+                    let is_overdue = reported_after + self.context.wait_max() <= inquiry.waited();
+                    if is_overdue && inquiry.audience().is_some() {
+                        warn!(%client, "a node has not said whether it has the session of a client, and the search for it ends");
+                        return Finding::Unanswered;
+                    }
+                }
             }
             inquiry.pause(adopted).await;
             waited_ms = u64::try_from(now().saturating_duration_since(began).as_millis()).unwrap_or(u64::MAX);
@@ -69,6 +62,36 @@ impl StandbyDriver {
 
     pub(super) fn inquiry(&self) -> Inquiry<'_> {
         Inquiry::new(&self.questions, &self.inquiries, self.context.settings.forward_timeout)
+    }
+}
+
+/// The meaning of one round's answers.
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Done(Finding),
+    /// A failover may bring the session. This wait has no limit.
+    Wait,
+    /// An answer is missing, and nothing shows that it will come.
+    Unknown,
+}
+
+impl Verdict {
+    fn of(answers: &[Option<Answer>], may_be_hidden: bool, is_failing_over: bool) -> Self {
+        let has = |wanted| answers.contains(&Some(wanted));
+        if has(Answer::Done) {
+            Self::Done(Finding::Running)
+        } else if answers.iter().copied().any(means_wait) {
+            Self::Wait
+        } else if has(Answer::OwnerAlive) {
+            Self::Done(Finding::Running)
+        } else if !may_be_hidden && !answers.contains(&None) {
+            Self::Done(Finding::Nowhere)
+        } else if is_failing_over {
+            // The node that is too busy to answer may be the adopter.
+            Self::Wait
+        } else {
+            Self::Unknown
+        }
     }
 }
 
@@ -176,4 +199,20 @@ impl<'a> Inquiry<'a> {
 
 fn means_wait(answer: Option<Answer>) -> bool {
     matches!(answer, Some(Answer::Wait | Answer::Adopting(_)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_answer_is_awaited_for_as_long_as_a_failover_runs() {
+        let no = Some(Answer::No);
+        for (answers, may_be_hidden) in [([no, None], false), ([no, no], true)] {
+            assert_eq!(Verdict::of(&answers, may_be_hidden, true), Verdict::Wait);
+            assert_eq!(Verdict::of(&answers, may_be_hidden, false), Verdict::Unknown);
+        }
+        assert_eq!(Verdict::of(&[no, no], false, true), Verdict::Done(Finding::Nowhere));
+        assert_eq!(Verdict::of(&[Some(Answer::Done), None], true, true), Verdict::Done(Finding::Running));
+    }
 }

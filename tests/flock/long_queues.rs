@@ -8,6 +8,7 @@ use crate::drain::drain;
 use crate::durable::SmallDisk;
 use crate::standbys::{destroy, wait_copies, with_copies};
 use crate::support::flock::Flock;
+use crate::support::heap_meter::HeapMeter;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec};
 use crate::support::{PATIENCE, http, skip, wait_until, wire};
@@ -124,6 +125,34 @@ fn long_queue_outlives_its_node_and_its_adopter_on_their_standbys_disks() {
     wait_metric(&flock.nodes[last], "flockmq_adopted_sessions_total", |count| count == 2.0);
     check_queue(&flock.nodes[last], "archive", 0..LONG + 2);
     check_queue(&flock.nodes[last], "device", 0..1);
+}
+
+/// The standby has the queue in memory. One commit of all of it would stall the new node, and take five times its size.
+#[test]
+fn large_queue_within_the_limit_is_installed_in_steps() {
+    const COUNT: u32 = 3_000;
+    for fails_over in [true, false] {
+        let meter = HeapMeter::new();
+        let mut flock = Flock::start_with(2, |node, spec| {
+            with_copies(spec, if fails_over { 2 } else { 1 });
+            spec.auth_lines += "max_copy_bytes = \"1GiB\"\n[mqtt]\nmax_queue_bytes = \"256MiB\"\n";
+            spec.auth_lines += "[black_box]\nenabled = false\n";
+            spec.listener_lines += "connect_timeout = \"60s\"\n";
+            spec.cluster_lines = "forward_timeout = \"2s\"\nsession_timeout = \"8s\"\n".to_owned();
+            if node == 1 {
+                meter.attach(spec);
+            }
+        });
+        leave_queue(&flock.nodes[0], "archive", 0..COUNT);
+        if fails_over {
+            wait_copies(&flock, [0], 2);
+            destroy(&mut flock, 0);
+            wait_metric(&flock.nodes[1], "flockmq_adopted_sessions_total", |count| count == 1.0);
+        }
+        check_queue(&flock.nodes[1], "archive", 0..COUNT);
+        let (peak, size) = (meter.peak_bytes(), u64::from(COUNT) * PAYLOAD as u64);
+        assert!(peak < 5 * size / 2, "{peak} bytes for a queue of {size}, with a failover: {fails_over}");
+    }
 }
 
 #[test]

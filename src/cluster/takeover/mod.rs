@@ -41,6 +41,9 @@ const FETCHES_MAX: usize = 64;
 const OFFERS_MAX: usize = 4_096;
 /// Maximum encoded size of an accepted session.
 const SESSION_BYTES_MAX: usize = 1 << 30;
+/// A queue beyond this size goes to the disk in steps before its session is installed. One commit of all of it would stall
+/// the node, and take several times the queue's memory.
+pub(crate) const UNSTAGED_BYTES_MAX: usize = 16 << 20;
 /// Time after which a disconnected client may be connected elsewhere.
 pub const OLD_MIN: Duration = Duration::from_millis(300);
 /// Time that the old node waits for a new owner that is alive but silent.

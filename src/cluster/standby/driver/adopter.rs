@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
-use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::session::{ClientId, Queued};
 use flockmq_mqtt::session_log::{Contents, Replica, ReplicaClients, Spooled};
 use flockmq_runtime::net::clock::{now, unix_ms};
 use flockmq_runtime::{error, info, warn};
@@ -18,7 +18,7 @@ use super::long_queues;
 use super::questions::{Questions, Reply};
 use super::records::Records;
 use super::relay::{Relay, id_of};
-use super::replicas::{Life, Replicas};
+use super::replicas::{Life, Replicas, SPILL_STEP_BYTES};
 use super::sealer::Sealer;
 use super::spreader::Spreader;
 use super::time_share::TimeShare;
@@ -395,10 +395,12 @@ impl Adopter {
         let (mut ticket, mut share) = (0, TimeShare::new(&self.context.settings));
         while 0 < replica.sessions() {
             let (now, mut sessions, mut with_will) = (now(), Vec::new(), Vec::new());
+            let mut bytes = 0;
             for session in std::iter::from_fn(|| replica.take_session(now, heard_at)).take(SESSIONS_PER_SLICE)
             {
                 match session {
                     Ok(mut session) => {
+                        bytes += session.snapshot.queue.iter().map(Queued::bytes).sum::<usize>();
                         // Other nodes hold the Wills of a node that has died. One that has left has released them.
                         if !has_left && session.snapshot.will.take().is_some() {
                             with_will.push(session.client.clone());
@@ -410,9 +412,15 @@ impl Adopter {
                         self.context.count_rejected("mesh_log");
                     }
                 }
+                if SPILL_STEP_BYTES <= bytes {
+                    break;
+                }
             }
             ticket = ticket.max(host.collect(now, owner, sessions));
             self.change(owner, |adoption| adoption.with_will.extend(with_will));
+            if SPILL_STEP_BYTES <= bytes {
+                self.context.await_disk().await;
+            }
             share.after_slice().await;
         }
         ticket

@@ -10,14 +10,20 @@ use tokio::sync::oneshot;
 use super::replicas::SPILL_STEP_BYTES;
 use crate::context::Context;
 use crate::standby::StandbyHost;
+use crate::takeover::UNSTAGED_BYTES_MAX;
 
 /// Longest wait for one read. A failing disk must not keep the other sessions from their clients.
 const READ_MAX: Duration = Duration::from_secs(10);
 
-/// Leaves the unsent messages of long queues on the disk, and those in flight in memory. Returns at once if the replica
-/// has no long queue.
+/// Leaves the unsent messages of long queues on the disk, and those in flight in memory. A queue that is too large to be
+/// installed in one step counts as long.
 pub(super) async fn prepare(context: &Context, host: &dyn StandbyHost, replica: &mut Replica) {
     let Some(store) = context.queue_store() else { return };
+    if UNSTAGED_BYTES_MAX < replica.bytes() && store.disk_state().has_room() {
+        let large: Vec<_> = replica.queue_sizes().filter(|it| UNSTAGED_BYTES_MAX < it.memory).collect();
+        // One message on the disk makes a queue long.
+        large.into_iter().for_each(|it| _ = replica.spill(it.session, &store, 1));
+    }
     while store.disk_state().has_room() && 0 < replica.spill_long(&store, SPILL_STEP_BYTES) {
         tokio::task::yield_now().await;
         if store.disk_state() == DiskState::Behind {

@@ -10,7 +10,7 @@ use crate::frame::PIECE_BYTES_MAX;
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
 use crate::takeover::frame::SessionFrame;
-use crate::takeover::{Action, Failure, SESSION_BYTES_MAX, Takeover};
+use crate::takeover::{Action, Failure, SESSION_BYTES_MAX, Takeover, UNSTAGED_BYTES_MAX};
 
 /// Bytes that are staged after each piece. Being more than a piece brings, they also empty the memory.
 const STEP_BYTES: usize = 16 * PIECE_BYTES_MAX;
@@ -78,8 +78,8 @@ impl Takeover {
         }
     }
 
-    /// Writes messages of an arriving session to the store, once it has exceeded `bytes_max`. Call after each piece.
-    /// Returns true if any were written.
+    /// Writes messages of an arriving session to the store, once it has exceeded `bytes_max` or [`UNSTAGED_BYTES_MAX`].
+    /// Call after each piece. Returns true if any were written.
     pub(crate) fn stage_arrival(
         &mut self,
         from: NodeId,
@@ -92,9 +92,7 @@ impl Takeover {
         else {
             return false;
         };
-        if arrival.bytes <= bytes_max.min(SESSION_BYTES_MAX - STEP_BYTES)
-            && arrival.snapshot.staged().is_none()
-        {
+        if arrival.bytes <= bytes_max.min(UNSTAGED_BYTES_MAX) && arrival.snapshot.staged().is_none() {
             return false;
         }
         let Some(store) = store().filter(|store| store.disk_state().has_room()) else { return false };

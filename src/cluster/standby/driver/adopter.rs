@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
-use flockmq_mqtt::session::{ClientId, Queued};
+use flockmq_mqtt::session::ClientId;
 use flockmq_mqtt::session_log::{Contents, Replica, ReplicaClients, Spooled};
 use flockmq_runtime::net::clock::{now, unix_ms};
 use flockmq_runtime::{error, info, warn};
@@ -400,7 +400,7 @@ impl Adopter {
             {
                 match session {
                     Ok(mut session) => {
-                        bytes += session.snapshot.queue.iter().map(Queued::bytes).sum::<usize>();
+                        bytes += session.snapshot.message_bytes();
                         // Other nodes hold the Wills of a node that has died. One that has left has released them.
                         if !has_left && session.snapshot.will.take().is_some() {
                             with_will.push(session.client.clone());

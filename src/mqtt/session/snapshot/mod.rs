@@ -203,6 +203,13 @@ impl Snapshot {
         before - self.inflight.len() - self.queue.len()
     }
 
+    /// The size of the messages in memory, sent or not.
+    #[must_use]
+    pub fn message_bytes(&self) -> usize {
+        let sent = self.inflight.iter().filter_map(|entry| entry.copy.as_ref());
+        sent.chain(&self.queue).map(Queued::bytes).sum()
+    }
+
     /// The ids of the messages in memory, sent or not, and of the staged ones.
     pub fn message_ids(&self) -> impl Iterator<Item = MessageId> {
         let sent = self.inflight.iter().filter_map(|entry| entry.copy.as_ref());

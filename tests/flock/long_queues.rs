@@ -127,7 +127,7 @@ fn long_queue_outlives_its_node_and_its_adopter_on_their_standbys_disks() {
     check_queue(&flock.nodes[last], "device", 0..1);
 }
 
-/// The standby has the queue in memory. One commit of all of it would stall the new node, and take five times its size.
+/// The standby has the queue in memory. One commit of all of it would stall the new node, and take several times its size.
 #[test]
 fn large_queue_within_the_limit_is_installed_in_steps() {
     const COUNT: u32 = 3_000;

@@ -30,7 +30,8 @@ use crate::routing::table::{Digest, PackedSnapshot};
 /// A task that has handled this many routes, or written this many bytes, lets the others run.
 const BULK_ROUTES_MIN: usize = 256;
 const BULK_BYTES_MIN: usize = 16 * 1_024;
-/// The same for frames of features. After a failover, every link asks the adopter for thousands of sessions at once.
+/// Frames of features that a connection handles before other tasks run. After a failover, every peer asks the adopter for
+/// thousands of sessions at once.
 const BULK_FRAMES_MIN: usize = 64;
 
 /// Runs a control connection that this node dialed to a peer with these features, to its end.

@@ -1,4 +1,4 @@
-//! Gives a job that clients wait for half of its thread's time.
+//! Gives half of a thread's time to a job on which clients are waiting.
 //!
 //! With one slice per turn, the job would get less the more clients keep asking for its result.
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use flockmq_mqtt::session::DiskState;
 use flockmq_mqtt::session_log::{Replica, StoredInFlight};
 use flockmq_runtime::warn;
 use tokio::sync::oneshot;
 
 use super::replicas::SPILL_STEP_BYTES;
+use super::time_share::TimeShare;
 use crate::context::Context;
 use crate::standby::StandbyHost;
 use crate::takeover::UNSTAGED_BYTES_MAX;
@@ -24,11 +24,10 @@ pub(super) async fn prepare(context: &Context, host: &dyn StandbyHost, replica: 
         // One message on the disk makes a queue long.
         large.into_iter().for_each(|it| _ = replica.spill(it.session, &store, 1));
     }
+    let mut share = TimeShare::new(&context.settings);
     while store.disk_state().has_room() && 0 < replica.spill_long(&store, SPILL_STEP_BYTES) {
-        tokio::task::yield_now().await;
-        if store.disk_state() == DiskState::Behind {
-            context.await_disk().await;
-        }
+        context.await_disk().await;
+        share.after_slice().await;
     }
     let read = |StoredInFlight { session, queue, places }| {
         let (tell, told) = oneshot::channel();

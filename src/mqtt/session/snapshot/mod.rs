@@ -206,16 +206,18 @@ impl Snapshot {
     /// The size of the messages in memory, sent or not.
     #[must_use]
     pub fn message_bytes(&self) -> usize {
-        let sent = self.inflight.iter().filter_map(|entry| entry.copy.as_ref());
-        sent.chain(&self.queue).map(Queued::bytes).sum()
+        self.copies_in_memory().map(Queued::bytes).sum()
+    }
+
+    fn copies_in_memory(&self) -> impl Iterator<Item = &Queued> {
+        self.inflight.iter().filter_map(|entry| entry.copy.as_ref()).chain(&self.queue)
     }
 
     /// The ids of the messages in memory, sent or not, and of the staged ones.
     pub fn message_ids(&self) -> impl Iterator<Item = MessageId> {
-        let sent = self.inflight.iter().filter_map(|entry| entry.copy.as_ref());
         let staged =
             self.staged.iter().flat_map(|_| self.spilled.iter()).filter_map(|it| self.history.id(it.name));
-        sent.chain(&self.queue).filter_map(|copy| copy.id).chain(staged)
+        self.copies_in_memory().filter_map(|copy| copy.id).chain(staged)
     }
 
     /// Leaves out the messages that the receiver has, has delivered, or gets by another way. `is_known` is also told

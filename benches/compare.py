@@ -52,6 +52,7 @@ class Figure(NamedTuple):
 class Workload:
     title: str
     bench: str
+    # The first figure chooses among a broker's configurations.
     figures: tuple[Figure, ...]
     nodes: int = 1
     has_disk: bool = False
@@ -98,7 +99,7 @@ WORKLOADS = {
         "50 pairs beside 100,000 filters", "wildcard --pairs 50 --subscriptions 100000", (CPU, SUBSCRIBED)
     ),
     "many": Workload("500 pairs, 10 messages in flight each", "p2p --pairs 500 --window 10", (RATE,)),
-    "latency": Workload("100 messages a second", "p2p --pairs 1 --rate 100", (P50, P99)),
+    "latency": Workload("100 messages a second", "p2p --pairs 1 --rate 100", (P99, P50)),
     "across0": Workload("50 pairs across nodes, QoS 0", f"{PAIRS} -q 0", (CPU,), nodes=3, is_across=True),
     "across1": Workload("50 pairs across nodes, QoS 1", f"{PAIRS} -q 1", (CPU,), nodes=3, is_across=True),
     "queued": Workload(

@@ -34,12 +34,14 @@ FIGURE = re.compile(r"(?:\[(?P<column>[^]]+)\] )?(?P<label>[^:|]+): (?P<figure>.
 BLOCK = re.compile(r"<!-- (?P<name>[\w-]+), measured with (?P<digest>\w+) -->\n.*?<!-- end -->", re.DOTALL)
 
 PACED = "scripts/benchmarks paced PROGRAM"
+HIGHEST = f"{PACED} --highest --seconds 10"
 
 # The command that measures each section. PEERS stands for the other brokers, and SINGLE_PEERS for those without a cluster.
 SECTIONS = {
     **{name: f"{PACED} {name} --charts docs/images PEERS --broker mosquitto" for name in SCENARIOS},
-    "highest": f"{PACED} pairs fanout fanin connections --highest --seconds 10 --only clean --only durable PEERS --broker mosquitto",
-    "highest-more": f"{PACED} tls large slow-disk --highest --seconds 10 PEERS --broker mosquitto",
+    # NATS takes minutes to fail each run with thousands of subscriptions.
+    "highest": f"{HIGHEST} pairs fanout fanin --only clean --only durable SINGLE_PEERS --broker mosquitto",
+    "highest-more": f"{HIGHEST} connections tls large slow-disk few PEERS --broker mosquitto",
     "paced-profile": f"{PACED} pairs --perf",
     "overload": "scripts/benchmarks overload PROGRAM",
     "idle": "scripts/benchmarks idle PROGRAM",

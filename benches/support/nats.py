@@ -12,6 +12,7 @@ from tests.harness.process import Process, scratch
 
 # Each subscription at QoS 1 is a consumer, of which a stream has 1,000 at most by default.
 LIMITS = {"default_max_consumers": -1}
+API_TIMEOUT_S = 60
 
 
 class NatsServer(Process):
@@ -40,13 +41,17 @@ def start_cluster(stack: ExitStack, program: str, count: int, disk: Path | None)
             "http": f"127.0.0.1:{server.http}",
             "jetstream": {"store_dir": str(directory / str(number)), "sync_interval": "always", "limits": LIMITS},
             "cluster": {"name": "bench", "listen": route, "routes": [f"nats://{it}" for it in routes]},
-            "mqtt": {"listen": f"127.0.0.1:{server.mqtt}", "stream_replicas": count, "js_api_timeout": "60s"},
+            "mqtt": {
+                "listen": f"127.0.0.1:{server.mqtt}",
+                "stream_replicas": count,
+                "js_api_timeout": f"{API_TIMEOUT_S}s",
+            },
         }
         config.write_text(json.dumps(settings, indent=2))
         server.start()
         servers.append(server)
     for server in servers:
         server.wait_until(server.is_healthy, goal="NATS has a leader")
-        # The first client creates the streams.
-        server.wait_until(partial(accepts, server), goal="NATS accepts clients")
+        # The first client creates the streams. An attempt that fails can block the next for `js_api_timeout`.
+        server.wait_until(partial(accepts, server), 3 * API_TIMEOUT_S, "NATS accepts clients")
     return servers

@@ -117,7 +117,7 @@ class Trial:
         except subprocess.TimeoutExpired as error:
             raise OSError(f"no result within {error.timeout:.0f} s") from None
         if not done.stdout:
-            raise OSError((done.stderr.strip().splitlines() or ["no result"])[-1])
+            raise OSError((done.stderr.strip().splitlines() or ["no result"])[-1].removeprefix("flockmq: "))
         result: Result = json.loads(done.stdout)
         result.setdefault("latency", result.get("connack"))
         return result

@@ -92,7 +92,8 @@ def into_kafka(run: Run, messages: int, copies: int) -> str:
     before = sum(node.cpu_seconds() for node in nodes)
     sent = run.load(messages, "pub", worker.mqtt)
     wait_for_count(lambda: worker.metric("bridge_sent_total"), sent)
-    return f"{(sum(node.cpu_seconds() for node in nodes) - before) * 1e6 / sent:.1f} CPU s per million, of {sent}"
+    used = sum(node.cpu_seconds() for node in nodes) - before
+    return f"{used * 1e6 / sent:.1f} CPU s per million, over {sent:,} messages"
 
 
 def beside_mosquitto(run: Run, messages: int) -> str:

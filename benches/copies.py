@@ -113,7 +113,7 @@ def main() -> None:
             print(f"{column} memory of a session on peers, B: {peer_bytes(nodes, arguments.sessions):,.0f}", flush=True)
             if copies > 1:
                 seconds = seconds_to_recover(nodes, arguments.sessions)
-                print(f"{column} from a kill until adopted and copied, s: {seconds:.1f}", flush=True)
+                print(f"{column} from a kill until failed over and replicated, s: {seconds:.1f}", flush=True)
 
 
 if __name__ == "__main__":

@@ -93,7 +93,7 @@ def measure_sessions(program: str, count: int, figures: Figures) -> None:
         with timed(f"{subject}: a new node is ready after", figures):
             join(cluster)
         cluster.settle(TIMEOUT_S)
-        with timed(f"{subject}: adopted and copied again after a kill in", figures):
+        with timed(f"{subject}: failed over and replicated after a kill in", figures):
             cluster.kill(0)
             wait(lambda: all(resumes(node, number) for number, node in enumerate(cluster.nodes[:count])), TIMEOUT_S, 1)
             wait(lambda: sum(it.metric("adopted_sessions_total") for it in cluster.nodes) >= count, TIMEOUT_S, 0.2)

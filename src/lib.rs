@@ -33,14 +33,12 @@
 
 #[doc(hidden)]
 pub mod cli;
-#[cfg(feature = "redis")]
-mod comqtt;
 pub mod config;
 mod exports;
-#[doc(hidden)]
-pub mod mosquitto;
 pub mod node;
 
+#[doc(hidden)]
+pub use crate::exports::mosquitto;
 #[doc(inline)]
 pub use crate::exports::mqtt::{codec, session};
 #[doc(hidden)]

@@ -3,10 +3,13 @@
 mod access_log;
 mod backing;
 mod bridges;
+mod builder;
 mod check;
+mod client;
 mod cluster_config;
 mod cluster_credentials;
 pub(crate) mod doctor;
+mod hooks;
 mod http_files;
 mod identity_api;
 mod identity_sources;
@@ -31,7 +34,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub use bridges::probe_bridge;
+pub use builder::{Event, EventKind, NodeBuilder};
 pub use check::check;
+pub use client::{Client, ClientError, Message};
 use flockmq_auth::Authenticator;
 use flockmq_broker::{Broker, DrainOrder, DrainReport, LAST_PACKETS_WAIT_MAX, Remains};
 pub(crate) use flockmq_cluster::AccessEntry;
@@ -47,6 +52,7 @@ use flockmq_runtime::{info, warn};
 use flockmq_server as server;
 use flockmq_spans::Exporter;
 use flockmq_storage::{self as storage, EngineError, Moment, Store};
+pub use hooks::{AccessRequest, Decision, HookError, LoginRequest};
 pub(crate) use invitation::Invited;
 #[cfg(feature = "redis")]
 pub(crate) use redis::redis_server;
@@ -91,6 +97,20 @@ pub struct Node {
 }
 
 impl Node {
+    /// Prepares a node with the program's own authenticator, authorizer or observers.
+    pub fn builder(config: Config) -> NodeBuilder {
+        NodeBuilder::new(config)
+    }
+
+    /// Connects a client inside this process, as soon as the node has joined its cluster. Like any client, it takes over
+    /// from another with this Client Identifier.
+    ///
+    /// # Errors
+    /// The identifier is invalid, or the node takes no clients now.
+    pub async fn client(&self, client_id: &str) -> Result<Client, ClientError> {
+        self.broker.local_client(client_id, &self.tasks).await.map(Client).map_err(ClientError::Refused)
+    }
+
     pub(crate) fn batching(&self) -> Arc<Batching> {
         Arc::clone(self.tasks.batching())
     }

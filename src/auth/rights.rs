@@ -1,7 +1,7 @@
 //! One client's rights, and the verdicts on its actions. Sans-io.
 //!
 //! The first match decides: the rules of the API, `[[auth.rule]]`, the ACL file, the client's grant, a source's answer
-//! to a question, and `auth.no_match`.
+//! to a question, the fallback rules, and `auth.no_match`. With `emqx.access`, the rights of the login come first.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -86,6 +86,13 @@ impl Authorizer {
 
     fn of(settings: RulesSettings, table: Arc<RuleTable>, orders: Box<[RuleOrder]>) -> Self {
         Self(Arc::new(Policy { rules: settings.rules.iter().cloned().collect(), settings, table, orders }))
+    }
+
+    /// The value of `emqx.access`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn follows_emqx(&self) -> bool {
+        self.0.settings.follows_emqx
     }
 
     /// Whether the node's own rules restrict any client.
@@ -284,11 +291,12 @@ enum Decider {
     Unreadable,
     /// A source's answer.
     Answer,
-    /// `auth.no_match`, after the sources were asked and have not decided.
-    Ignored,
+    /// The fallback rule with this index, or else `auth.no_match`, after the sources were asked and have not decided.
+    Ignored(Option<usize>),
     /// Nobody: a source has to decide, and has not answered.
     Unanswered,
-    NoMatch,
+    /// The same, where no source is asked.
+    NoMatch(Option<usize>),
 }
 
 impl Verdict {
@@ -318,7 +326,7 @@ impl Verdict {
     /// Whether the verdict depends on a question to a source.
     #[must_use]
     pub fn is_asked(self) -> bool {
-        matches!(self.by, Decider::Answer | Decider::Ignored | Decider::Unanswered)
+        matches!(self.by, Decider::Answer | Decider::Ignored(_) | Decider::Unanswered)
     }
 
     /// Whether the action is refused only because a source has not answered.
@@ -327,10 +335,10 @@ impl Verdict {
         self.by == Decider::Unanswered
     }
 
-    /// Whether no rule has matched.
+    /// Whether no rule has matched, except perhaps a fallback rule.
     #[must_use]
     pub fn is_unmatched(self) -> bool {
-        self.by == Decider::NoMatch
+        matches!(self.by, Decider::NoMatch(_))
     }
 }
 
@@ -351,7 +359,10 @@ impl fmt::Display for Verdict {
             _ if self.is_suspended() => f.write_str("an ambiguous answer of its source"),
             Decider::Answer => f.write_str("the answer of its source"),
             Decider::Unanswered => f.write_str("the lack of an answer from its source"),
-            Decider::Ignored | Decider::NoMatch => f.write_str("auth.no_match"),
+            Decider::Ignored(Some(number)) | Decider::NoMatch(Some(number)) => {
+                write!(f, "auth.rule.{number}")
+            }
+            Decider::Ignored(None) | Decider::NoMatch(None) => f.write_str("auth.no_match"),
         }
     }
 }
@@ -366,7 +377,12 @@ impl Rights {
     /// Whether the client may subscribe to the filter at this QoS, regardless of a prefix such as `$share`.
     #[must_use]
     pub fn to_subscribe(&self, filter: &TopicFilter, qos: u8) -> Verdict {
-        self.judge(&Act { topic: filter.as_str(), qos: Some(qos), kind: ActKind::Subscribe })
+        let act = Act { topic: filter.as_str(), qos: Some(qos), kind: ActKind::Subscribe };
+        if !self.policy.settings.follows_emqx {
+            return self.judge(&act);
+        }
+        let name = act.topic.replace(['+', '#'], "\0");
+        self.verdict(&act, |rule| rule.fits_as_topic(&self.client, &act, &name))
     }
 
     /// Whether a subscription may be granted in part, which requires just one allowed topic, or none
@@ -416,7 +432,7 @@ impl Rights {
                 rule.permission == Permission::Deny && !rule.qos.is_empty() && rule.fits(&self.client, &act)
             };
             if let Some((Permission::Deny, by)) =
-                self.local_rule(None, denies).or_else(|| self.granted_rule(None, denies))
+                self.local_rule(None, denies).or_else(|| self.granted_rule(None, false, denies))
             {
                 return Verdict { is_doubtful: self.doubts(by), ..Verdict::refusal(by) };
             }
@@ -426,13 +442,13 @@ impl Rights {
         Verdict { is_allowed: verdict.is_allowed || is_granted, ..verdict }
     }
 
-    /// Whether the client may connect with a Will that it may not publish. Never if a rule names addresses,
-    /// because the address is unknown when the Will is due and checked again.
+    /// Whether the client may connect with a Will that it may not publish. Except with `emqx.access`, never if a rule
+    /// names addresses, because the address is unknown when the Will is due and checked again.
     #[must_use]
     pub fn drops_forbidden_will(&self) -> bool {
-        self.policy.settings.drops_forbidden_will
-            && self.policy.rules.iter().all(|rule| rule.addresses.is_empty())
-            && self.indexed.as_ref().is_none_or(|own| !own.has_addresses)
+        let has_addresses = self.policy.rules.iter().any(|rule| !rule.addresses.is_empty())
+            || self.indexed.as_ref().is_some_and(|own| own.has_addresses);
+        self.policy.settings.drops_forbidden_will && (self.policy.settings.follows_emqx || !has_addresses)
     }
 
     /// Whether each delivery must be authorized, because a subscription may be wider than the rules allow.
@@ -493,18 +509,34 @@ impl Rights {
     fn verdict(&self, act: &Act<'_>, decides: impl Fn(&RuleSettings) -> bool) -> Verdict {
         // A denial with a placeholder for an odd name matches whatever follows it, which an index cannot know.
         let name = (act.kind != ActKind::Subscribe && self.client.are_plain()).then_some(act.topic);
-        let found = self.local_rule(name, &decides).or_else(|| self.granted_rule(name, &decides));
-        let (unmatched, mut is_doubtful) = (self.unmatched(), false);
-        let (permission, by) = found.unwrap_or_else(|| match self.grant().filter(|_| self.asks()) {
-            None => (unmatched, Decider::NoMatch),
-            Some(held) => match held.answer(act, unmatched).inspect(|it| is_doubtful = it.1) {
-                Some((Some(permission), _)) => (permission, Decider::Answer),
-                Some((None, _)) => (unmatched, Decider::Ignored),
-                None => (Permission::Deny, Decider::Unanswered),
-            },
-        });
+        let of_login = self.policy.settings.follows_emqx.then(|| self.granted_rule(name, true, &decides));
+        let found = of_login.flatten().or_else(|| self.local_rule(name, &decides));
+        let mut is_doubtful = false;
+        let (permission, by) =
+            found.or_else(|| self.granted_rule(name, false, &decides)).unwrap_or_else(|| {
+                let (unmatched, fallback) = self.fallback(&decides);
+                match self.grant().filter(|_| self.asks()) {
+                    None => (unmatched, Decider::NoMatch(fallback)),
+                    Some(held) => match held.answer(act, unmatched).inspect(|it| is_doubtful = it.1) {
+                        Some((Some(permission), _)) => (permission, Decider::Answer),
+                        Some((None, _)) => (unmatched, Decider::Ignored(fallback)),
+                        None => (Permission::Deny, Decider::Unanswered),
+                    },
+                }
+            });
         let is_allowed = permission == Permission::Allow;
         Verdict { is_allowed, by, is_doubtful: !is_allowed && (is_doubtful || self.doubts(by)) }
+    }
+
+    /// The permission of the first fallback rule that decides, and its number; or else `auth.no_match`.
+    fn fallback(&self, decides: impl Fn(&RuleSettings) -> bool) -> (Permission, Option<usize>) {
+        let Policy { settings, rules, .. } = &*self.policy;
+        let own = self.own.iter().map(|number| usize::from(*number));
+        let last = own.rev().take_while(|number| settings.fallbacks_from() <= *number);
+        match last.filter(|number| decides(&rules[*number])).last() {
+            Some(number) => (rules[number].permission, Some(number - settings.managed.len())),
+            None => (self.unmatched(), None),
+        }
     }
 
     fn unmatched(&self) -> Permission {
@@ -555,6 +587,7 @@ impl Rights {
         } else {
             self.own.iter().map(|number| usize::from(*number)).find(|number| decides(&rules[*number]))
         };
+        let number = number.filter(|number| *number < settings.fallbacks_from());
         if let Some(own) = &self.indexed
             && let Some(at) = own.list.first(name, |_, it| decides(it.settings()))
             && number.and_then(|number| orders.get(number)).is_none_or(|it| own.list[at].order() <= it)
@@ -579,18 +612,21 @@ impl Rights {
     fn granted_rule(
         &self,
         name: Option<&str>,
+        only_of_login: bool,
         decides: impl Fn(&RuleSettings) -> bool,
     ) -> Option<(Permission, Decider)> {
         let (grant, _) = self.granted.as_ref()?;
         if grant.is_superuser {
             return Some((Permission::Allow, Decider::Superuser));
         }
-        grant.rules.iter().enumerate().find_map(|(list, granted)| {
-            if granted.problem().is_some() {
-                return Some((Permission::Deny, Decider::Unreadable));
-            }
-            let rule = granted.list.first(name, |_, rule| decides(rule))?;
-            Some((granted.list[rule].permission, Decider::Granted { list, rule }))
-        })
+        grant.rules.iter().take_while(|list| !only_of_login || list.is_of_login()).enumerate().find_map(
+            |(list, granted)| {
+                if granted.problem().is_some() {
+                    return Some((Permission::Deny, Decider::Unreadable));
+                }
+                let rule = granted.list.first(name, |_, rule| decides(rule))?;
+                Some((granted.list[rule].permission, Decider::Granted { list, rule }))
+            },
+        )
     }
 }

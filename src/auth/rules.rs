@@ -153,6 +153,16 @@ impl RuleSettings {
         self.is_about(act) && self.has_qos(act.qos) && self.covers(client, act, needs_whole)
     }
 
+    /// Whether the rule matches a subscription as in EMQX. `name` is its filter with an ordinary character for each wildcard.
+    pub(super) fn fits_as_topic(&self, client: &Names, act: &Act<'_>, name: &str) -> bool {
+        let decides =
+            |it| it == Overlap::Whole || (it == Overlap::Part && self.permission == Permission::Deny);
+        let matches = !self.has_topics()
+            || self.topics.iter().any(|topic| decides(topic.overlap(name, client)))
+            || self.topics_eq.iter().any(|topic| decides(topic.is_same(act.topic, client)));
+        matches && self.is_about(act) && self.has_qos(act.qos)
+    }
+
     fn is_about(&self, &Act { kind, topic, .. }: &Act<'_>) -> bool {
         match (kind, self.action) {
             (ActKind::Publish { retain }, Action::All | Action::Publish) => {
@@ -254,6 +264,10 @@ pub struct RulesSettings {
     pub(super) rules: Vec<RuleSettings>,
     /// The ids of the rules of the API.
     pub(super) managed: Vec<RuleId>,
+    /// The number of the last rules that decide only after the identity sources.
+    fallbacks: usize,
+    /// The value of `emqx.access`.
+    pub follows_emqx: bool,
     acl_file: Option<Arc<AclFile>>,
     /// The ACL files that take the place of `acl_file` at a listener, by the listener's name.
     pub listener_acl_files: BTreeMap<String, Arc<AclFile>>,
@@ -305,8 +319,28 @@ impl RulesSettings {
         if self.rules.len() == RULES_MAX {
             return Err(format!("there are {RULES_MAX} rules already"));
         }
+        if 0 < self.fallbacks {
+            return Err("the rules with fallback = true must be the last ones".to_owned());
+        }
         self.rules.push(rule);
         Ok(())
+    }
+
+    /// Adds a rule that decides only if no identity source does.
+    ///
+    /// # Errors
+    /// There are too many already.
+    #[doc(hidden)]
+    pub fn add_fallback(&mut self, rule: RuleSettings) -> Result<(), String> {
+        let earlier = std::mem::take(&mut self.fallbacks);
+        let added = self.add(rule);
+        self.fallbacks = earlier + usize::from(added.is_ok());
+        added
+    }
+
+    /// The index of the first fallback rule.
+    pub(super) fn fallbacks_from(&self) -> usize {
+        self.rules.len() - self.fallbacks
     }
 
     /// These rules of the configuration with the rules of the API in front of them.
@@ -328,7 +362,7 @@ impl RulesSettings {
     /// The index of the first `[[auth.rule]]` that matches every client, and every topic or `#`.
     #[must_use]
     pub fn first_for_everything(&self) -> Option<usize> {
-        self.rules[self.managed.len()..].iter().position(|rule| {
+        self.rules[self.managed.len()..self.fallbacks_from()].iter().position(|rule| {
             let RuleSettings { permission, action, topics, .. } = rule.clone();
             (topics.is_empty() || topics.iter().any(|topic| topic.to_string() == "#"))
                 && *rule == RuleSettings { action, topics, ..RuleSettings::new(permission) }

@@ -135,6 +135,19 @@ impl Bridge for ActiveBridge {
         (if skip == Some(Skip::ConditionFailed) { Selection::Undecided } else { Selection::Skip }, None)
     }
 
+    fn selects_again(&self, event: &Event, rule: u64) -> Option<(Selection, u64)> {
+        let context = &*self.opened.context;
+        if !context.settings.matches_all {
+            return None;
+        }
+        let (rules, mut scope) = (context.settings.outgoing.iter().zip(&context.rule_ids), Scope::new(event));
+        let (rule, id) = rules
+            .skip_while(|(_, id)| **id != rule)
+            .skip(1)
+            .find(|(rule, _)| rule.covers(event.kind, topic_of(event)) && rule.mapping.accepts(&mut scope))?;
+        Some((selection(context, rule, event), *id))
+    }
+
     fn is_local(&self) -> bool {
         self.opened.context.settings.own.webhook().is_some_and(|it| it.file.is_some())
     }
@@ -207,9 +220,12 @@ fn worker_settings(settings: &BridgeSettings) -> WorkerSettings {
 
 /// The first levels with a `$` of the local topics that the bridge names.
 fn opened_levels(settings: &BridgeSettings) -> BTreeSet<String> {
-    let sources = settings.outgoing.iter().map(|rule| rule.mapping.source.clone());
-    let targets = settings.incoming.iter().map(|rule| rule.mapping.image(&rule.target));
-    let topics = sources.chain(targets).chain(settings.dead_letter.clone());
+    let sources = settings.outgoing.iter().flat_map(OutRule::sources).map(str::to_owned);
+    let targets =
+        settings.incoming.iter().map(|rule| rule.mapping.image(rule.mapping.filter(), &rule.target));
+    let republished =
+        settings.outgoing.iter().filter(|_| settings.form() == Form::Local).flat_map(OutRule::images);
+    let topics = sources.chain(targets).chain(republished).chain(settings.dead_letter.clone());
     let levels = topics.filter_map(|topic| topic.split('/').next().map(str::to_owned));
     levels
         .filter(|it| {

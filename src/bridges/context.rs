@@ -36,6 +36,11 @@ pub struct BridgeContext {
     pub(crate) tls_digest: u64,
 }
 
+/// With `match = "all"`, the parts of a rule's id that stand for its selection, its target and its position.
+const SELECTION: u64 = !0 << 38;
+const TARGET: u64 = !SELECTION & !POSITION;
+const POSITION: u64 = 0xfff;
+
 /// The reason for which a bridge cannot start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{problem}")]
@@ -89,14 +94,28 @@ impl BridgeContext {
         let via = marks::digest(
             [&settings.name, remote_name].into_iter().chain(servers.iter().map(String::as_str)),
         );
-        let rule_ids = settings.outgoing.iter().map(OutRule::id).collect();
+        let rule_ids = rule_ids(&settings);
         Ok(Self { settings, rule_ids, tls, tls_for_any_name, via: format!("{via:016x}"), tls_digest })
+    }
+
+    /// The index of the rule with this id. With `match = "all"`, a rule stays the same while its target or its selection does.
+    pub(crate) fn rule_with(&self, id: u64) -> Option<usize> {
+        let only = |bits: u64| {
+            let mut same = (0..self.rule_ids.len()).filter(|at| (self.rule_ids[*at] ^ id) & bits == 0);
+            same.next().filter(|_| same.next().is_none())
+        };
+        match self.settings.matches_all {
+            true => [!0, SELECTION | TARGET, TARGET | POSITION, SELECTION | POSITION, TARGET]
+                .into_iter()
+                .find_map(only),
+            false => self.rule_ids.iter().position(|own| *own == id),
+        }
     }
 
     /// Whether this configuration has the rule that has selected an event.
     pub(crate) fn has_rule_of(&self, event: &Event) -> bool {
         match event.rule {
-            Some(id) => self.rule_ids.contains(&id),
+            Some(id) => self.rule_with(id).is_some(),
             None => self.settings.outgoing.iter().any(|rule| rule.covers(event.kind, topic_of(event))),
         }
     }
@@ -171,4 +190,12 @@ pub(crate) fn silence(limit: Duration) -> String {
         "no answer within {}",
         humantime::format_duration(Duration::from_millis(limit.as_millis() as u64))
     )
+}
+
+fn rule_ids(settings: &BridgeSettings) -> Vec<u64> {
+    let id = |(position, rule): (u64, &OutRule)| match settings.matches_all {
+        true => rule.id() & SELECTION | rule.target_id() & TARGET | position & POSITION,
+        false => rule.id(),
+    };
+    (0..).zip(&settings.outgoing).map(id).collect()
 }

@@ -3,15 +3,15 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use flockmq_runtime::workers::emqx::{self, UNDEFINED};
 use flockmq_runtime::workers::{ContentProperties, Event, EventKind};
+use minijinja::Value;
+use minijinja::value::Serde;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::marks;
 use crate::template::{Scope, VARIABLES};
-
-/// The user name that RMQTT and EMQX report for a client without one.
-const UNDEFINED: &str = "undefined";
 
 /// The key `format`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +46,16 @@ impl Format {
     }
 }
 
+/// The fields of the format `emqx` for templates. Those without a value are left out.
+pub(crate) fn emqx_fields(scope: &Scope<'_>) -> Value {
+    let mut fields: serde_json::Map<_, _> =
+        serde_json::from_slice(&Format::Emqx.render(scope).0).unwrap_or_default();
+    if scope.event.user.is_none() {
+        fields.remove("username");
+    }
+    Serde(fields).into()
+}
+
 /// A JSON object that lacks its closing brace.
 struct Object(Vec<u8>);
 
@@ -73,7 +83,9 @@ impl Object {
 }
 
 fn flockmq(scope: &Scope<'_>, object: &mut Object) {
-    for (name, compute) in VARIABLES.iter().filter(|(name, _)| !matches!(*name, "payload" | "json" | "key")) {
+    for (name, compute) in
+        VARIABLES.iter().filter(|(name, _)| !matches!(*name, "payload" | "json" | "key" | "emqx"))
+    {
         object.put_some(name, compute(scope));
     }
     if let Some(message) = &scope.event.message {
@@ -115,9 +127,9 @@ fn rmqtt(scope: &Scope<'_>, object: &mut Object) {
         object.put_some(name, event.clean_start);
     }
     match event.kind {
-        EventKind::ClientConnack => object.put("conn_ack", refusal(event).unwrap_or("Connection Accepted")),
+        EventKind::ClientConnack => object.put("conn_ack", rmqtt_connack(event)),
         EventKind::ClientConnected => {
-            object.put("connected_at", scope.unix_ms());
+            object.put("connected_at", connected_ms(scope));
             object.put_some("session_present", event.session_present);
         }
         EventKind::ClientDisconnected => object.put("disconnected_at", scope.unix_ms()),
@@ -127,27 +139,67 @@ fn rmqtt(scope: &Scope<'_>, object: &mut Object) {
         }
         _ => {}
     }
-    object.put_some("reason", event.reason.as_ref().filter(|_| event.kind != EventKind::ClientConnack));
+    object.put_some("reason", rmqtt_reason(event));
     object.put("time", format!("{:.23}", scope.time().replace('T', " ")));
+}
+
+fn rmqtt_connack(event: &Event) -> String {
+    let is_v5 = event.protocol_level == Some(5);
+    let cause = match refusal(event) {
+        None => return "Connection Accepted".to_owned(),
+        Some("UnsupportedProtocolVersion") if is_v5 => "protocol version is not supported",
+        Some("UnsupportedProtocolVersion") => "unacceptable protocol version",
+        Some("ClientIdentifierNotValid") if is_v5 => "client identifier is invalid",
+        Some("ClientIdentifierNotValid") => "identifier rejected",
+        Some("ServerUnavailable") => "Server unavailable",
+        Some("BadUserNameOrPassword") => "bad user name or password",
+        Some("NotAuthorized") => "not authorized",
+        Some(_) => return "Connection Refused".to_owned(),
+    };
+    if is_v5 { cause.to_owned() } else { format!("Connection Refused, {cause}") }
+}
+
+/// RMQTT's word for a reason, or else ours.
+fn rmqtt_reason(event: &Event) -> Option<&str> {
+    Some(match (event.kind, event.reason.as_deref()?) {
+        (EventKind::ClientConnack, _) => return None,
+        (_, "disconnect") if event.protocol_level == Some(5) => {
+            "Disconnect(V5(Disconnect { reason_code: NormalDisconnection, session_expiry_interval_secs: None, \
+             server_reference: None, reason_string: None, user_properties: [] })),RemoteClose"
+        }
+        (_, "disconnect") => "Disconnect(V3),RemoteClose",
+        (_, "connection_lost") => "RemoteClose",
+        (_, "KeepAliveTimeout") => "KeepaliveTimeout",
+        (_, "SessionTakenOver") => "Kicked",
+        (_, "AdministrativeAction") => "ByAdminKick",
+        (EventKind::SessionTerminated, "expired") => "SessionExpiration",
+        (EventKind::SessionTerminated, "discarded") => "Kicked",
+        (EventKind::MessageDropped, "expired") => "MessageExpiration",
+        (EventKind::MessageDropped, "queue_full") => "MessageQueueFull",
+        (_, other) => other,
+    })
 }
 
 fn emqx(scope: &Scope<'_>, object: &mut Object) {
     let event = scope.event;
-    object.put("event", event.kind.name().replace('_', "."));
+    let is_copy = event.kind == EventKind::MessageDropped && event.publisher.is_some();
+    object.put(
+        "event",
+        if is_copy { "delivery.dropped".to_owned() } else { event.kind.name().replace('_', ".") },
+    );
     object.put("node", &event.node);
     object.put("timestamp", scope.unix_ms());
     object.put_some("clientid", event.client_id.as_ref());
     object.put("username", event.user.as_deref().unwrap_or(UNDEFINED));
-    object.put_some("peername", event.address);
+    let host = event.address.map(|address| address.ip().to_canonical());
+    // EMQX writes an IPv6 address without brackets.
+    object.put_some("peername", host.zip(event.address).map(|(host, it)| format!("{host}:{}", it.port())));
     if let Some(topic) = scope.topic() {
-        object.put_some("peerhost", event.address.map(|address| address.ip()));
+        object.put_some("peerhost", host);
         object.put("topic", topic);
         object.put("qos", scope.qos());
     } else {
-        object.put_some(
-            "proto_name",
-            event.protocol_level.map(|level| if level == 3 { "MQIsdp" } else { "MQTT" }),
-        );
+        object.put_some("proto_name", event.protocol_level.map(emqx::protocol_name));
         object.put_some("proto_ver", event.protocol_level);
         object.put_some("keepalive", event.keep_alive);
         object.put_some("clean_start", event.clean_start);
@@ -161,12 +213,22 @@ fn emqx(scope: &Scope<'_>, object: &mut Object) {
         object.put_payload(&message.payload);
     }
     match event.kind {
-        EventKind::ClientConnack => object.put("reason_code", refusal(event).unwrap_or("success")),
-        EventKind::ClientConnected => object.put("connected_at", scope.unix_ms()),
-        EventKind::ClientDisconnected => object.put("disconnected_at", scope.unix_ms()),
+        EventKind::ClientConnack => return object.put("reason_code", emqx::reason(event)),
+        EventKind::ClientConnected => {
+            object.put("connected_at", connected_ms(scope));
+            object.put_some("expiry_interval", event.connection.map(|it| it.session_expiry_s));
+        }
+        EventKind::ClientDisconnected => {
+            object.put_some("connected_at", event.connection.map(|it| it.connected_ms));
+            object.put("disconnected_at", scope.unix_ms());
+        }
         _ => {}
     }
-    object.put_some("reason", event.reason.as_ref().filter(|_| event.kind != EventKind::ClientConnack));
+    object.put_some("reason", emqx::reason(event));
+}
+
+fn connected_ms(scope: &Scope<'_>) -> u64 {
+    scope.event.connection.map_or_else(|| scope.unix_ms(), |it| it.connected_ms)
 }
 
 fn emqx_properties(all: &ContentProperties) -> serde_json::Value {
@@ -202,9 +264,17 @@ fn comqtt(scope: &Scope<'_>, object: &mut Object) {
         object.put_some("clean", event.clean_start.filter(|is_clean| *is_clean));
     }
     object.put_some("topics", scope.topic().map(|topic| [topic]));
-    // comqtt puts the reason of a disconnect into the payload.
-    let payload =
-        event.message.as_ref().map(|it| &it.payload[..]).or(event.reason.as_deref().map(str::as_bytes));
+    // comqtt puts the error of the connection's last read into the payload of a disconnect.
+    let error = event.reason.as_deref().map(|reason| match reason {
+        "disconnect" => "",
+        "connection_lost" => "EOF",
+        "KeepAliveTimeout" => "i/o timeout",
+        "SessionTakenOver" | "AdministrativeAction" | "ServerShuttingDown" => {
+            "use of closed network connection"
+        }
+        other => other,
+    });
+    let payload = event.message.as_ref().map(|it| &it.payload[..]).or(error.map(str::as_bytes));
     object.put_some("payload", payload.filter(|it| !it.is_empty()).map(|it| STANDARD.encode(it)));
     object.put("ts", scope.unix_ms() / 1_000);
 }

@@ -23,6 +23,8 @@ pub enum BridgeKind {
     InfluxDb,
     /// An HTTP service or a file.
     Webhook,
+    /// This cluster.
+    Local,
 }
 
 /// One row.
@@ -69,6 +71,8 @@ pub enum Form {
     Row,
     /// The requests of a bridge that has one rule. They carry a JSON object by default, and no header of a client.
     Request,
+    /// Messages that the worker publishes in its own cluster.
+    Local,
 }
 
 /// A scheme of URLs.
@@ -105,7 +109,7 @@ macro_rules! with_feature {
 }
 
 /// The rows, in the order of [`BridgeKind`].
-static TYPES: [Traits; 6] = [
+static TYPES: [Traits; 7] = [
     Traits {
         name: "mqtt",
         defaults: || TypeSettings::Mqtt(MqttSettings::default()),
@@ -174,6 +178,16 @@ static TYPES: [Traits; 6] = [
         schemes: HTTP,
         has_independent_destinations: false,
         open: Some(crate::webhook::open),
+    },
+    Traits {
+        name: "local",
+        defaults: || TypeSettings::Local,
+        wire: Wire::Stream,
+        form: Form::Local,
+        inflight_max: 1_000,
+        schemes: &[],
+        has_independent_destinations: false,
+        open: Some(|_| Ok(Box::new(crate::pump::Republisher))),
     },
 ];
 

@@ -57,6 +57,13 @@ pub fn id(event: &Event) -> &str {
     publishing_bridge(event).and_then(|_| values(event, ID).find(is_usable)).unwrap_or(&event.id)
 }
 
+/// The id of a republished message. It differs from that of the original and of other rules' messages, because a later
+/// bridge may carry all of them to a target that drops duplicates.
+pub(crate) fn derived_id(event: &Event, own: &str) -> String {
+    let (original, rule) = (id(event), event.rule.unwrap_or_default().to_string());
+    format!("{}.{:016x}", original.split('.').next().unwrap_or(original), digest([original, own, &rule]))
+}
+
 /// The name of the bridge whose worker has published the message.
 pub(crate) fn publishing_bridge(event: &Event) -> Option<&str> {
     let client_id = event.client_id.as_deref().filter(|_| event.kind == EventKind::MessagePublish)?;

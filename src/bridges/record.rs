@@ -101,6 +101,7 @@ impl Record {
         };
         let (body, is_json) = body(&context.settings, rule, &scope)?;
         let is_original = !is_json && rule.mapping.body.is_none();
+        let qos = message.map_or(Qos::AtLeastOnce, |it| it.qos).min(rule.mapping.qos);
         Ok(Self {
             target,
             is_target_templated: !is_fixed,
@@ -108,7 +109,7 @@ impl Record {
             headers: headers(context, rule, &scope, &body)?,
             body,
             is_json,
-            qos: message.map_or(Qos::AtLeastOnce, |it| it.qos).min(rule.mapping.qos),
+            qos: if rule.has_fixed_qos { rule.mapping.qos } else { qos },
             retain: rule.mapping.retain.unwrap_or(message.is_some_and(|it| it.retain)),
             properties: message.map(|it| carried(&it.properties, is_original)).unwrap_or_default(),
             ..empty
@@ -151,10 +152,14 @@ impl Record {
 /// the one that selected it. No other does, so that nothing reaches a target that was never meant for it.
 fn rule_of_queued(context: &BridgeContext, scope: &mut Scope<'_>) -> Option<usize> {
     let (rules, event) = (&context.settings.outgoing, scope.event);
-    let own = context.rule_ids.iter().position(|id| Some(*id) == event.rule);
+    let own = event.rule.and_then(|id| context.rule_with(id));
     // A webhook has one rule, whatever its `source` is changed to.
     if own == Some(0) || context.settings.form() == Form::Request {
         return (!rules.is_empty()).then_some(0);
+    }
+    // Each of the other matching rules has a copy of its own.
+    if context.settings.matches_all && event.rule.is_some() {
+        return own;
     }
     let mut covering = (0..rules.len()).filter(|index| rules[*index].covers(event.kind, topic_of(event)));
     let matching = covering.clone().find(|index| rules[*index].mapping.accepts(scope));
@@ -189,7 +194,7 @@ fn headers(
     body: &Bytes,
 ) -> Result<Vec<(String, String)>, Rejection> {
     let (event, form) = (scope.event, context.settings.form());
-    let topic = topic_of(event).filter(|_| form != Form::Mqtt);
+    let topic = topic_of(event).filter(|_| !matches!(form, Form::Mqtt | Form::Local));
     let mut headers = Vec::new();
     // A client chooses no header of an HTTP request, and none that the bridge sets.
     if form != Form::Request {
@@ -201,7 +206,12 @@ fn headers(
     for (name, value) in &rule.headers {
         headers.push((name.clone(), value.header(scope)?));
     }
-    headers.push((marks::ID.to_owned(), marks::id(event).to_owned()));
+    let id = if form == Form::Local {
+        marks::derived_id(event, &context.via)
+    } else {
+        marks::id(event).to_owned()
+    };
+    headers.push((marks::ID.to_owned(), id));
     headers.extend(marks::stamp(event, &context.via, body));
     headers.extend(topic.map(|topic| (marks::TOPIC.to_owned(), topic.to_owned())));
     Ok(headers)

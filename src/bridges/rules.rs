@@ -29,6 +29,10 @@ pub struct Mapping {
 pub struct OutRule {
     /// The keys that `in` has too.
     pub mapping: Mapping,
+    /// The entries of `source` after the first, which is in `mapping`.
+    pub other_sources: Vec<String>,
+    /// Whether the QoS of `mapping` also raises that of a message.
+    pub has_fixed_qos: bool,
     /// The kinds of events that it takes.
     pub events: Vec<EventKind>,
     /// The destination.
@@ -99,9 +103,9 @@ impl Mapping {
         self.condition(scope) == Some(true)
     }
 
-    /// A pattern for [`overlap`] that covers the topics which `target` makes of the source.
-    pub(crate) fn image(&self, target: &Template) -> String {
-        let topic = self.filter().splitn(self.skip_levels + 1, '/').last().unwrap_or("#");
+    /// A pattern for [`overlap`] that covers the topics which `target` makes of those of `filter`.
+    pub(crate) fn image(&self, filter: &str, target: &Template) -> String {
+        let topic = filter.splitn(self.skip_levels + 1, '/').last().unwrap_or("#");
         target.outline(|source| match source {
             "topic" => topic,
             _ if source.contains("safe") => "#",
@@ -115,28 +119,56 @@ impl OutRule {
     #[must_use]
     pub fn new(mapping: Mapping, target: Target) -> Self {
         let events = vec![EventKind::MessagePublish];
-        Self { mapping, events, target, format: None, partition_key: None, headers: Vec::new() }
+        Self {
+            mapping,
+            other_sources: Vec::new(),
+            has_fixed_qos: false,
+            events,
+            target,
+            format: None,
+            partition_key: None,
+            headers: Vec::new(),
+        }
+    }
+
+    /// The entries of `source`.
+    pub fn sources(&self) -> impl Iterator<Item = &str> {
+        [&self.mapping.source].into_iter().chain(&self.other_sources).map(String::as_str)
+    }
+
+    /// Patterns for [`overlap`] that cover its target topics.
+    pub(crate) fn images(&self) -> impl Iterator<Item = String> {
+        self.sources().filter_map(|source| match &self.target {
+            Target::Topic(target) => Some(self.mapping.image(source, target)),
+            Target::Url(_) | Target::Sql(_) | Target::Point(_) => None,
+        })
     }
 
     /// Whether the other broker would hand messages of this rule to the subscription of `incoming`.
     #[must_use]
     pub fn feeds(&self, incoming: &InRule) -> bool {
-        matches!(&self.target, Target::Topic(target) if overlap(&self.mapping.image(target), incoming.mapping.filter()))
+        self.images().any(|image| overlap(&image, incoming.mapping.filter()))
     }
 
     /// A hash of the keys that decide which events the rule takes. It is the same on all nodes.
     pub(crate) fn id(&self) -> u64 {
         let Mapping { source, when, .. } = &self.mapping;
         let keys = [source.as_str(), when.as_ref().map_or("", Expression::source)];
-        marks::digest(keys.into_iter().chain(self.events.iter().map(|kind| kind.name())))
+        let events = self.events.iter().map(|kind| kind.name());
+        marks::digest(keys.into_iter().chain(events).chain(self.sources().skip(1)))
+    }
+
+    /// A hash of the fixed text in its target topic.
+    pub(crate) fn target_id(&self) -> u64 {
+        let Target::Topic(target) = &self.target else { return 0 };
+        marks::digest([target.outline(|_| "+").as_str()])
     }
 
     /// Whether the kind and the source fit. An event without a topic fits every source.
     pub(crate) fn covers(&self, kind: EventKind, topic: Option<&str>) -> bool {
         let is_subscription = has_topic(kind) && !has_message(kind);
-        let source = &self.mapping.source;
-        self.events.contains(&kind)
-            && topic.is_none_or(|topic| overlap(source, topic) || (is_subscription && source == "#"))
+        let fits = |source, topic| overlap(source, topic) || (is_subscription && source == "#");
+        self.events.contains(&kind) && topic.is_none_or(|topic| self.sources().any(|it| fits(it, topic)))
     }
 }
 

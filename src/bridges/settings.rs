@@ -25,7 +25,7 @@ pub struct BridgeSettings {
     pub is_enabled: bool,
     /// The number of workers, at least 1.
     pub workers: u16,
-    /// The servers in the order in which they are tried. Only a web-hook to a file has none.
+    /// The servers in the order in which they are tried. A local bridge and a webhook to a file have none.
     pub servers: Vec<Server>,
     /// Whether the proxies of the servers come from `http_proxy` and its like.
     pub takes_proxy_from_environment: bool,
@@ -57,6 +57,8 @@ pub struct BridgeSettings {
     pub start_delay: Duration,
     /// The rules `out`, in their order.
     pub outgoing: Vec<OutRule>,
+    /// Whether every matching rule `out` gets a copy, and not only the first.
+    pub matches_all: bool,
     /// The rules `in`, in their order.
     pub incoming: Vec<InRule>,
     /// A hash of the configured values that all nodes should agree on, without secrets and `workers`.
@@ -89,6 +91,7 @@ impl BridgeSettings {
             dead_letter: None,
             start_delay: Duration::from_secs(5),
             outgoing: Vec::new(),
+            matches_all: false,
             incoming: Vec::new(),
             digest: 0,
             redactor: Redactor::default(),
@@ -128,6 +131,8 @@ pub enum TypeSettings {
     InfluxDb,
     /// An HTTP service or a file.
     Webhook(WebhookSettings),
+    /// This cluster.
+    Local,
 }
 
 impl TypeSettings {
@@ -141,6 +146,7 @@ impl TypeSettings {
             Self::Postgres => BridgeKind::Postgres,
             Self::InfluxDb => BridgeKind::InfluxDb,
             Self::Webhook(_) => BridgeKind::Webhook,
+            Self::Local => BridgeKind::Local,
         }
     }
 

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use flockmq_runtime::net::clock;
@@ -15,11 +16,18 @@ use tokio::sync::Notify;
 /// The memory of waiting events from which further ones are dropped.
 const BYTES_MAX: usize = 64 << 20;
 
+/// A larger difference between the two clocks means that the wall clock was set.
+const CLOCK_STEP_US: u64 = 1_000_000;
+
 /// The events that have not been taken yet.
 #[derive(Default)]
 pub(crate) struct EventQueue {
-    /// One bit for each kind that a bridge may select.
+    /// One bit for each kind that a bridge may select or an observer wants.
     kinds: AtomicU32,
+    /// The bits of the observers.
+    observed: AtomicU32,
+    /// An instant and its time in microseconds since 1970.
+    anchor: Mutex<Option<(Instant, u64)>>,
     bridges: ArcSwap<Vec<Arc<dyn Bridge>>>,
     last_ns: AtomicU64,
     waiting: Mutex<Waiting>,
@@ -44,7 +52,32 @@ impl EventQueue {
             EventKind::ALL.iter().filter(|kind| bridges.iter().any(|it| it.may_select(**kind, None)));
         let kinds = wanted.fold(0, |kinds, kind| kinds | (1 << *kind as u8));
         self.bridges.store(Arc::new(bridges));
-        self.kinds.store(kinds, Ordering::Release);
+        self.kinds.store(kinds | self.observed.load(Ordering::Acquire), Ordering::Release);
+    }
+
+    /// Also collects all events of these kinds. Call it before the node runs.
+    pub(crate) fn observe(&self, kinds: &[EventKind]) {
+        let bits = kinds.iter().fold(0, |kinds, kind| kinds | (1 << *kind as u8));
+        self.observed.fetch_or(bits, Ordering::AcqRel);
+        self.kinds.fetch_or(bits, Ordering::AcqRel);
+    }
+
+    /// Whether an observer wants the events of this kind.
+    pub(crate) fn is_observed(&self, kind: EventKind) -> bool {
+        self.observed.load(Ordering::Relaxed) & (1 << kind as u8) != 0
+    }
+
+    /// Converts an instant to milliseconds since 1970. The result is the same each time, unless the wall clock is set, so
+    /// receivers can match the events of a connection by it.
+    pub(crate) fn unix_ms_of(&self, at: Instant) -> u64 {
+        let convert = |(base, base_us): (Instant, u64), at: Instant| {
+            let micros = |time: Duration| time.as_micros() as u64;
+            (base_us + micros(at.saturating_duration_since(base)))
+                .saturating_sub(micros(base.saturating_duration_since(at)))
+        };
+        let (now, mut anchor) = ((clock::now(), clock::unix_us()), self.anchor.lock());
+        let kept = anchor.filter(|it| convert(*it, now.0).abs_diff(now.1) < CLOCK_STEP_US);
+        convert(*anchor.insert(kept.unwrap_or(now)), at) / 1_000
     }
 
     /// Whether a bridge may select events of this kind. The check is one load.
@@ -62,7 +95,8 @@ impl EventQueue {
     /// Queues an event if a bridge may select it, and sets its kind and time. Never waits, so any lock may be held.
     #[inline]
     pub(crate) fn emit(&self, kind: EventKind, topic: Option<&str>, describe: impl FnOnce() -> Event) {
-        if self.wants(kind) && self.bridges.load().iter().any(|it| it.may_select(kind, topic)) {
+        let is_selected = || self.bridges.load().iter().any(|it| it.may_select(kind, topic));
+        if self.wants(kind) && (self.is_observed(kind) || is_selected()) {
             self.push(Event { kind, ..describe() });
         }
     }

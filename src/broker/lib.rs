@@ -106,7 +106,7 @@ use takeover::{DedupWindow, LateMessages};
 use topics::TopicRules;
 use wills::Wills;
 use workers::WorkerHost;
-pub use workers::{BridgeReport, FailedMessage, WorkerReport, WorkerState, Workers};
+pub use workers::{BridgeReport, FailedMessage, LocalClient, WorkerReport, WorkerState, Workers};
 
 /// One node's broker.
 pub struct Broker {
@@ -351,6 +351,7 @@ impl Broker {
         }
         is_more_due |= self.wills.publish_last_wills(now, &mut burst);
         self.wills.close_outlived(now);
+        is_more_due |= self.wills.presence.publish_deferred(now, &mut burst);
         is_more_due |= self.subscribe.remove_leftovers(subscribe::REMOVED_AT_ONCE);
         if !self.context.backup_watch.awaits_restore() {
             self.sys.on_tick(now, &mut burst);
@@ -597,6 +598,21 @@ impl Broker {
     pub fn start_workers(self: &Arc<Self>, node: &str, tasks: &Tasks) {
         self.streams.start(tasks);
         self.workers.start(Arc::clone(self) as Arc<dyn WorkerHost>, node, tasks);
+    }
+
+    /// Connects a client of the program that embeds the node.
+    ///
+    /// # Errors
+    /// The code with which a CONNECT would be refused.
+    #[doc(hidden)]
+    pub async fn local_client(
+        self: &Arc<Self>,
+        client_id: &str,
+        tasks: &Tasks,
+    ) -> Result<LocalClient, ReasonCode> {
+        self.caught_up().await;
+        self.gatekeeper.check_not_stopping()?;
+        LocalClient::connect(&self.workers, Arc::clone(self) as Arc<dyn WorkerHost>, client_id, tasks).await
     }
 }
 

@@ -13,6 +13,8 @@ pub struct Settings {
     pub sys_interval: Duration,
     /// Whether clients may publish to the `$` topics that are not reserved.
     pub has_client_topics: bool,
+    /// Whether connects and disconnects are published on EMQX's presence topics.
+    pub has_presence_topics: bool,
     /// Sessions.
     pub sessions: SessionsSettings,
     /// Retained messages.
@@ -36,6 +38,7 @@ impl Default for Settings {
         Self {
             sys_interval: Duration::from_secs(10),
             has_client_topics: false,
+            has_presence_topics: false,
             sessions: SessionsSettings::default(),
             retained: RetainedSettings::default(),
             shared: SharedSettings::default(),

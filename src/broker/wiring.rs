@@ -69,7 +69,7 @@ impl Broker {
         let context = Context::new(metrics, cluster, store);
         let tables = Tables::new(context, &settings, authenticator, away_limits);
         let delivery = Delivery::new(&tables, &settings);
-        let sessions = SessionKeeping::new(&tables, &delivery);
+        let sessions = SessionKeeping::new(&tables, &delivery, &settings);
         let Tables { context, retained, clients, bans, topics, access, .. } = &tables;
         let Delivery { subscribe, auto_subscriber, fan_out, delayed, publish, .. } = &delivery;
         let admission = &publish.admission;
@@ -261,10 +261,18 @@ struct SessionKeeping {
 }
 
 impl SessionKeeping {
-    fn new(tables: &Tables, delivery: &Delivery) -> Self {
+    fn new(tables: &Tables, delivery: &Delivery, settings: &Settings) -> Self {
         let Tables { context, catch_up, retained, subscriptions, clients, access, .. } = tables;
         let Delivery { dispatcher, replayer, subscribe, auto_subscriber, fan_out, publish, .. } = delivery;
-        let wills = Arc::new(Wills::new(context, catch_up, retained, clients, fan_out, publish));
+        let wills = Arc::new(Wills::new(
+            context,
+            catch_up,
+            retained,
+            clients,
+            fan_out,
+            publish,
+            settings.has_presence_topics,
+        ));
         let lifecycle = Arc::new(Lifecycle::new(context, clients, dispatcher, subscribe, &wills));
         let dedup_window = Arc::new(DedupWindow::new(context, clients));
         let late_messages = Arc::new(LateMessages::new(context, clients, subscribe));

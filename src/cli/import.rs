@@ -1,7 +1,8 @@
-//! `flockmq import`: takes over the configuration, users and data of mosquitto, or the data of comqtt.
+//! `flockmq import`: takes over the configuration, users and data of mosquitto or EMQX, or the data of comqtt.
 
 #[cfg(feature = "redis")]
 mod comqtt;
+mod emqx;
 mod probe;
 mod take_over;
 
@@ -14,10 +15,11 @@ use std::path::{Path, PathBuf};
 use super::console::{Failure, complain, say, visible};
 use super::serve::environment;
 use crate::config::{self, Config, Machine, Overrides};
-use crate::mosquitto::{
-    Contents, Database, Import, Program, Running, Tally, Target, ThisHost, Translation, Version, Weight,
-};
 use crate::node;
+use flockmq_import::mosquitto::{
+    Contents, CopiedFile, Database, Import, ImportError, Program, Running, Tally, Target, ThisHost,
+    Translation, Version, Weight,
+};
 
 /// The ports tried for HTTP. 8080 is also popular for WebSocket, and with programs that run beside a broker.
 const HTTP_PORTS: std::ops::Range<u16> = 8080..8100;
@@ -32,6 +34,8 @@ pub(super) struct Arguments {
 enum Command {
     /// Translate a mosquitto.conf, and take over its users, rules, sessions and messages
     Mosquitto(MosquittoArguments),
+    /// Translate the configuration of EMQX 5, and take over its users, rules, keys, bans and retained messages
+    Emqx(emqx::Arguments),
     /// Take over the sessions and messages that comqtt keeps in Redis
     #[cfg(feature = "redis")]
     Comqtt(comqtt::Arguments),
@@ -72,6 +76,7 @@ struct MosquittoArguments {
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     match &arguments.command {
         Command::Mosquitto(arguments) => run_mosquitto(arguments),
+        Command::Emqx(arguments) => emqx::run(arguments),
         #[cfg(feature = "redis")]
         Command::Comqtt(arguments) => comqtt::run(arguments),
     }
@@ -158,17 +163,32 @@ fn import(plan: &Import, config_file: &Path) -> Result<(), Failure> {
 
 /// Writes the configuration and its files, and checks that a node would start with them.
 fn write_files(translation: &Translation, config_file: &Path, made: &mut Made) -> Result<Config, Failure> {
-    let copies = translation.files.iter().map(|file| (file.path.as_path(), &file.text));
-    let files: Vec<_> = copies.chain([(config_file, &translation.config)]).collect();
-    check_free(files.iter().map(|(path, _)| *path).chain(translation.data_dir.as_deref()))?;
+    let data_dir = translation.data_dir.as_deref();
+    write_all(&translation.files, (config_file, &translation.config), data_dir, made)?;
+    check_start(config_file, data_dir)
+}
+
+/// Writes a configuration and its files, unless one of them or the data directory exists.
+fn write_all(
+    copies: &[CopiedFile],
+    config: (&Path, &String),
+    data_dir: Option<&Path>,
+    made: &mut Made,
+) -> Result<(), Failure> {
+    let files: Vec<_> = copies.iter().map(|file| (file.path.as_path(), &file.text)).chain([config]).collect();
+    check_free(files.iter().map(|(path, _)| *path).chain(data_dir))?;
     for (path, text) in files {
         made.write(path, text).map_err(|error| cannot("write", path, &error))?;
     }
+    Ok(())
+}
+
+fn check_start(config_file: &Path, data_dir: Option<&Path>) -> Result<Config, Failure> {
     let config = config::load_for(Machine::here, Some(config_file), environment(), &Overrides::default());
     let config = config
         .and_then(|config| node::check(&config).map(|_| config))
         .map_err(|error| Failure::new(format!("a node would not start, so nothing is written: {error}")))?;
-    if translation.data_dir.is_some() && config.data_dir != translation.data_dir {
+    if data_dir.is_some() && config.data_dir.as_deref() != data_dir {
         return Err(Failure::new(
             "a node would not find the imported data: unset FLOCKMQ__DATA_DIR".to_owned(),
         ));
@@ -191,7 +211,7 @@ fn write_data(
         Database::parse(&bytes).map_err(|error| Failure::new(format!("{}: {error}", file.display())))?;
     let contents = Contents::with_bridges(&database, translation.session_expiry_seconds_max, bridges);
     let imported = (contents.tally, database.is_final);
-    store_whole(contents, data_dir, made)?;
+    store_whole(|partial| contents.store(partial), data_dir, made)?;
     Ok(Some(imported))
 }
 
@@ -202,14 +222,18 @@ fn check_free<'a>(mut paths: impl Iterator<Item = &'a Path>) -> Result<(), Failu
 }
 
 /// Creates a data directory. It gets its name when it is whole, so that no node starts with half of it.
-fn store_whole(contents: Contents, data_dir: &Path, made: &mut Made) -> Result<(), Failure> {
+fn store_whole<T>(
+    store: impl FnOnce(&Path) -> Result<T, ImportError>,
+    data_dir: &Path,
+    made: &mut Made,
+) -> Result<T, Failure> {
     let partial = data_dir.with_extension(format!("partial-{}", std::process::id()));
     made.0.push(partial.clone());
-    contents.store(&partial).map_err(failed)?;
+    let stored = store(&partial).map_err(failed)?;
     fs::rename(&partial, data_dir).map_err(|error| cannot("write", data_dir, &error))?;
     made.0.push(data_dir.to_owned());
     let synced = data_dir.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all());
-    synced.map_err(|error| cannot("write", data_dir, &error))
+    synced.map(|()| stored).map_err(|error| cannot("write", data_dir, &error))
 }
 
 /// The files and directories that this import has created. They are removed unless it succeeds.

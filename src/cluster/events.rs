@@ -131,6 +131,7 @@ impl PeerObserver for Cluster {
 impl RegistryListener for Cluster {
     fn on_claim_seen(&self, client: &ClientId, epoch: Stamp, from: NodeId) {
         self.wills.on_claim(client, epoch, from, None);
+        self.wills.on_presence_claim(client, from);
     }
 
     fn on_session_changed(&self, client: &ClientId) {

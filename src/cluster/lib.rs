@@ -262,6 +262,7 @@ impl Cluster {
             late_messages.clone(),
             session_registry.clone(),
             wills.clone(),
+            wills.presence(),
             queries.clone(),
             standby.clone(),
             takeover.clone(),

@@ -47,7 +47,10 @@ pub(super) fn read(
         let params = own.map_or(of_layout, |own| own.value);
         url.map(|url| RequestSettings { url: url.value, method, encoding, headers: headers.clone(), params })
     };
+    let mut asks_anonymous = false;
+    section.set("ask_anonymous", &mut asks_anonymous)?;
     let settings = HttpSettings {
+        asks_anonymous,
         layout,
         login: request(url, own_params, layout.login_params(common.identity)),
         acl: request(acl_url, acl_params, layout.acl_params(common.identity)),

@@ -165,7 +165,10 @@ pub(super) fn refuse_unused_tls(
 
 /// Returns a warning if a local rule decides on everything before the permissions of a source are read.
 pub(super) fn hidden_grants(rules: &RulesSettings, settings: &Settings) -> Option<String> {
-    let index = rules.first_for_everything().filter(|_| !settings.sources.is_empty())?;
+    // With `emqx.access`, the rights of a login come first.
+    let is_hidden =
+        |it: &SourceSettings| !rules.follows_emqx || it.own.duties().asks || it.own.duties().lists_rules;
+    let index = rules.first_for_everything().filter(|_| settings.sources.iter().any(is_hidden))?;
     Some(format!(
         "auth.rule.{index} matches every client and topic, so it hides the rules and superusers of [[auth.source]]: \
          remove it, and set auth.no_match"

@@ -16,6 +16,10 @@ pub struct ConfigError {
 }
 
 impl ConfigError {
+    pub(super) fn without_origin(&self) -> String {
+        format!("{}: {}", self.key.replace(".0", ""), self.problem)
+    }
+
     pub(super) fn new(origin: &Origin, key: impl Into<String>, problem: impl Into<String>) -> Self {
         Self { origin: origin.clone(), key: key.into(), problem: problem.into().replace('\n', "; ") }
     }

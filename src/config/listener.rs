@@ -130,7 +130,7 @@ pub(super) struct AuthDraft {
     allow_anonymous: Option<bool>,
     pub(super) password_file: Option<Placed<PathBuf>>,
     binds_sessions: bool,
-    rules: RulesSettings,
+    pub(super) rules: RulesSettings,
     /// Source locations of the rules that depend on User Names.
     asking: Vec<Place>,
     pub(super) sources: Vec<Placed<SourceSettings>>,
@@ -180,7 +180,8 @@ impl Listeners {
         let has_users = |it: &ListenerDraft| it.auth.password_file.is_some() || it.auth.has_certified_users;
         let has_users =
             self.0.iter().any(has_users) || sources.iter().any(|it| it.value.own.duties().logs_in);
-        if let (None, false, Some(place)) = (&password_file, has_users, asking.first()) {
+        if let (None, false, Some(place)) = (&password_file, has_users || rules.follows_emqx, asking.first())
+        {
             return Err(place.error("user names cannot be verified: set auth.password_file"));
         }
         let password_file = password_file.map(|placed| placed.value);

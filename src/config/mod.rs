@@ -215,6 +215,20 @@ pub fn load(
     load_for(|_| Machine::default(), file, environment, flags)
 }
 
+/// Checks the text of a configuration file, without the environment. The error has the key and the problem.
+#[doc(hidden)]
+pub fn check_text(text: &str) -> Result<(), String> {
+    let basis = |draft: &Draft| Basis {
+        packet_size_max: draft.needs().packet_size_max,
+        machine: Machine::default(),
+        has_data_dir: false,
+        is_in_cluster: draft.cluster.is_some(),
+    };
+    let built =
+        tree::parse_file("", text).and_then(|root| build(basis, Inputs { root, ..Inputs::default() }, &[]));
+    built.map(drop).map_err(|error| error.without_origin())
+}
+
 /// Like `load`, but derives unset limits from the resources that `machine` reports for the data directory.
 ///
 /// # Errors
@@ -455,11 +469,16 @@ impl Draft {
         broker.auto_subscribe = rules::read_auto_subscribe(reader)?;
         let listeners = listener::read(reader, &session, open)?;
         let rate_limits = rate_limits::read(reader)?;
-        let auth = listener::read_auth(reader)?;
+        let mut auth = listener::read_auth(reader)?;
         let bridges = bridges::read(reader)?;
         let streams = streams::read(reader)?;
-        let http = http::read(reader)?;
+        let mut http = http::read(reader)?;
         http::read_cli(reader)?;
+        let mut emqx = reader.section("emqx")?;
+        emqx.set("client_events", &mut broker.has_presence_topics)?;
+        emqx.set("api", &mut http.settings.has_emqx_api)?;
+        emqx.set("access", &mut auth.rules.follows_emqx)?;
+        reader.close(emqx);
         let log = log::read(reader)?;
         let opentelemetry = opentelemetry::read(reader)?;
         let black_box = black_box::read(reader, defaults.black_box)?;

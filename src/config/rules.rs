@@ -91,6 +91,7 @@ fn add_auth_rule(
     section.fill("qos", entries(integer(0..=2_u8)), &mut rule.qos)?;
     let retain = section.take("retain", boolean)?;
     rule.retain = retain.as_ref().map(|placed| placed.value);
+    let is_fallback = section.take("fallback", boolean)?.is_some_and(|placed| placed.value);
     if !section.is_present() {
         return Ok(());
     }
@@ -115,7 +116,8 @@ fn add_auth_rule(
         // An unknown key may be a misspelling of `permission`, and is reported instead.
         return if section.has_rest() { Ok(()) } else { Err(place.error("has to be set")) };
     }
-    settings.add(rule).map_err(|problem| place.error(problem))
+    let added = if is_fallback { settings.add_fallback(rule) } else { settings.add(rule) };
+    added.map_err(|problem| place.error(problem))
 }
 
 /// Reads all sections of a name. When there is none an empty one is read, so that its keys are known for

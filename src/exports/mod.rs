@@ -9,6 +9,7 @@ pub mod auth;
 pub mod broker;
 pub mod cluster;
 pub mod http;
+pub mod mosquitto;
 pub(crate) mod mqtt;
 pub(crate) mod runtime;
 pub mod server;

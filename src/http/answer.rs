@@ -93,6 +93,7 @@ impl Routers {
 pub(super) fn router(state: State) -> Router {
     routes()
         .into_router()
+        .merge(state.emqx.as_ref().map_or_else(Router::new, |_| super::emqx::router()))
         .fallback(unknown)
         .method_not_allowed_fallback(method_not_allowed)
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))

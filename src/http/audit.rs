@@ -15,8 +15,21 @@ const SUBJECTS: &[&str] = &[
     "kind", "key", "file", "revision", "prune", "dry_run",
 ];
 /// The fields that name a user, a rule or a key. Passwords and hashes are not among them.
-const ACCESS_SUBJECTS: &[&str] =
-    &["name", "role", "permission", "action", "priority", "user", "client_id", "topic_eq"];
+const ACCESS_SUBJECTS: &[&str] = &[
+    "name",
+    "role",
+    "permission",
+    "action",
+    "priority",
+    "user",
+    "client_id",
+    "topic_eq",
+    "user_id",
+    "is_superuser",
+    "username",
+    "clientid",
+    "as",
+];
 /// Most characters of a request's path, and of its subject, in a line.
 const CHARS_MAX: usize = 1_000;
 
@@ -74,7 +87,17 @@ impl Drop for Entry {
 }
 
 fn subject(body: &[u8]) -> Option<String> {
-    let body: Value = serde_json::from_slice(body).ok()?;
+    match serde_json::from_slice(body).ok()? {
+        // EMQX's API takes lists of changes.
+        Value::Array(items) => {
+            let subjects: Vec<String> = items.iter().take(CHARS_MAX).filter_map(subject_of).collect();
+            (!subjects.is_empty()).then(|| shortened(&subjects.join("; ")))
+        }
+        body => subject_of(&body),
+    }
+}
+
+fn subject_of(body: &Value) -> Option<String> {
     let field = |name: &&str| match &body[*name] {
         Value::String(text) => Some(format!("{name}={}", without_token(text))),
         value @ (Value::Number(_) | Value::Bool(_)) => Some(format!("{name}={value}")),

@@ -77,17 +77,20 @@ async fn add(
 ) -> Result<Json<BanAdded>, Refusal> {
     let BanOrder { who, seconds, reason } = permit(&state, &headers, body)?;
     let who = parse(&who)?;
+    let banned = who.to_string();
+    Ok(Json(BanAdded { banned, disconnected: ban(&state, who, seconds, &reason)? }))
+}
+
+/// Makes a ban, and returns the number of clients that this node has disconnected.
+pub(super) fn ban(state: &State, who: Banned, seconds: Option<u64>, reason: &str) -> Result<usize, Refusal> {
     if seconds == Some(0) {
         return Err(Refusal::wrong("seconds: a ban lasts for one at least; without it, for ever"));
     }
     if REASON_BYTES_MAX < reason.len() {
         return Err(Refusal::wrong(format!("reason: it has more than {REASON_BYTES_MAX} bytes")));
     }
-    let named = who.to_string();
-    let banned = state.broker.bans().ban(clock::now(), who, seconds.map(Duration::from_secs), &reason);
-    let disconnected =
-        banned.map_err(|error| Refusal::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string()))?;
-    Ok(Json(BanAdded { banned: named, disconnected }))
+    let banned = state.broker.bans().ban(clock::now(), who, seconds.map(Duration::from_secs), reason);
+    banned.map_err(|error| Refusal::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string()))
 }
 
 /// A ban that has ended.

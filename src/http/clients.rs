@@ -37,7 +37,11 @@ pub(super) fn register(routes: &mut Routes) {
         (status = 200, description = "The session.", body = ClientFound),
         (status = 404, description = "No node has such a session."),
         (status = 502, description = "No session was found, and a node did not answer.")))]
-async fn find(Shared(state): Shared<State>, id: Id, RawQuery(query): RawQuery) -> Result<Response, Refusal> {
+pub(crate) async fn find(
+    Shared(state): Shared<State>,
+    id: Id,
+    RawQuery(query): RawQuery,
+) -> Result<Response, Refusal> {
     let id = self::id(id)?;
     let query = Query::parse(query.as_deref().unwrap_or_default(), &[NODE, SCOPE]).map_err(Refusal::wrong)?;
     let audience = Audience::of(&state, &query)?;
@@ -120,7 +124,7 @@ async fn details(
         (status = 200, description = "The client is disconnected.", body = ClientKicked),
         (status = 404, description = "No node has such a client."),
         (status = 502, description = "No client was found, and a node did not answer.")))]
-async fn kick(
+pub(crate) async fn kick(
     Shared(state): Shared<State>,
     headers: HeaderMap,
     id: Id,

@@ -19,13 +19,13 @@ use super::access::user_file;
 use super::answer::{Routers, refuse};
 use super::audit::Entry;
 use super::backups::STEP_BODY_BYTES_MAX;
-use super::dashboard;
 use super::hosts::HostNames;
-use super::logins::{Caller, Logins};
+use super::logins::{Caller, Denial, Logins};
 use super::recheck::Login;
 use super::settings::BODY_BYTES_MAX;
 use super::state::State;
 use super::stream::Renewal;
+use super::{dashboard, emqx};
 
 /// The paths that need neither a login nor TLS, because the probes of balancers and orchestrators have neither.
 pub(super) const OPEN_PATHS: [&str; 2] = ["/health/live", "/health/ready"];
@@ -43,6 +43,7 @@ pub(super) struct Sender {
 pub(super) struct Gate {
     routers: Routers,
     anonymous_may_change: bool,
+    has_emqx_api: bool,
     cluster: Option<Arc<Cluster>>,
     logins: Logins,
     host_names: Arc<HostNames>,
@@ -53,14 +54,38 @@ impl Gate {
         Self {
             routers,
             anonymous_may_change: state.changes.allowed,
+            has_emqx_api: state.emqx.is_some(),
             cluster: state.cluster.clone(),
-            logins: Logins::new(state.changes.accounts.clone(), Arc::clone(&state.metrics), tasks),
+            logins: Logins::new(state.changes.accounts.clone(), Arc::clone(&state.metrics), tasks)
+                .with_emqx_logins(state.emqx.as_ref().and(state.changes.access.clone())),
             host_names: Arc::new(host_names),
         }
     }
 
     pub(super) async fn answer(&self, sender: Sender, mut request: Request<Incoming>) -> Response {
-        if let Err(host) = self.host_names.check(request.method(), request.headers()) {
+        if self.has_emqx_api {
+            emqx::normalize(request.uri_mut());
+        }
+        match (emqx::has_path(request.uri().path()), self.has_emqx_api) {
+            (true, true) => {
+                let codes = emqx::ErrorCodes::of(&request);
+                codes.translate(self.check_and_route(sender, request, true).await).await
+            }
+            (true, false) if request.uri().path() != emqx::STATUS => {
+                refuse(StatusCode::NOT_FOUND, "EMQX's API is off: set emqx.api = true, or use /api/v1")
+            }
+            _ => self.check_and_route(sender, request, false).await,
+        }
+    }
+
+    async fn check_and_route(
+        &self,
+        sender: Sender,
+        mut request: Request<Incoming>,
+        is_emqx: bool,
+    ) -> Response {
+        // EMQX's API tells nothing without credentials, so DNS rebinding gains nothing there.
+        if !is_emqx && let Err(host) = self.host_names.check(request.method(), request.headers()) {
             let error = format!(
                 "this node has no name {host:?}: ask it by its address, or add the name to http.host_names"
             );
@@ -68,6 +93,7 @@ impl Gate {
         }
         // The handlers of this method check the role before they read the body.
         let body_bytes_max = match (request.method(), request.uri().path()) {
+            _ if is_emqx => emqx::BODY_BYTES_MAX,
             (&Method::PUT, user_file::PATH) => user_file::BODY_BYTES_MAX,
             (&Method::PUT, _) => STEP_BODY_BYTES_MAX,
             _ => BODY_BYTES_MAX,
@@ -75,18 +101,24 @@ impl Gate {
         if request.body().size_hint().lower() > body_bytes_max as u64 {
             return too_large();
         }
-        if OPEN_PATHS.contains(&request.uri().path()) {
+        if OPEN_PATHS.contains(&request.uri().path()) || (is_emqx && emqx::is_status(request.uri().path())) {
             return route(self.routers.get(false), request.map(Body::new)).await;
         }
         if sender.lacks_tls {
             let error = "this port speaks HTTPS: use https:// in the address, and --cafile for a private CA";
             return refuse(StatusCode::BAD_REQUEST, error);
         }
+        if is_emqx && request.uri().path() == emqx::LOGIN {
+            request.extensions_mut().insert((self.logins.clone(), sender.address.ip()));
+            return route(self.routers.get(false), request.map(Body::new)).await;
+        }
         if dashboard::is_public(request.uri().path()) {
             return route(self.routers.get(false), request.map(Body::new)).await;
         }
         let renewal = self.logins.next_renewal();
         let caller = match self.logins.identify(sender.address.ip(), request.headers()).await {
+            Ok(Caller::Anonymous) if is_emqx => return refuse(StatusCode::UNAUTHORIZED, emqx::NEEDS_LOGIN),
+            Err(Denial::Missing) if is_emqx => return refuse(StatusCode::UNAUTHORIZED, emqx::NEEDS_LOGIN),
             Ok(caller) => caller,
             Err(denial) => return dashboard::deny(denial, request.uri().path(), request.headers()),
         };
@@ -110,7 +142,9 @@ impl Gate {
             logins: self.logins.clone(),
             cluster: self.cluster.clone(),
         };
-        if is_stranger || ![Method::POST, Method::DELETE].contains(request.method()) {
+        let is_change = [Method::POST, Method::DELETE].contains(request.method())
+            || (is_emqx && request.method() == Method::PUT);
+        if is_stranger || !is_change {
             return match login.admit_reading().await {
                 Ok(()) => route(router, request.map(Body::new)).await,
                 Err(denial) => denial.into_response(),
@@ -118,7 +152,8 @@ impl Gate {
         }
         let mut entry = Entry::new(&login.caller, sender.address, request.method(), request.uri());
         let (head, body) = request.into_parts();
-        let response = match Limited::new(body, BODY_BYTES_MAX).collect().await {
+        let body_bytes_max = if may_change { body_bytes_max } else { BODY_BYTES_MAX };
+        let response = match Limited::new(body, body_bytes_max).collect().await {
             Ok(body) => {
                 let body = body.to_bytes();
                 entry.on_body(&body);

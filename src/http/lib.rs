@@ -18,6 +18,7 @@ mod counters;
 mod dashboard;
 mod dashboard_files;
 mod doctor;
+mod emqx;
 mod explain;
 mod failed_logins;
 mod fingerprints;
@@ -110,6 +111,7 @@ pub struct Server {
     listener: TcpListener,
     address: SocketAddr,
     host_names: HostNames,
+    has_emqx_api: bool,
     certificates: Option<Arc<Certificates>>,
 }
 
@@ -121,7 +123,13 @@ impl Server {
         let refused = |error| BindError { bind, error };
         let listener = TcpListener::bind(bind).await.map_err(refused)?;
         let address = listener.local_addr().map_err(refused)?;
-        Ok(Self { listener, address, host_names: HostNames::new(&settings.host_names), certificates: None })
+        Ok(Self {
+            listener,
+            address,
+            host_names: HostNames::new(&settings.host_names),
+            has_emqx_api: settings.has_emqx_api,
+            certificates: None,
+        })
     }
 
     /// Serves HTTPS with these certificates, if there are any.
@@ -146,8 +154,14 @@ impl Server {
     /// Answers until the tasks are asked to stop.
     pub fn start(self, state: State, tasks: &Tasks) {
         let is_on_loopback = self.address.ip().is_loopback();
-        let state =
-            State { readers: Readers::new(tasks.clone()), tasks: tasks.clone(), is_on_loopback, ..state };
+        let emqx = self.has_emqx_api.then(Arc::default);
+        let state = State {
+            readers: Readers::new(tasks.clone()),
+            tasks: tasks.clone(),
+            is_on_loopback,
+            emqx,
+            ..state
+        };
         tasks.spawn("monitor", monitor::run(state.clone()));
         let routers = answer::Routers::new(&state);
         if let Some(cluster) = &state.cluster {

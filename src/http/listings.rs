@@ -83,7 +83,11 @@ async fn clients(state: Shared<State>, headers: HeaderMap, query: RawQuery) -> R
             description = "A pattern for the user name."),
         ("connected" = Option<bool>, Query, description = "Selects the sessions with, or without, a connection.")),
     responses((status = 200, description = "One page.", body = SessionPage)))]
-async fn sessions(state: Shared<State>, headers: HeaderMap, query: RawQuery) -> Result<Response, Refusal> {
+pub(crate) async fn sessions(
+    state: Shared<State>,
+    headers: HeaderMap,
+    query: RawQuery,
+) -> Result<Response, Refusal> {
     list(Kind::Sessions, &state, &headers, query).await
 }
 
@@ -99,7 +103,7 @@ async fn sessions(state: Shared<State>, headers: HeaderMap, query: RawQuery) -> 
         ("topic" = Option<String>, Query, description = "Selects the subscriptions that match this Topic Name."),
         ("share" = Option<String>, Query, description = "Selects the shared subscriptions of this group.")),
     responses((status = 200, description = "One page.", body = SubscriptionPage)))]
-async fn subscriptions(
+pub(crate) async fn subscriptions(
     state: Shared<State>,
     headers: HeaderMap,
     query: RawQuery,

@@ -13,8 +13,9 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use flockmq_auth::http_users::{User, Users};
-use flockmq_auth::managed::{ApiKeys, KEY, KEY_PREFIX};
+use flockmq_auth::http_users::{LOGIN_PREFIX, User, Users};
+use flockmq_auth::managed::{ApiKeys, DECOY_SEED, KEY, KEY_PREFIX};
+use flockmq_cluster::AccessRegistry;
 use flockmq_runtime::metrics::{Metrics, ReasonLabel};
 use flockmq_runtime::net::clock;
 use flockmq_runtime::net::places::Source;
@@ -120,12 +121,71 @@ pub(super) struct Logins {
     checks: Arc<Semaphore>,
     counters: HttpMetrics,
     tasks: Tasks,
+    /// The registry with the secret for login tokens; `None` without `emqx.api`.
+    emqx: Option<Arc<AccessRegistry>>,
 }
 
 impl Logins {
     pub(super) fn new(accounts: Accounts, metrics: Arc<Metrics>, tasks: Tasks) -> Self {
         let checks = Arc::new(Semaphore::new(PASSWORD_CHECKS_MAX));
-        Self { accounts, failed: Arc::default(), checks, counters: HttpMetrics::new(&metrics), tasks }
+        Self {
+            accounts,
+            failed: Arc::default(),
+            checks,
+            counters: HttpMetrics::new(&metrics),
+            tasks,
+            emqx: None,
+        }
+    }
+
+    /// Also accepts the credentials of EMQX's API, if there is a registry: keys by Basic, and login tokens.
+    pub(super) fn with_emqx_logins(self, emqx: Option<Arc<AccessRegistry>>) -> Self {
+        Self { emqx, ..self }
+    }
+
+    /// Checks the password of a user of `http.users_file`.
+    pub(super) async fn log_in(
+        &self,
+        address: IpAddr,
+        name: String,
+        password: String,
+    ) -> Result<User, Denial> {
+        let (source, known) = (Source::of(address), self.accounts.known.load_full());
+        let users = known.users.as_ref().ok_or_else(|| self.on_failure(source, Denial::Wrong))?;
+        self.check_password(source, users, name, password.into_bytes()).await
+    }
+
+    /// Makes a login token that all nodes accept until `expires_ms`, or until the user's password changes.
+    pub(super) fn login_token(&self, user: &User, expires_ms: u64) -> Option<String> {
+        let seed = self.emqx.as_ref()?.get(DECOY_SEED)?.value.clone()?;
+        self.accounts.known.load().users.as_ref()?.login_token(user.name.as_str(), expires_ms, &seed)
+    }
+
+    /// Checks credentials that only EMQX's API has. Returns `None` for all others.
+    fn identify_as_emqx(&self, source: Source, headers: &HeaderMap) -> Option<Result<User, Denial>> {
+        let (registry, now) = (self.emqx.as_ref()?, clock::unix_ms());
+        if let Some(token) =
+            credentials(headers, "Bearer").filter(|it| it.starts_with(LOGIN_PREFIX.as_bytes()))
+        {
+            let (known, seed) =
+                (self.accounts.known.load(), registry.get(DECOY_SEED).and_then(|it| it.value.clone()));
+            let user = known
+                .users
+                .as_ref()
+                .zip(seed)
+                .and_then(|(users, seed)| users.check_login_token(token, now, &seed).cloned());
+            // A token cannot be guessed, and an expired one must not lock its user out of the next login.
+            return Some(user.ok_or_else(|| self.count("wrong", Denial::Wrong)));
+        }
+        let ((name, secret), keys) = (basic(headers)?, self.accounts.keys.load());
+        let holder = keys.check_secret(&name, &secret, now);
+        // A user of `http.users_file` may have the name of a key.
+        if !keys.has_login(&name) || (holder.is_none() && self.accounts.has_users()) {
+            return None;
+        }
+        // An imported secret may be short, so a lockout applies.
+        let admitted = if secret.starts_with(KEY_PREFIX.as_bytes()) { Ok(()) } else { self.admit(source) };
+        Some(admitted.and_then(|()| holder.cloned().ok_or_else(|| self.on_failure(source, Denial::WrongKey))))
     }
 
     /// A token that is cancelled when the accounts are replaced next.
@@ -135,6 +195,9 @@ impl Logins {
 
     pub(super) async fn identify(&self, address: IpAddr, headers: &HeaderMap) -> Result<Caller, Denial> {
         let source = Source::of(address);
+        if let Some(user) = self.identify_as_emqx(source, headers) {
+            return user.map(Caller::User);
+        }
         let known = self.accounts.known.load_full();
         let is_anonymous = !headers.contains_key(header::AUTHORIZATION) || is_logged_out(headers);
         let claim = if is_anonymous { Claim::None } else { token::claim(known.token.as_ref(), headers) };

@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use flockmq_broker::{Announcement, Properties, PublishDurability, Refused, Safety};
+use flockmq_broker::{Announced, Announcement, Properties, PublishDurability, Refused, Safety};
 use flockmq_cluster::NodeId;
 use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};
@@ -113,26 +113,7 @@ async fn publish(
     body: Body<Message>,
 ) -> Result<Response, Refusal> {
     let message = permit(&state, &headers, body)?;
-    let announcement = announcement(message)?;
-    state.broker.caught_up().await;
-    if !state.broker.await_thaw(None).await {
-        let error = "this node hears no majority of its cluster: publish at another node";
-        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
-    }
-    state.broker.admin().publisher.room_for(&announcement).await;
-    super::recheck::credentials().await?;
-    if state.broker.backups().is_closed() {
-        let error = "this node restores a backup or waits for one, so the message would miss its subscribers";
-        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
-    }
-    let announced =
-        state.broker.admin().publisher.publish(clock::now(), &announcement).map_err(|refused| {
-            let status = match refused {
-                Refused::Topic(_) => StatusCode::FORBIDDEN,
-                Refused::Full | Refused::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,
-            };
-            Refusal::new(status, refused.to_string())
-        })?;
+    let announced = announce(&state, &announcement(message)?).await?;
     until_safe(&announced.durability).await?;
     let answer = PublishOutcome {
         id: state.identity.id,
@@ -144,6 +125,28 @@ async fn publish(
         delay_seconds: announced.delay_seconds,
     };
     Ok(Json(answer).into_response())
+}
+
+/// Publishes a message as soon as the node can. The caller waits for its durability.
+pub(super) async fn announce(state: &State, announcement: &Announcement) -> Result<Announced, Refusal> {
+    state.broker.caught_up().await;
+    if !state.broker.await_thaw(None).await {
+        let error = "this node hears no majority of its cluster: publish at another node";
+        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
+    }
+    state.broker.admin().publisher.room_for(announcement).await;
+    super::recheck::credentials().await?;
+    if state.broker.backups().is_closed() {
+        let error = "this node restores a backup or waits for one, so the message would miss its subscribers";
+        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
+    }
+    state.broker.admin().publisher.publish(clock::now(), announcement).map_err(|refused| {
+        let status = match refused {
+            Refused::Topic(_) => StatusCode::FORBIDDEN,
+            Refused::Full | Refused::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,
+        };
+        Refusal::new(status, refused.to_string())
+    })
 }
 
 /// Waits for the same durability as a client's PUBACK.

@@ -33,7 +33,7 @@ pub(super) fn register(routes: &mut Routes) {
 
 /// One page of the clients that were found.
 #[derive(Serialize, ToSchema)]
-struct SearchPage {
+pub(crate) struct SearchPage {
     /// The id of the node that answers.
     id: NodeId,
     /// The name of that node.
@@ -127,7 +127,7 @@ struct Search {
         ("state" = Option<String>, Query, pattern = "^(all|connected|away|slow|refused)$",
             description = "The clients to list. `all`, the default, is those with a session.")),
     responses((status = 200, description = "One page.", body = SearchPage)))]
-async fn search(
+pub(crate) async fn search(
     Shared(state): Shared<State>,
     RawQuery(query): RawQuery,
 ) -> Result<Json<SearchPage>, Refusal> {

@@ -21,6 +21,8 @@ pub struct Settings {
     pub tls: Option<flockmq_runtime::tls::Settings>,
     /// Names allowed in `Host`, besides IP addresses and names without a dot.
     pub host_names: Vec<String>,
+    /// Whether the common part of EMQX's REST API is served below `/api/v5`.
+    pub has_emqx_api: bool,
 }
 
 impl Settings {
@@ -49,6 +51,7 @@ impl Default for Settings {
             users_file: None,
             tls: None,
             host_names: Vec::new(),
+            has_emqx_api: false,
         }
     }
 }

@@ -58,6 +58,8 @@ pub struct State {
     pub(super) user_file_reader: Option<UserFileReader>,
     /// Whether only this machine reaches the HTTP port.
     pub(super) is_on_loopback: bool,
+    /// `None` without `emqx.api`.
+    pub(super) emqx: Option<Arc<crate::emqx::Cursors>>,
     /// The source of alarms about TLS files.
     pub(super) certificates: Watcher,
     pub(super) monitor: Arc<Monitor>,
@@ -98,6 +100,7 @@ impl State {
             user_file_reader: None,
             scrape: Scrape::default(),
             is_on_loopback: false,
+            emqx: None,
             questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
             readers: Readers::new(Tasks::new()),
         }

@@ -50,6 +50,8 @@ pub struct Duties {
     pub asks: bool,
     /// Whether it can know a client by a token alone, so that clients without a valid name are asked about too.
     pub names_user: bool,
+    /// Whether it also decides on clients without a name or a password.
+    pub logs_in_anonymous: bool,
     /// The facts that its answers depend on, beside [`Facts::name`] and the password. They key the cache.
     pub placeholders: Placeholders,
 }

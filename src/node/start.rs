@@ -57,6 +57,15 @@ impl Node {
         renewal: Option<Renewal>,
         process: Option<Arc<dyn Process>>,
     ) -> Result<Self, ConfigError> {
+        Self::start_with(config, renewal, process, Vec::new()).await
+    }
+
+    pub(super) async fn start_with(
+        config: Config,
+        renewal: Option<Renewal>,
+        process: Option<Arc<dyn Process>>,
+        observers: Vec<super::builder::Observer>,
+    ) -> Result<Self, ConfigError> {
         let mut inputs = Inputs::read(&config)?;
         let (mut base, access) = Base::open(config, renewal).await?;
         let registry = Arc::clone(&access.registry);
@@ -79,6 +88,7 @@ impl Node {
         let accounts = http::Accounts::default();
         access.start(&broker, &accounts, tasks).await;
         base.prepare_restore(&broker, &registry);
+        observers.into_iter().for_each(|(kinds, observer)| broker.workers().observe(&kinds, observer));
         broker.workers().configure(base.bridges.replace(bridges));
         broker.streams().configure(config.streams.clone());
         let http_certificates = http_files.certificates.map(|loaded| Certificates::new("http", loaded));

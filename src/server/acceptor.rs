@@ -70,6 +70,7 @@ impl Acceptor {
     pub fn new(shared: Arc<Shared>, settings: Listener, session: &Arc<session::Settings>) -> Self {
         let handshakes = Places::new(settings.handshakes_max);
         let listener = shared.counters.of_listener(&settings.name);
+        let port = settings.bind.port();
         let in_force = Arc::new(ArcSwap::from_pointee(InForce::new(&shared, settings, session)));
         let (all, metrics) = (Arc::clone(&shared.open), Arc::clone(&shared.metrics));
         let counters = Arc::new(Counters {
@@ -80,6 +81,7 @@ impl Acceptor {
             tracer: Arc::clone(&shared.tracer),
             parking: Arc::clone(&shared.parking),
             started: shared.started,
+            port,
         });
         Self { shared, in_force, certificates: None, counters, handshakes }
     }
@@ -252,6 +254,8 @@ struct Counters {
     parking: Arc<Parking>,
     /// The start of the server.
     started: Instant,
+    /// The configured port, or 0.
+    port: u16,
 }
 
 /// A slot in the listener's and the node's connection limits, released on drop.
@@ -264,6 +268,10 @@ impl Place {
         counters.listener.connections.inc();
         counters.listener.accepted.inc();
         Self(Arc::clone(counters))
+    }
+
+    pub(super) fn port(&self) -> u16 {
+        self.0.port
     }
 
     pub(super) fn on_read(&self, bytes: usize) {

@@ -335,6 +335,10 @@ impl Wire for Connection {
         true
     }
 
+    fn local_port(&self) -> u16 {
+        self.place.port()
+    }
+
     fn arrival(&self) -> Option<Arrival> {
         let &Admitted { ref address, at_ns, keep_alive, clean_start, .. } = self.admitted.get()?;
         let address = match address {

@@ -57,7 +57,7 @@ pub trait HashPool: Send + Sync {
 pub struct Coverage {
     /// Whether a source lets clients in.
     pub logs_in: bool,
-    /// Whether such a source knows clients by their Client Identifier, so that they need no User Name.
+    /// Whether such a source knows clients by their Client Identifier or their certificate, so that they need no User Name.
     pub by_client_id: bool,
     /// Whether a source restricts local users and anonymous clients too.
     pub restricts_all: bool,

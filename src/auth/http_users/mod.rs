@@ -16,6 +16,7 @@ pub use file::{FileError, UsersFile};
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
+use super::hashes::HashScheme;
 use super::password::Password;
 use super::user_name::{UserName, UserNameError};
 use super::verifier::{Hash, ITERATIONS, SALT_BYTES, Verifier, VerifierError, decode_hash, hmac};
@@ -26,6 +27,10 @@ const USERS_MAX: usize = 10_000;
 const TOKEN_SCHEME: &str = "TOKEN-SHA-256$";
 /// The prefix of a token, by which people and secret scanners recognize one.
 const TOKEN_PREFIX: &str = "flockmq_";
+
+/// The beginning of a token from `POST /api/v5/login`.
+#[doc(hidden)]
+pub const LOGIN_PREFIX: &str = "flockmq-login-";
 
 /// The rights of a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +78,9 @@ pub enum Credential {
     Password(Verifier),
     /// The SHA-256 digest of a token.
     Token([u8; 32]),
+    /// An imported password hash whose text names its algorithm.
+    #[doc(hidden)]
+    Foreign(String),
 }
 
 impl Credential {
@@ -87,6 +95,9 @@ impl Credential {
     fn parse(text: &str) -> Result<Self, LineError> {
         match text.strip_prefix(TOKEN_SCHEME) {
             Some(digest) => decode_hash(digest).map(Self::Token).ok_or(LineError::Token),
+            None if text.starts_with("$sha256$") && HashScheme::Auto.named(text, "").is_ok() => {
+                Ok(Self::Foreign(text.to_owned()))
+            }
             None => Ok(Self::Password(Verifier::parse(text)?)),
         }
     }
@@ -94,6 +105,7 @@ impl Credential {
     fn text(&self) -> String {
         match self {
             Self::Password(verifier) => verifier.text(),
+            Self::Foreign(text) => text.clone(),
             Self::Token(digest) => format!("{TOKEN_SCHEME}{}", BASE64_STANDARD.encode(digest)),
         }
     }
@@ -164,7 +176,7 @@ pub struct Users {
 
 struct PasswordUser {
     user: User,
-    verifier: Verifier,
+    credential: Credential,
     /// A keyed digest of the password, once the slow hash has confirmed it.
     proven: OnceLock<Hash>,
 }
@@ -186,9 +198,9 @@ impl Users {
                 return Err((n, LineError::TooMany));
             }
             match credential {
-                Credential::Password(verifier) => {
+                Credential::Password(_) | Credential::Foreign(_) => {
                     let name = user.name.clone();
-                    users.passwords.insert(name, PasswordUser { user, verifier, proven: OnceLock::new() });
+                    users.passwords.insert(name, PasswordUser { user, credential, proven: OnceLock::new() });
                 }
                 Credential::Token(digest) => {
                     if let Some(earlier) = digests.insert(digest, n) {
@@ -238,15 +250,40 @@ impl Users {
     #[must_use]
     pub fn check_password(&self, name: &str, password: &[u8]) -> Option<&User> {
         let parsed = Password::parse(password).ok()?;
-        let Some(known) = self.passwords.get(name) else {
-            std::hint::black_box(Verifier::new(&parsed, &[0; SALT_BYTES], ITERATIONS));
-            return None;
+        let known = self.passwords.get(name);
+        let is_right = match known.map(|it| &it.credential) {
+            Some(Credential::Password(verifier)) => verifier.matches_password(&parsed),
+            other => {
+                std::hint::black_box(Verifier::new(&parsed, &[0; SALT_BYTES], ITERATIONS));
+                let stored = other.and_then(|it| HashScheme::Auto.read(it.text().as_bytes(), &[]).ok());
+                stored.is_some_and(|it| it.matches(password))
+            }
         };
-        if !known.verifier.matches_password(&parsed) {
-            return None;
-        }
+        let known = known.filter(|_| is_right)?;
         known.proven.get_or_init(|| self.digest(name, password));
         Some(&known.user)
+    }
+
+    /// Makes a token for a user who has logged in. It is signed with the user's hash and the cluster's secret `seed`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn login_token(&self, name: &str, expires_ms: u64, seed: &str) -> Option<String> {
+        let claims = format!("{LOGIN_PREFIX}{}.{expires_ms}", BASE64_URL_SAFE_NO_PAD.encode(name));
+        let stored = self.passwords.get(name)?.credential.text();
+        let signature =
+            hmac(&Sha256::digest(format!("login:{seed}")), &[stored.as_bytes(), claims.as_bytes()]);
+        Some(format!("{claims}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature)))
+    }
+
+    /// The user of a [login token](Users::login_token) that is valid at this time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn check_login_token(&self, token: &[u8], unix_ms: u64, seed: &str) -> Option<&User> {
+        let mut parts = str::from_utf8(token).ok()?.strip_prefix(LOGIN_PREFIX)?.split('.');
+        let name = String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(parts.next()?).ok()?).ok()?;
+        let expires_ms = parts.next()?.parse().ok().filter(|end| unix_ms < *end)?;
+        let is_signed = bool::from(self.login_token(&name, expires_ms, seed)?.as_bytes().ct_eq(token));
+        self.passwords.get(name.as_str()).map(|it| &it.user).filter(|_| is_signed)
     }
 
     fn digest(&self, name: &str, password: &[u8]) -> Hash {

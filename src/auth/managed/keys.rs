@@ -29,8 +29,11 @@ pub struct ApiKey {
     pub role: String,
     /// The end of the key, in milliseconds since 1970.
     pub expires_ms: Option<u64>,
-    /// The SHA-256 of the token, in Base64.
+    /// The SHA-256 of the token, in Base64. For an imported key, that of its salt and its secret.
     digest: String,
+    /// The name that an imported key has in Basic authentication, and its salt in Base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    imported: Option<(String, String)>,
 }
 
 impl ApiKey {
@@ -39,7 +42,15 @@ impl ApiKey {
     pub fn new(role: Role, expires_ms: Option<u64>, random: [u8; 32]) -> (String, Self) {
         let token = format!("{KEY_PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(random));
         let digest = BASE64_STANDARD.encode(Sha256::digest(&token));
-        (token, Self { role: role.to_string(), expires_ms, digest })
+        (token, Self { role: role.to_string(), expires_ms, digest, imported: None })
+    }
+
+    /// Makes the stored form of one of EMQX's keys, whose `digest` is the SHA-256 of `salt` and the secret.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn imported(role: Role, expires_ms: Option<u64>, login: &str, salt: &[u8], digest: &[u8]) -> Self {
+        let imported = Some((login.to_owned(), BASE64_STANDARD.encode(salt)));
+        Self { role: role.to_string(), expires_ms, digest: BASE64_STANDARD.encode(digest), imported }
     }
 
     /// Reads the text of an entry.
@@ -97,11 +108,36 @@ impl ApiKeys {
         let said: Hash = Sha256::digest(token).into();
         let mut holder = None;
         for (digest, user, key) in &self.0 {
-            if bool::from(digest.ct_eq(&said)) && !key.is_expired(unix_ms) {
+            if bool::from(digest.ct_eq(&said)) && !key.is_expired(unix_ms) && key.imported.is_none() {
                 holder = Some(user);
             }
         }
         holder
+    }
+
+    /// Whether a key has this name in Basic authentication.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_login(&self, login: &str) -> bool {
+        self.with_login(login).next().is_some()
+    }
+
+    /// The holder of the key with this name in Basic authentication, if the secret is its own and valid at this time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn check_secret(&self, login: &str, secret: &[u8], unix_ms: u64) -> Option<&User> {
+        self.with_login(login).find_map(|(digest, user, key)| {
+            let salt = key.imported.as_ref().map_or(Ok(Vec::new()), |(_, salt)| BASE64_STANDARD.decode(salt));
+            let said: Hash = Sha256::new().chain_update(salt.ok()?).chain_update(secret).finalize().into();
+            (bool::from(digest.ct_eq(&said)) && !key.is_expired(unix_ms)).then_some(user)
+        })
+    }
+
+    fn with_login(&self, login: &str) -> impl Iterator<Item = &(Hash, User, ApiKey)> {
+        self.0.iter().filter(move |(_, user, key)| match &key.imported {
+            Some((own, _)) => own == login,
+            None => super::split_key(user.name.as_str()).1 == login,
+        })
     }
 
     /// Whether some key may make changes at this time.

@@ -3,6 +3,7 @@
 //! The cluster replicates each as a key, `KIND:NAME`, and a text. This module reads and writes those texts, and holds
 //! the forms in which a node checks clients and requests against them.
 
+mod emqx;
 mod guard;
 mod keys;
 mod rule_set;
@@ -16,6 +17,7 @@ mod table_tests;
 mod tests;
 mod users;
 
+pub use emqx::{SHARED_RULES_COMMENT, add_emqx_topic, shared_rule};
 pub use guard::{GUARD_KEY, GUARD_TEXT, needs_guard};
 pub use keys::{API_KEYS_MAX, ApiKey, ApiKeys, KEY_PREFIX, check_key_name};
 pub use rule_set::{ImportedRule, RuleSetId, RuleSetKind};

@@ -164,7 +164,7 @@ impl ImportedRule {
         self.clone().for_everyone().new_settings().map(drop)
     }
 
-    fn for_everyone(self) -> ManagedRule {
+    pub(super) fn for_everyone(self) -> ManagedRule {
         let Self { permission, action, topic, topic_eq, qos, retain } = self;
         ManagedRule { action, topic, topic_eq, qos, retain, ..ManagedRule::new(permission) }
     }

@@ -152,6 +152,12 @@ impl RuleTable {
         rule.owner().map_or(rules.general.len(), |owner| rules.of(owner).len())
     }
 
+    /// The number of general rules.
+    #[must_use]
+    pub fn count_general(&self) -> usize {
+        self.rules.read().general.len()
+    }
+
     /// At most `max` rules behind `after`, in the order in which they are checked.
     #[must_use]
     pub fn page(

@@ -110,7 +110,7 @@ async fn publish(
             Admission::Rejected(letter) => letters.push(letter),
         }
     }
-    let refused = publisher.store(&messages).await?;
+    let refused = publisher.store(&messages, Direction::In).await?;
     intake.on_published(messages.len() - refused.len());
     for (index, rejection) in refused {
         letters

@@ -1,6 +1,7 @@
 //! The loops that move messages between a worker's session and a [`Connector`].
 
 mod incoming;
+mod local;
 mod outgoing;
 mod publisher;
 
@@ -8,6 +9,7 @@ use std::convert::Infallible;
 
 use async_trait::async_trait;
 use flockmq_runtime::workers::{FromBroker, SessionClosed, ToBroker, WorkerSession};
+pub(crate) use local::Republisher;
 use outgoing::Outgoing;
 use publisher::Publisher;
 pub(crate) use publisher::is_temporary;
@@ -30,7 +32,7 @@ pub struct Pumps<C>(pub C);
 #[async_trait]
 impl<C: Connector> Driver for Pumps<C> {
     async fn run(&self, worker: &Worker, session: &dyn WorkerSession) {
-        run(&self.0, worker, session).await;
+        run(&self.0, worker, session, &Publisher::new(worker, session)).await;
     }
 
     async fn probe(&self, server: Option<&Server>, sample: Option<&Record>) -> Result<(), ProbeFailure> {
@@ -38,8 +40,12 @@ impl<C: Connector> Driver for Pumps<C> {
     }
 }
 
-async fn run(connector: &dyn Connector, worker: &Worker, session: &dyn WorkerSession) {
-    let publisher = Publisher::new(worker, session);
+async fn run(
+    connector: &dyn Connector,
+    worker: &Worker,
+    session: &dyn WorkerSession,
+    publisher: &Publisher<'_>,
+) {
     let outgoing = Outgoing::new(connector, worker, session);
     let intake = Intake::new(worker, session);
     // There is room for every Packet Identifier, so the answers to the publisher never wait behind events.
@@ -48,9 +54,9 @@ async fn run(connector: &dyn Connector, worker: &Worker, session: &dyn WorkerSes
     tokio::select! {
         // Queued events arrive first, so that a worker with a backlog does not check its target as an idle one.
         biased;
-        _ = dispatch(session, &publisher, sender) => {}
+        _ = dispatch(session, publisher, sender) => {}
         _ = outgoing.run(deliveries) => {}
-        _ = incoming::run(connector, worker, &intake, &publisher), if has_incoming => {}
+        _ = incoming::run(connector, worker, &intake, publisher), if has_incoming => {}
     }
 }
 

@@ -38,7 +38,11 @@ impl<'a> Publisher<'a> {
     }
 
     /// Publishes until each message is stored or rejected. Returns the indexes of the rejected ones.
-    pub(super) async fn store(&self, messages: &[Content]) -> Result<Vec<(usize, Rejection)>, SessionClosed> {
+    pub(super) async fn store(
+        &self,
+        messages: &[Content],
+        direction: Direction,
+    ) -> Result<Vec<(usize, Rejection)>, SessionClosed> {
         let (mut open, mut rejected): (Vec<usize>, _) = ((0..messages.len()).collect(), Vec::new());
         let (mut backoff, mut count) = (self.worker.backoff(), CHUNK_MAX);
         while !open.is_empty() {
@@ -61,7 +65,7 @@ impl<'a> Publisher<'a> {
             match refusal {
                 Some(code) => {
                     self.worker.on_failure(
-                        Direction::In,
+                        direction,
                         &format!("this broker cannot store a message: {}", code.name()),
                     );
                     tokio::time::sleep(backoff.next_pause()).await;

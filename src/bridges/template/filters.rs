@@ -15,6 +15,7 @@ pub(super) fn add_to(engine: &mut Environment<'static>) {
         let encoded = value.as_bytes().map(|bytes| STANDARD.encode(bytes));
         encoded.ok_or_else(|| Error::new(ErrorKind::InvalidOperation, "base64 takes text or bytes"))
     });
+    super::loose::add_to(engine);
     let guarded: [(&str, Value, Guard); 7] = [
         ("float", Value::from_function(filters::float), float),
         ("int", Value::from_function(filters::int), int),

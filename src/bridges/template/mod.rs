@@ -5,6 +5,7 @@ mod body;
 mod expression;
 mod filters;
 mod json;
+mod loose;
 mod order;
 mod places;
 mod point;

@@ -34,6 +34,7 @@ pub(crate) const VARIABLES: &[Variable] = &[
     ("payload", |it| Some(text_or_bytes(&it.event.message.as_ref()?.payload))),
     ("json", |it| Some(it.json()?.rounded.clone())),
     ("key", |it| it.key.map(text_or_bytes)),
+    ("emqx", |it| Some(it.emqx.get_or_init(|| crate::formats::emqx_fields(it)).clone())),
     ("reason", |it| it.event.reason.as_deref().map(Value::from)),
 ];
 
@@ -45,11 +46,12 @@ pub(crate) struct Scope<'a> {
     /// The number of leading levels that `topic` lacks.
     pub(crate) skip_levels: usize,
     json: OnceCell<Option<Document>>,
+    emqx: OnceCell<Value>,
 }
 
 impl<'a> Scope<'a> {
     pub(crate) fn new(event: &'a Event) -> Self {
-        Self { event, key: None, skip_levels: 0, json: OnceCell::new() }
+        Self { event, key: None, skip_levels: 0, json: OnceCell::new(), emqx: OnceCell::new() }
     }
 
     /// The topic without its skipped levels; `None` if no level remains.

@@ -102,8 +102,12 @@ impl Access {
         let (client, user) =
             (ClientId::parse(client, usize::MAX).ok()?, Some(author).filter(|it| !it.is_empty()));
         let coverage = authenticator.coverage(None);
-        let may_be_granted = coverage.restricts_all
-            || (coverage.logs_in && user.is_none_or(|user| !authenticator.is_local(user)));
+        let may_have_login = coverage.logs_in && user.is_none_or(|user| !authenticator.is_local(user));
+        // The rights of its login may have overruled any local denial.
+        if may_have_login && authorizer.follows_emqx() {
+            return None;
+        }
+        let may_be_granted = coverage.restricts_all || may_have_login;
         let denies = |it: &Verdict| !(it.is_allowed || (may_be_granted && it.is_unmatched()));
         let at_each = authorizer.rights_at_each_listener(&client, user);
         let denials: Option<Vec<Verdict>> =

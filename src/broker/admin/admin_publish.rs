@@ -149,6 +149,13 @@ impl Announcement {
         Ok(Self { message_expiry, properties: on_wire.forwarded().into_owned(), ..self })
     }
 
+    /// The bytes of its topic, properties and payload.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.topic.as_str().len() + self.properties.len() + self.payload.len()
+    }
+
     fn publication<'a>(&'a self, now: Instant, publisher: Option<&'a str>) -> Publication<'a> {
         let expiry = self.message_expiry.map(|seconds| Duration::from_secs(u64::from(seconds)));
         Publication {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use flockmq_mqtt::codec::Qos;
-use flockmq_runtime::workers::{Content, ContentProperties, Event, EventKind};
+use flockmq_runtime::workers::{ConnectionDetails, Content, ContentProperties, Event, EventKind};
 use serde::{Deserialize, Serialize};
 
 /// The first byte. Fields that are appended to the head need no new version, because readers skip them.
@@ -54,6 +54,9 @@ struct Appendix {
     is_retried: bool,
 }
 
+/// The [`ConnectionDetails`] that may follow the [`Appendix`]: the time, the port and the expiry.
+type Connection = (u64, u16, u32);
+
 pub(crate) fn encode(event: &Event) -> Vec<u8> {
     let head = Head {
         unix_ns: event.unix_ns,
@@ -76,9 +79,12 @@ pub(crate) fn encode(event: &Event) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEAD_BYTES + payload.len());
     bytes.resize(PREFIX_BYTES, VERSION);
     let appendix = Appendix { rule: event.rule, is_retried: event.is_retried };
-    let bytes = match appendix == Appendix::default() {
-        true => postcard::to_extend(&head, bytes),
-        false => postcard::to_extend(&(head, appendix), bytes),
+    let connection: Option<Connection> =
+        event.connection.map(|it| (it.connected_ms, it.local_port, it.session_expiry_s));
+    let bytes = match connection {
+        None if appendix == Appendix::default() => postcard::to_extend(&head, bytes),
+        None => postcard::to_extend(&(head, appendix), bytes),
+        Some(connection) => postcard::to_extend(&(head, appendix, connection), bytes),
     };
     let mut bytes = bytes.expect("texts and numbers can be appended to a vector");
     // No head is much longer than an MQTT packet.
@@ -91,10 +97,18 @@ pub(crate) fn encode(event: &Event) -> Vec<u8> {
 /// Returns `None` for bytes that are no envelope of a known version and kind. The payload is not copied.
 pub(crate) fn decode(bytes: &Bytes) -> Option<Event> {
     let (head, appendix, payload) = split(bytes)?;
-    let Appendix { rule, is_retried } = postcard::from_bytes(appendix).unwrap_or_default();
+    let (Appendix { rule, is_retried }, rest) = postcard::take_from_bytes(appendix).unwrap_or_default();
+    let connection = postcard::from_bytes::<Connection>(rest).ok();
     Some(Event {
+        connection: connection.map(|(connected_ms, local_port, session_expiry_s)| ConnectionDetails {
+            connected_ms,
+            local_port,
+            session_expiry_s,
+            epoch_time: 0,
+        }),
         rule,
         is_retried,
+        is_superseded: false,
         kind: *EventKind::ALL.get(usize::from(head.kind))?,
         id: head.id.to_owned(),
         unix_ns: head.unix_ns,

@@ -59,11 +59,15 @@ impl Publisher<'_> {
     }
 }
 
+/// Gets events in their order, with no client locked. It must not block, and publishes only by `publish_event`.
+pub(crate) type Observer = dyn Fn(Instant, &Event, &mut Burst) + Send + Sync;
+
 /// The configured bridges, and the way into their queues.
 pub(crate) struct Capture {
     context: Context,
     pub(crate) queues: WorkerQueues,
     bridges: ArcSwap<Vec<Arc<ConfiguredBridge>>>,
+    observers: ArcSwap<Vec<(Vec<EventKind>, Arc<Observer>)>>,
     /// This node's name.
     node: OnceLock<String>,
     /// The bits of the next id for an event that has no tag from a message.
@@ -95,6 +99,7 @@ impl Capture {
             context: context.clone(),
             queues: WorkerQueues::new(context, clients, subscriptions, dispatcher, subscribe),
             bridges: ArcSwap::default(),
+            observers: ArcSwap::default(),
             node: OnceLock::new(),
             next_id: AtomicU64::new(Tag::of(node, clock::unix_us(), 0).bits()),
         }
@@ -118,7 +123,21 @@ impl Capture {
         self.context.events.set_bridges(listeners);
     }
 
-    /// Whether any bridge takes published messages.
+    /// Adds an observer of these kinds, before the node runs.
+    pub(crate) fn observe(&self, kinds: &[EventKind], observer: Arc<Observer>) {
+        let mut all = Vec::clone(&self.observers.load());
+        all.push((kinds.to_vec(), observer));
+        self.observers.store(Arc::new(all));
+        self.context.events.observe(kinds);
+    }
+
+    fn show(&self, now: Instant, event: &Event, burst: &mut Burst) {
+        for (_, observer) in self.observers.load().iter().filter(|(kinds, _)| kinds.contains(&event.kind)) {
+            observer(now, event, burst);
+        }
+    }
+
+    /// Whether a bridge or an observer takes published messages.
     #[inline]
     pub(crate) fn is_on(&self) -> bool {
         self.context.events.wants(EventKind::MessagePublish)
@@ -144,6 +163,9 @@ impl Capture {
     ) -> Captured {
         // The publisher's earlier events go first.
         self.queue_events(now, burst);
+        if self.context.events.is_observed(EventKind::MessagePublish) {
+            self.show(now, &self.offer_of(now, publication, publisher).event, burst);
+        }
         self.copy_message(now, &self.bridges.load(), publication, publisher, burst)
     }
 
@@ -167,8 +189,13 @@ impl Capture {
     /// Moves the emitted events into the queues of the bridges. No client may be locked.
     pub(crate) fn queue_events(&self, now: Instant, burst: &mut Burst) {
         let _transaction = self.context.transaction();
-        let dropped =
-            self.context.events.drain(|event| self.copy_event(now, &self.bridges.load(), event, burst));
+        let dropped = self.context.events.drain(|event| {
+            self.show(now, &event, burst);
+            let bridges = self.bridges.load();
+            if !bridges.is_empty() {
+                self.copy_event(now, &bridges, event, burst);
+            }
+        });
         if 0 < dropped {
             self.context.metrics.dropped(DropReason::QueueFull).inc_by(dropped);
         }
@@ -238,8 +265,8 @@ impl Capture {
         if selection == Selection::Skip {
             return;
         }
-        let worker = bridge.worker_for(offer.event.client_id.as_deref());
         if selection == Selection::Undecided {
+            let worker = bridge.worker_for(offer.event.client_id.as_deref());
             let steps = std::iter::once((offer.tag, Step::BridgeCondition));
             let known = steps.filter(|_| offer.original.is_some_and(|it| !it.tag.is_none())).collect();
             return self
@@ -248,6 +275,24 @@ impl Capture {
                 .black_box
                 .record_for_client(worker.address.client_id().as_str(), &known);
         }
+        let mut next = Some((selection, rule));
+        while let Some((selection, rule)) = next {
+            self.queue_copy(now, bridge, (selection, rule), offer, burst);
+            let again = rule.and_then(|rule| bridge.bridge.selects_again(&offer.event, rule));
+            next = again.map(|(selection, rule)| (selection, Some(rule)));
+        }
+    }
+
+    /// Queues the copy for one rule.
+    fn queue_copy(
+        &self,
+        now: Instant,
+        bridge: &ConfiguredBridge,
+        (selection, rule): (Selection, Option<u64>),
+        offer: &mut Offer<'_>,
+        burst: &mut Burst,
+    ) {
+        let worker = bridge.worker_for(offer.event.client_id.as_deref());
         let is_first = offer.envelope.is_none();
         if std::mem::replace(&mut offer.event.rule, rule) != rule {
             offer.envelope = None;

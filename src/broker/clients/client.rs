@@ -80,6 +80,12 @@ pub trait Wire: Send + Sync + 'static {
     fn arrival(&self) -> Option<Arrival> {
         None
     }
+
+    /// The port of the connection's listener, or 0.
+    #[doc(hidden)]
+    fn local_port(&self) -> u16 {
+        0
+    }
 }
 
 /// Details of a client's connection, recorded at CONNECT.

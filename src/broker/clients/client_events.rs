@@ -2,10 +2,11 @@
 
 use flockmq_mqtt::codec::{ProtocolVersion, Qos};
 use flockmq_mqtt::message::{Publication, Step};
+use flockmq_mqtt::session::Closing;
 use flockmq_mqtt::session::Observation;
 use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::net::clock;
-use flockmq_runtime::workers::{Event, EventKind};
+use flockmq_runtime::workers::{ConnectionDetails, Event, EventKind};
 
 use super::readers::shown;
 use super::state::ClientState;
@@ -26,19 +27,30 @@ fn emit(state: &ClientState, kind: EventKind, topic: Option<&str>, complete: imp
         return;
     }
     events.emit(kind, topic, || {
-        let arrival = state.wire.as_ref().and_then(|wire| wire.arrival());
-        let mut event = Event {
-            client_id: Some(session.client_id().as_str().to_owned()),
-            user: session.user().map(|user| user.to_string()),
-            address: arrival.map(|it| it.address),
-            protocol_level: session.version().map(ProtocolVersion::level),
-            keep_alive: arrival.map(|it| it.keep_alive),
-            clean_start: arrival.map(|it| it.clean_start),
-            ..Event::default()
-        };
+        let mut event = describe(state);
         complete(&mut event);
         event
     });
+}
+
+/// The fields that all events of this client have.
+pub(crate) fn describe(state: &ClientState) -> Event {
+    let (session, arrival) = (&state.session, state.wire.as_ref().and_then(|wire| wire.arrival()));
+    Event {
+        client_id: Some(session.client_id().as_str().to_owned()),
+        user: session.user().map(|user| user.to_string()),
+        address: arrival.map(|it| it.address),
+        protocol_level: session.version().map(ProtocolVersion::level),
+        keep_alive: arrival.map(|it| it.keep_alive),
+        clean_start: arrival.map(|it| it.clean_start),
+        connection: arrival.map(|it| ConnectionDetails {
+            connected_ms: state.queue_metrics.events().unix_ms_of(it.at),
+            local_port: state.wire.as_ref().map_or(0, |wire| wire.local_port()),
+            session_expiry_s: session.expiry().seconds(),
+            epoch_time: state.epoch.time,
+        }),
+        ..Event::default()
+    }
 }
 
 /// Raises the events of a connection that has got its session.
@@ -52,7 +64,17 @@ pub(crate) fn on_connected(state: &ClientState, is_present: bool) {
     emit(state, EventKind::ClientConnected, None, |event| event.session_present = Some(is_present));
 }
 
-/// Raises the event of a connection's or a session's end.
+/// Raises the event of a connection's end.
+pub(super) fn on_disconnected(state: &ClientState, reason: &str, closing: Closing, is_superseded: bool) {
+    emit(state, EventKind::ClientDisconnected, None, |event| {
+        (event.reason, event.is_superseded) = (Some(reason.to_owned()), is_superseded);
+        if let Closing::TakenOver { continues } = closing {
+            event.session_present = Some(continues);
+        }
+    });
+}
+
+/// Raises the event of a session's end.
 pub(crate) fn on_ended(state: &ClientState, kind: EventKind, reason: &str) {
     emit(state, kind, None, |event| event.reason = Some(reason.to_owned()));
 }

@@ -220,6 +220,13 @@ impl Clients {
         self.away_limits.load_full()
     }
 
+    /// The largest packet that any listener takes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn packet_size_max(&self) -> usize {
+        self.away_limits.load().packet_size_max as usize
+    }
+
     /// Replaces those limits for the sessions that come later.
     pub(super) fn set_away_limits(&self, limits: session::Settings) {
         self.away_limits.store(Arc::new(limits));

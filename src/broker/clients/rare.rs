@@ -29,6 +29,8 @@ pub(crate) struct Rare {
     pub(super) ending: Option<Box<Ending>>,
     /// The [`Stamp::time`](flockmq_cluster::Stamp::time) at which the client last ended a subscription on this node.
     pub(crate) unsubscribed_at: Option<u64>,
+    /// Whether the end of the connection is left out of the presence topics, because other nodes know better.
+    pub(crate) is_superseded: bool,
 }
 
 impl Rare {
@@ -43,7 +45,8 @@ impl Rare {
                 moving: None,
                 expected: None,
                 ending: None,
-                unsubscribed_at: None
+                unsubscribed_at: None,
+                is_superseded: false
             }
         )
     }
@@ -61,6 +64,7 @@ impl Blank for Rare {
             expected: None,
             ending: None,
             unsubscribed_at: None,
+            is_superseded: false,
         };
         &BLANK
     }

@@ -15,7 +15,6 @@ use flockmq_mqtt::session::{
 };
 use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::metrics::{Departure, Metrics};
-use flockmq_runtime::workers::EventKind;
 
 use super::client::{Generation, WRITE_BYTES, Wire, write_all};
 use super::client_events;
@@ -177,7 +176,8 @@ impl ClientState {
             Some(code) => code.name(),
         };
         self.report_observed();
-        client_events::on_ended(self, EventKind::ClientDisconnected, cause);
+        let is_superseded = self.rare.if_used().is_some_and(|rare| std::mem::take(&mut rare.is_superseded));
+        client_events::on_disconnected(self, cause, closing, is_superseded);
         let wire = self.wire.take()?;
         let journal = &self.queue_metrics.account().metrics().incidents.journal;
         journal.on_disconnected(now, self.session.client_id().as_str(), cause);

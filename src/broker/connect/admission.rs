@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use flockmq_auth::external::{ClientGrant, Grant, Login};
+use flockmq_auth::external::{ClientGrant, Grant, Login, without_token};
 use flockmq_auth::{Denied, Exchange, PasswordCheck, Presented, Proof, Step, UserName};
 use flockmq_mqtt::codec::{Auth, Connect, ProtocolVersion, ReasonCode, UserProperties};
 use flockmq_mqtt::session::{Negotiated, Settings};
@@ -111,7 +111,13 @@ impl Gatekeeper {
             return Ok(Admission::Source(Box::new(negotiated), Box::new(login)));
         };
         match proof {
-            Proof::Anonymous => Ok(Admission::Granted(Box::new(self.settle_will(negotiated)?))),
+            Proof::Anonymous => {
+                let claimed = connect.user_name.filter(|_| self.access.authorizer().follows_emqx());
+                if let Some(user) = claimed.and_then(|name| UserName::parse(without_token(name)).ok()) {
+                    negotiated = negotiated.by_password(user.into_text());
+                }
+                Ok(Admission::Granted(Box::new(self.settle_will(negotiated)?)))
+            }
             Proof::Password(check) => Ok(Admission::Password(Box::new(negotiated), check)),
             Proof::Exchange(mechanism) => {
                 let exchange = mechanism.start(rand::random());
@@ -134,6 +140,16 @@ impl Gatekeeper {
         address: Option<IpAddr>,
         user: &str,
     ) -> Result<Admission, ReasonCode> {
+        // In EMQX a certificate only supplies the name for the login.
+        let needs_login = || !self.access.authenticator().of(settings.listener.as_deref()).takes_anonymous();
+        if self.access.authorizer().follows_emqx() && needs_login() {
+            return self.admit(
+                &Connect { user_name: Some(user), ..connect.clone() },
+                settings,
+                random,
+                address,
+            );
+        }
         if connect.properties.authentication_method.is_some() {
             return Err(ReasonCode::BadAuthenticationMethod);
         }

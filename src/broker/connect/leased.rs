@@ -54,4 +54,8 @@ impl Wire for LeasedWire {
     fn arrival(&self) -> Option<Arrival> {
         self.wire.arrival()
     }
+
+    fn local_port(&self) -> u16 {
+        self.wire.local_port()
+    }
 }

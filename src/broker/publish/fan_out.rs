@@ -89,7 +89,10 @@ impl FanOut {
     /// Whether a message is retained or captured before its subscribers are looked up, so that it is part of no run.
     #[inline]
     pub(super) fn goes_alone(&self, publication: &Publication<'_>) -> bool {
-        let is_captured = || !self.capture.candidates(publication.topic, publication.publisher).is_empty();
+        let is_captured = || {
+            self.context.events.is_observed(EventKind::MessagePublish)
+                || !self.capture.candidates(publication.topic, publication.publisher).is_empty()
+        };
         publication.retain || (self.capture.is_on() && is_captured())
     }
 
@@ -141,6 +144,14 @@ impl FanOut {
     ) -> Reached {
         let (id, publication) = self.accept(now, publication);
         self.capture_and_send(now, id, &publication, publisher, stamp, burst)
+    }
+
+    /// Publishes the node's own message about an event. It takes no waiting events, so an observer may call it.
+    pub(crate) fn publish_event(&self, now: Instant, publication: &Publication<'_>, burst: &mut Burst) {
+        burst.links().promise_room(); // No publisher can be paused.
+        let (id, publication) = self.accept(now, publication);
+        self.capture.copy_message(now, &self.capture.bridges(), &publication, Publisher::Absent(None), burst);
+        self.send(now, id, &publication, None, burst);
     }
 
     /// Makes the copies for bridges first, so that the message's event precedes those of its deliveries.

@@ -278,7 +278,11 @@ impl Lifecycle {
 
     /// Closes a connection without its Will. The peers have taken this node for dead, and dealt with the Will.
     pub(super) fn close_superseded(&self, now: Instant, client: &Client, reason: ReasonCode) {
-        if client.with_state(|state| state.detach(now, Closing::Ended, Some(reason))).is_some() {
+        let farewell = client.with_state(|state| {
+            state.rare.is_superseded = state.is_connected();
+            state.detach(now, Closing::Ended, Some(reason))
+        });
+        if farewell.is_some() {
             self.context.metrics.connections.dec();
         }
     }

@@ -59,7 +59,11 @@ impl Claims {
     /// situation.
     #[must_use]
     pub fn claim_for(&self, negotiated: &Negotiated, claimant: Claimant) -> Option<Claim> {
-        let cluster = self.context.cluster.as_ref().filter(|_| self.may_claim(negotiated))?;
+        let cluster = self.context.cluster.as_ref()?;
+        cluster.wills().on_presence_claim(&negotiated.client_id, cluster.identity().id);
+        if !self.may_claim(negotiated) {
+            return None;
+        }
         let by = self.access.applicant(negotiated.user.as_ref()).at(negotiated.mountpoint());
         let demand = Demand { clean: negotiated.clean_start, by };
         cluster.locator().acquire(&negotiated.client_id, demand, claimant, negotiated.expiry.is_persistent())

@@ -110,6 +110,10 @@ impl Sessions for Takeover {
             let continues = !request.clean && state.session.is_persistent();
             let was_connected = state.is_connected();
             let closing = Closing::TakenOver { continues };
+            // In a merge, the client's other node has published `connected` already.
+            if request.joins && was_connected {
+                state.rare.is_superseded = true;
+            }
             let farewell = state.detach(now, closing, Some(ReasonCode::SessionTakenOver));
             if !continues {
                 return (TakeoverReply::Nothing, was_connected, farewell, state.generation);
@@ -415,6 +419,18 @@ impl Sessions for Takeover {
 
     fn disarm_will(&self, now: Instant, client: &ClientId, epoch: Stamp) {
         self.wills.disarm(now, client, epoch);
+    }
+
+    fn presence_record(&self, client: &ClientId) -> Option<WillReplica> {
+        self.wills.presence.record_of(client)
+    }
+
+    fn publish_presence(&self, now: Instant, client: &ClientId, bytes: &[u8]) {
+        self.wills.presence.publish_record(now, client, bytes);
+    }
+
+    fn on_presence_published(&self, client: &ClientId, epoch: Stamp) {
+        self.wills.presence.on_published_elsewhere(client, epoch);
     }
 
     fn close_outlived(&self, now: Instant, client: &ClientId, epoch: Stamp) {

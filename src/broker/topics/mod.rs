@@ -137,6 +137,9 @@ impl TopicRules {
                 "a delayed message goes to $delayed/SECONDS/TOPIC, with at most {seconds_max} seconds and a topic that does not begin with $"
             );
         }
+        if topic.as_str().starts_with("$SYS/brokers/") {
+            return "only the nodes publish the presence topics".to_owned();
+        }
         if topic.as_str().starts_with(SYS_PREFIX) {
             return "only the node itself publishes below $SYS/, to its own clients".to_owned();
         }

@@ -1,6 +1,7 @@
 //! Wills: their delay, their publication, their replicas at other nodes and their recovery after a restart.
 
 mod last_wills;
+mod outlived;
 mod presence;
 mod replicas;
 
@@ -8,11 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
+use self::presence::Presence;
 use flockmq_cluster::{Cluster, Stamp};
 use flockmq_mqtt::session::{ClientId, Will};
 use last_wills::LastWills;
+use outlived::Outlived;
 use parking_lot::Mutex;
-use presence::Outlived;
 
 use super::capture::Publisher;
 use super::clients::{Burst, Client, ClientState, Clients, Generation, PendingWill};
@@ -31,6 +33,7 @@ pub(super) struct Wills {
     /// Wills of clients that were connected when the node was killed.
     last_wills: LastWills,
     pub(super) outlived: Outlived,
+    pub(super) presence: Arc<Presence>,
     /// Memory of the Wills that wait for their delay.
     pending_bytes: AtomicUsize,
     /// Held while a Will is replicated, so that peers receive its latest state last.
@@ -45,8 +48,10 @@ impl Wills {
         clients: &Arc<Clients>,
         fan_out: &Arc<FanOut>,
         publish: &Arc<PublishHandler>,
+        has_presence_topics: bool,
     ) -> Self {
         Self {
+            presence: Presence::new(context, clients, fan_out, has_presence_topics),
             context: context.clone(),
             catch_up: Arc::clone(catch_up),
             retained: Arc::clone(retained),

@@ -21,6 +21,9 @@ impl Wills {
         // Serialize reading and sending, so that the latest state is replicated last.
         let _guard = self.replication_lock.lock();
         cluster.wills().replicate(client, self.replica_of(now, client));
+        if self.presence.is_on {
+            cluster.wills().replicate_presence(client, self.presence.record_of(client));
+        }
     }
 
     pub(crate) fn replica_of(&self, now: Instant, client: &ClientId) -> Option<WillReplica> {

@@ -5,6 +5,7 @@
 mod connection;
 mod dead_letters;
 mod flock;
+mod local_client;
 mod operations;
 mod pages;
 mod placement;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+pub use self::local_client::LocalClient;
 use dead_letters::DeadLetters;
 pub use dead_letters::FailedMessage;
 use flock::{FlockView, signal};
@@ -27,7 +29,7 @@ use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::error;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::tasks::Tasks;
-use flockmq_runtime::workers::{Bridge, EventKind};
+use flockmq_runtime::workers::{Bridge, Event, EventKind};
 use report::Readouts;
 pub use report::{BridgeReport, WorkerReport, WorkerState};
 use supervisor::Supervisor;
@@ -178,6 +180,12 @@ impl Workers {
             burst.flush(&self.context);
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Calls `observer` with each event of these kinds on this node. It must not block. Call this before the node runs.
+    #[doc(hidden)]
+    pub fn observe(&self, kinds: &[EventKind], observer: impl Fn(&Event) + Send + Sync + 'static) {
+        self.capture.observe(kinds, Arc::new(move |_, event: &Event, _: &mut Burst| observer(event)));
     }
 
     /// The names of the bridges with a `source` that matches this topic.

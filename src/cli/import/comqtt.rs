@@ -7,9 +7,9 @@ use flockmq_runtime::tls::KeyPairSettings;
 
 use super::{Made, cannot, check_free, failed, shown, store_whole};
 use crate::cli::console::{Failure, complain, say, visible};
-use crate::comqtt::Dump;
 use crate::config::{self, StoreSettings};
 use crate::node;
+use flockmq_import::comqtt::Dump;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -60,7 +60,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let tally = contents.tally;
     let text = format!("data_dir = {}\n", toml::Value::String(data_dir.to_string_lossy().into_owned()));
     made.write(&config_file, &text).map_err(|error| cannot("write", &config_file, &error))?;
-    store_whole(contents, &data_dir, &mut made)?;
+    store_whole(|partial| contents.store(partial), &data_dir, &mut made)?;
     made.keep();
     say(format_args!("imported {tally}"))?;
     say(format_args!(

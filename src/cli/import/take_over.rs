@@ -11,8 +11,8 @@ use super::{Made, adding, failed, shown, write_data, write_files};
 use crate::cli::console::{Failure, complain, say};
 use crate::cli::serve;
 use crate::config::{self, Config, Overrides};
-use crate::mosquitto::{Import, Program, Running};
 use crate::node::Node;
+use flockmq_import::mosquitto::{Import, Program, Running};
 
 /// Runs as the node until it is stopped. With `is_forced`, probes that differ are only reported.
 pub(super) fn run(

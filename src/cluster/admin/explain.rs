@@ -8,7 +8,6 @@ use utoipa::ToSchema;
 
 use super::Admin;
 use super::status::NodeStatus;
-use crate::forwarding::driver::forward::SYS_PREFIX;
 use crate::membership::peers::PeerState;
 use crate::node_id::NodeId;
 
@@ -70,7 +69,7 @@ impl Admin {
     /// why.
     #[must_use]
     pub fn explain(&self, topic: TopicRef<'_>, qos: Qos) -> Vec<Hop> {
-        let is_sys = topic.as_str().starts_with(SYS_PREFIX) && topic.is_reserved();
+        let is_sys = topic.is_node_local();
         let groups = self.routing.remote_groups(topic, qos);
         let peers = self.status_with("", "", true).nodes.into_iter().filter(|node| !node.is_self);
         peers

@@ -146,6 +146,20 @@ pub trait Sessions: Send + Sync {
     /// Removes the client's Will because another node has published it, if the session still has this epoch.
     fn disarm_will(&self, now: Instant, client: &ClientId, epoch: Stamp);
 
+    /// The record from which a peer publishes the end of the client's connection if this node dies now.
+    #[doc(hidden)]
+    fn presence_record(&self, _client: &ClientId) -> Option<WillReplica> {
+        None
+    }
+
+    /// Publishes the end of a connection whose node is gone, from the bytes of its record.
+    #[doc(hidden)]
+    fn publish_presence(&self, _now: Instant, _client: &ClientId, _bytes: &[u8]) {}
+
+    /// Notes that another node has published the end of the connection with this epoch.
+    #[doc(hidden)]
+    fn on_presence_published(&self, _client: &ClientId, _epoch: Stamp) {}
+
     /// Closes the client's connection, if it still has this epoch. Another node has published its Will or ended its session.
     fn close_outlived(&self, _now: Instant, _client: &ClientId, _epoch: Stamp) {}
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
@@ -12,8 +12,8 @@ use flockmq_runtime::metrics::ReasonLabel;
 use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 
-use super::frame::{PublishVote, WillFrame};
-use super::{Action, WillReplica, Wills};
+use super::frame::{FEATURE_PRESENCE, KINDS, PRESENCE_KINDS, PublishVote, ReplicaFrame, WillFrame};
+use super::{Action, Purpose, WillOutcome, WillReplica, Wills};
 use crate::context::Context;
 use crate::feature::Feature;
 use crate::frame::{ControlFrame, Kinds};
@@ -32,6 +32,9 @@ use crate::takeover::session_registry::driver::RegistryDriver;
 pub struct WillDriver {
     /// For the callbacks and tasks that this driver starts.
     this: Weak<Self>,
+    purpose: Purpose,
+    /// The driver of the presence records, to which that of the Wills passes claims and the states of peers.
+    presence: Option<Arc<Self>>,
     context: Arc<Context>,
     membership: Arc<MembershipDriver>,
     session_registry: Arc<RegistryDriver>,
@@ -50,25 +53,81 @@ impl WillDriver {
         publish_order: &Arc<PublishOrder>,
         late_messages: &Arc<LateMessageDriver>,
     ) -> Arc<Self> {
-        Arc::new_cyclic(|this| Self {
-            this: Weak::clone(this),
-            context: Arc::clone(context),
-            membership: Arc::clone(membership),
-            session_registry: Arc::clone(session_registry),
-            publish_order: Arc::clone(publish_order),
-            late_messages: Arc::clone(late_messages),
-            minority: Mutex::default(),
-            wills: Mutex::new(Wills::new(
-                context.me(),
-                context.settings.held_will_bytes_max,
-                first_number(context.identity.incarnation),
-            )),
+        let create = |purpose, presence| {
+            let number = first_number(context.identity.incarnation);
+            let wills = Wills::new(context.me(), context.settings.held_will_bytes_max, number);
+            Arc::new_cyclic(|this| Self {
+                this: Weak::clone(this),
+                purpose,
+                presence,
+                context: Arc::clone(context),
+                membership: Arc::clone(membership),
+                session_registry: Arc::clone(session_registry),
+                publish_order: Arc::clone(publish_order),
+                late_messages: Arc::clone(late_messages),
+                minority: Mutex::default(),
+                wills: Mutex::new(Wills { purpose, ..wills }),
+            })
+        };
+        create(Purpose::Will, Some(create(Purpose::Presence, None)))
+    }
+
+    /// The driver of the presence records, which has frames of its own.
+    pub(crate) fn presence(self: &Arc<Self>) -> Arc<Self> {
+        Arc::clone(self.presence.as_ref().unwrap_or(self))
+    }
+
+    /// This driver, and that of the presence records.
+    fn both(&self) -> impl Iterator<Item = &Self> {
+        [self].into_iter().chain(self.presence.as_deref())
+    }
+
+    /// Like [`WillDriver::replicate`], for the record from which a peer publishes the end of a connection.
+    #[doc(hidden)]
+    pub fn replicate_presence(&self, client: &ClientId, record: Option<WillReplica>) {
+        let Some(presence) = &self.presence else { return };
+        presence.drive(|records, out| {
+            record.iter().for_each(|it| records.on_connection_seen(client, it.epoch, self.context.me()));
+            records.replicate(client, record, out);
+        });
+    }
+
+    /// Publishes the end of a client's connection to a node that is out of reach, because the client connects at `at`.
+    #[doc(hidden)]
+    pub fn on_presence_claim(&self, client: &ClientId, at: NodeId) {
+        if let Some(presence) = self.presence.as_ref().filter(|it| 0 < it.wills.lock().held().0) {
+            let silent = self.silent_peers();
+            presence.drive(|records, out| {
+                records.on_presence_claim(now(), client, at, |it| silent.contains(&it), out)
+            });
+        }
+    }
+
+    /// The peers whose claimed presence records are published for them.
+    fn silent_peers(&self) -> Vec<NodeId> {
+        let (now, silence) = (now(), self.claim_wait() / 2);
+        self.membership.with_peers(|peers| {
+            peers.iter().filter(|(_, peer)| peer.last_sign + silence <= now).map(|(id, _)| id).collect()
         })
+    }
+
+    /// The shortest time for which a claim waits for a silent node.
+    fn claim_wait(&self) -> Duration {
+        let settings = &self.context.settings;
+        settings.session_timeout.max(4 * settings.heartbeat_interval).min(settings.dead_after)
+    }
+
+    /// Whether this node has just been paused for so long that its clients may have connected elsewhere, and that its peers
+    /// have then published their presence records.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_be_outrun(&self, now: Instant) -> bool {
+        self.context.pauses.watch().earliest(now) + self.claim_wait() * 3 / 4 <= now
     }
 
     /// Drops the Wills that a stopped node holds.
     pub(crate) fn free(&self) {
-        *self.wills.lock() = Wills::new(self.context.me(), 0, 0);
+        self.both().for_each(|it| *it.wills.lock() = Wills::new(self.context.me(), 0, 0));
     }
 
     /// Replicates or revokes a local client's Will. Two other nodes hold it in case this one dies. The update
@@ -115,29 +174,43 @@ impl WillDriver {
     /// A peer is down.
     pub(crate) fn on_peer_down(&self, peer: NodeId) {
         let since = self.last_sign(peer);
-        self.drive(|wills, _| wills.on_down(now(), peer, since));
+        self.both().for_each(|it| it.drive(|wills, _| wills.on_down(now(), peer, since)));
     }
 
     /// Handles a peer that was down and is back with the same incarnation.
     pub(crate) fn on_peer_back(&self, peer: NodeId) {
-        self.drive(|wills, out| wills.on_back(peer, out));
+        self.both().for_each(|it| it.drive(|wills, out| wills.on_back(peer, out)));
     }
 
     /// A peer has left in order, and sees to the Wills of its clients itself.
     pub(crate) fn on_peer_left(&self, peer: NodeId) {
-        self.drive(|wills, _| wills.on_left(peer));
+        self.both().for_each(|it| it.drive(|wills, _| wills.on_left(peer)));
     }
 
     /// Handles a peer whose incarnation ended without a graceful leave.
     pub(crate) fn on_peer_ended(&self, peer: NodeId) {
-        self.drive(|wills, _| wills.on_ended(now(), peer));
+        self.both().for_each(|it| it.drive(|wills, _| wills.on_ended(now(), peer)));
     }
 
     /// Runs the Will timers and updates the metrics.
     pub(crate) fn on_tick(&self) {
+        let (mut held, mut bytes) = (0, 0);
+        for (count, size) in self.both().map(Self::run_timers) {
+            (held, bytes) = (held + count, bytes + size);
+        }
+        self.context.counters.held_wills.set(i64::try_from(held).unwrap_or(i64::MAX));
+        self.context.counters.held_will_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+    }
+
+    /// Returns the number of held replicas and their size.
+    fn run_timers(&self) -> (usize, usize) {
         if let Some(zone) = &self.context.settings.zone {
             let peers = self.context.links.peers_where(|link| link.zone().as_deref() == Some(zone));
             self.wills.lock().set_same_zone(now(), peers.into_iter().collect());
+        }
+        if !self.wills.lock().claimed.is_empty() {
+            let (silent, oldest) = (self.silent_peers(), now().checked_sub(self.claim_wait()));
+            self.drive(|records, out| records.look_at_claimed(oldest, |it| silent.contains(&it), out));
         }
         let is_idle = self.wills.lock().is_idle();
         if !is_idle && !self.context.is_fenced() {
@@ -152,18 +225,26 @@ impl WillDriver {
                 wills.on_timeout(now(), |node| live.contains(&node), out);
             });
         }
-        let (held, bytes) = self.wills.lock().held();
-        self.context.counters.held_wills.set(i64::try_from(held).unwrap_or(i64::MAX));
-        self.context.counters.held_will_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+        self.wills.lock().held()
     }
 
     pub(crate) fn on_frame(&self, from: NodeId, frame: WillFrame) {
         if let WillFrame::Fire { owner, client, epoch, step: PublishVote::Done } = &frame
             && *owner == self.context.me()
         {
-            self.context.with_sessions(|sessions| sessions.close_outlived(now(), client, *epoch));
+            self.context.with_sessions(|sessions| {
+                if self.purpose == Purpose::Presence {
+                    sessions.on_presence_published(client, *epoch);
+                }
+                sessions.close_outlived(now(), client, *epoch);
+            });
         }
         self.drive(|wills, out| wills.on_frame(now(), from, frame, out));
+    }
+
+    fn is_understood_by(&self, peer: NodeId) -> bool {
+        self.purpose == Purpose::Will
+            || self.context.links.get(peer).is_some_and(|link| link.has(FEATURE_PRESENCE))
     }
 
     fn last_sign(&self, peer: NodeId) -> Instant {
@@ -188,8 +269,13 @@ impl WillDriver {
     }
 
     fn perform(&self, action: Action) {
+        let purpose = self.purpose;
         match action {
-            Action::Send { to, frame } => self.context.links.send_or_reconnect(to, frame),
+            // Votes also go to the owner and to holders whose link is closed, which may have been downgraded since.
+            Action::Send { to, .. } if !self.is_understood_by(to) => {}
+            Action::Send { to, frame } => {
+                self.context.links.send_or_reconnect(to, ReplicaFrame(purpose, frame))
+            }
             Action::Place { to, clients, sweep } => {
                 let Some(link) = self.context.links.get(to) else { return };
                 let this = Weak::clone(&self.this);
@@ -199,22 +285,35 @@ impl WillDriver {
                     let this = this.upgrade()?;
                     let replica = this
                         .context
-                        .with_sessions(|sessions| sessions.will_replica(now(), &client))
+                        .with_sessions(|sessions| match purpose {
+                            Purpose::Will => sessions.will_replica(now(), &client),
+                            Purpose::Presence => sessions.presence_record(&client),
+                        })
                         .flatten()?;
                     this.wills.lock().replica_frame(to, &client, replica)
                 });
-                link.session_sender.send_list(wills.chain(sweep.map(|number| WillFrame::Sweep { number })));
+                let frames = wills.chain(sweep.map(|number| WillFrame::Sweep { number }));
+                link.session_sender.send_list(frames.map(move |frame| ReplicaFrame(purpose, frame)));
                 link.wake_control();
             }
             Action::Publish { client, bytes } => {
-                info!(%client, "publishing the Will of a client whose node is gone");
                 // Register the client, so claims are directed here until all peers have received the Will.
                 let epoch = self.context.stamp();
                 self.session_registry.note_session(&client, epoch);
-                self.context.with_sessions(|sessions| sessions.publish_held_will(now(), &client, &bytes));
+                self.context.with_sessions(|sessions| match purpose {
+                    Purpose::Will => {
+                        info!(%client, "publishing the Will of a client whose node is gone");
+                        sessions.publish_held_will(now(), &client, &bytes);
+                    }
+                    Purpose::Presence => sessions.publish_presence(now(), &client, &bytes),
+                });
                 self.publish_order.forget_session(&client, epoch);
                 self.publish_order.end_parting(&client, 0);
             }
+            // A presence record ends with its owner's process, so no outcome is stored.
+            Action::Disarm { .. } | Action::Note { .. } | Action::Told { .. }
+                if purpose == Purpose::Presence => {}
+            Action::Count(outcome) if purpose == Purpose::Presence && outcome != WillOutcome::Refused => {}
             Action::Disarm { client, epoch } => {
                 self.context.with_sessions(|sessions| sessions.disarm_will(now(), &client, epoch));
             }
@@ -251,16 +350,18 @@ fn send_outlived(link: &Link) {
 
 impl Feature for WillDriver {
     fn kinds(&self) -> &'static [Kinds] {
-        super::frame::KINDS
+        if self.purpose == Purpose::Presence { PRESENCE_KINDS } else { KINDS }
     }
 
     fn on_control(&self, link: &Link, _: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
-        self.on_frame(link.peer, WillFrame::decode(kind, body)?);
+        self.on_frame(link.peer, ReplicaFrame::decode(kind, body)?.1);
         Ok(())
     }
 
     fn on_sessions_open(&self, peer: NodeId) {
-        self.drive(|wills, out| wills.on_open(now(), peer, out));
+        if self.is_understood_by(peer) {
+            self.drive(|wills, out| wills.on_open(now(), peer, out));
+        }
         self.context.links.get(peer).inspect(|link| send_outlived(link));
     }
 

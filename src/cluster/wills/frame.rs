@@ -3,6 +3,7 @@
 use flockmq_mqtt::session::ClientId;
 use serde::{Deserialize, Serialize};
 
+use super::Purpose;
 use crate::frame::feature_bits::FEATURE_SESSIONS;
 use crate::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, client_id, get, put};
 use crate::node_id::NodeId;
@@ -10,12 +11,22 @@ use crate::stamp::Stamp;
 
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[Kinds::control(ENTRUST..=FIRE, "Will").needing(FEATURE_SESSIONS)];
+pub(super) const PRESENCE_KINDS: &[Kinds] =
+    &[Kinds::control(ENTRUST + PRESENCE_OFFSET..=FIRE + PRESENCE_OFFSET, "presence")
+        .needing(FEATURE_SESSIONS)
+        .announced_by(FEATURE_PRESENCE)];
 
 /// Maximum encoded size of a replicated Will.
 pub const WILL_BYTES_MAX: usize = 512 * 1_024;
 /// Maximum number of nodes that hold a replica of one Will.
 const HOLDERS_MAX: usize = 16;
 const _: () = assert!(WILL_BYTES_MAX + 65_535 + 1_024 < CONTROL_FRAME_LEN_MAX);
+
+/// The node holds the presence records of its peers' clients.
+pub(crate) const FEATURE_PRESENCE: u64 = 1 << 38;
+
+/// The distance from the kinds of Wills to those of presence records, which have the same bodies.
+const PRESENCE_OFFSET: u8 = 0x83 - ENTRUST;
 
 const ENTRUST: u8 = 0x38;
 const REVOKE: u8 = 0x39;
@@ -92,8 +103,25 @@ struct WireEntrust<'a> {
     bytes: &'a [u8],
 }
 
-impl ControlFrame for WillFrame {
+/// A frame about a Will or about a presence record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ReplicaFrame(pub(crate) Purpose, pub(crate) WillFrame);
+
+impl ControlFrame for ReplicaFrame {
     fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
+        self.1.encode_with(if self.0 == Purpose::Presence { PRESENCE_OFFSET } else { 0 }, out)
+    }
+
+    fn decode(kind: u8, body: &[u8]) -> Result<Self, FrameError> {
+        Ok(match kind.checked_sub(PRESENCE_OFFSET) {
+            Some(kind) => Self(Purpose::Presence, WillFrame::decode(kind, body)?),
+            None => Self(Purpose::Will, WillFrame::decode(kind, body)?),
+        })
+    }
+}
+
+impl WillFrame {
+    fn encode_with(&self, offset: u8, out: &mut Vec<u8>) -> Result<(), FrameError> {
         match self {
             Self::Entrust { number, client, epoch, holders, wait_ms, is_away, bytes } => {
                 let wire = WireEntrust {
@@ -105,14 +133,20 @@ impl ControlFrame for WillFrame {
                     is_away: *is_away,
                     bytes,
                 };
-                put(out, ENTRUST, &wire)
+                put(out, ENTRUST + offset, &wire)
             }
-            Self::Revoke { client } => put(out, REVOKE, &client.as_str()),
-            Self::Sweep { number } => put(out, SWEEP, number),
+            Self::Revoke { client } => put(out, REVOKE + offset, &client.as_str()),
+            Self::Sweep { number } => put(out, SWEEP + offset, number),
             Self::Fire { owner, client, epoch, step } => {
-                put(out, FIRE, &(owner, client.as_str(), epoch, step))
+                put(out, FIRE + offset, &(owner, client.as_str(), epoch, step))
             }
         }
+    }
+}
+
+impl ControlFrame for WillFrame {
+    fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
+        self.encode_with(0, out)
     }
 
     fn decode(kind: u8, body: &[u8]) -> Result<Self, FrameError> {

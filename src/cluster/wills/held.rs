@@ -1,13 +1,14 @@
 //! The holder's side of Will replication: stores other nodes' Wills and votes on who publishes them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::session::{ClientId, Mountpoint, Snapshot};
 
 use super::frame::PublishVote;
 use super::{
-    ANSWER_MAX, Action, NOTICE_MAX, RETRY_PAUSE, SLICE, SPENT_MAX, Spent, TURN_MAX, WillOutcome, Wills,
+    ANSWER_MAX, Action, NOTICE_MAX, Purpose, RETRY_PAUSE, SLICE, SPENT_MAX, Spent, TURN_MAX, WillOutcome,
+    Wills,
 };
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
@@ -101,12 +102,18 @@ impl Held {
     }
 
     /// The owner was last heard of at `since`.
-    fn on_owner_gone(&mut self, now: Instant, since: Instant) {
+    fn on_owner_gone(&mut self, now: Instant, since: Instant, purpose: Purpose) {
+        let is_claimed = self.claimed_at.is_some_and(|at| since <= at);
+        if is_claimed && purpose == Purpose::Presence {
+            // The record of the new connection may be on its way.
+            self.due = self.due.or(Some(now + TURN_MAX));
+            return;
+        }
         let begin = if self.is_away { self.told_at } else { since };
         // A delay that overflows the clock never ends.
         let due = begin.checked_add(self.wait).map(|due| due.max(now));
         (self.due, self.is_raced) = (self.due.or(due), false);
-        self.is_back |= self.claimed_at.is_some_and(|at| since <= at);
+        self.is_back |= is_claimed;
     }
 }
 
@@ -180,8 +187,7 @@ impl Wills {
         at: NodeId,
         mountpoint: Option<&Mountpoint>,
     ) {
-        let from = (client.clone(), NodeId::new(0));
-        for ((_, owner), held) in self.held.range_mut(from..).take_while(|((id, _), _)| id == client) {
+        for ((_, owner), held) in of_client(&mut self.held, client) {
             let is_anothers =
                 mountpoint.is_some() && Mountpoint::differ(mountpoint, held.mountpoint(now).as_ref());
             if (*owner != at || held.is_orphan) && !is_anothers {
@@ -191,11 +197,58 @@ impl Wills {
         }
     }
 
+    /// Handles the claim of the node `at`, in the instance for presence records.
+    pub(super) fn on_presence_claim(
+        &mut self,
+        now: Instant,
+        client: &ClientId,
+        at: NodeId,
+        is_silent: impl Fn(NodeId) -> bool,
+        out: &mut Vec<Action>,
+    ) {
+        let mut due = Vec::new();
+        for (key, held) in of_client(&mut self.held, client) {
+            held.claimed_at = Some(now);
+            // The claimant goes first, because nothing can overtake its own `connected`.
+            let mut holders = held.holders.iter().filter(|it| **it == self.me || self.linked.contains(it));
+            if held.is_back || holders.clone().find(|it| **it == at).or(holders.next()) != Some(&self.me) {
+                continue;
+            }
+            if held.is_orphan || held.due.is_some() || !self.linked.contains(&key.1) || is_silent(key.1) {
+                due.push(key.clone());
+            } else {
+                self.claimed.insert(key.clone(), now);
+            }
+        }
+        due.iter().for_each(|key| self.publish_will(key, out));
+    }
+
+    /// Publishes the claimed records whose owners have fallen silent, before those claims time out.
+    pub(super) fn look_at_claimed(
+        &mut self,
+        oldest: Option<Instant>,
+        is_silent: impl Fn(NodeId) -> bool,
+        out: &mut Vec<Action>,
+    ) {
+        let is_open = |held: &Held, at| !held.is_back && held.claimed_at >= Some(at) && oldest <= Some(at);
+        self.claimed.retain(|key, at| self.held.get(key).is_some_and(|held| is_open(held, *at)));
+        let due = Vec::from_iter(self.claimed.extract_if(.., |(_, owner), _| is_silent(*owner)));
+        due.iter().for_each(|(key, _)| self.publish_will(key, out));
+    }
+
+    /// Cancels the records that other nodes have left for earlier connections of a client.
+    pub(super) fn on_connection_seen(&mut self, client: &ClientId, epoch: Stamp, at: NodeId) {
+        if self.purpose == Purpose::Presence {
+            let others = of_client(&mut self.held, client).filter(|(key, _)| key.1 != at);
+            others.for_each(|(_, held)| held.is_back |= held.epoch < epoch);
+        }
+    }
+
     /// A node is down, as far as this one can tell; it was last heard of at `since`.
     pub fn on_down(&mut self, now: Instant, owner: NodeId, since: Instant) {
         self.has_due = true;
         for (_, held) in self.held.iter_mut().filter(|((_, it), held)| *it == owner && !held.is_orphan) {
-            held.on_owner_gone(now, since);
+            held.on_owner_gone(now, since, self.purpose);
         }
     }
 
@@ -211,7 +264,7 @@ impl Wills {
     pub fn on_ended(&mut self, now: Instant, owner: NodeId) {
         self.has_due = true;
         for (_, held) in self.held.iter_mut().filter(|((_, it), held)| *it == owner && !held.is_orphan) {
-            held.on_owner_gone(now, now);
+            held.on_owner_gone(now, now, self.purpose);
             held.is_orphan = true;
         }
     }
@@ -462,4 +515,11 @@ impl Wills {
 
 fn cost(client: &ClientId, held: &Held) -> usize {
     OVERHEAD + client.as_str().len() + held.bytes.len()
+}
+
+fn of_client<'a>(
+    held: &'a mut BTreeMap<(ClientId, NodeId), Held>,
+    client: &'a ClientId,
+) -> impl Iterator<Item = (&'a (ClientId, NodeId), &'a mut Held)> {
+    held.range_mut((client.clone(), NodeId::new(0))..).take_while(move |((id, _), _)| id == client)
 }

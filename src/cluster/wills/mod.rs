@@ -9,6 +9,11 @@
 //! A holder publishes only with the vote of the other holder, if that one is alive. Either can therefore
 //! veto, and two connected holders never both publish. A node that was only partitioned learns afterwards
 //! which Wills were published for it. A holder that hears no majority waits: see `membership::minority`.
+//!
+//! A second instance replicates *presence records*, which become `disconnected` events. A claim cancels a Will, but a
+//! connection has ended all the same. So a claim publishes the record of a node that is gone or silent, ahead of the
+//! client's next `connected`. Otherwise only the record of a newer connection cancels it, because the client may never
+//! get its CONNACK.
 
 pub mod driver;
 pub mod frame;
@@ -46,6 +51,14 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum number of spent Wills that are remembered, in case the owner is not dead or returns with its
 /// sessions.
 const SPENT_MAX: usize = 1 << 17;
+
+/// The messages that an instance publishes for a dead node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Will,
+    /// The `disconnected` events of its clients.
+    Presence,
+}
 
 /// A Will replica: the data needed to publish a client's Will if its node dies.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -146,6 +159,7 @@ impl WillOutcome {
 #[derive(Debug)]
 pub struct Wills {
     me: NodeId,
+    purpose: Purpose,
     bytes_max: usize,
     /// The linked peers that can hold replicas.
     linked: BTreeSet<NodeId>,
@@ -165,6 +179,8 @@ pub struct Wills {
     /// The held replicas, by client and owner.
     held: BTreeMap<(ClientId, NodeId), Held>,
     held_bytes: usize,
+    /// The presence records that this node must publish if their owners do not answer a claim, and the time of the claim.
+    claimed: BTreeMap<(ClientId, NodeId), Instant>,
     /// Whether any replica may have a publication time, because its owner is gone.
     has_due: bool,
     /// The owners that may still be running, whose Wills wait although they are due.
@@ -198,6 +214,7 @@ impl Wills {
     pub fn new(me: NodeId, bytes_max: usize, first_number: u64) -> Self {
         Self {
             me,
+            purpose: Purpose::Will,
             bytes_max,
             linked: BTreeSet::new(),
             same_zone: BTreeSet::new(),
@@ -210,6 +227,7 @@ impl Wills {
             met: BTreeSet::new(),
             held: BTreeMap::new(),
             held_bytes: 0,
+            claimed: BTreeMap::new(),
             has_due: false,
             deferred: BTreeSet::new(),
             due_from: None,
@@ -224,6 +242,7 @@ impl Wills {
             WillFrame::Entrust { number, client, epoch, holders, wait_ms, is_away, bytes } => {
                 let wait = Duration::from_millis(wait_ms);
                 let held = Held::new(now, epoch, number, holders, wait, is_away, bytes);
+                self.on_connection_seen(&client, epoch, from);
                 self.hold(from, client, held, out);
             }
             // Applies to orphaned replicas too: the client may have reconnected to a later incarnation of the

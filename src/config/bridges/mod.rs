@@ -61,7 +61,10 @@ pub(super) fn read(reader: &mut Reader) -> Result<Draft, ConfigError> {
         let syntax = needed(&mut section, "type", built_in_type)?;
         refuse_foreign(&section, syntax.kind)?;
         let mut settings = draft.read_shared(&mut section, syntax.kind)?;
-        connection::read_servers(&mut section, syntax, &mut settings)?;
+        if syntax.kind != BridgeKind::Local {
+            connection::read_servers(&mut section, syntax, &mut settings)?;
+        }
+        section.fill("match", word(&[("first", false), ("all", true)]), &mut settings.matches_all)?;
         (syntax.own)(&mut section, &mut settings)?;
         rules::read(&section, syntax, outgoing, incoming, &mut settings)?;
         draft.add(reader, section, settings);

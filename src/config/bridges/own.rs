@@ -55,6 +55,24 @@ pub(super) fn read_pulsar(section: &mut Section, settings: &mut BridgeSettings) 
     Ok(())
 }
 
+pub(super) fn read_local(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
+    const OF_SERVERS: [&str; 10] = [
+        "servers",
+        "user",
+        "password",
+        "password_file",
+        "token_file",
+        "cafile",
+        "cert",
+        "key",
+        "alpn",
+        "proxy",
+    ];
+    // A batch that was abandoned under backpressure would be published twice.
+    settings.timeout = Duration::from_secs(24 * 3_600);
+    section.refuse(|key| OF_SERVERS.contains(&key), "a local bridge connects to no server")
+}
+
 /// Reads the keys of a webhook, whose URL has been read before.
 pub(super) fn read_webhook(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
     let TypeSettings::Webhook(own) = &mut settings.own else { return Ok(()) };

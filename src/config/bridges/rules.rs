@@ -4,7 +4,7 @@ use flockmq_bridges::kinds::Form;
 use flockmq_bridges::rules::{
     InRule, Mapping, OutRule, StartPosition, Target, has_message, is_reserved, parse_filter,
 };
-use flockmq_bridges::settings::BridgeSettings;
+use flockmq_bridges::settings::{BridgeKind, BridgeSettings};
 use flockmq_bridges::template::{
     BodyTemplate, Expression, PointTemplate, PointValues, Template, ValueTemplate,
 };
@@ -16,7 +16,7 @@ use super::syntax::{CheckSource, Syntax};
 use super::{needed, optional, short_text};
 use crate::config::auth_sources::named_values;
 use crate::config::error::ConfigError;
-use crate::config::kind::{Fit, boolean, integer, list, parsed, table, text, word};
+use crate::config::kind::{Fit, boolean, entries, integer, list, parsed, table, text, word};
 use crate::config::section::Section;
 use crate::config::tree::{Node, Value};
 
@@ -40,12 +40,16 @@ pub(super) fn read(
 ) -> Result<(), ConfigError> {
     let kind = settings.own.kind();
     if outgoing.is_empty() && incoming.is_empty() {
-        return Err(bridge.place("out").error("a bridge needs a [[bridge.out]] or a [[bridge.in]]"));
+        let or_in = if kind == BridgeKind::Local { "" } else { " or a [[bridge.in]]" };
+        return Err(bridge.place("out").error(format!("a bridge needs a [[bridge.out]]{or_in}")));
     }
     for mut section in outgoing {
         super::refuse_foreign(&section, kind)?;
         let (has_target, target) = (section.has("target"), (syntax.target)(&mut section)?);
         let lacks_target = !has_target && !matches!(target, Target::Sql(_));
+        if lacks_target && kind == BridgeKind::Local {
+            return Err(section.place("target").error("has to be set for a local bridge"));
+        }
         let rule = read_out(&mut section, settings.form(), target)?;
         if let Some(event) = rule.events.iter().find(|event| lacks_target && !has_message(**event)) {
             return Err(section
@@ -60,30 +64,38 @@ pub(super) fn read(
             return Err(source.error(format!("a bridge of the type {:?} only sends", kind.name())));
         };
         super::refuse_foreign(&section, kind)?;
-        let rule = read_in(&mut section, check_source)?;
+        let rules = read_in(&mut section, check_source)?;
         if settings.own.stream().is_some_and(|own| own.group.is_none()) {
             return Err(bridge.place("group").error("has to be set for [[bridge.in]]"));
         }
         let has_echo =
             settings.own.mqtt().is_some_and(|own| own.version != ProtocolVersion::V5 && !own.try_private);
-        if let Some(out) = settings.outgoing.iter().find(|out| has_echo && out.feeds(&rule)) {
+        if let Some(out) =
+            settings.outgoing.iter().find(|out| has_echo && rules.iter().any(|rule| out.feeds(rule)))
+        {
             return Err(source.error(format!(
                 "overlaps the rule out for {:?}, so messages would loop back: use other topics, \
                  version = \"5\" or try_private = true",
                 out.mapping.source
             )));
         }
-        settings.incoming.push(rule);
+        settings.incoming.extend(rules);
     }
     Ok(())
 }
 
 pub(super) fn read_out(section: &mut Section, form: Form, target: Target) -> Result<OutRule, ConfigError> {
-    let source = match form == Form::Request || section.has("events") {
-        true => optional(section, "source", local_filter)?.unwrap_or_else(|| "#".to_owned()),
-        false => needed(section, "source", local_filter)?,
+    let mut sources = match form == Form::Request || section.has("events") {
+        true => optional(section, "source", sources(local_filter))?.unwrap_or_else(|| vec!["#".to_owned()]),
+        false => needed(section, "source", sources(local_filter))?,
     };
-    let mut rule = OutRule::new(read_mapping(section, source)?, target);
+    let (qos, has_fixed_qos) = (section.place_of("qos"), form == Form::Local && section.has("qos"));
+    let mapping = read_mapping(section, &sources)?;
+    if form == Form::Local && mapping.qos == Qos::ExactlyOnce {
+        return Err(qos.error("a local bridge publishes at QoS 0 or 1"));
+    }
+    let mut rule =
+        OutRule { other_sources: sources.split_off(1), has_fixed_qos, ..OutRule::new(mapping, target) };
     let events = section.fill("events", one_or_list(event), &mut rule.events)?;
     if rule.events.is_empty() {
         return Err(events.error("the list is empty"));
@@ -100,26 +112,50 @@ pub(super) fn read_out(section: &mut Section, form: Form, target: Target) -> Res
     Ok(rule)
 }
 
-fn read_in(section: &mut Section, check_source: CheckSource) -> Result<InRule, ConfigError> {
-    let source = needed(section, "source", |node| {
+/// Reads one section, as a rule for each of its sources.
+fn read_in(section: &mut Section, check_source: CheckSource) -> Result<Vec<InRule>, ConfigError> {
+    let source = |node: &Node| {
         let source = short_text(node)?;
         check_source(&source)?;
         Ok(source)
-    })?;
-    let place = section.place_of("target");
-    let target = target_template(section, Template::parse_topic)?;
+    };
+    let (sources, target) = (needed(section, "source", sources(source))?, local_target(section)?);
+    let start = optional(section, "start", word(STARTS))?.unwrap_or_default();
+    let mapping = read_mapping(section, &sources)?;
+    let rule =
+        |source| InRule { mapping: Mapping { source, ..mapping.clone() }, target: target.clone(), start };
+    Ok(sources.into_iter().map(rule).collect())
+}
+
+/// Reads a `target` in this cluster.
+pub(super) fn local_target(section: &mut Section) -> Result<Template, ConfigError> {
+    let (place, target) = (section.place_of("target"), target_template(section, Template::parse_topic)?);
     if is_reserved(target.prefix()) && !target.prefix().starts_with("$delayed/") {
         return Err(place.error("this topic is reserved for the broker"));
     }
-    let start = optional(section, "start", word(STARTS))?.unwrap_or_default();
-    Ok(InRule { mapping: read_mapping(section, source)?, target, start })
+    Ok(target)
 }
 
-fn read_mapping(section: &mut Section, source: String) -> Result<Mapping, ConfigError> {
-    let mut mapping = Mapping::new(source);
+/// One source, or an array of at least one. A variable is not split at commas, which a topic may contain.
+fn sources(source: impl Fn(&Node) -> Fit<String>) -> impl Fn(&Node) -> Fit<Vec<String>> {
+    move |node| match &node.value {
+        Value::Array(all) if all.is_empty() => Err("the list is empty".to_owned().into()),
+        Value::Array(_) => entries(&source)(node),
+        Value::Text(text) if text.replace(' ', "").starts_with("[\"") => entries(&source)(node),
+        _ => Ok(vec![source(node)?]),
+    }
+}
+
+/// Reads the keys of both directions. The mapping gets the first of the sources.
+fn read_mapping(section: &mut Section, sources: &[String]) -> Result<Mapping, ConfigError> {
+    let mut mapping = Mapping::new(sources.first().cloned().unwrap_or_default());
     mapping.when = optional(section, "when", parsed(Expression::parse))?;
     let skip = section.set("skip_levels", &mut mapping.skip_levels)?;
-    if !mapping.filter().ends_with('#') && mapping.filter().split('/').count() <= mapping.skip_levels {
+    let is_too_short = |source: &String| {
+        let each = Mapping::new(source.clone());
+        !each.filter().ends_with('#') && each.filter().split('/').count() <= mapping.skip_levels
+    };
+    if sources.iter().any(is_too_short) {
         return Err(skip.error("leaves no level of the source"));
     }
     mapping.body = optional(section, "body", body)?;

@@ -42,7 +42,7 @@ const MQTT: Syntax = Syntax {
 };
 
 /// The values of the key `type`. A webhook has a section of its own.
-pub(super) static TYPES: [Syntax; 5] = [
+pub(super) static TYPES: [Syntax; 6] = [
     MQTT,
     Syntax {
         kind: BridgeKind::Kafka,
@@ -72,6 +72,13 @@ pub(super) static TYPES: [Syntax; 5] = [
         server: connection::influxdb_server,
         own: |_, _| Ok(()),
         target: |section| rules::read_point(section).map(Target::Point),
+        source: None,
+        ..MQTT
+    },
+    Syntax {
+        kind: BridgeKind::Local,
+        target: |section| rules::local_target(section).map(Target::Topic),
+        own: own::read_local,
         source: None,
         ..MQTT
     },

@@ -70,6 +70,8 @@ pub(super) const SECTIONS: &[Section] = sections! {
         qos: List, example("[0, 1]");
         /// The message's RETAIN flag; for "publish" only.
         retain: Boolean, example("false");
+        /// Whether the rule decides only if no identity source does; false if not set. Such rules come last.
+        fallback: Boolean, example("true");
     }
 
     /// A system that is asked about users and permissions; docs/identity.md has an example of each type. Repeat the
@@ -127,6 +129,9 @@ pub(super) const SECTIONS: &[Section] = sections! {
             example(r#"{ user = "${username}", topic = "${topic}", action = "${action}" }"#).secrecy(Secret).only(&["http"]);
         /// http with the layout go-auth: the form of a yes, "status", which holds if not set, "json" or "text".
         response: Word(&["status", "json", "text"]), example(r#""status""#).only(&["http"]);
+        /// http: whether `url` also decides on clients without a name or a password, where those are not allowed
+        /// otherwise; false if not set.
+        ask_anonymous: Boolean, example("true").only(&["http"]);
         /// jwt: the shared secret. Set one of secret, secret_file, public_key_file and jwks_url.
         secret: Text, example(r#""...""#).secrecy(Secret).only(&["jwt"]);
         /// jwt: a file with the shared secret.
@@ -142,6 +147,7 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// jwt: the field with the token: "password", which holds if not set, or "username".
         token_from: Word(&["password", "username"]), example(r#""password""#).only(&["jwt"]);
         /// jwt: the claim that must name the user. If not set, "sub" or else "username", where a token has one.
+        /// "${username}" accepts the name that the client sends, without a check.
         user_claim: Text, example(r#""sub""#).only(&["jwt"]);
         /// jwt: the claim with the rules; "acl" if not set.
         acl_claim: Text, example(r#""acl""#).only(&["jwt"]);

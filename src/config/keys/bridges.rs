@@ -8,8 +8,10 @@ use super::{Key, Section, hours, ms, secs};
 pub(super) const SECTIONS: &[Section] = sections! {
     /// A bridge to another system. Repeat the section for each one. See docs/bridges.md.
     "bridge": form(Repeated).reloadable().managed().sharing(&[CONNECTION]) {
-        /// "mqtt", "kafka", "pulsar", "postgres" or "influxdb".
-        type: Word(&["mqtt", "kafka", "pulsar", "postgres", "influxdb"]), example(r#""mqtt""#);
+        /// "mqtt", "kafka", "pulsar", "postgres" or "influxdb", or "local" to republish in this cluster.
+        type: Word(&["mqtt", "kafka", "pulsar", "postgres", "influxdb", "local"]), example(r#""mqtt""#);
+        /// Whether a message goes to the "first" [[bridge.out]] that matches, which is the default, or to "all".
+        match: Word(&["first", "all"]), example(r#""first""#);
         /// The servers, which are tried in their order. MQTT also takes ws:// and wss:// with a path.
         servers: List, example(r#"["mqtts://hub.example.org:8883"]"#).secrecy(Url);
         /// mqtt: the Client Identifier at the other broker.
@@ -41,12 +43,12 @@ pub(super) const SECTIONS: &[Section] = sections! {
             example(r#""scram-sha-512""#).only(&["kafka"]);
     }
 
-    /// A rule for the messages and events that the bridge above sends. The first rule that matches decides.
+    /// A rule for the messages and events that the bridge above sends. See `match` for overlapping rules.
     "bridge.out": form(Repeated).reloadable().sharing(&[RULE]) {
-        /// The remote topic, or the measurement of InfluxDB; "${topic}" if not set.
-        target: Text, example(r#""site7/${topic}""#).only(&["mqtt", "kafka", "pulsar", "influxdb"]);
-        /// mqtt: the Retain flag; as published if not set.
-        retain: Boolean, example("false").only(&["mqtt"]);
+        /// The target topic, or the measurement of InfluxDB; "${topic}" if not set.
+        target: Text, example(r#""site7/${topic}""#).only(&["mqtt", "kafka", "pulsar", "influxdb", "local"]);
+        /// mqtt, local: the Retain flag; as published if not set.
+        retain: Boolean, example("false").only(&["mqtt", "local"]);
         /// kafka, pulsar: the record's key; the Client Identifier if not set.
         partition_key: Text, example(r#""${clientid}""#).secrecy(Private).only(&["kafka", "pulsar"]);
         /// postgres: the statement, in which each ${…} is a parameter.
@@ -63,8 +65,8 @@ pub(super) const SECTIONS: &[Section] = sections! {
 
     /// A rule for the messages that the bridge above takes in. The first rule that matches decides.
     "bridge.in": form(Repeated).reloadable() {
-        /// The remote Topic Filter, or a topic of Kafka or Pulsar.
-        source: Text, example(r#""site7/commands/#""#).only(&["mqtt", "kafka", "pulsar"]);
+        /// The remote Topic Filter, or a topic of Kafka or Pulsar; or a list of them.
+        source: List, example(r#""site7/commands/#""#).only(&["mqtt", "kafka", "pulsar"]);
         /// A further condition.
         when: Text, example(r#""json.temp > 30""#).secrecy(Statement).only(&["mqtt", "kafka", "pulsar"]);
         /// Leading levels that ${topic} lacks; 0 if not set.
@@ -158,24 +160,24 @@ const CONNECTION: &[Key] = keys! {
 
 /// The keys that a webhook shares with an outgoing rule.
 const RULE: &[Key] = keys! {
-    /// The local Topic Filter.
-    source: Text, example(r#""sensors/#""#);
+    /// The local Topic Filter, or a list of them.
+    source: List, example(r#""sensors/#""#);
     /// A further condition.
     when: Text, example(r#""json.temp > 30""#).secrecy(Statement);
     /// Leading levels that ${topic} lacks; 0 if not set.
     skip_levels: Integer(0, 127), example("0");
     /// Another payload: a template, or a table that is sent as JSON.
     body: Template,
-        example(r#"{ celsius = "${json.temp}" }"#).secrecy(Private).only(&["mqtt", "kafka", "pulsar", "webhook"]);
-    /// The highest QoS at an MQTT broker; 1 if not set.
+        example(r#"{ celsius = "${json.temp}" }"#).secrecy(Private).only(&["mqtt", "kafka", "pulsar", "webhook", "local"]);
+    /// The highest QoS at an MQTT broker; 1 if not set. For a local bridge, the QoS of the new message.
     qos: Integer(0, 2), example("1");
     /// The events that are sent; published messages if not set.
     events: List, example(r#"["message_publish"]"#);
     /// "raw", "flockmq", "rmqtt", "emqx" or "comqtt". If not set, "raw" for the messages of a bridge, and else
     /// "flockmq".
     format: Word(&["raw", "flockmq", "rmqtt", "emqx", "comqtt"]),
-        example(r#""flockmq""#).only(&["mqtt", "kafka", "pulsar", "webhook"]);
+        example(r#""flockmq""#).only(&["mqtt", "kafka", "pulsar", "webhook", "local"]);
     /// Further headers or User Properties.
     headers: Table,
-        example(r#"{ x-device = "${clientid}" }"#).secrecy(Secret).only(&["mqtt", "kafka", "pulsar", "webhook"]);
+        example(r#"{ x-device = "${clientid}" }"#).secrecy(Secret).only(&["mqtt", "kafka", "pulsar", "webhook", "local"]);
 };

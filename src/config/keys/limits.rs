@@ -134,6 +134,18 @@ pub(super) const SECTIONS: &[Section] = sections! {
         max_copy_bytes: Auto(&Size(0, 1 << 40)), default(r#""auto""#);
     }
 
+    /// Compatibility with EMQX 5. Use the same values on all nodes. See docs/from-emqx.md.
+    "emqx": form(Plain) {
+        /// Publish connects and disconnects on $SYS/brokers/NODE/clients/ID/connected and …/disconnected.
+        client_events: Boolean, default("false");
+        /// Serve the common part of EMQX's REST API below /api/v5 on http.bind.
+        api: Boolean, default("false");
+        /// Decide on access as EMQX does, which is less strict. An anonymous client keeps the user name that it sends, a
+        /// certificate does not replace a login, the rights from a login precede the node's own rules, and a rule sees a
+        /// subscription's filter as a topic.
+        access: Boolean, default("false").reload(super::Reload::Always);
+    }
+
     /// Statistics under $SYS/broker/ and $SYS/cluster/.
     "sys": form(Plain) {
         /// Time between updates of changed values; "0s" turns them off.

@@ -21,7 +21,7 @@ pub(crate) fn consequence(state: &State, peer: &NodeStatus) -> Option<&'static s
 }
 
 /// Refuses the first use of `feature` while a member may run an earlier release.
-pub(super) fn require_upgrade(state: &State, feature: &str) -> Result<(), Refusal> {
+pub(crate) fn require_upgrade(state: &State, feature: &str) -> Result<(), Refusal> {
     let nodes = state.cluster.as_ref().map(|cluster| cluster.admin().status().nodes).unwrap_or_default();
     for peer in nodes.iter().filter(|node| !node.is_self && node.state != "left") {
         let problem = match enforces_imports(state, peer) {
@@ -36,7 +36,7 @@ pub(super) fn require_upgrade(state: &State, feature: &str) -> Result<(), Refusa
 }
 
 /// Adds the guard if this many more single rules and rule sets need it. `upgraded` is the result of [`require_upgrade`].
-pub(super) fn add_guard(
+pub(crate) fn add_guard(
     edit: &mut AccessEdit<'_>,
     (rules, sets): (usize, usize),
     upgraded: Result<(), Refusal>,
@@ -49,7 +49,7 @@ pub(super) fn add_guard(
 }
 
 /// Removes the guard once nothing needs it, so that a node can be downgraded again.
-pub(super) fn remove_idle_guard(edit: &mut AccessEdit<'_>) -> Result<(), Refusal> {
+pub(crate) fn remove_idle_guard(edit: &mut AccessEdit<'_>) -> Result<(), Refusal> {
     if !edit.has(GUARD_KEY) || needs_guard(edit.count(RULE) - 1, edit.count(RULE_SET)) {
         return Ok(());
     }

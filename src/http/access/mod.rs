@@ -8,7 +8,7 @@ mod rule_effect;
 mod rules;
 mod shadows;
 pub(crate) mod user_file;
-mod users;
+pub(crate) mod users;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +44,7 @@ pub(super) fn register(routes: &mut Routes) {
 
 /// The nodes that a change has reached.
 #[derive(Debug, Default, Serialize, ToSchema)]
-struct AccessSpread {
+pub(crate) struct AccessSpread {
     /// The nodes on which the change is in force, and stored if they have a data directory.
     applied: Vec<AppliedNode>,
     /// The nodes that have not confirmed the change.
@@ -81,7 +81,7 @@ pub(super) fn registry(state: &State) -> Result<&Arc<AccessRegistry>, Refusal> {
 }
 
 /// Makes a change, and waits until the present nodes have confirmed it or the time is up.
-async fn change<T>(
+pub(crate) async fn change<T>(
     state: &State,
     edit: impl FnOnce(&mut AccessEdit<'_>) -> Result<T, Refusal>,
 ) -> Result<(T, AccessSpread), Refusal> {
@@ -181,7 +181,7 @@ fn obstacle(peer: &NodeStatus, confirmation: Confirmation) -> Option<String> {
 }
 
 /// Removes an entry, and a `dependent` one if that exists. `missing` is the error if there is no entry.
-async fn remove_entry(
+pub(crate) async fn remove_entry(
     state: &State,
     key: &str,
     dependent: Option<String>,
@@ -201,19 +201,19 @@ async fn remove_entry(
 }
 
 /// Refuses `more` entries of a kind beyond its limit.
-fn check_room(edit: &AccessEdit<'_>, kind: &str, more: usize, max: usize) -> Result<(), Refusal> {
+pub(crate) fn check_room(edit: &AccessEdit<'_>, kind: &str, more: usize, max: usize) -> Result<(), Refusal> {
     if more == 0 || edit.count(kind) + more <= max {
         return Ok(());
     }
     Err(Refusal::new(StatusCode::INSUFFICIENT_STORAGE, format!("the API keeps at most {max} {kind}s")))
 }
 
-fn full(error: TableFull) -> Refusal {
+pub(crate) fn full(error: TableFull) -> Refusal {
     Refusal::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
 }
 
 /// The entries of a kind behind the name `after`, without tombstones: each with its name and its text.
-fn entries<'a>(
+pub(crate) fn entries<'a>(
     registry: &'a AccessRegistry,
     kind: &'a str,
     after: &str,

@@ -226,12 +226,12 @@ async fn hashed(
     Ok((name, state.readers.read(move || hash_password(&password, &rand::random())).await?))
 }
 
-pub(super) fn checked_name(name: &str) -> Result<String, Refusal> {
+pub(crate) fn checked_name(name: &str) -> Result<String, Refusal> {
     UserName::parse(name).map(|name| name.to_string()).map_err(Refusal::wrong)
 }
 
 /// Gives all nodes one secret for the decoy salts, so that comparing nodes does not show which names exist.
-pub(super) fn seed_decoys(edit: &mut AccessEdit<'_>) -> Result<(), Refusal> {
+pub(crate) fn seed_decoys(edit: &mut AccessEdit<'_>) -> Result<(), Refusal> {
     if edit.has(DECOY_SEED) {
         return Ok(());
     }

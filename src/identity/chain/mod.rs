@@ -340,7 +340,10 @@ impl IdentityChain for Chain {
         let any = |has: fn(&GuardedSource) -> bool| self.of(listener).iter().any(|source| has(source));
         Coverage {
             logs_in: any(|it| it.duties.logs_in),
-            by_client_id: any(|it| it.duties.logs_in && it.common().identity == Identity::ClientId),
+            by_client_id: any(|it| {
+                it.duties.logs_in
+                    && (it.duties.logs_in_anonymous || it.common().identity == Identity::ClientId)
+            }),
             restricts_all: any(|it| it.settings.binds_all() || it.duties.restricts_anonymous),
             asks: any(|it| it.duties.asks),
         }

@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 
 use super::layout::{HttpLayout, ResponseMode};
 use super::requests::Encoding;
+use crate::jwt::with_claims;
 use crate::rule_layouts::{comqtt_rules, emqx_acl, is_true, one_or_many, parse_flag, plain_text};
 use crate::source::{Account, Finding, Ruling, SourceError};
 use crate::template::Facts;
@@ -37,7 +38,7 @@ pub fn login(
     let mut account = Account {
         groups: one_or_many(field("groups")).iter().map(|group| plain_text(group).into()).collect(),
         is_superuser: field("is_superuser").is_some_and(is_true),
-        rules: field("acl").map(|acl| emqx_acl(acl, facts)).transpose()?,
+        rules: field("acl").map(|acl| emqx_acl(&with_claims(acl.clone(), &fields), facts)).transpose()?,
         ends_at_unix_ms: field("expire_at").map(unix_ms).transpose()?,
         ..Account::default()
     };

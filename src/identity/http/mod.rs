@@ -31,6 +31,8 @@ pub struct HttpSettings {
     pub acl: Option<RequestSettings>,
     /// The request to `superuser_url`, which then alone decides who is a superuser.
     pub superuser: Option<RequestSettings>,
+    /// Whether `url` is also asked about clients without a name or a password.
+    pub asks_anonymous: bool,
 }
 
 impl HttpSettings {
@@ -58,6 +60,7 @@ impl SourceType for HttpSettings {
             restricts_anonymous: false,
             asks: self.acl.is_some() && !lists_rules,
             names_user: true,
+            logs_in_anonymous: self.asks_anonymous,
             placeholders: cached.fold(Placeholders::NONE, |all, request| all | request.placeholders()),
         }
     }
@@ -115,8 +118,9 @@ impl HttpSource {
 #[async_trait]
 impl Source for HttpSource {
     fn is_for(&self, facts: &Facts<'_>) -> bool {
-        str::from_utf8(facts.password())
-            .is_ok_and(|password| !(password.is_empty() && facts.name().is_empty()))
+        str::from_utf8(facts.password()).is_ok_and(|password| {
+            self.settings.asks_anonymous || !(password.is_empty() && facts.name().is_empty())
+        })
     }
 
     async fn log_in(&self, facts: &Facts<'_>) -> Result<Finding, SourceError> {

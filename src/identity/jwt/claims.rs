@@ -126,6 +126,9 @@ impl ClaimSettings {
 
     /// The user, or an empty text for none. A name that the client has chosen counts only if the token confirms it.
     fn user(&self, claims: &Claims, facts: &Facts<'_>) -> Result<String, String> {
+        if self.user.as_deref() == Some("${username}") {
+            return Ok(facts.name().to_owned());
+        }
         let usual = ["sub", "username"].into_iter().find(|name| find(claims, name).is_some());
         let name = self.user.as_deref().or(usual).unwrap_or("sub");
         let claimed = find(claims, name).filter(|it| it.is_string() || it.is_number()).map(plain_text);

@@ -18,6 +18,7 @@ use std::time::Duration;
 pub use claims::ClaimSettings;
 pub use token::Token;
 pub use topics::check_rule;
+pub(crate) use topics::with_claims;
 
 use crate::Secret;
 use crate::endpoint::Endpoint;

@@ -17,7 +17,7 @@ const LITERAL: &str = "eq ";
 const VALUE_BYTES_MAX: usize = 256;
 
 /// Fills in the claims throughout a list of rules.
-pub(super) fn with_claims(mut acl: Value, claims: &Claims) -> Value {
+pub(crate) fn with_claims(mut acl: Value, claims: &Claims) -> Value {
     fill(&mut acl, &|name| {
         let value = find(claims, name).filter(|it| it.is_string() || it.is_number()).map(plain_text)?;
         let is_plain =

@@ -26,6 +26,13 @@ pub struct Overview {
 }
 
 impl Session {
+    /// The Session Expiry Interval.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expiry(&self) -> Expiry {
+        self.expiry
+    }
+
     /// Returns a summary of the session.
     #[must_use]
     pub fn overview(&self, out: &Outbox) -> Overview {

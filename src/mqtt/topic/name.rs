@@ -81,6 +81,13 @@ impl<'a> TopicRef<'a> {
         self.is_dollar() && PREFIXES.iter().any(|it| self.0.starts_with(it)) && !is_bridge_state()
     }
 
+    /// Whether it is a `$SYS` topic that stays on its node. Only the presence topics cross nodes.
+    #[must_use]
+    #[inline]
+    pub fn is_node_local(self) -> bool {
+        self.0.starts_with("$SYS/") && self.is_reserved() && !self.0.starts_with("$SYS/brokers/")
+    }
+
     /// The number of levels, at least one; any of them may be empty.
     #[must_use]
     pub fn levels(self) -> usize {

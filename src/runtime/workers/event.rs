@@ -74,8 +74,10 @@ pub struct Event {
     pub keep_alive: Option<u16>,
     /// Clean Start of the connection.
     pub clean_start: Option<bool>,
-    /// Session Present of the CONNACK.
+    /// Session Present of the CONNACK. For a takeover, whether the new connection resumes the session.
     pub session_present: Option<bool>,
+    /// Further details of the connection. Release 0.3.0 stores none.
+    pub connection: Option<ConnectionDetails>,
     /// The Topic Filter and QoS of a subscription.
     pub subscription: Option<(String, Qos)>,
     /// The message.
@@ -84,8 +86,23 @@ pub struct Event {
     pub reason: Option<String>,
     /// The id of the rule that has selected it for its queue. Release 0.3.0 stores none.
     pub rule: Option<u64>,
+    /// Whether other nodes have reported this disconnect, or a later connection. Queues do not store it.
+    pub is_superseded: bool,
     /// Whether it has been among the dead letters.
     pub is_retried: bool,
+}
+
+/// The details that all events of one connection share.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ConnectionDetails {
+    /// The time of its CONNECT, in milliseconds since 1970.
+    pub connected_ms: u64,
+    /// The port of its listener; 0 for a Unix socket.
+    pub local_port: u16,
+    /// The Session Expiry Interval in seconds.
+    pub session_expiry_s: u32,
+    /// The time of its session's epoch. Only the node of the connection knows it.
+    pub epoch_time: u64,
 }
 
 /// A message or an event that a bridge has set aside.

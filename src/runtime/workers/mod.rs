@@ -4,6 +4,7 @@
 //! `$bridge/NAME/N`. The broker queues [`Event`]s in that session and decides on which node the worker runs. The bridge
 //! selects the events, and talks to the other system.
 
+pub mod emqx;
 mod event;
 mod session;
 
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-pub use event::{Content, ContentProperties, DeadLetter, Event, EventKind};
+pub use event::{ConnectionDetails, Content, ContentProperties, DeadLetter, Event, EventKind};
 pub use session::{
     FromBroker, Preview, SessionClosed, SetAside, Settlement, Stored, ToBroker, WorkerSession,
 };
@@ -32,6 +33,11 @@ pub trait Bridge: Send + Sync + 'static {
     /// Decides whether the event is queued for this bridge, and by which rule. Called on the node where it happened;
     /// never waits.
     fn selects(&self, event: &Event) -> (Selection, Option<u64>);
+
+    /// The next rule after `rule` that selects the event too, if every matching rule gets a copy.
+    fn selects_again(&self, _event: &Event, _rule: u64) -> Option<(Selection, u64)> {
+        None
+    }
 
     /// The ids of the rules that [`Bridge::selects`] can name.
     fn rules(&self) -> Vec<u64> {

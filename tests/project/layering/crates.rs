@@ -9,7 +9,7 @@ use toml::Table;
 use super::Source;
 
 /// Crates that hold several modules of the table.
-const GROUPS: [&str; 2] = ["mqtt", "runtime"];
+const GROUPS: [&str; 3] = ["import", "mqtt", "runtime"];
 /// Crates that are one module of the table.
 pub(super) const MODULES: [&str; 12] = [
     "auth",

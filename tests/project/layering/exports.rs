@@ -12,7 +12,7 @@ use super::tokens::tokens;
 use super::{Source, collect};
 
 /// The modules of the root package that hold code.
-const OWN: [&str; 5] = ["cli", "comqtt", "config", "mosquitto", "node"];
+const OWN: [&str; 3] = ["cli", "config", "node"];
 
 /// Returns one line for each export of a glob or of a whole module.
 pub(super) fn violations(files: &[File<'_>]) -> Vec<String> {

@@ -64,6 +64,7 @@ pub(crate) const TABLE: &[Row] = &[
     row(
         "exports",
         &[
+            all("mosquitto"),
             all("http"),
             all("server"),
             all("spans"),
@@ -102,6 +103,7 @@ pub(crate) const TABLE: &[Row] = &[
             all("mosquitto"),
             only("broker", &["backup", "StreamOffset"]),
             all("comqtt"),
+            all("emqx"),
             only("server", SETTINGS),
             all("config"),
             all("auth"),
@@ -137,6 +139,21 @@ pub(crate) const TABLE: &[Row] = &[
             all("codec"),
             all("tls"),
             all("net"),
+        ],
+        true,
+    ),
+    // Reads the files of EMQX, and shares the notes and the store builder of mosquitto's importer.
+    row(
+        "emqx",
+        &[
+            all("mosquitto"),
+            only("broker", &["Banned"]),
+            only("cluster", &["AccessEntry", "NodeId", "Stamp"]),
+            all("workers"),
+            all("auth"),
+            all("storage"),
+            all("codec"),
+            only("net", &["clock"]),
         ],
         true,
     ),
@@ -190,7 +207,8 @@ pub(crate) const TABLE: &[Row] = &[
         &[
             all("trace"),
             all("broker"),
-            only("auth", &["http_users", "managed"]),
+            only("auth", &["hashes", "http_users", "managed"]),
+            only("workers", &["WORKER_PREFIX", "emqx"]),
             all("cluster"),
             all("topic"),
             all("tls"),

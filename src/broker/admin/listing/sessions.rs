@@ -73,6 +73,12 @@ pub struct SessionListing {
     pub in_flight_in: usize,
     /// Seconds for which a slow subscriber has been behind; `null` for any other client.
     pub slow_seconds: Option<u64>,
+    /// PUBLISH packets from the client since its session came to this node.
+    #[schema(required = false)]
+    pub messages_received: u64,
+    /// Messages that were sent to the client in that time, without repeats.
+    #[schema(required = false)]
+    pub messages_delivered: u64,
     /// The present connection.
     pub connection: Option<ConnectionListing>,
 }
@@ -86,6 +92,8 @@ pub struct ConnectionListing {
     pub address: Option<String>,
     /// Seconds since the client connected.
     pub connected_seconds: Option<u64>,
+    /// The time at which it connected, in milliseconds since 1970.
+    pub connected_ms: Option<u64>,
     /// Seconds of the keep alive in force; 0 is off.
     pub keep_alive: Option<u16>,
     /// Clean Start of its CONNECT.
@@ -256,12 +264,20 @@ impl Listings {
             version: version.to_string(),
             address: arrival.map(|arrival| arrival.address.to_string()),
             connected_seconds: arrival.map(|arrival| since(arrival.at)),
+            connected_ms: arrival.map(|arrival| self.context.events.unix_ms_of(arrival.at)),
             keep_alive: arrival.map(|arrival| arrival.keep_alive),
             clean_start: arrival.map(|arrival| arrival.clean_start),
             in_flight_max: backlog.unacknowledged_max,
             outbox_bytes: backlog.outbox_bytes,
         });
+        let (messages_received, messages_delivered) = {
+            let state = client.state.lock();
+            let counts = state.queue_metrics.counts();
+            (counts.received, counts.delivered)
+        };
         Some(SessionListing {
+            messages_received,
+            messages_delivered,
             client: client.id().as_str().to_owned(),
             user: user.map(|user| user.as_ref().to_owned()),
             epoch: self.context.cluster.as_ref().map(|_| epoch.to_string()),

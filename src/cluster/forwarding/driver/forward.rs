@@ -26,9 +26,6 @@ use crate::routing::table::NodeSet;
 use crate::shared::RemoteGroup;
 use crate::stamp::Stamp;
 
-/// Topics of this level belong to one node and are never forwarded.
-pub(crate) const SYS_PREFIX: &str = "$SYS/";
-
 /// The links with frames queued since the last flush, and reusable buffers for forwarding.
 #[derive(Default)]
 pub struct Touched {
@@ -170,7 +167,7 @@ impl ForwardingDriver {
 
     fn forward_to_peers(&self, run: &PublishRun<'_>, touched: &mut Touched) -> usize {
         let publication = run.publication;
-        if publication.topic.as_str().starts_with(SYS_PREFIX) && publication.topic.is_reserved() {
+        if publication.topic.is_node_local() {
             return 0;
         }
         touched.look_up(&self.routing, publication);

@@ -355,6 +355,7 @@ impl TakeoverDriver {
                 }
                 if let SessionFrame::Req { client, epoch, joins: false, by, .. } = &frame {
                     self.wills.on_claim(client, *epoch, from, by.mountpoint());
+                    self.wills.on_presence_claim(client, from);
                 }
                 let is_request = matches!(frame, SessionFrame::Req { .. });
                 // Its standby adopts the sessions of a leaving node, which must not fetch them back.

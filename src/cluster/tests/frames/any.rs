@@ -14,7 +14,7 @@ use crate::shared::frame::{SharedData, SharedFrame};
 use crate::standby::frame::StandbyFrame;
 use crate::takeover::frame::SessionFrame;
 use crate::takeover::session_registry::frame::RegistryFrame;
-use crate::wills::frame::WillFrame;
+use crate::wills::frame::{ReplicaFrame, WillFrame};
 
 /// An enum of the frame types of one stream, and a function that reads whichever of them knows a frame's kind.
 macro_rules! any_frame {
@@ -46,6 +46,7 @@ any_frame!(Control, decode_control, CONTROL_FRAME_LEN_MAX, {
     Session(SessionFrame),
     Directory(RegistryFrame),
     Will(WillFrame),
+    Presence(ReplicaFrame),
     Question(QueryFrame),
     Standby(StandbyFrame),
     Detour(DetourFrame),
@@ -71,6 +72,7 @@ impl Control {
             Self::Session(frame) => frame.encode(out),
             Self::Directory(frame) => frame.encode(out),
             Self::Will(frame) => frame.encode(out),
+            Self::Presence(frame) => frame.encode(out),
             Self::Detour(frame) => frame.encode(out),
             Self::Question(frame) => frame.encode(out),
         }

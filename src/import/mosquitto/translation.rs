@@ -71,14 +71,19 @@ impl Translation {
 }
 
 /// A translation with the sessions whose messages its bridges take over.
-pub(crate) struct Import {
-    pub(crate) translation: Translation,
-    pub(crate) bridges: Vec<BridgeSession>,
+pub struct Import {
+    /// The configuration.
+    pub translation: Translation,
+    /// The local sessions of its bridges.
+    pub bridges: Vec<BridgeSession>,
 }
 
 impl Import {
-    /// See [`Translation::of_launch`].
-    pub(crate) fn new(
+    /// Translates a configuration.
+    ///
+    /// # Errors
+    /// As for [`Translation::of_launch`].
+    pub fn new(
         host: &dyn Host,
         file: &Path,
         working_directory: &Path,

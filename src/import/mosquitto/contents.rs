@@ -96,7 +96,8 @@ impl Contents {
     }
 
     /// Like [`Contents::new`], and gives the local sessions of these bridges to their workers.
-    pub(crate) fn with_bridges(
+    #[must_use]
+    pub fn with_bridges(
         database: &Database<'_>,
         expiry_seconds_max: Option<u32>,
         bridges: &[BridgeSession],
@@ -145,6 +146,11 @@ impl Contents {
             builder.sessions.entry(client).and_modify(|session| session.give_to(moment, &worker));
         }
         builder.finish()
+    }
+
+    /// Adds entries that mosquitto does not have.
+    pub(crate) fn extend(&mut self, writes: impl IntoIterator<Item = Write>) {
+        self.writes.extend(writes);
     }
 
     /// Creates a data directory with these contents. After an error it is incomplete, and the caller removes it.

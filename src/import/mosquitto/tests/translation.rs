@@ -197,7 +197,7 @@ fn a_wrong_line_stops_the_import() {
 
 #[test]
 fn the_manual_names_every_option_without_a_counterpart() {
-    let page = include_str!("../../../docs/from-mosquitto.md");
+    let page = include_str!("../../../../docs/from-mosquitto.md");
     for option in REMARKS.iter().flat_map(|(options, _)| *options).chain(SWITCHES.iter().map(|it| &it.0)) {
         assert!(page.contains(&format!("`{option}")), "{option}");
     }
@@ -205,7 +205,7 @@ fn the_manual_names_every_option_without_a_counterpart() {
 
 #[test]
 fn the_manual_names_every_option_that_is_translated() {
-    let page = include_str!("../../../docs/from-mosquitto.md");
+    let page = include_str!("../../../../docs/from-mosquitto.md");
     for option in [GENERAL, OF_LISTENER, SECURITY].iter().flat_map(|list| list.split(' ')) {
         assert!(page.contains(&format!("`{option}")), "{option}");
     }

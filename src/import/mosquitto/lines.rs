@@ -18,7 +18,7 @@ const OPTION_CHARS_MAX: usize = 42;
 /// The reason that an import cannot go on, as one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct ImportError(pub(super) String);
+pub struct ImportError(pub(crate) String);
 
 /// The consequence of a line that is not carried over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,9 +35,9 @@ pub struct Note {
     /// The consequence.
     pub weight: Weight,
     /// The file and the line's number, which is 0 for the file as a whole.
-    pub(super) place: (Arc<Path>, usize),
-    pub(super) subject: String,
-    pub(super) text: String,
+    pub(crate) place: (Arc<Path>, usize),
+    pub(crate) subject: String,
+    pub(crate) text: String,
 }
 
 impl fmt::Display for Note {

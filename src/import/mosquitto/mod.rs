@@ -24,6 +24,8 @@ mod setup;
 mod translation;
 mod unsupported;
 
+#[doc(hidden)]
+pub use bridge::BridgeSession;
 pub use contents::{Contents, Tally};
 pub use database::{Database, DatabaseError};
 pub use draft::CopiedFile;
@@ -31,8 +33,7 @@ pub use host::{Host, ThisHost};
 pub use launch::{Launch, Version};
 pub use lines::{ImportError, Note, Weight};
 pub use process::{Program, Running};
-pub(crate) use translation::Import;
-pub use translation::{Target, Translation};
+pub use translation::{Import, Target, Translation};
 
 #[cfg(test)]
 mod tests;

@@ -20,7 +20,7 @@ const OF_BRIDGE: &str = "address bridge_alpn bridge_cafile bridge_capath bridge_
 const NAME_CHARS_MAX: usize = 56;
 
 /// The session in `mosquitto.db` that becomes the queue of a bridge.
-pub(crate) struct BridgeSession {
+pub struct BridgeSession {
     /// The name of the `[[bridge]]`.
     pub(super) name: String,
     pub(super) local_id: String,

@@ -29,11 +29,11 @@ const ORPHANED: &str = "subscriptions and messages without a persistent session"
 
 /// The records of one comqtt.
 #[derive(Default)]
-pub(crate) struct Dump {
+pub struct Dump {
     sessions: BTreeMap<String, Session>,
     retained: Vec<Packet>,
     /// For each kind of thing that is not taken, the count and the first example.
-    pub(crate) left_out: BTreeMap<&'static str, (usize, String)>,
+    pub left_out: BTreeMap<&'static str, (usize, String)>,
 }
 
 struct Session {
@@ -51,7 +51,10 @@ struct Packet {
 
 impl Dump {
     /// Reads everything with this prefix; `None` if comqtt has no such keys.
-    pub(crate) fn read(server: &RedisConnector, prefix: &str) -> Result<Option<Self>, RedisError> {
+    ///
+    /// # Errors
+    /// Redis cannot be read.
+    pub fn read(server: &RedisConnector, prefix: &str) -> Result<Option<Self>, RedisError> {
         let mut redis = Connection::open(server)?;
         let keys = redis.keys_with_prefix(prefix)?;
         let is_used =
@@ -86,7 +89,8 @@ impl Dump {
     }
 
     /// The contents of a store with these records.
-    pub(crate) fn contents(&self) -> Contents {
+    #[must_use]
+    pub fn contents(&self) -> Contents {
         let mut database = Database::default();
         for packet in &self.retained {
             let key = packet.add_to(&mut database, true);

@@ -5,4 +5,4 @@
 mod dump;
 mod records;
 
-pub(crate) use dump::Dump;
+pub use dump::Dump;

@@ -1,0 +1,90 @@
+//! `flockmq import emqx`: takes over the configuration, the accounts and the data of EMQX 5.
+
+use std::fs::File;
+use std::io::BufReader;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use flockmq_import::emqx::{Archive, Request, Translation};
+use flockmq_import::mosquitto::{ThisHost, Weight};
+
+use super::{Made, cannot, check_start, failed, shown, store_whole, write_all};
+use crate::cli::console::{Failure, complain, say};
+use crate::config;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  flockmq import emqx /etc/emqx/emqx.conf --archive emqx-export.tar.gz --to /var/lib/flockmq
+  flockmq import emqx conf-show.hocon --env-file emqx.env --to flock
+
+base.hocon, cluster.hocon, acl.conf, bootstrap files and certificates are found from CONFIG, and the EMQX_* variables of \
+this command apply. Whatever clients would notice is listed on stderr as `missing`. The files of EMQX are never changed.")]
+pub(super) struct Arguments {
+    /// emqx.conf, or the output of `emqx ctl conf show`
+    #[arg(value_name = "CONFIG")]
+    config: PathBuf,
+    /// The archive of `emqx ctl data export`, which has the users, their rules, bans, API keys and retained messages
+    #[arg(long, value_name = "FILE")]
+    archive: Option<PathBuf>,
+    /// Write flockmq.toml, its files and the data directory `data` to this directory
+    #[arg(long, value_name = "DIR")]
+    to: PathBuf,
+    /// A file with EMQX's variables, as lines NAME=VALUE
+    #[arg(long, value_name = "FILE")]
+    env_file: Option<PathBuf>,
+    /// Address for health, metrics and API; if omitted, that of EMQX's dashboard
+    #[arg(long, value_name = "IP:PORT", env = "FLOCKMQ__HTTP__BIND")]
+    http: Option<SocketAddr>,
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let absolute = |path: &Path| std::path::absolute(path).map_err(failed);
+    let (source, directory) = (absolute(&arguments.config)?, absolute(&arguments.to)?);
+    let read_archive = |file: &Path| {
+        let packed = File::open(file).map_err(|error| cannot("read", file, &error))?;
+        Archive::read(file, BufReader::new(packed)).map_err(failed)
+    };
+    let archive = arguments.archive.as_deref().map(read_archive).transpose()?;
+    let translation = Translation::new(Request {
+        host: &ThisHost,
+        config: &source,
+        variables: &variables(arguments.env_file.as_deref())?,
+        archive: archive.as_ref(),
+        directory: &directory,
+        http: arguments.http,
+        check: &config::check_text,
+    });
+    let Translation { config: text, notes, files, absent, data } = translation.map_err(failed)?;
+    drop(archive);
+    notes.iter().for_each(|note| complain(&note.to_string()));
+
+    let (config_file, data_dir, mut made) =
+        (directory.join("flockmq.toml"), directory.join("data"), Made::default());
+    write_all(&files, (&config_file, &text), Some(&data_dir), &mut made)?;
+    if absent.is_empty() {
+        check_start(&config_file, Some(&data_dir))?;
+    }
+    let summary = store_whole(|partial| data.store(partial), &data_dir, &mut made)?;
+    made.keep();
+    let missing = notes.iter().filter(|note| note.weight == Weight::Missing).count();
+    say(format_args!("imported {summary}; missing: {missing}"))?;
+    absent.iter().try_for_each(|file| say(format_args!("supply the file {}", shown(file))))?;
+    say(format_args!("start the node: flockmq serve --config {}", shown(&config_file)))
+}
+
+/// The variables of this process, and behind them those of the file.
+fn variables(file: Option<&Path>) -> Result<Vec<(String, String)>, Failure> {
+    let mut variables: Vec<_> = crate::cli::serve::environment().collect();
+    let Some(file) = file else { return Ok(variables) };
+    let text = config::read_text(file).map_err(failed)?;
+    for (number, line) in
+        (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+    {
+        let pair = line.strip_prefix("export ").unwrap_or(line).split_once('=');
+        let (name, value) =
+            pair.ok_or_else(|| Failure::new(format!("{}:{number}: expected NAME=VALUE", shown(file))))?;
+        let unquoted = value.strip_prefix('\'').and_then(|it| it.strip_suffix('\''));
+        variables.push((name.trim().to_owned(), unquoted.unwrap_or(value).to_owned()));
+    }
+    Ok(variables)
+}

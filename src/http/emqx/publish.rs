@@ -1,0 +1,128 @@
+//! `/api/v5/publish` and `/api/v5/publish/bulk`.
+
+use std::collections::BTreeMap;
+
+use axum::body::Body;
+use axum::extract::State as Shared;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::IntoResponse;
+use axum::routing::post;
+use axum::{Json, Router};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use flockmq_broker::{Announced, Announcement, Properties};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{Answer, permit};
+use crate::changes::Refusal;
+use crate::publish::{announce, until_safe};
+use crate::state::State;
+
+const FORM: &str =
+    "{topic, payload, payload_encoding, qos, retain, properties}, with the payload as a string";
+
+pub(super) fn router() -> Router<State> {
+    Router::new().route("/publish", post(one)).route("/publish/bulk", post(bulk))
+}
+
+/// EMQX takes numbers and booleans as text too.
+#[derive(Deserialize)]
+struct Message {
+    topic: String,
+    payload: String,
+    payload_encoding: Option<String>,
+    #[serde(default)]
+    qos: Value,
+    #[serde(default)]
+    retain: Value,
+    properties: Option<Given>,
+}
+
+#[derive(Default, Deserialize)]
+struct Given {
+    payload_format_indicator: Option<u8>,
+    message_expiry_interval: Option<u32>,
+    response_topic: Option<String>,
+    correlation_data: Option<String>,
+    content_type: Option<String>,
+    user_properties: Option<BTreeMap<String, String>>,
+}
+
+async fn one(Shared(state): Shared<State>, headers: HeaderMap, body: Body) -> Answer {
+    let message = announcement(&state, permit(&state, &headers, body, FORM).await?)?;
+    let (status, result) = outcome(announce(&state, &message).await).await?;
+    Ok((status, Json(result)).into_response())
+}
+
+/// Publishes nothing if a message is invalid. After a refusal, the later messages are refused too, which keeps their order.
+async fn bulk(Shared(state): Shared<State>, headers: HeaderMap, body: Body) -> Answer {
+    let messages: Vec<Message> = permit(&state, &headers, body, &format!("[{FORM}]")).await?;
+    let messages: Vec<_> =
+        messages.into_iter().map(|it| announcement(&state, it)).collect::<Result<_, _>>()?;
+    let mut attempts: Vec<Result<Announced, Refusal>> = Vec::new();
+    for message in &messages {
+        attempts.push(match attempts.last() {
+            Some(Err(earlier)) => Err(Refusal::new(earlier.status(), "an earlier message was refused")),
+            Some(Ok(_)) | None => announce(&state, message).await,
+        });
+        tokio::task::coop::consume_budget().await;
+    }
+    let (mut worst, mut results) = (StatusCode::OK, Vec::new());
+    for attempt in attempts {
+        let failed = |it: Refusal| (it.status(), json!({ "reason_code": 0x83, "message": it.into_reason() }));
+        let (status, result) = outcome(attempt).await.unwrap_or_else(failed);
+        worst = worst.max(status);
+        results.push(result);
+    }
+    Ok((worst, Json(results)).into_response())
+}
+
+async fn outcome(attempt: Result<Announced, Refusal>) -> Result<(StatusCode, Value), Refusal> {
+    let Announced { copies, nodes, delay_seconds, durability, .. } = attempt?;
+    until_safe(&durability).await?;
+    Ok(match copies + nodes == 0 && delay_seconds.is_none() {
+        true => (StatusCode::ACCEPTED, json!({ "reason_code": 0x10, "message": "no_matching_subscribers" })),
+        false => (StatusCode::OK, json!({ "id": format!("{:032X}", rand::random::<u128>()) })),
+    })
+}
+
+fn announcement(state: &State, message: Message) -> Result<Announcement, Refusal> {
+    let Message { topic, payload, payload_encoding, qos, retain, properties } = message;
+    let payload = match payload_encoding.as_deref() {
+        None | Some("plain") => payload.into_bytes(),
+        Some("base64") => {
+            BASE64_STANDARD.decode(payload).map_err(|_| Refusal::wrong("payload is not Base64"))?
+        }
+        Some(_) => return Err(Refusal::wrong("payload_encoding is plain or base64")),
+    };
+    let given = properties.unwrap_or_default();
+    let user: Vec<(&str, &str)> =
+        given.user_properties.iter().flatten().map(|(name, value)| (&**name, &**value)).collect();
+    let properties = Properties {
+        is_utf8: given.payload_format_indicator == Some(1),
+        message_expiry: given.message_expiry_interval,
+        response_topic: given.response_topic.as_deref(),
+        correlation_data: given.correlation_data.as_deref().map(str::as_bytes),
+        content_type: given.content_type.as_deref(),
+        user: &user,
+    };
+    let (qos, retain) = (loose(qos, "qos is 0, 1 or 2")?, loose(retain, "retain is true or false")?);
+    let announcement = Announcement::new(&topic, payload).and_then(|it| it.at_qos(qos));
+    let announcement = announcement
+        .and_then(|it| it.retained(retain).with_properties(&properties))
+        .map_err(Refusal::wrong)?;
+    match announcement.size() <= state.broker.clients().packet_size_max() {
+        true => Ok(announcement),
+        false => Err(Refusal::wrong("the message is larger than mqtt.max_packet_size")),
+    }
+}
+
+/// Reads a number or a boolean that may be absent or in quotes.
+pub(super) fn loose<T: std::str::FromStr + Default>(value: Value, problem: &str) -> Result<T, Refusal> {
+    match value {
+        Value::Null => Ok(T::default()),
+        Value::String(text) => text.parse().map_err(|_| Refusal::wrong(problem)),
+        other => other.to_string().parse().map_err(|_| Refusal::wrong(problem)),
+    }
+}

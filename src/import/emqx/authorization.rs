@@ -1,0 +1,203 @@
+//! EMQX's chain of authorizers. Our order is fixed: built-in rules, `[[auth.rule]]`, the sources' lists, their answers,
+//! and fallback rules.
+
+use std::path::Path;
+
+use flockmq_auth::managed::{ImportedRule, RuleAction, RulePermission};
+use toml::Table;
+
+use super::acl::{self, Who};
+use super::authentication::{database, http};
+use super::draft::{Draft, duration, put, table};
+use super::erlang::{self, Term};
+use super::stored::Data;
+use super::tree::{self, Node};
+use crate::mosquitto::ImportError;
+
+/// The effect of the rules that EMQX installs.
+const STOCK_RULES: &str = r##"{allow, {user, "dashboard"}, subscribe, ["$SYS/#"]}.
+    {allow, {ipaddr, "127.0.0.1"}, all, ["$SYS/#", "#"]}.
+    {deny, all, subscribe, ["$SYS/#", {eq, "#"}, {eq, "+/#"}]}.
+    {allow, all}."##;
+
+const STOCK_PATH: &str = "etc/acl.conf";
+
+/// The places in our order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    BuiltIn,
+    File,
+    List,
+    Question,
+    Fallback,
+}
+
+pub(super) fn write(draft: &mut Draft<'_>, root: &Node, data: &mut Data) -> Result<(), ImportError> {
+    let (section, stock) =
+        (root.nearest("authorization"), [Node::subject(root.place.clone(), "authorization.sources")]);
+    let word = |key, default| root.get(key).map_or(Some(default), Node::as_text);
+    let mut allows = word("authorization.no_match", "allow") == Some("allow");
+    draft.put("auth.forbidden_will", "drop");
+    draft.set(section, "auth.deny_action", word("authorization.deny_action", "ignore").unwrap_or("ignore"));
+    let is_cached = root.get("authorization.cache").inspect(|it| it.skip()).is_none_or(Node::is_enabled);
+    // A node's cache has no exceptions.
+    let is_cached = is_cached && root.items("authorization.cache.excludes").is_empty();
+    let cache = duration(if is_cached { root.text("authorization.cache.ttl").unwrap_or("1m") } else { "0" });
+    let sources = if root.get("authorization.sources").is_some() {
+        root.items("authorization.sources")
+    } else {
+        &stock
+    };
+    let (mut reached, mut is_cut) = (Stage::BuiltIn, false);
+    for source in sources.iter().filter(|it| it.is_enabled()) {
+        let outcome = match source.text("type").unwrap_or("file") {
+            _ if is_cut => Err("an earlier source is left out".to_owned()),
+            "built_in_database" => Ok(data.add_rules(draft, source).map(|()| Stage::BuiltIn)?),
+            "file" => write_file(draft, source, Stage::List <= reached)?,
+            "http" => http(draft, source, "acl_")
+                .and_then(|keys| add(draft, keys, &cache))
+                .map(|()| Stage::Question),
+            kind => database(draft, source, kind, "acl_")
+                .and_then(|keys| add(draft, keys, &cache))
+                .map(|()| Stage::List),
+        };
+        match outcome {
+            Ok(stage) if stage < reached => {
+                draft.missing(source, "a node consults this source before the ones above it")
+            }
+            Ok(stage) => reached = stage,
+            Err(problem) => {
+                // Its denials would be lost, so nothing behind it may allow.
+                (is_cut, allows) = (true, false);
+                draft.leave_out(
+                    source,
+                    format!("{problem}; whatever no earlier source allows is denied"),
+                    "source",
+                );
+            }
+        }
+    }
+    if Stage::List <= reached {
+        draft.remark(
+            section.nearest("sources"),
+            "while a source fails, its actions are refused; EMQX goes on to the next source",
+        );
+    }
+    draft.put("auth.no_match", if allows { "allow" } else { "deny" });
+    Ok(())
+}
+
+fn add(draft: &mut Draft<'_>, mut keys: Table, cache: &str) -> Result<(), String> {
+    put(&mut keys, "cache", cache);
+    put(&mut keys, "name", format!("acl-{}", draft.sections("auth.source").count() + 1));
+    draft.append("auth.source", keys)
+}
+
+/// The outer error is a syntax error, with which EMQX would not start either.
+fn write_file(
+    draft: &mut Draft<'_>,
+    source: &Node,
+    is_fallback: bool,
+) -> Result<Result<Stage, String>, ImportError> {
+    let path = source.text("path").unwrap_or(STOCK_PATH);
+    let (file, text) = match (source.text("rules"), draft.read(path)) {
+        (Some(rules), _) => {
+            (Path::new(&format!("{} ({})", source.place.0.display(), source.key)).into(), rules.to_owned())
+        }
+        (None, Ok((file, text))) => (file.into(), text),
+        (None, Err(_)) if source.get("path").is_none() => {
+            draft.remark(
+                source,
+                "acl.conf is not beside the configuration, so the rules that EMQX installs are assumed",
+            );
+            (Path::new("acl.conf").into(), STOCK_RULES.to_owned())
+        }
+        (None, Err(problem)) => return Ok(Err(problem)),
+    };
+    let file: std::sync::Arc<Path> = file;
+    let terms = erlang::consult(&text)
+        .map_err(|line| tree::error(&(file.clone(), line), "expected a rule such as {allow, all}."))?;
+    for (line, term) in terms {
+        let subject = Node::subject((file.clone(), line), "rule");
+        let rules = translate(draft, &subject, &term)
+            .ok_or_else(|| tree::error(&subject.place, "this is no rule of EMQX"))?;
+        for mut keys in rules {
+            keys.extend(is_fallback.then(|| ("fallback".to_owned(), true.into())));
+            let is_full = flockmq_auth::RULES_MAX <= draft.sections("auth.rule").count();
+            let added = if is_full {
+                Err("there are too many rules".to_owned())
+            } else {
+                draft.append("auth.rule", keys)
+            };
+            if let Err(problem) = added {
+                return Ok(Err(format!("{}:{line}: {problem}", file.display())));
+            }
+        }
+    }
+    Ok(Ok(if is_fallback { Stage::Fallback } else { Stage::File }))
+}
+
+fn translate(draft: &mut Draft<'_>, subject: &Node, term: &Term) -> Option<Vec<Table>> {
+    let everything = [Term::Bytes(b"#".to_vec())];
+    let (permission, who, action, topics) = match term.tuple() {
+        [permission, all] if all.text() == Some("all") => (permission, all, all, &everything[..]),
+        [permission, who, action, topics] => (permission, who, action, topics.list()?),
+        _ => return None,
+    };
+    let mut problems = Vec::new();
+    let rule = acl::rule(permission, action, topics, &mut problems)?;
+    let is_allow = permission.text() == Some("allow");
+    let alternatives = acl::who(who).unwrap_or_else(|problem| {
+        problems.push(format!(
+            "{problem}, so the rule applies to {}",
+            if is_allow { "no client" } else { "all clients" }
+        ));
+        Vec::from_iter((!is_allow).then(Who::default))
+    });
+    problems.into_iter().for_each(|problem| draft.missing(subject, problem));
+    let Some(rule) = rule else { return Some(Vec::new()) };
+    note_meaning(draft, subject, &rule);
+    // Only a rule for publishing has a condition on Retain.
+    let parts = match (rule.action, rule.retain) {
+        (RuleAction::All, Some(_)) => vec![("publish", rule.retain), ("subscribe", None)],
+        (RuleAction::All, None) => vec![("all", None)],
+        (RuleAction::Publish, retain) => vec![("publish", retain)],
+        (RuleAction::Subscribe, _) => vec![("subscribe", None)],
+    };
+    let section = |(who, (action, retain)): (&Who, &(&str, Option<bool>))| {
+        let mut keys =
+            table! { "permission" => if is_allow { "allow" } else { "deny" }, "action" => *action };
+        let lists = [
+            ("user", &who.user),
+            ("client_id", &who.client_id),
+            ("address", &who.address),
+            ("topic", &rule.topic),
+            ("topic_eq", &rule.topic_eq),
+        ];
+        lists
+            .into_iter()
+            .filter(|(_, list)| !list.is_empty())
+            .for_each(|(key, list)| put(&mut keys, key, list.clone()));
+        keys.extend((!rule.qos.is_empty()).then(|| ("qos".to_owned(), rule.qos.clone().into())));
+        keys.extend(retain.map(|flag| ("retain".to_owned(), flag.into())));
+        keys
+    };
+    Some(alternatives.iter().flat_map(|who| parts.iter().map(move |part| (who, part))).map(section).collect())
+}
+
+/// Points out the gaps that a rule has in EMQX, which `emqx.access` keeps or closes.
+fn note_meaning(draft: &mut Draft<'_>, subject: &Node, rule: &ImportedRule) {
+    let is_partial = |topic: &String| topic != "#" && !topic.starts_with('$');
+    if rule.permission == RulePermission::Deny
+        && rule.action != RuleAction::Publish
+        && rule.topic.iter().any(is_partial)
+    {
+        draft.remark(
+            subject,
+            "as in EMQX, a wider filter such as +/# escapes this denial; emqx.access = false closes that gap",
+        );
+    }
+    if rule.topic.iter().any(|topic| topic.contains("${")) {
+        draft.remark(subject, "a client whose name has /, + or # gains nothing from a placeholder");
+    }
+}

@@ -4,6 +4,7 @@
 pub mod backup;
 pub mod certificates;
 pub mod connection;
+pub mod emqx;
 pub mod identity;
 pub mod mosquitto;
 pub mod packets;

@@ -9,6 +9,7 @@ mod aliases;
 mod auth;
 mod availability;
 mod delivering;
+mod embedding;
 mod extras;
 mod limits;
 mod listeners;

@@ -14,14 +14,19 @@ const NOT_AUTHORIZED: u8 = 0x87;
 
 #[test]
 fn users_and_a_rule_of_emqx_work_as_printed() {
-    let Some(mut machines) = installed() else { return };
+    let Some(mut machines) = Machines::new() else { return };
+    let page = "docs/from-emqx.md";
+    for node in NODES {
+        machines.run(node, "mkdir /etc/emqx");
+        machines.terminals[node].save("etc/emqx/emqx.conf", fenced(&repository_file(page), "text")[0]);
+    }
     let hash = "4d91066dcac0bea552a4923cf550696ef96368088f3bb05ad9c60e87b9864520";
     start_redis(
         &mut machines,
         &[&format!("mqtt_user:fin password_hash {hash} salt salt"), "mqtt_acl:fin sensors/# all"],
     );
     let service = start_service(&machines);
-    machines.follow("docs/from-emqx.md");
+    machines.follow(page);
     assert_eq!(posted(&service, "/hot"), json!({ "celsius": 31.5, "clientid": "oven" }));
     check_strangers_are_refused();
 }

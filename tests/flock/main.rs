@@ -37,6 +37,7 @@ mod door;
 mod doubled;
 mod drain;
 mod durable;
+mod emqx;
 mod explain;
 mod extras;
 mod first_day;

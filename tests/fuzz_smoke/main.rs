@@ -14,7 +14,7 @@ use std::{fs, panic};
 
 use chance::Chance;
 use targets::{
-    backup, certificates, connection, identity, mosquitto, packets, reload, session, topics, transports,
+    backup, certificates, connection, emqx, identity, mosquitto, packets, reload, session, topics, transports,
 };
 
 /// Fixed seed, so that failures are reproducible.
@@ -134,6 +134,14 @@ fn fuzzed_legacy_certificates_are_accepted_only_with_a_chain() {
 #[test]
 fn fuzzed_files_of_mosquitto_are_imported_or_refused() {
     smoke("mosquitto", 10_000, mosquitto::check);
+}
+
+#[test]
+fn fuzzed_files_of_emqx_are_imported_or_refused() {
+    smoke("emqx_config", 3_000, emqx::config);
+    smoke("emqx_acl", 3_000, emqx::acl);
+    smoke("emqx_sql", 3_000, emqx::sql);
+    smoke("emqx_archive", 3_000, emqx::archive);
 }
 
 #[test]

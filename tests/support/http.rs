@@ -25,11 +25,21 @@ pub(crate) fn delete(address: SocketAddr, path: &str) -> io::Result<Answer> {
     ask(address, "DELETE", path, "")
 }
 
-/// Sends an HTTP/1.0 request, so that the body ends when the connection closes.
 fn ask(address: SocketAddr, method: &str, path: &str, json: &str) -> io::Result<Answer> {
+    request(address, method, path, "", json)
+}
+
+/// Sends an HTTP/1.0 request, so that the body ends when the connection closes. Each of `headers` ends in CRLF.
+pub(crate) fn request(
+    address: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &str,
+    json: &str,
+) -> io::Result<Answer> {
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
-    write!(stream, "{method} {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n")?;
+    write!(stream, "{method} {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n{headers}")?;
     write!(stream, "Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{json}", json.len())?;
     let mut text = String::new();
     stream.read_to_string(&mut text)?;

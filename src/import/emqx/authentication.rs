@@ -162,7 +162,7 @@ pub(super) fn database(
         // Without the cache, each connected client would be looked up every few seconds.
         draft.remark(
             node,
-            "a changed password takes effect within a minute, and then also disconnects its clients",
+            "an old password works for up to a minute, and a user who is removed is disconnected",
         );
     }
     Ok(keys)

@@ -18,6 +18,7 @@ const SHAREABLE_SECTIONS: &[&str] = &[
     "cluster.raft",
     "cluster.tls",
     "delayed",
+    "emqx",
     "flapping",
     "http",
     "http.tls",

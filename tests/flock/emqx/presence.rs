@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::may_subscribe;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
+use crate::support::service::{Reply, Service};
 use crate::support::{PATIENCE, http, wait_for, wait_until};
 
 const ALL: &str = "$SYS/brokers/+/clients/+/+";
@@ -275,4 +276,35 @@ fn events_are_subject_to_the_rules_and_cannot_be_forged() {
     spy.try_publish("$SYS/brokers/node1/clients/other/connected", b"{}");
     spy.die();
     assert_eq!(next(&mut watcher).0, "$SYS/brokers/node1/clients/spy/disconnected");
+}
+
+#[test]
+fn webhooks_have_each_brokers_own_words_for_a_disconnect() {
+    let service = Service::start(|_| Reply::status(200));
+    let hook = |format| {
+        let url = format!("http://{}/{format}", service.address);
+        format!(
+            "[[webhook]]\nname = {format:?}\nformat = {format:?}\nurl = {url:?}\nevents = [\"client_disconnected\"]\n"
+        )
+    };
+    let flock = start(1, &["emqx", "rmqtt", "comqtt"].map(hook).concat());
+    let options = Options::new(Version::V311, "device");
+    connect(&flock, 0, &options).die();
+    let mut requests = Vec::new();
+    let mut reasons = || {
+        wait_for("three requests", PATIENCE, || {
+            requests.extend(service.take_requests().into_iter().filter(|it| it.method == "POST"));
+            (3 <= requests.len()).then_some(())
+        });
+        requests.sort_by_key(|it| it.path.clone());
+        Vec::from_iter(
+            requests
+                .drain(..)
+                .map(|it| it.field(if it.path == "/comqtt" { "payload" } else { "reason" }).to_owned()),
+        )
+    };
+    // comqtt has the error of the last read in Base64: "EOF", and then "i/o timeout".
+    assert_eq!(reasons(), ["RU9G", "tcp_closed", "RemoteClose"]);
+    let _silent = connect(&flock, 0, &options.keep_alive(1));
+    assert_eq!(reasons(), ["aS9vIHRpbWVvdXQ=", "keepalive_timeout", "KeepaliveTimeout"]);
 }

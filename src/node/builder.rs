@@ -39,7 +39,7 @@ pub enum EventKind {
     Subscribed,
     /// A subscription has ended.
     Unsubscribed,
-    /// A message was accepted from its publisher.
+    /// A message was accepted from its publisher. The node's own messages below `$SYS/` are left out.
     Published,
 }
 

@@ -97,6 +97,25 @@ fn an_observer_sees_the_events_of_a_client_in_order() {
 }
 
 #[test]
+fn an_observer_does_not_see_the_statistics_of_the_node() {
+    let (sender, topics) = mpsc::channel();
+    let hooks = |builder: NodeBuilder| {
+        builder.observer(&[EventKind::Published], move |event| {
+            sender.send(event.topic.unwrap_or_default().to_owned()).unwrap()
+        })
+    };
+    with_node(hooks, |runtime, node| {
+        runtime.block_on(async {
+            let client = node.client("inside").await.unwrap();
+            client.subscribe("$SYS/broker/uptime").await.unwrap();
+            client.receive().await.unwrap();
+            client.publish("b", b"", false).await.unwrap();
+        });
+        assert_eq!(topics.recv_timeout(PATIENCE).as_deref(), Ok("b"));
+    });
+}
+
+#[test]
 fn the_client_inside_gets_more_than_its_buffer_holds_and_ends_with_a_takeover() {
     with_node(std::convert::identity, |runtime, node| {
         let [reader, writer] = ["reader", "writer"].map(|it| runtime.block_on(node.client(it)).unwrap());

@@ -163,7 +163,10 @@ impl Capture {
     ) -> Captured {
         // The publisher's earlier events go first.
         self.queue_events(now, burst);
-        if self.context.events.is_observed(EventKind::MessagePublish) {
+        // Like a subscriber of `#`, an observer does not get the node's own statistics.
+        if self.context.events.is_observed(EventKind::MessagePublish)
+            && !publication.topic.as_str().starts_with("$SYS/")
+        {
             self.show(now, &self.offer_of(now, publication, publisher).event, burst);
         }
         self.copy_message(now, &self.bridges.load(), publication, publisher, burst)

@@ -297,7 +297,7 @@ def main() -> None:
     parser.add_argument("workloads", nargs="*", metavar="WORKLOAD", help=f"of {', '.join(WORKLOADS)}; all by default")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=2, help="of each run")
-    parser.add_argument("--peers", default="mosquitto,rumqttd", help="with commas between them, or none")
+    parser.add_argument("--peers", default="mosquitto,rumqttd", help="with commas between the values, or none")
     parser.add_argument(
         "--broker", action="append", default=[], help="the program of FlashMQ or a peer, or any command with {port}"
     )

@@ -62,7 +62,7 @@ def main() -> None:
                 "messages lost": result["lost"],
                 "peers declared down so far": logged("peer down"),
                 "pauses that a node has detected so far": logged("this node was paused"),
-                "warnings of a missing replica so far": logged("fewer copies"),
+                "warnings of a missing replica so far": logged("fewer replicas"),
             }
             figures = {
                 "offered per second": rate,

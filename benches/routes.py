@@ -43,7 +43,7 @@ def check_links(cluster: Cluster, when: str) -> None:
 
 def link_faults(log: Path) -> list[str]:
     events = [(datetime.fromisoformat(it[1]), it[2], it[0]) for it in LINK_EVENT.finditer(log.read_text())]
-    contacts = [at for at, event, _ in events if event == "peer known"]
+    contacts = [at for at, event, _ in events if event == "peer discovered"]
     if not contacts:
         sys.exit(f"the log of the {log.stem} names no peer, so its links cannot be checked")
     return [

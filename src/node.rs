@@ -209,17 +209,17 @@ impl Node {
         self.drain.on_end_known();
         let report = self.drain.report();
         if cluster.raft().is_some_and(|raft| raft.vote_handover() != VoteHandover::Done) {
-            info!("this node keeps its Raft vote, so the group counts on its return");
+            info!("this node keeps its Raft vote, so the group expects it to return");
         }
         if report.as_ref().is_some_and(is_empty) {
             return true;
         }
         let has_disk = self.store.as_ref().is_some_and(|store| store.has_disk() && !store.is_failing());
         if has_disk && cluster.membership().is_flock_stopping() {
-            info!("the other nodes are stopping too: the remaining state stays in the data directory");
+            info!("the other nodes are stopping too: the remaining data stays in the data directory");
             return true;
         }
-        warn!(?report, "not all state could be handed over");
+        warn!(?report, "not all data could be handed over");
         false
     }
 
@@ -376,7 +376,7 @@ impl Drained {
                 () = stopping.cancelled() => return,
             }
         }
-        info!("drained: all state held only by this node was handed over");
+        info!("drained: all data held only by this node was handed over");
         // Let the requester see the result before the node exits.
         tokio::select! {
             () = tokio::time::sleep(DRAINED_LINGER) => {}

@@ -13,7 +13,7 @@ use crate::broker::{self, Brokers, Counted, Kind, Lives};
 use crate::history::{History, MS, Node, What};
 
 /// The start of the log message with which a sealed node announces its restart.
-const RENEWAL: &str = "this node restarts because it is sealed";
+const RENEWAL: &str = "this node is restarting because it was fenced";
 
 /// Minimum stall of the harness that is recorded.
 const STALL_MIN: Duration = Duration::from_millis(150);

@@ -14,7 +14,7 @@ Recommends: ca-certificates
 
 %description
 FlockMQ serves MQTT 3.1, 3.1.1 and 5.0 as one node or as a cluster. Clients
-connect to any node, and when a node dies the others keep serving.
+connect to any node, and if one node fails, persistent sessions fail over.
 
 %install
 cp -a "%{flockmq_tree}/." "%{buildroot}"
@@ -50,6 +50,7 @@ fi
 /usr/lib/systemd/system/flockmq.service
 /usr/share/bash-completion/completions/flockmq
 /usr/share/doc/flockmq
+/usr/share/flockmq
 /usr/share/fish/vendor_completions.d/flockmq.fish
 /usr/share/man/man1/*
 /usr/share/zsh/site-functions/_flockmq

@@ -92,7 +92,7 @@ pub enum LineError {
     #[error(transparent)]
     Verifier(#[from] VerifierError),
     /// The user has a line already.
-    #[error("the user is already defined in line {0}")]
+    #[error("the user is already defined on line {0}")]
     Again(usize),
     /// The key for unknown users is invalid or repeated.
     #[error("expected one {UNKNOWN_USERS} with 32 bytes in Base64")]

@@ -42,8 +42,8 @@ pub(super) enum Cost {
 pub enum MosquittoHashError {
     /// The scheme is unknown, or a part is missing.
     #[error(
-        "of mosquitto's hashes only $7$iterations$salt$hash and $6$salt$hash are read: \
-         remove the line, and set the password with `flockmq passwd FILE USER`"
+        "the only supported mosquitto hashes are $7$iterations$salt$hash and $6$salt$hash: remove the line, and set \
+         the password with `flockmq passwd FILE USER`"
     )]
     Form,
     /// Not a number in range.

@@ -23,7 +23,7 @@ pub enum PasswordError {
     #[error("the password is not UTF-8")]
     NotText,
     /// Contains a control character. The hash would ignore trailing zero bytes.
-    #[error("the password has a control character")]
+    #[error("the password contains a control character")]
     Control,
 }
 

@@ -43,7 +43,7 @@ pub enum PasswordFileError {
     NotAFile(PathBuf),
     /// The file is writable by others, who could add a user.
     #[error(
-        "others than its owner may write the password file {path} (mode {mode:o}): chmod go-w {path}",
+        "the password file {path} is writable by other users (mode {mode:o}): chmod go-w {path}",
         path = .path.display()
     )]
     Writable {
@@ -72,7 +72,7 @@ pub enum PasswordFileError {
         error: LineError,
     },
     /// Another edit is in progress, or an earlier one was interrupted.
-    #[error("{path} exists: another change is under way; if not, remove it", path = .0.display())]
+    #[error("{path} exists: another change is in progress; if not, remove it", path = .0.display())]
     Locked(PathBuf),
 }
 
@@ -405,7 +405,7 @@ mod tests {
             assert_eq!(loaded.is_ok(), is_taken, "{mode:o}: {loaded:?}");
             if let Err(error) = loaded {
                 let expected = format!(
-                    "others than its owner may write the password file {path} (mode {mode:o}): chmod go-w {path}",
+                    "the password file {path} is writable by other users (mode {mode:o}): chmod go-w {path}",
                     path = path.display()
                 );
                 assert_eq!(error.to_string(), expected);

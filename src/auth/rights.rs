@@ -353,12 +353,12 @@ impl fmt::Display for Verdict {
             }
             Decider::AclLine(line) => write!(f, "auth.acl_file line {line}"),
             Decider::ListenerAclLine(line) => write!(f, "listener.auth.acl_file line {line}"),
-            Decider::Superuser => f.write_str("the superuser flag of its source"),
-            Decider::Granted { rule, .. } => write!(f, "rule {} of its source", rule + 1),
-            Decider::Unreadable => f.write_str("an unreadable rule of its source"),
-            _ if self.is_suspended() => f.write_str("an ambiguous answer of its source"),
-            Decider::Answer => f.write_str("the answer of its source"),
-            Decider::Unanswered => f.write_str("the lack of an answer from its source"),
+            Decider::Superuser => f.write_str("the superuser flag from its auth source"),
+            Decider::Granted { rule, .. } => write!(f, "rule {} of its auth source", rule + 1),
+            Decider::Unreadable => f.write_str("an unreadable rule from its auth source"),
+            _ if self.is_suspended() => f.write_str("an ambiguous response from its auth source"),
+            Decider::Answer => f.write_str("the response from its auth source"),
+            Decider::Unanswered => f.write_str("the lack of a response from its auth source"),
             Decider::Ignored(Some(number)) | Decider::NoMatch(Some(number)) => {
                 write!(f, "auth.rule.{number}")
             }

@@ -317,7 +317,7 @@ impl RulesSettings {
     /// There are too many already.
     pub fn add(&mut self, rule: RuleSettings) -> Result<(), String> {
         if self.rules.len() == RULES_MAX {
-            return Err(format!("there are {RULES_MAX} rules already"));
+            return Err(format!("the limit of {RULES_MAX} rules is reached"));
         }
         if 0 < self.fallbacks {
             return Err("the rules with fallback = true must be the last ones".to_owned());

@@ -41,7 +41,7 @@ pub enum ScopeError {
     #[error(transparent)]
     Filter(#[from] FilterError),
     /// The text begins with `$delayed/`, so it would never match.
-    #[error("rules see the topic without $delayed/ and the seconds: leave them out")]
+    #[error("rules see the topic without $delayed/ and the seconds: omit them")]
     Delayed,
 }
 
@@ -506,11 +506,11 @@ mod tests {
         let check = |text: &str, problem: &str| {
             assert_eq!(Scope::parse(text).unwrap_err().to_string(), problem, "{text}");
         };
-        check("", "a Topic Filter has at least one character");
-        check("a/#/%c", "# fills a level of its own, the last one");
-        check("a/%c+", "+ fills a level of its own");
-        check("$share/g/a", "a share cannot stand inside a Topic Filter");
-        check("$delayed/5/a", "rules see the topic without $delayed/ and the seconds: leave them out");
+        check("", "a topic filter must not be empty");
+        check("a/#/%c", "# must be a whole level, and the last one");
+        check("a/%c+", "+ must be a whole level");
+        check("$share/g/a", "a share prefix cannot appear inside a topic filter");
+        check("$delayed/5/a", "rules see the topic without $delayed/ and the seconds: omit them");
         assert!(Scope::parse("a/%u").unwrap().asks_for_user());
         assert!(!Scope::parse("a/%c").unwrap().asks_for_user());
     }

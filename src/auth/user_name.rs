@@ -22,10 +22,10 @@ pub enum UserNameError {
     #[error("the user name has {0} bytes, the limit is {USER_NAME_BYTES_MAX}")]
     TooLong(usize),
     /// A control character, line ends among them.
-    #[error("the user name has a control character")]
+    #[error("the user name contains a control character")]
     Control,
     /// Begins with a character that has a special meaning at the start of a password file line.
-    #[error("a user name does not begin with {0:?}")]
+    #[error("a user name must not begin with {0:?}")]
     Beginning(char),
 }
 

@@ -38,7 +38,7 @@ impl OpenedBridge {
     /// The first file or setting that cannot be used.
     pub fn open(settings: BridgeSettings) -> Result<Self, BridgeError> {
         let kind = settings.own.kind();
-        let lacking = || BridgeError::new("type", format!("this program has no client for {}", kind.name()));
+        let lacking = || BridgeError::new("type", format!("this build has no client for {}", kind.name()));
         let (open, context) =
             (kind.traits().open.ok_or_else(lacking)?, Arc::new(BridgeContext::open(settings)?));
         Ok(Self { driver: open(Arc::clone(&context))?, context })

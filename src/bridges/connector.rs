@@ -16,7 +16,8 @@ use crate::transport::Progress;
 use crate::worker::Worker;
 
 /// The error of a source whose library hides the reason for which nothing arrives.
-pub(crate) const STALLED: &str = "the server has records, but delivers none; check the right to read the topics, and the speed of the link";
+pub(crate) const STALLED: &str = "the server has records, but delivers none; check the permission to read the \
+     topics, and the speed of the link";
 
 /// Longest text from another system that is passed on.
 const TEXT_CHARS_MAX: usize = 500;

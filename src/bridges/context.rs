@@ -187,7 +187,7 @@ pub async fn within<T>(limit: Duration, call: impl Future<Output = T>) -> Result
 
 pub(crate) fn silence(limit: Duration) -> String {
     format!(
-        "no answer within {}",
+        "no response within {}",
         humantime::format_duration(Duration::from_millis(limit.as_millis() as u64))
     )
 }

@@ -12,12 +12,16 @@ type ByBridge = Family<Vec<(&'static str, String)>, Counter>;
 flockmq_runtime::metrics! {
     /// The counters of all bridges of a node.
     pub struct BridgeMetrics {
-        sent: ByBridge = "bridge_sent", "Messages and events that the target of a bridge has acknowledged";
-        received: ByBridge = "bridge_received", "Messages that a bridge has taken in and published";
-        retries: ByBridge = "bridge_retries", "Attempts of a bridge that have failed and are repeated";
+        sent: ByBridge = "bridge_sent", "Messages and events that a bridge's target has acknowledged. Label: `bridge`";
+        received: ByBridge = "bridge_received", "Messages that a bridge has received and published. Label: `bridge`";
+        retries: ByBridge = "bridge_retries", "Attempts that failed and are retried. Label: `bridge`";
         skipped: ByBridge = "bridge_skipped",
-            "Messages for which a condition was false, and incoming ones that a bridge has not published";
-        skip_reasons: ByBridge = "bridge_skip_reasons", "The messages that a bridge has skipped, by direction and reason";
+            "Messages for which `when` was false, and incoming ones that matched no rule, had looped or were \
+             rejected. Label: `bridge`";
+        skip_reasons: ByBridge = "bridge_skip_reasons",
+            "Skipped messages. The reason is `no_rule`, `condition_false`, `condition_failed`, `loop`, `overflow` \
+             (QoS 0 while too many are pending), `retained_outdated` or `rejected`. Labels: `bridge`, `direction`, \
+             `reason`";
     }
 }
 

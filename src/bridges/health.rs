@@ -119,7 +119,7 @@ impl Health {
                 worker = self.worker,
                 error,
                 failures,
-                "a bridge has failed and will try again"
+                "bridge failed and will retry"
             );
         }
     }
@@ -132,7 +132,7 @@ impl Health {
         }
         if let Some(messages) = state.rejections.count(clock::now()) {
             drop(state);
-            warn!(bridge = self.bridge, error = rejection.cause, messages, "a bridge has rejected a message");
+            warn!(bridge = self.bridge, error = rejection.cause, messages, "a bridge rejected a message");
         }
     }
 

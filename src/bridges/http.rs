@@ -51,7 +51,7 @@ impl HttpTarget {
             client: transport.http_client(),
             transport,
             authorization: authorization
-                .map_err(|_| ProbeStep::Login.failure("the token has a control character"))?,
+                .map_err(|_| ProbeStep::Login.failure("the token contains a control character"))?,
         })
     }
 
@@ -145,7 +145,7 @@ impl HttpTarget {
         let Some(proxy) = proxy else { return Ok(response) };
         if response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED {
             return Err(ProbeStep::Proxy.failure(format!(
-                "the proxy {proxy} has refused the request with {}; check the user and the password in proxy",
+                "the proxy {proxy} refused the request with {}; check the user and password in proxy",
                 status_line(&response)
             )));
         }

@@ -32,7 +32,7 @@ pub fn check_write_url(server: &Server) -> Result<(), String> {
         );
     }
     if options().any(|(name, value)| name == "precision" && !value.starts_with('n')) {
-        return Err("times are written in nanoseconds: remove precision from the URL".to_owned());
+        return Err("timestamps are written in nanoseconds: remove precision from the URL".to_owned());
     }
     Ok(())
 }

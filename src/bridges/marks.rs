@@ -82,7 +82,7 @@ pub(crate) fn passage(event: &Event, own: &str) -> Passage {
 }
 
 pub(crate) fn too_long() -> Rejection {
-    Rejection::new(format!("it has passed {HOPS_MAX} bridges, which suggests a loop"))
+    Rejection::new(format!("it has passed through {HOPS_MAX} bridges, which suggests a loop"))
 }
 
 /// Whether an application has kept the marks of a message and replaced its payload. Marks without a checksum, or with

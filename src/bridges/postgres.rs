@@ -31,7 +31,7 @@ impl Postgres {
         let url = server
             .postgres
             .as_deref()
-            .ok_or_else(|| ProbeStep::Target.failure("it is no URL of PostgreSQL"))?;
+            .ok_or_else(|| ProbeStep::Target.failure("it is not a PostgreSQL URL"))?;
         let password = self.0.password().await.map_err(|error| ProbeStep::Login.failure(error))?;
         let mut settings =
             ServerSettings { user: self.0.settings.login.user.clone(), password, ..url.clone() };

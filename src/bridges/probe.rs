@@ -129,8 +129,7 @@ pub(crate) async fn check(
                 }
             };
             checks.push(async move {
-                let failed =
-                    |it: ProbeFailure| format!("the step {} has failed: {}", it.step.name(), it.cause);
+                let failed = |it: ProbeFailure| format!("the step {} failed: {}", it.step.name(), it.cause);
                 let outcome = within(limit, attempt).await.and_then(|it| it.map_err(failed));
                 ServerCheck {
                     bridge: settings.name.clone(),
@@ -239,7 +238,7 @@ fn render<'a>(
         kind: *EventKind::ALL
             .iter()
             .find(is_wanted)
-            .ok_or("the topic matches no source of a rule for messages")?,
+            .ok_or("the topic does not match the source of any rule for messages")?,
         id: SAMPLE_NAME.to_owned(),
         unix_ns: clock::unix_us().saturating_mul(1_000),
         node: SAMPLE_NAME.to_owned(),

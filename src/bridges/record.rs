@@ -177,8 +177,8 @@ fn body(settings: &BridgeSettings, rule: &OutRule, scope: &Scope<'_>) -> Result<
     if is_json || !needs_json {
         return Ok((body, is_json));
     }
-    let text =
-        str::from_utf8(&body).map_err(|_| Rejection::new("a body that is not UTF-8 cannot stand in JSON"))?;
+    let text = str::from_utf8(&body)
+        .map_err(|_| Rejection::new("a body that is not UTF-8 cannot be embedded in JSON"))?;
     let line = match serde_json::from_str::<IgnoredAny>(text) {
         // Valid JSON has line breaks only between its tokens.
         Ok(_) => text.replace(['\r', '\n'], " "),

@@ -212,7 +212,7 @@ pub fn check_kafka_topic(name: &str) -> Result<(), &'static str> {
     let is_valid = name.len() <= 249 && !matches!(name, "" | "." | "..") && name.bytes().all(is_legal);
     is_valid
         .then_some(())
-        .ok_or("a topic of Kafka has 1 to 249 letters, digits, dots, underscores and hyphens")
+        .ok_or("a Kafka topic must have 1 to 249 letters, digits, dots, underscores or hyphens")
 }
 
 /// Checks the literal text in the template of a topic of Kafka.
@@ -234,7 +234,7 @@ pub fn is_reserved(topic: &str) -> bool {
 fn fixed_topic(text: &str) -> Result<String, String> {
     match text {
         _ if text.starts_with(WORKER_PREFIX) => Err(format!("the topics in {WORKER_PREFIX} are internal")),
-        _ if text.contains("${") => Err("this key is not a template, so it cannot have ${…}".to_owned()),
+        _ if text.contains("${") => Err("this key is not a template, so it cannot contain ${…}".to_owned()),
         _ => Ok(text.to_owned()),
     }
 }

@@ -11,41 +11,52 @@ flockmq_runtime::metrics! {
     /// The metrics of sessions, subscriptions and retained messages.
     pub struct BrokerMetrics {
         protocol_errors: Family<ReasonLabel, Counter> = "protocol_errors",
-            "Network connections closed because of what the client sent";
+            "Connections closed for a client's protocol error. Label: `reason`";
         connections_outlived: Counter = "connections_closed_after_will",
-            "Network connections closed because another node had published their Will or ended their session";
-        queue_overflow_bytes: Gauge = "queue_overflow_bytes", "Bytes of this node's queues beyond their automatic limits";
-        queue_overflow_limit_bytes: Gauge = "queue_overflow_limit_bytes", "The part of sessions.max_overflow_bytes that this node's own queues may use";
-        queues_filling: Gauge = "queues_nearly_full", "Queues that have reached 80 % of mqtt.max_queue or mqtt.max_queue_bytes";
-        sessions_expired: Counter = "sessions_expired",
-            "Sessions that expired before their client reconnected";
-        subscriptions: Gauge = "subscriptions", "Subscriptions of this node's sessions";
-        shared_subscriptions: Gauge = "shared_subscriptions", "Shared subscriptions of this node's sessions";
+            "Connections closed because another node had published their Will or ended their session";
+        queue_overflow_bytes: Gauge = "queue_overflow_bytes", "Bytes of long queues beyond their automatic limits";
+        queue_overflow_limit_bytes: Gauge = "queue_overflow_limit_bytes",
+            "The part of `sessions.max_overflow_bytes` that long queues may use on this node";
+        queues_filling: Gauge = "queues_nearly_full", "Queues at 80 % of their limit or above";
+        sessions_expired: Counter = "sessions_expired", "Expired sessions";
+        subscriptions: Gauge = "subscriptions", "Subscriptions on this node, including shared ones";
+        shared_subscriptions: Gauge = "shared_subscriptions", "Shared subscriptions on this node";
         filters_refused: Family<ReasonLabel, Counter> = "filters_refused",
-            "Topic Filters that a client could not have by the rules of the node";
-        retained: Gauge = "retained", "Retained messages on this node";
-        retained_bytes: Gauge = "retained_bytes", "Bytes of the retained messages on this node";
+            "Refused topic filters. The reason is `rewrite` (a rule gave an invalid result), `automatic` (an \
+             auto_subscribe entry did not fit the client), `stream` (an unknown stream or a bad offset), \
+             `not_authorized` (denied or revoked by the ACL), `auth_unavailable` (an auth source did not respond) \
+             or `suspended` (after an ambiguous response). Label: `reason`";
+        retained: Gauge = "retained",
+            "Retained messages on this node; equal on all nodes after replication, except in `fetch` mode";
+        retained_bytes: Gauge = "retained_bytes", "Size of retained messages, as counted for `retained.max_bytes`";
         retained_memory_bytes: Gauge = "retained_memory_bytes",
-            "Bytes of the retained messages that are in memory; the rest is in the data directory only";
-        retained_repaired: Counter = "retained_repaired",
-            "Retained messages and deletions that a peer brought because they were missing";
+            "The part of `flockmq_retained_bytes` that is in memory";
+        retained_repaired: Counter = "retained_repaired", "Missing retained messages and deletions fetched from peers";
         takeovers: Family<FromLabel, Counter> = "takeovers",
-            "Sessions that a client continued on a new connection";
-        bridge_connected: BridgeGauge = "bridge_connected", "Workers of a bridge that run on this node and are connected";
+            "Sessions resumed by a new connection, from this node (`local`) or another (`remote`). Label: `from`";
+        bridge_connected: BridgeGauge = "bridge_connected",
+            "Workers that are connected to the other system. Label: `bridge`";
         bridge_queued_messages: BridgeGauge = "bridge_queued_messages",
-            "Messages and events on this node that the target of a bridge has not acknowledged";
-        bridge_queued_bytes: BridgeGauge = "bridge_queued_bytes", "Bytes in the queues of a bridge on this node";
+            "Messages and events that the target has not acknowledged. Label: `bridge`";
+        bridge_queued_bytes: BridgeGauge = "bridge_queued_bytes",
+            "Bytes of the messages and events that the target has not acknowledged. Label: `bridge`";
         bridge_oldest_seconds: BridgeGauge = "bridge_oldest_seconds",
-            "Age of the oldest message or event in the queues of a bridge on this node";
-        bridge_dead_letters: BridgeGauge = "bridge_dead_letters", "Messages in the dead-letter queues of a bridge on this node";
-        stream_messages: OfStream<Gauge> = "stream_messages", "Messages of a stream that this node keeps";
-        stream_bytes: OfStream<Gauge> = "stream_bytes", "Bytes of a stream that this node keeps";
+            "Age of the oldest message or event that the target has not acknowledged. Label: `bridge`";
+        bridge_dead_letters: BridgeGauge = "bridge_dead_letters",
+            "Messages in the bridge's dead-letter queues. Label: `bridge`";
+        stream_messages: OfStream<Gauge> = "stream_messages", "Messages stored in the stream. Label: `stream`";
+        stream_bytes: OfStream<Gauge> = "stream_bytes",
+            "Bytes stored in the stream, as `max_bytes` counts them. Label: `stream`";
         stream_oldest_seconds: OfStream<Gauge> = "stream_oldest_seconds",
-            "Age of the oldest message of a stream that this node keeps";
-        stream_readers: OfStream<Gauge> = "stream_readers", "Subscriptions of connected clients that read a stream";
-        stream_stored: OfStream<Counter> = "stream_stored", "Messages that got a position in a stream";
-        stream_removed: OfStream<Counter> = "stream_removed", "Messages that a limit or a purge removed from a stream";
-        stream_replayed: OfStream<Counter> = "stream_replayed", "Messages sent to the readers of a stream";
-        stream_missed: OfStream<Counter> = "stream_missed", "Messages of a stream that ended ahead of a reader";
+            "Age of the oldest stored message. Label: `stream`";
+        stream_readers: OfStream<Gauge> = "stream_readers",
+            "Subscriptions of connected clients that read the stream. Label: `stream`";
+        stream_stored: OfStream<Counter> = "stream_stored", "Messages that were added to the stream. Label: `stream`";
+        stream_removed: OfStream<Counter> = "stream_removed",
+            "Messages that a limit or a purge has removed. Label: `stream`";
+        stream_replayed: OfStream<Counter> = "stream_replayed",
+            "Messages that were replayed to readers. Label: `stream`";
+        stream_missed: OfStream<Counter> = "stream_missed",
+            "Messages that were removed before a reader reached them. Label: `stream`";
     }
 }

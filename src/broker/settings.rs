@@ -107,7 +107,7 @@ impl RewriteSettings {
             (key, error.to_string())
         })?;
         if !self.rules.push(rule) {
-            return Err(("source", format!("there are {REWRITES_MAX} rules already")));
+            return Err(("source", format!("the limit of {REWRITES_MAX} rules is reached")));
         }
         Ok(())
     }
@@ -144,12 +144,12 @@ impl AutoSubscribeSettings {
     ) -> Result<(), WrongKey> {
         let filter = FilterTemplate::parse(filter).map_err(|error| ("filter", error.to_string()))?;
         if no_local && filter.is_shared() {
-            return Err(("no_local", "a shared subscription has no such option".to_owned())); // [MQTT5-3.8.3-4]
+            return Err(("no_local", "a shared subscription does not support this option".to_owned())); // [MQTT5-3.8.3-4]
         }
         if self.subscriptions.len() == AUTO_SUBSCRIPTIONS_MAX {
-            return Err(("filter", format!("there are {AUTO_SUBSCRIPTIONS_MAX} of them already")));
+            return Err(("filter", format!("the limit of {AUTO_SUBSCRIPTIONS_MAX} is reached")));
         }
-        let qos = Qos::from_u8(qos).ok_or(("qos", "there is no such QoS".to_owned()))?;
+        let qos = Qos::from_u8(qos).ok_or(("qos", "the QoS must be 0, 1 or 2".to_owned()))?;
         let retain_handling = match retain_handling {
             0 => RetainHandling::SendAlways,
             1 => RetainHandling::SendIfNew,

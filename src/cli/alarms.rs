@@ -12,7 +12,7 @@ use super::serve::runtime;
   flockmq alarms                        the alarms of all nodes, critical ones first
   flockmq alarms --json | jq '.alarms[].name'
 
-The exit code is 0 when every node has answered and there is no alarm.")]
+The exit code is 0 when every node has responded and there is no alarm.")]
 pub(super) struct Arguments {
     /// Print JSON instead of text
     #[arg(long)]
@@ -50,7 +50,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     } else {
         for Alarm { name, severity, node, since_ms, text, remedy } in &alarms {
             let age = span(now_ms.saturating_sub(*since_ms) / 1_000);
-            let head = visible(&format!("{severity}: {name} at {node}, for {age}"));
+            let head = visible(&format!("{severity}: {name} on {node}, for {age}"));
             say(format_args!("{head}\n  {}\n  {}", visible(text), visible(remedy)))?;
         }
     }
@@ -63,7 +63,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     if !unreachable.is_empty() {
         let silent: Vec<String> =
             unreachable.iter().map(|it| format!("{} ({})", it.name, it.reason)).collect();
-        faults.push(format!("not all alarms are known: {}", visible(&silent.join(", "))));
+        faults.push(format!("the list of alarms is incomplete: {}", visible(&silent.join(", "))));
     }
     if faults.is_empty() { Ok(()) } else { Err(Failure::new(faults.join("; "))) }
 }

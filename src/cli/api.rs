@@ -25,16 +25,17 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Size limit of a response; far above the JSON listing of a million routes.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// The remedy for an answer that is not a node's.
-const OTHER_PROGRAM: &str = "if another program has that port, --config FILE names the node's";
+const OTHER_PROGRAM: &str =
+    "if another application uses that port, pass the node's configuration with --config FILE";
 
 /// Which node to ask, and as whom.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct Target {
-    /// The node's HTTP address, with https:// before it for TLS; defaults to cli.node, then FLOCKMQ__HTTP__BIND,
-    /// then http.bind of --config, then 127.0.0.1:8080
+    /// The node's HTTP address, prefixed with https:// for TLS; defaults to cli.node, then FLOCKMQ__HTTP__BIND, then
+    /// http.bind of --config, then 127.0.0.1:8080
     #[arg(long, value_name = "HOST:PORT", global = true, value_parser = parse_node)]
     node: Option<NodeAddress>,
-    /// A configuration file, for the keys of its sections cli and http
+    /// A configuration file, whose sections cli and http are used
     #[arg(short, long, value_name = "FILE", global = true)]
     pub(super) config: Option<PathBuf>,
     #[command(flatten)]
@@ -128,7 +129,7 @@ fn parse_node(text: &str) -> Result<NodeAddress, String> {
         None => (None, text),
         Some(("https", rest)) => (Some(true), rest.trim_end_matches('/')),
         Some(("http", rest)) => (Some(false), rest.trim_end_matches('/')),
-        Some(_) => return Err("the address begins with https://, http:// or the host".to_owned()),
+        Some(_) => return Err("the address must begin with https://, http:// or the host".to_owned()),
     };
     Ok(NodeAddress { host_port: parse_host_port(rest)?, is_https })
 }
@@ -136,12 +137,12 @@ fn parse_node(text: &str) -> Result<NodeAddress, String> {
 /// Checks that an address has the form HOST:PORT, and returns it unchanged.
 pub(super) fn parse_host_port(text: &str) -> Result<String, String> {
     let is_bare_ipv6 = text.parse::<std::net::Ipv6Addr>().is_ok();
-    let missing = |example: &str| Err(format!("the port is missing: HOST:PORT is wanted, such as {example}"));
+    let missing = |example: &str| Err(format!("the port is missing: expected HOST:PORT, such as {example}"));
     match text.rsplit_once(':') {
         _ if is_bare_ipv6 => missing(&format!("[{text}]:8080")),
         None | Some((_, "")) => missing(&format!("{}:8080", text.trim_end_matches(':'))),
-        Some(("", _)) => Err("the host is missing: HOST:PORT is wanted".to_owned()),
-        Some((_, port)) if port.parse::<u16>().is_err() => Err(format!("{port:?} is no port")),
+        Some(("", _)) => Err("the host is missing: expected HOST:PORT".to_owned()),
+        Some((_, port)) if port.parse::<u16>().is_err() => Err(format!("{port:?} is not a valid port")),
         Some(_) => Ok(text.to_owned()),
     }
 }
@@ -249,7 +250,7 @@ pub(super) async fn look_up(address: &str, path: &str) -> Result<(Value, Option<
 
 fn read(address: &str, body: &[u8]) -> Result<Value, Failure> {
     serde_json::from_slice(body).map_err(|error| {
-        Failure::new(format!("{address} does not answer like a node: {error}; {OTHER_PROGRAM}"))
+        Failure::new(format!("{address} does not look like a FlockMQ node: {error}; {OTHER_PROGRAM}"))
     })
 }
 
@@ -267,7 +268,7 @@ async fn answer_in(
 /// Deserializes a response into the type that a command expects.
 pub(super) fn parse<T: DeserializeOwned>(address: &str, value: Value) -> Result<T, Failure> {
     serde_json::from_value(value)
-        .map_err(|error| Failure::new(format!("{address} answers in a form that is not known here: {error}")))
+        .map_err(|error| Failure::new(format!("{address} sent a response in an unknown format: {error}")))
 }
 
 /// The error to display for an answer that is no success.
@@ -310,18 +311,18 @@ pub(super) async fn ask(
     let answered = match tokio::time::timeout(patience, asked).await {
         Ok(answered) => answered.map_err(|error| match error {
             AskError::Connect(error) => format!(
-                "cannot reach a node at {address}: {error}; is it running? --node HOST:PORT names another"
+                "cannot reach a node at {address}: {error}; is it running? Use --node HOST:PORT for another node"
             ),
             AskError::Tls(error) => format!(
-                "no TLS connection to {address}: {error}; the node needs [http.tls], --cafile FILE names its \
-                 authority, and --node needs a name that is in its certificate"
+                "no TLS connection to {address}: {error}; the node needs [http.tls], --cafile FILE must be its CA, \
+                 and --node needs a name that is in its certificate"
             ),
-            AskError::Talk(error) => format!("{address} does not answer like a node: {error}"),
-            AskError::Request(error) => format!("{address} is not an address: {error}"),
-            AskError::Broken(error) => format!("the answer of {address} broke off: {error}"),
+            AskError::Talk(error) => format!("{address} does not look like a FlockMQ node: {error}"),
+            AskError::Request(error) => format!("{address} is not a valid address: {error}"),
+            AskError::Broken(error) => format!("the response from {address} was interrupted: {error}"),
         }),
         Err(_) => Err(format!(
-            "no answer from {address} within {}s; is the node busy or stopped?",
+            "no response from {address} within {}s; is the node busy or stopped?",
             patience.as_secs()
         )),
     };
@@ -352,7 +353,7 @@ mod tests {
         check("node1:8080", Ok(()));
         check("127.0.0.1:8080", Ok(()));
         check("[::1]:8080", Ok(()));
-        check("node1", Err("the port is missing: HOST:PORT is wanted, such as node1:8080"));
+        check("node1", Err("the port is missing: expected HOST:PORT, such as node1:8080"));
         check("node1:", Err("such as node1:8080"));
         check("fd00::5", Err("such as [fd00::5]:8080"));
         check(":8080", Err("the host is missing"));

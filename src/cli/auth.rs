@@ -32,18 +32,18 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show the identity sources of all nodes, each with its last error
+    /// Show the auth sources of all nodes, each with its last error
     #[command(after_help = "Examples:
   flockmq auth status")]
     Status,
-    /// Try a login and an action, and name the source and the rule that decide
+    /// Test a login and an action, and show the source and the rule that decide
     #[command(after_help = "Examples:
   flockmq auth try --user fin --client pump-7 --topic plant/fin/flow
   flockmq auth try --topic 'plant/#' < token.jwt
 
-The password is asked for, or read from stdin. The exit code is 0 only if everything is allowed.")]
+The command prompts for the password, or reads it from stdin. The exit code is 0 only if everything is allowed.")]
     Try(Trial),
-    /// Empty the caches of all nodes, and fetch the rights of connected clients again
+    /// Clear the caches of all nodes, and fetch the permissions of connected clients again
     #[command(after_help = "Examples:
   flockmq auth refresh
   flockmq auth refresh --user fin")]
@@ -59,11 +59,11 @@ struct Trial {
     /// The MQTT user
     #[arg(id = "mqtt_user", long = "user", value_name = "NAME")]
     user: Option<String>,
-    /// Log in by a certificate whose Common Name is the user, without a password
+    /// Log in with a certificate whose Common Name is the user, without a password
     #[arg(long, requires = "mqtt_user")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     certificate: bool,
-    /// The client identifier
+    /// The client ID
     #[arg(long, value_name = "ID", default_value = "auth-try")]
     client: String,
     /// The client's address
@@ -72,7 +72,7 @@ struct Trial {
     /// The client's listener; the first one if omitted
     #[arg(long, value_name = "NAME")]
     listener: Option<String>,
-    /// Also try an action on this topic or filter, as rules see it
+    /// Also test an action on this topic or filter, as rules see it
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
     /// The action; publish if omitted, unless the topic has a wildcard
@@ -184,7 +184,7 @@ fn describe(outcome: &Value) -> Vec<(&str, String)> {
         ("user", text(&outcome["user"])),
         ("groups", list("groups").join(", ")),
         ("superuser", if outcome["superuser"] == true { "yes" } else { "" }.to_owned()),
-        ("ends in", outcome["seconds_left"].as_u64().map(span).unwrap_or_default()),
+        ("expires in", outcome["seconds_left"].as_u64().map(span).unwrap_or_default()),
     ];
     lines.extend(list("rules").into_iter().map(|rule| ("rule", rule)));
     let access = &outcome["access"];
@@ -201,7 +201,7 @@ fn refresh(address: &str, user: Option<&str>, is_json: bool) -> Result<(), Failu
     let row = |it: &Refreshed| {
         let clients = match it.clients.zip(it.failed) {
             Some((clients, failed)) => format!("{} of {clients} renewed", clients.saturating_sub(failed)),
-            None => "still being renewed".to_owned(),
+            None => "still being refreshed".to_owned(),
         };
         vec![it.node.clone(), "emptied".to_owned(), clients]
     };
@@ -214,7 +214,7 @@ fn refresh(address: &str, user: Option<&str>, is_json: bool) -> Result<(), Failu
         return Ok(());
     }
     Err(Failure::new(
-        "some clients keep their earlier rights until their source answers: see `flockmq auth status`",
+        "some clients keep their previous permissions until their auth source responds: see `flockmq auth status`",
     ))
 }
 

@@ -35,7 +35,7 @@ enum Command {
   flockmq bans add user:fin --reason 'left the company'
   flockmq bans add address:10.7.0.0/16
 
-Sessions are kept: flockmq clients ID --kick --session ends one.")]
+Sessions are kept: flockmq clients ID --kick --session deletes one.")]
     Add {
         /// client:ID, user:NAME, or address:ADDRESS, which may be a network; client-of:USER:ID or client-at:ADDRESS:ID
         /// for one client of a user or an address
@@ -47,7 +47,7 @@ Sessions are kept: flockmq clients ID --kick --session ends one.")]
         #[arg(long, value_name = "TEXT", default_value = "")]
         reason: String,
     },
-    /// Lift a ban at all nodes
+    /// Remove a ban on all nodes
     #[command(after_help = "Examples:
   flockmq bans remove address:10.7.0.0/16")]
     Remove {
@@ -84,7 +84,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             }
             Some(Command::Remove { who }) => {
                 let value = delete(&address, &path("/api/v1/bans", &[("who", who)])).await?;
-                let told = format!("{} is not banned any more", value["lifted"].as_str().unwrap_or(who));
+                let told = format!("{} is no longer banned", value["lifted"].as_str().unwrap_or(who));
                 (value, told)
             }
         };

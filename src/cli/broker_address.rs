@@ -16,17 +16,18 @@ impl BrokerAddress {
         let has_tls = match scheme.to_ascii_lowercase().as_str() {
             "mqtt" | "tcp" => false,
             "mqtts" | "ssl" | "tls" => true,
-            _ => return Err("the address begins with mqtt://, mqtts:// or the host".to_owned()),
+            _ => return Err("the address must begin with mqtt://, mqtts:// or the host".to_owned()),
         };
         let rest = rest.trim_end_matches('/');
         if rest.contains(['@', '/']) {
             return Err(
-                "only host and port belong here: user, password and topic have their own options".to_owned()
+                "expected only a host and a port: the user, password and topic have their own options"
+                    .to_owned(),
             );
         }
         let (host, port) = match rest.rsplit_once(':') {
             Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
-                (host, Some(port.parse().map_err(|_| format!("{port:?} is no port"))?))
+                (host, Some(port.parse().map_err(|_| format!("{port:?} is not a valid port"))?))
             }
             Some(_) | None => (rest, None),
         };
@@ -52,7 +53,7 @@ pub(super) fn default_port(has_tls: bool) -> u16 {
 pub(super) fn parse_plain(text: &str) -> Result<String, String> {
     let address = BrokerAddress::parse(text)?;
     if address.has_tls {
-        return Err("name the broker as HOST:PORT; a benchmark that has --cafile uses TLS with it".to_owned());
+        return Err("give the broker as HOST:PORT; a benchmark uses TLS if it has --cafile".to_owned());
     }
     Ok(address.at(address.port.unwrap_or(default_port(false))))
 }

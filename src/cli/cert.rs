@@ -22,7 +22,7 @@ pub(super) struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Make an authority, a server certificate and client certificates for trying TLS
+    /// Create a CA, a server certificate and client certificates for testing TLS
     Demo(Demo),
 }
 
@@ -34,7 +34,7 @@ enum Command {
 Writes ca.crt, server.crt, a certificate for each client, and their keys. The certificates are valid for two \
 years. Existing files are never overwritten.")]
 struct Demo {
-    /// The directory for the files; created when it is missing
+    /// The directory for the files; created if it is missing
     #[arg(value_name = "DIRECTORY", default_value = "certs")]
     directory: PathBuf,
     /// A name or address by which clients reach the node, besides localhost; may be repeated
@@ -47,7 +47,7 @@ struct Demo {
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let Command::Demo(Demo { directory, hosts, clients }) = &arguments.command;
-    let failed = |error| Failure::new(format!("cannot make a certificate: {error}"));
+    let failed = |error| Failure::new(format!("cannot create a certificate: {error}"));
     let authority = Authority::new("FlockMQ demo CA", clock::unix_ms()).map_err(failed)?;
     let hosts: Vec<String> = hosts.iter().cloned().chain(LOOPBACK.map(str::to_owned)).collect();
     let mut issued = vec![("server", authority.server(&hosts).map_err(failed)?)];
@@ -64,7 +64,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
         })
         .collect();
     if let Some((path, ..)) = files.iter().find(|(path, ..)| path.exists()) {
-        return Err(Failure::new(format!("{} exists already: name another directory", path.display())));
+        return Err(Failure::new(format!("{} already exists: choose another directory", path.display())));
     }
     let unwritable = |path: &Path, error| Failure::new(format!("cannot write {}: {error}", path.display()));
     fs::create_dir_all(directory).map_err(|error| unwritable(directory, error))?;
@@ -98,7 +98,7 @@ fn client(text: &str) -> Result<String, &'static str> {
         return Err("expected up to 64 letters, digits and -_.@");
     }
     if matches!(text, "ca" | "server") {
-        return Err("the files of the authority and of the server have this name");
+        return Err("the files of the CA and the server already use this name");
     }
     Ok(text.to_owned())
 }

@@ -12,8 +12,8 @@ use crate::node;
   flockmq check-config config/node1.toml
   flockmq check-config /etc/flockmq/node.toml --show
 
-The environment (FLOCKMQ__SECTION__KEY) is taken into account, as `serve` does, and so are this machine's paths, addresses and \
-the rights of this user. The exit code is 0 when a node would start.")]
+The check includes the environment (FLOCKMQ__SECTION__KEY), this machine's paths and addresses, and this \
+user's permissions. The exit code is 0 when a node would start.")]
 pub(super) struct Arguments {
     /// Configuration file
     #[arg(value_name = "FILE")]

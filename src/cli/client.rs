@@ -38,28 +38,27 @@ pub(super) struct Session<'a> {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ClientError {
     #[error(
-        "cannot connect to {address}: {error}; is a broker running there? --broker HOST:PORT names another (--nodes for a bench)"
+        "cannot connect to {address}: {error}; is a broker running there? Use --broker HOST:PORT for another one \
+         (--nodes for a benchmark)"
     )]
     Unreachable { address: String, error: std::io::Error },
     #[error("{0}")]
     Certificate(#[from] FileError),
-    #[error(
-        "the TLS handshake failed: {0}; is this a TLS port, and --cafile the authority of its certificate?"
-    )]
+    #[error("the TLS handshake failed: {0}; is this a TLS port, and is --cafile the CA of its certificate?")]
     Tls(std::io::Error),
     #[error("{0}; if this is a TLS port, add --cafile")]
     NoPlainMqtt(Box<ClientError>),
-    #[error("the connection broke: {0}")]
+    #[error("the connection was lost: {0}")]
     Broken(#[from] std::io::Error),
-    #[error("the broker closed the connection while we waited for {0}")]
+    #[error("the broker closed the connection before sending {0}")]
     Closed(&'static str),
-    #[error("the broker disconnected us: {}", Reason(*.0, .1))]
+    #[error("the broker closed the connection: {}", Reason(*.0, .1))]
     Disconnected(ReasonCode, String),
     #[error("the broker refused the {what}: {}", Reason(*.reason, .text))]
     Refused { what: &'static str, reason: ReasonCode, text: String },
-    #[error("the broker has no time for us now; in {wait} it may", wait = humantime::format_duration(*.0))]
+    #[error("the broker is busy; try again in {wait}", wait = humantime::format_duration(*.0))]
     Busy(Duration),
-    #[error("no {0} came within {wait}", wait = humantime::format_duration(*.1))]
+    #[error("no {0} within {wait}", wait = humantime::format_duration(*.1))]
     Silent(&'static str, Duration),
     #[error("the broker sent something that is not MQTT: {0}")]
     Malformed(#[from] DecodeError),

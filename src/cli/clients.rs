@@ -16,13 +16,13 @@ use super::serve::runtime;
 #[command(after_help = "Examples:
   flockmq clients                                  connected clients of all nodes
   flockmq clients --id 'meter-*' --user shop
-  flockmq clients --slow                           subscribers that do not keep up
+  flockmq clients --slow                           subscribers that cannot keep up
   flockmq clients --sort rate --limit 10           the ten that publish most
   flockmq clients meter-7                          details of one client, connected or not
-  flockmq clients meter-7 --kick                   disconnect it; --session also ends its session
+  flockmq clients meter-7 --kick                   disconnect it; --session also deletes its session
   flockmq clients --on node2 --json | jq '.clients[].client'
 
-Every live node is asked. One that does not answer is named, and then the exit code is not 0.")]
+Every live node is queried. If one does not respond, the command names it and exits non-zero.")]
 #[command(mut_arg("login", without_user_flag))]
 pub(super) struct Arguments {
     /// Show this one client; if there is none, the clients of the user with this name
@@ -31,13 +31,13 @@ pub(super) struct Arguments {
     /// Only slow subscribers: clients for which messages have waited for 5 seconds without a break
     #[arg(long)]
     slow: bool,
-    /// Highest first: messages or bytes published in a second, or messages queued or dropped for the client
+    /// Sort by messages or bytes published per second, or by messages queued or dropped for the client, highest first
     #[arg(long, value_name = "FIGURE", value_parser = ["rate", "bytes", "queued", "dropped"], conflicts_with = "slow")]
     sort: Option<String>,
-    /// Disconnect the client; this is a change, like a ban
+    /// Disconnect the client; needs permission to make changes
     #[arg(long, requires = "client")]
     kick: bool,
-    /// With --kick: end its session as well, with its subscriptions and messages
+    /// With --kick: also delete its session, with its subscriptions and messages
     #[arg(long, requires = "kick")]
     session: bool,
     #[command(flatten)]
@@ -53,7 +53,7 @@ pub(super) struct Arguments {
   flockmq sessions --offline                       sessions of disconnected clients
   flockmq sessions --id 'meter-*' --limit 10000 --json
 
-Every live node is asked. One that does not answer is named, and then the exit code is not 0.")]
+Every live node is queried. If one does not respond, the command names it and exits non-zero.")]
 #[command(mut_arg("login", without_user_flag))]
 pub(super) struct SessionArguments {
     /// Show the session of this one client; if there is none, those of the user with this name
@@ -74,7 +74,7 @@ pub(super) struct SessionArguments {
 /// Filters that select clients.
 #[derive(Debug, clap::Args)]
 struct Pattern {
-    /// Only clients whose Client Identifier contains this text, or matches this pattern with * and ?
+    /// Only clients whose client ID contains this text, or matches this pattern with * and ?
     #[arg(long, value_name = "PATTERN")]
     id: Option<String>,
     /// Only clients whose user name contains this text, or matches this pattern with * and ?
@@ -212,7 +212,7 @@ fn show_clients(rows: Vec<Session>) -> Result<(), Failure> {
             epoch,
         ]
     };
-    say_list(&header, rows.into_iter().map(cells).collect(), "no such client is connected")
+    say_list(&header, rows.into_iter().map(cells).collect(), "no matching client is connected")
 }
 
 fn show_traffic(rows: Vec<Session>) -> Result<(), Failure> {
@@ -224,7 +224,7 @@ fn show_traffic(rows: Vec<Session>) -> Result<(), Failure> {
         let figures = [rate, byte_rate, delivery_rate, row.queued, dropped].map(|it| it.to_string());
         [row.node, row.client, row.user.unwrap_or_default(), address].into_iter().chain(figures).collect()
     };
-    say_list(&header, rows.into_iter().map(cells).collect(), "no such client is connected")
+    say_list(&header, rows.into_iter().map(cells).collect(), "no matching client is connected")
 }
 
 fn show_slow(rows: Vec<Session>) -> Result<(), Failure> {
@@ -243,7 +243,7 @@ fn show_slow(rows: Vec<Session>) -> Result<(), Failure> {
             bytes.to_string(),
         ]
     };
-    say_list(&header, rows.into_iter().map(cells).collect(), "no subscriber is slow")
+    say_list(&header, rows.into_iter().map(cells).collect(), "no slow subscribers")
 }
 
 fn show_sessions(rows: Vec<Session>) -> Result<(), Failure> {
@@ -252,13 +252,13 @@ fn show_sessions(rows: Vec<Session>) -> Result<(), Failure> {
         "client",
         "user",
         "connected",
-        "away",
+        "offline",
         "expires in",
         "subs",
         "queued",
         "bytes",
         "in flight",
-        "from it",
+        "awaiting rel",
         "epoch",
     ];
     let cells = |row: Session| {
@@ -278,7 +278,7 @@ fn show_sessions(rows: Vec<Session>) -> Result<(), Failure> {
             epoch,
         ]
     };
-    say_list(&header, rows.into_iter().map(cells).collect(), "there are no such sessions")
+    say_list(&header, rows.into_iter().map(cells).collect(), "no matching sessions")
 }
 
 /// Shows the client with this name or, if there is none, the clients of the user with this name.
@@ -332,12 +332,12 @@ async fn send_away(client: &str, session: bool, scope: &Scope) -> Result<(), Fai
     let kicked: Vec<Kicked> = parse(&address, answer["kicked"].clone())?;
     for Kicked { client, node, was_connected, session_ended } in kicked {
         let what = match (was_connected, session_ended) {
-            (true, true) => "is disconnected and its session ends",
+            (true, true) => "is disconnected, and its session is deleted",
             (true, false) => "is disconnected; its session is kept",
-            (false, true) => "was away; its session ends",
-            (false, false) => "is away; its session is kept, --session ends it",
+            (false, true) => "was offline; its session is deleted",
+            (false, false) => "is offline; its session is kept, use --session to delete it",
         };
-        say(visible(&format!("{client} at {node} {what}")))?;
+        say(visible(&format!("{client} on {node} {what}")))?;
     }
     Ok(())
 }
@@ -393,12 +393,12 @@ impl Session {
                 ("connected for", it.connected_seconds.map(span).unwrap_or_default()),
                 ("keep alive", it.keep_alive.map(keep_alive).unwrap_or_default()),
                 ("clean start", it.clean_start.map(yes).unwrap_or_default()),
-                ("bytes for its socket", it.outbox_bytes.to_string()),
+                ("send buffer bytes", it.outbox_bytes.to_string()),
             ]);
             lines.extend(self.slow_seconds.map(|seconds| ("slow for", span(seconds))));
         } else {
             lines.extend([
-                ("away for", self.away_seconds.map(span).unwrap_or_default()),
+                ("offline for", self.away_seconds.map(span).unwrap_or_default()),
                 ("expires in", self.ends()),
             ]);
         }
@@ -406,8 +406,8 @@ impl Session {
             ("session expiry", self.expiry()),
             ("subscriptions", self.subscriptions.to_string()),
             ("queued", format!("{}/{} messages, {} bytes", self.queued, self.queued_max, self.queued_bytes)),
-            ("in flight to it", self.in_flight_of_max()),
-            ("in flight from it", self.in_flight_in.to_string()),
+            ("in flight (outgoing)", self.in_flight_of_max()),
+            ("in flight (incoming)", self.in_flight_in.to_string()),
         ]);
         if let Some(Copies { wanted, present, standbys, .. }) = &self.copies {
             lines.push(("copies", format!("{present} of {wanted}")));

@@ -43,7 +43,7 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show the state of each node, and whether their routes agree
+    /// Show the state of each node, and whether their routes are in sync
     #[command(after_help = "Examples:
   flockmq cluster status
   flockmq cluster status --node 10.0.0.5:8080 --json")]
@@ -57,7 +57,7 @@ enum Command {
   flockmq cluster routes
   flockmq cluster routes --json | jq '.routes[].filter'")]
     Routes,
-    /// List the node's seeds with their addresses, the age of those, and the error of their source
+    /// List the node's seeds with their addresses, when those were fetched, and any error from their source
     #[command(after_help = "Examples:
   flockmq cluster seeds
   flockmq cluster seeds --node 10.0.0.5:8080 --json")]
@@ -68,23 +68,23 @@ enum Command {
   flockmq cluster wait --nodes 2 --timeout 1m
   flockmq cluster wait --ready
 
-The exit code is 0 only when everything asked for holds, as the asked node sees it.")]
+The exit code is 0 only when all conditions are met, as seen by the queried node.")]
     Wait(Goal),
-    /// Check that every node's copy of the routes matches that of the node that owns them
+    /// Check that every node's replica of the routes matches that of the node that owns them
     #[command(after_help = "Examples:
   flockmq cluster verify
   flockmq cluster verify --node 10.0.0.5:8080 --json
 
-The given node queries the others. State that changes during the check is checked again. The exit code \
-is 0 only when all nodes could be asked and all agree; nodes that have left are not asked.")]
+The given node queries the others. State that changes during the check is checked again. The exit code is 0 \
+only when all nodes respond and are in sync; nodes that have left are skipped.")]
     Verify,
     /// Join the node to the cluster that has a member at this address
     #[command(after_help = "Examples:
   flockmq cluster join 10.0.0.6:7946
   flockmq cluster join node2.example:7946 --node 10.0.0.5:8080
 
-The address is that node's cluster.advertise or cluster.listen. Until the asked node is stopped: to join at every start, \
-list the address in its cluster.node_address.")]
+The address is that node's cluster.advertise or cluster.listen. It is remembered until the joining node stops. \
+To join at every start, list the address in its cluster.node_address.")]
     Join {
         /// Cluster address of any member
         #[arg(value_name = "HOST:PORT", value_parser = parse_host_port)]
@@ -95,10 +95,10 @@ list the address in its cluster.node_address.")]
   flockmq cluster leave node3
   flockmq cluster leave --node 10.0.0.5:8080
 
-The same as SIGTERM. The others drop its routes at once and count it as left. The command ends when the node has \
-closed its HTTP port, the last step visible from outside.")]
+This has the same effect as SIGTERM. The other nodes drop its routes immediately and mark it as left. The \
+command returns when the node has closed its HTTP port.")]
     Leave {
-        /// The node's name or id; by default the asked node
+        /// The node's name or id; by default the queried node
         #[arg(value_name = "NODE")]
         whom: Option<String>,
     },
@@ -107,17 +107,18 @@ closed its HTTP port, the last step visible from outside.")]
   flockmq cluster drain node3
   flockmq cluster drain --node 10.0.0.5:8080 --timeout 10m --json
 
-The exit code is 0 only when the node has handed over all state that it alone held; then it leaves. After a \
-timeout the node continues to drain: the same command shows its progress, and `cluster leave` stops it regardless.")]
+The exit code is 0 only when the node has handed over all data that only it held; it then leaves. After a \
+timeout the node continues to drain: the same command shows its progress, and `cluster leave` stops it \
+regardless.")]
     Drain {
-        /// The node's name or id; by default the asked node
+        /// The node's name or id; by default the queried node
         #[arg(value_name = "NODE")]
         whom: Option<String>,
-        /// Longest time to wait: seconds, or a duration such as 500ms or 2m
+        /// Maximum time to wait: seconds, or a duration such as 500ms or 2m
         #[arg(long, value_name = "S", default_value = "5m", value_parser = parse_seconds)]
         timeout: Duration,
     },
-    /// Even out the connected clients and the offline sessions between the nodes
+    /// Rebalance the connected clients and the offline sessions between the nodes
     #[command(after_help = "Examples:
   flockmq cluster rebalance --dry-run
   flockmq cluster rebalance --rate 100
@@ -130,8 +131,9 @@ sessions move with their clients. The rebalance ends when this command does.")]
   flockmq cluster restart --dry-run
   flockmq cluster restart
 
-Each node checks its configuration, hands over its clients and runs its binary again. The next one follows when all are \
-ready and have complete replicas. The command stops at the first failure, and ends with a rebalance.")]
+Each node checks its configuration, hands over its clients and re-executes its binary. The next one follows \
+when all are ready and have complete replicas. The command stops at the first failure, and ends with a \
+rebalance.")]
     Restart(restart::Arguments),
     /// Show the effect of a change without making it
     #[command(
@@ -148,13 +150,13 @@ ready and have complete replicas. The command stops at the first failure, and en
   flockmq cluster raft transfer node2"
     )]
     Raft(raft::Command),
-    /// Make a node that waits for a majority serve without one
+    /// Make a node that is waiting for a majority serve without one
     #[command(after_help = "Examples:
   flockmq cluster serve-alone
   flockmq cluster serve-alone --node 10.0.0.5:8080
 
-Ends the node's cluster.minority_wait. Run it at each surviving node, and only \
-if the others are down: otherwise both sides serve, and messages can be lost or duplicated.")]
+Ends the node's cluster.minority_wait. Run it on each surviving node, and only if the others are down: \
+otherwise both sides serve, and messages can be lost or duplicated.")]
     ServeAlone,
     /// Remove a node that is down or has left from the whole cluster
     #[command(after_help = "Examples:
@@ -244,7 +246,7 @@ async fn change(
 
 async fn join(address: &str, by: &str, json: bool) -> Result<(), Failure> {
     match change(address, "join", serde_json::json!({ "address": by }), "joined", json).await? {
-        Some(node) => say(format_args!("joined by {node}")),
+        Some(node) => say(format_args!("joined via {node}")),
         None => Ok(()),
     }
 }
@@ -260,7 +262,7 @@ async fn address_of(first: &str, whom: &str) -> Result<String, Failure> {
     if get_status(&node.http).await.is_ok_and(|(_, answer)| answer["id"] == node.id) {
         return Ok(node.http.clone());
     }
-    Err(Failure::new(format!("{whom} cannot be asked at {} from here: run this on its machine", node.http)))
+    Err(Failure::new(format!("{whom} cannot be reached at {} from here: run this on its machine", node.http)))
 }
 
 async fn leave(address: &str, json: bool) -> Result<(), Failure> {
@@ -286,7 +288,7 @@ pub(super) async fn await_end(
     while remains().await? {
         if deadline <= now() {
             let waited = humantime::format_duration(LEAVE_MAX);
-            return Err(Failure::new(format!("{node} is leaving, and still answers after {waited}")));
+            return Err(Failure::new(format!("{node} is leaving, but still responds after {waited}")));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -316,7 +318,7 @@ async fn still_answers(address: &str, leaving: &Value) -> bool {
 
 async fn serve_alone(address: &str, json: bool) -> Result<(), Failure> {
     match change(address, "serve-alone", serde_json::json!({}), "serving", json).await? {
-        Some(node) => say(format_args!("{node} serves without a majority")),
+        Some(node) => say(format_args!("{node} is serving without a majority")),
         None => Ok(()),
     }
 }
@@ -371,7 +373,7 @@ async fn routes(address: &str, json: bool) -> Result<(), Failure> {
 #[derive(Clone, Debug, clap::Args)]
 #[command(group(ArgGroup::new("wanted").required(true).multiple(true)))]
 pub(super) struct Goal {
-    /// Until the asked node takes clients; also for a node without a cluster
+    /// Until the queried node accepts clients; also works for a standalone node
     #[arg(long, group = "wanted")]
     pub(super) ready: bool,
     /// Until every live node has the routes that every live node had when this command began
@@ -380,7 +382,7 @@ pub(super) struct Goal {
     /// Until exactly this many nodes are live
     #[arg(long, value_name = "N", group = "wanted")]
     pub(super) nodes: Option<NonZeroUsize>,
-    /// Longest time to wait: seconds, or a duration such as 500ms or 2m
+    /// Maximum time to wait: seconds, or a duration such as 500ms or 2m
     #[arg(long, value_name = "S", default_value = "30", value_parser = parse_seconds)]
     pub(super) timeout: Duration,
 }
@@ -414,11 +416,11 @@ pub(super) async fn wait(address: &str, goal: &Goal) -> Result<Value, Failure> {
             },
             Ok(Err(failure)) if is_turned_away() => return Err(failure),
             Ok(Err(Failure::Message(message))) => message,
-            Ok(Err(Failure::OutputClosed)) | Err(_) => format!("no answer from {address}"),
+            Ok(Err(Failure::OutputClosed)) | Err(_) => format!("no response from {address}"),
         };
         if deadline <= now() {
             let waited = humantime::format_duration(goal.timeout);
-            return Err(Failure::new(format!("not reached within {waited}: {}", visible(&missing))));
+            return Err(Failure::new(format!("timed out after {waited}: {}", visible(&missing))));
         }
         progress.show(&missing);
         tokio::time::sleep(POLL_INTERVAL.min(deadline.saturating_duration_since(now()))).await;

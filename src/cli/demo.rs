@@ -20,16 +20,16 @@ use crate::node::Node;
 const NODES: usize = 3;
 const PATIENCE: Duration = Duration::from_secs(30);
 const TOPIC: &str = "flock/hello";
-const PAYLOAD: &str = "a message that crossed the flock";
+const PAYLOAD: &str = "a message that crossed the cluster";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   flockmq demo
   flockmq demo --once
 
-The nodes are on free ports of loopback and keep nothing on disk.")]
+The nodes use free loopback ports and store nothing on disk.")]
 pub(super) struct Arguments {
-    /// End after the message has arrived, instead of waiting for Ctrl-C
+    /// Exit after the message has arrived, instead of waiting for Ctrl-C
     #[arg(long)]
     once: bool,
     /// Log level of the three nodes: error, warn, info, debug or trace
@@ -71,14 +71,14 @@ async fn play(arguments: &Arguments, nodes: &mut Vec<Node>) -> Result<(), Failur
     for node in nodes.iter() {
         wait(&node.http_address().to_string(), &goal).await?;
     }
-    say(step(begun, "found each other: every node is live and has all routes"))?;
+    say(step(begun, "cluster formed: every node is live and has all routes"))?;
 
     send(&mqtt).await?;
 
     if arguments.once {
         return Ok(());
     }
-    say("\nThree nodes to play with:")?;
+    say("\nThe three nodes are ready to try:")?;
     for (n, (node, mqtt)) in nodes.iter().zip(&mqtt).enumerate() {
         say(format_args!("  node{}   MQTT {mqtt}   HTTP http://{}", n + 1, node.http_address()))?;
     }
@@ -103,7 +103,7 @@ async fn send(mqtt: &[String]) -> Result<(), Failure> {
     subscriber.subscribe(&[filter]).await.map_err(refused)?;
     say(step(
         begun,
-        format_args!("subscribed to {TOPIC} at node3: with the SUBACK every node knows the route"),
+        format_args!("subscribed to {TOPIC} on node3: after the SUBACK, every node has the route"),
     ))?;
 
     let mut publisher = Client::connect(&session(first, "demo-publisher")).await.map_err(refused)?;
@@ -111,12 +111,12 @@ async fn send(mqtt: &[String]) -> Result<(), Failure> {
     let mut publish = Publish::new(TOPIC, PAYLOAD.as_bytes());
     publish.qos = Qos::AtLeastOnce;
     publisher.publish(publish).await.map_err(refused)?;
-    say(step(begun, "published at node1 and acknowledged"))?;
+    say(step(begun, "published on node1 and acknowledged"))?;
     let received = tokio::time::timeout(PATIENCE, subscriber.next_message()).await;
     let received =
-        received.unwrap_or(Err(ClientError::Silent("message at node3", PATIENCE))).map_err(refused)?;
+        received.unwrap_or(Err(ClientError::Silent("message on node3", PATIENCE))).map_err(refused)?;
     let text = String::from_utf8_lossy(&received.payload);
-    say(step(begun, format_args!("arrived at node3, since the publish: {text:?}")))?;
+    say(step(begun, format_args!("received on node3: {text:?}")))?;
     publisher.disconnect().await.map_err(refused)?;
     subscriber.disconnect().await.map_err(refused)
 }
@@ -167,7 +167,7 @@ async fn free_ports(count: usize) -> Result<Vec<SocketAddr>, Failure> {
         }
     }
     let error = refused.map(|error| format!(": {error}")).unwrap_or_default();
-    Err(Failure::new(format!("no port of loopback is free{error}")))
+    Err(Failure::new(format!("no loopback port is free{error}")))
 }
 
 async fn try_port() -> std::io::Result<(SocketAddr, TcpListener, UdpSocket)> {

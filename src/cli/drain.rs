@@ -77,7 +77,7 @@ pub(super) async fn run(
             if json {
                 say_json(&value)?;
             }
-            return Err(Failure::new(format!("{node} is not drained within {waited}: {text}")));
+            return Err(Failure::new(format!("{node} was not drained within {waited}: {text}")));
         }
         progress.show(&format!("{} {text}", bar(report.things(), most)));
         if !json && !stdout().is_terminal() && line_at <= now() {
@@ -101,9 +101,9 @@ async fn peer_id(address: &str, whom: Option<&str>) -> Result<Option<String>, Fa
 /// another reason.
 async fn look(address: &str, path: &str) -> Result<Value, Failure> {
     get(address, path).await.map_err(|failure| match failure {
-        Failure::Message(message) => {
-            Failure::new(format!("the node went away before it reported the end of the drain: {message}"))
-        }
+        Failure::Message(message) => Failure::new(format!(
+            "the node became unreachable before it reported the end of the drain: {message}"
+        )),
         closed @ Failure::OutputClosed => closed,
     })
 }
@@ -120,18 +120,18 @@ impl Report {
             (self.sessions, "sessions"),
             (self.delayed, "delayed messages"),
             (self.unacknowledged, "messages not acknowledged by peers"),
-            (self.retained, "retained messages not known to be elsewhere"),
+            (self.retained, "retained messages not confirmed by another node"),
         ];
         let mut left: Vec<String> =
             counted.iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{n} {what}")).collect();
         if self.moving && self.sessions == 0 {
-            left.push("moves of sessions that are not complete".to_owned());
+            left.push("session moves in progress".to_owned());
         }
         if self.vote {
             left.push("its Raft vote".to_owned());
         }
         if self.peers == 0 {
-            left.push("no live peer takes them".to_owned());
+            left.push("no live peer accepts them".to_owned());
         }
         if left.is_empty() { "begins".to_owned() } else { format!("left: {}", left.join(", ")) }
     }
@@ -156,13 +156,13 @@ mod tests {
             Report { connections: 3, sessions: 5, moving: true, ..quiet.clone() },
             "left: 3 clients connected, 5 sessions",
         );
-        check(Report { moving: true, ..quiet.clone() }, "left: moves of sessions that are not complete");
+        check(Report { moving: true, ..quiet.clone() }, "left: moves in progress");
         check(
             Report { delayed: 1, unacknowledged: 2, retained: 4, ..quiet },
-            "left: 1 delayed messages, 2 messages not acknowledged by peers, \
-             4 retained messages not known to be elsewhere",
+            "left: 1 delayed messages, 2 messages not acknowledged by peers, 4 retained messages not \
+             confirmed by another node",
         );
-        check(Report { sessions: 1, ..Report::default() }, "left: 1 sessions, no live peer takes them");
+        check(Report { sessions: 1, ..Report::default() }, "left: 1 sessions, no live peer accepts them");
     }
 
     #[test]

@@ -18,23 +18,23 @@ const PATH_BYTES_MAX: usize = 15 << 10;
   flockmq explain sensors/1/temperature --client dashboard
   flockmq explain orders --publisher shop --qos 0 --json
 
-Nothing is published. The first line is the answer for a message that is published now, at the node of a connected \
---publisher or else at the asked one; below it is every matching subscription of every node with the predicted outcome for its copy. The exit code is 0 even if \
-no client would get the message.")]
+Nothing is published. The first line summarises what would happen to a message published now, on the node of a \
+connected --publisher or else on the queried node. Below it, every matching subscription on every node is \
+listed with its predicted outcome. The exit code is 0 even if no client would receive the message.")]
 pub(super) struct Arguments {
     /// The topic that the message would be published to
     #[arg(value_name = "TOPIC")]
     topic: String,
-    /// Ask about this receiver only, and why its other subscriptions do not match
+    /// Explain only for this subscriber, including why its other subscriptions do not match
     #[arg(long, value_name = "ID")]
     client: Option<String>,
-    /// Client Identifier of the publisher; No Local, share groups and rewrite rules may depend on it
+    /// client ID of the publisher; No Local, share groups and rewrite rules may depend on it
     #[arg(long, value_name = "ID")]
     publisher: Option<String>,
     /// The QoS of the message
     #[arg(short, long, value_name = "QOS", default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=2))]
     qos: u8,
-    /// Explain only for the clients of the contacted node
+    /// Explain only for the clients of the queried node
     #[arg(long)]
     here: bool,
     /// Print JSON instead of a table
@@ -211,7 +211,7 @@ fn path(arguments: &Arguments, topic: &str, forwarded: bool) -> Result<String, F
     }
     if PATH_BYTES_MAX < path.len() {
         return Err(Failure::new(format!(
-            "the question has {} bytes with its topic, a node takes {PATH_BYTES_MAX}",
+            "the request has {} bytes with its topic, and the limit is {PATH_BYTES_MAX}",
             path.len()
         )));
     }
@@ -232,7 +232,7 @@ async fn ask_other(first: &str, hop: &Hop, path: &str) -> Result<(Answer, Value)
         Ok((answer, _)) if answer.id != hop.id => Err(format!("{} is {}", hop.http, answer.name)),
         Ok(answered) => Ok(answered),
         Err(Failure::Message(message)) => Err(message),
-        Err(Failure::OutputClosed) => Err("its answer broke off".to_owned()),
+        Err(Failure::OutputClosed) => Err("its response was interrupted".to_owned()),
     }
 }
 
@@ -255,7 +255,7 @@ impl Flock {
 
     fn verdict(&self, client: Option<&str>) -> String {
         if let Some(refused) = &self.first.refused {
-            return format!("nobody on any node would get it: {refused}");
+            return format!("no client on any node would receive it: {refused}");
         }
         let rows = self.rows();
         let mut text = match client {
@@ -271,7 +271,7 @@ impl Flock {
             text += &format!("; not known: {}", unknown.join(", "));
         }
         if self.first.forgotten {
-            text += &format!("; the cluster has forgotten {}: nothing leaves it", self.first.name);
+            text += &format!("; the cluster has forgotten {}, so it forwards nothing", self.first.name);
         }
         match self.first.delay_seconds {
             Some(seconds) => format!("in {seconds} s: {text}"),
@@ -282,13 +282,15 @@ impl Flock {
     fn verdict_about_all(&self, rows: &[Row]) -> String {
         let clients = count(rows.iter().filter(|row| row.is_got()).map(|row| (&row.node, &row.client)));
         let nodes = count(rows.iter().filter(|row| row.is_got()).map(|row| &row.node));
-        let everywhere = if self.unknown().is_empty() { "on any node" } else { "on the nodes that answer" };
+        let everywhere = if self.unknown().is_empty() { "on any node" } else { "on the nodes that respond" };
         let (bridges, streams) = (&self.first.bridges, &self.first.streams);
         let nobody = if bridges.is_empty() && streams.is_empty() { "nobody" } else { "no client" };
         let mut text = match clients {
-            0 if rows.is_empty() => format!("{nobody} {everywhere} would get it: no subscription matches"),
-            0 => format!("{nobody} {everywhere} would get it"),
-            _ => format!("{} on {} would get it", many(clients, "client"), many(nodes, "node")),
+            0 if rows.is_empty() => {
+                format!("{nobody} {everywhere} would receive it: no subscription matches")
+            }
+            0 => format!("{nobody} {everywhere} would receive it"),
+            _ => format!("{} on {} would receive it", many(clients, "client"), many(nodes, "node")),
         };
         let failed: Vec<&Row> = rows.iter().filter(|row| row.is_failed()).collect();
         if !failed.is_empty() {
@@ -299,8 +301,10 @@ impl Flock {
             text += &format!("; {failures} would not: {}", reasons.join(", "));
         }
         if !bridges.is_empty() {
-            text +=
-                &format!("; bridges that would get it unless their `when` is false: {}", bridges.join(", "));
+            text += &format!(
+                "; bridges that would receive it unless their `when` is false: {}",
+                bridges.join(", ")
+            );
         }
         if !streams.is_empty() {
             text += &format!("; streams that would store it for their readers: {}", streams.join(", "));
@@ -311,15 +315,15 @@ impl Flock {
     fn verdict_about(&self, id: &str, rows: &[Row]) -> String {
         let own: Vec<&Row> = rows.iter().filter(|row| row.client == id).collect();
         if let Some(row) = own.iter().find(|row| row.is_got()) {
-            return format!("{id} would get it at {}: {}", row.node, row.why);
+            return format!("{id} would receive it on {}: {}", row.node, row.why);
         }
         if let Some(row) = own.first() {
-            return format!("{id} at {} would not get it: {}", row.node, row.why);
+            return format!("{id} on {} would not receive it: {}", row.node, row.why);
         }
         if self.answers().any(has_session) {
-            return format!("{id} would not get it: none of its subscriptions matches");
+            return format!("{id} would not receive it: none of its subscriptions matches");
         }
-        format!("{id} would not get it: no node that answers has a session of that name")
+        format!("{id} would not receive it: no responding node has a session with that client ID")
     }
 
     /// The nodes' additional notes on the client in question.
@@ -340,16 +344,16 @@ impl Flock {
         say(visible(verdict))?;
         let first = &self.first;
         if let (true, Some(topic)) = (first.rewritten, &first.published_as) {
-            say(visible(&format!("a rewrite rule of {} makes it a message to {topic}", first.name)))?;
+            say(visible(&format!("a rewrite rule on {} changes the topic to {topic}", first.name)))?;
         }
         if let (Some(_), Some(topic)) = (first.delay_seconds, &first.published_as) {
-            say(visible(&format!("{} keeps it until then and publishes it to {topic}", first.name)))?;
+            say(visible(&format!("{} stores it until then, and publishes it to {topic}", first.name)))?;
         }
         for answer in self.answers() {
             if let Some(Retained { qos, payload_bytes, expires_in_seconds }) = &answer.retained {
                 let expiry = expires_in_seconds.map(|it| format!(", expires in {it} s")).unwrap_or_default();
                 let name = visible(&answer.name);
-                say(format_args!("retained at {name}: {payload_bytes} bytes at QoS {qos}{expiry}"))?;
+                say(format_args!("retained on {name}: {payload_bytes} bytes at QoS {qos}{expiry}"))?;
             }
         }
         let rows = self.rows();
@@ -411,13 +415,13 @@ impl Other {
         let row = Row::new(&self.hop.name, copy);
         let group = groups.iter().find(|group| copy.filters == [group.share.as_str()]);
         if let Some(group) = group.filter(|group| group.node != self.hop.id) {
-            let why = format!("{} gives it to a member at {}", group.strategy, group.name);
+            let why = format!("{} gives it to a member on {}", group.strategy, group.name);
             return Row { outcome: "passed_over".to_owned(), reason: "passed_over".to_owned(), why, ..row };
         }
         if self.hop.forwarded {
             return row;
         }
-        let why = format!("the message does not go to its node: {}", self.hop.why);
+        let why = format!("the message is not forwarded to its node: {}", self.hop.why);
         Row { outcome: "not_sent".to_owned(), reason: "not_forwarded".to_owned(), why, ..row }
     }
 

@@ -11,10 +11,10 @@ use super::serve::runtime;
   flockmq health --config /etc/flockmq/flockmq.toml
   flockmq health --live --node 10.0.0.5:8080
 
-Without --node it asks the node at http.bind on this machine, even if cli.node is set. That needs no login, and the \
-node's certificate is not checked.")]
+Without --node it queries the node at http.bind on this machine, even if cli.node is set. That needs no login, \
+and the node's certificate is not checked.")]
 pub(super) struct Arguments {
-    /// Succeed if the node answers at all, even while it waits for peers or drains
+    /// Succeed if the node responds at all, even while it waits for peers or drains
     #[arg(long)]
     live: bool,
     #[command(flatten)]
@@ -39,7 +39,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
 async fn check_live(address: &str) -> Result<(), Failure> {
     match api::text(address, "/health/live").await?.as_str() {
         "live" => say("live"),
-        _ => Err(Failure::new(format!("{address} does not answer like a node"))),
+        _ => Err(Failure::new(format!("{address} does not look like a FlockMQ node"))),
     }
 }
 

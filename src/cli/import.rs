@@ -32,11 +32,11 @@ pub(super) struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Translate a mosquitto.conf, and take over its users, rules, sessions and messages
+    /// Convert a mosquitto.conf, and import its users, ACLs, sessions and messages
     Mosquitto(MosquittoArguments),
-    /// Translate the configuration of EMQX 5, and take over its users, rules, keys, bans and retained messages
+    /// Convert an EMQX 5 configuration, and import its users, rules, keys, bans and retained messages
     Emqx(emqx::Arguments),
-    /// Take over the sessions and messages that comqtt keeps in Redis
+    /// Import the sessions and messages that comqtt keeps in Redis
     #[cfg(feature = "redis")]
     Comqtt(comqtt::Arguments),
 }
@@ -44,22 +44,23 @@ enum Command {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   flockmq import mosquitto /etc/mosquitto/mosquitto.conf
-  flockmq import mosquitto /etc/mosquitto/mosquitto.conf --to /var/lib/flockmq
-  flockmq import mosquitto /etc/mosquitto/mosquitto.conf --to /var/lib/flockmq --take-over
+  flockmq import mosquitto /etc/mosquitto/mosquitto.conf --to /var/lib/flockmq/imported
+  flockmq import mosquitto /etc/mosquitto/mosquitto.conf --to /var/lib/flockmq-takeover --take-over
 
-Without --to the configuration is printed, and nothing is written. Every line that it does not express is listed on \
-stderr: as `missing` if clients would notice, otherwise as `note`. The files of mosquitto are never changed.")]
+Without --to the configuration is printed, and nothing is written. Every line that cannot be converted is \
+listed on stderr: as `missing` if clients would notice, otherwise as `note`. mosquitto's files are never \
+changed.")]
 struct MosquittoArguments {
-    /// The configuration file of mosquitto
+    /// mosquitto's configuration file
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Write flockmq.toml, the password and ACL files and the data of mosquitto.db to this directory
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
-    /// Stop the mosquitto that runs with FILE once everything is checked, and run a node in its place
+    /// After all checks have passed, stop the mosquitto that runs with FILE, and run a node in its place
     #[arg(long, requires = "to")]
     take_over: bool,
-    /// Take over although lines are missing, probes differ or mosquitto keeps no persistence file
+    /// Take over even if lines are missing, probes differ or mosquitto keeps no persistence file
     #[arg(long, requires = "take_over")]
     force: bool,
     /// Address for health, metrics and API; if omitted, the first free port of 127.0.0.1 from 8080
@@ -136,7 +137,7 @@ fn check_complete(translation: &Translation) -> Result<(), Failure> {
     } else {
         return Ok(());
     };
-    Err(Failure::new(format!("mosquitto is left running: {obstacle}; --force takes over all the same")))
+    Err(Failure::new(format!("mosquitto is left running: {obstacle}; use --force to take over anyway")))
 }
 
 /// Imports the files as they are on the disk.
@@ -146,7 +147,7 @@ fn import(plan: &Import, config_file: &Path) -> Result<(), Failure> {
     write_files(translation, config_file, &mut made)?;
     let imported = match &translation.database {
         Some(database) if matches!(database.try_exists(), Ok(false)) => {
-            complain(&format!("note: {} is not there, so the node starts empty", database.display()));
+            complain(&format!("note: {} does not exist, so the node starts empty", database.display()));
             None
         }
         Some(_) | None => write_data(plan, &mut made)?,
@@ -154,7 +155,9 @@ fn import(plan: &Import, config_file: &Path) -> Result<(), Failure> {
     made.keep();
     if let Some((tally, is_final)) = imported {
         if !is_final {
-            complain("note: mosquitto had not stopped when it last saved, so anything later is not imported");
+            complain(
+                "note: mosquitto was still running when it last saved, so later changes are not imported",
+            );
         }
         say(format_args!("imported {tally}"))?;
     }
@@ -218,7 +221,7 @@ fn write_data(
 /// Refuses to overwrite anything.
 fn check_free<'a>(mut paths: impl Iterator<Item = &'a Path>) -> Result<(), Failure> {
     let Some(taken) = paths.find(|path| path.symlink_metadata().is_ok()) else { return Ok(()) };
-    Err(Failure::new(format!("{} is there already: move it away, or import elsewhere", taken.display())))
+    Err(Failure::new(format!("{} already exists: move it away, or import elsewhere", taken.display())))
 }
 
 /// Creates a data directory. It gets its name when it is whole, so that no node starts with half of it.

@@ -68,7 +68,7 @@ impl Installed {
             Some(line) if !status.success() && !line.contains("'--check'") => {
                 Err(format!("{path} would not start: {line}"))
             }
-            _ => Err(format!("{path} is not FlockMQ 0.4.0 or later: its check has ended with {status}")),
+            _ => Err(format!("{path} is not FlockMQ 0.4.0 or later: its check ended with {status}")),
         }
     }
 

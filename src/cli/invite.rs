@@ -11,20 +11,20 @@ use super::serve::runtime;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  flockmq invite                        a line to run on the new machine
+  flockmq invite                        a command to run on the new machine
   flockmq invite --service              a file for the packaged service there
   flockmq invite --for 2h --json
 
-The line works once. Keep it private until then: its holder gets the flock's settings and its secret. You may add \
---listen, --cluster-listen, --http, --name and --data-dir to it.")]
+The invitation works once. Keep it private until then, because its holder gets the cluster's settings and \
+secret. You may add --listen, --cluster-listen, --http, --name and --data-dir to the command.")]
 pub(super) struct Arguments {
-    /// Time for which the line works, at most 24h
+    /// How long the invitation is valid, at most 24h
     #[arg(long = "for", value_name = "TIME", default_value = "15m", value_parser = humantime::parse_duration)]
     lifetime: Duration,
-    /// Print the contents of /etc/flockmq/flockmq.toml for the packaged service, instead of the line
+    /// Print the contents of /etc/flockmq/flockmq.toml for the packaged service, instead of the command
     #[arg(long, conflicts_with = "json")]
     service: bool,
-    /// Print JSON instead of the line
+    /// Print JSON instead of the command
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -48,7 +48,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     }
     let Invitation { command, arguments: words, notes } = parse(&address, answer)?;
     let lifetime = humantime::format_duration(arguments.lifetime);
-    complain(&format!("note: the line works once, within {lifetime}; keep it private until then"));
+    complain(&format!("note: the invitation works once, within {lifetime}; keep it private until then"));
     let is_for_line = |note: &&String| arguments.service && note.contains(" --");
     notes.iter().filter(|it| !is_for_line(it)).for_each(|note| complain(&format!("note: {note}")));
     match words.iter().skip_while(|word| *word != "--invitation").nth(1).filter(|_| arguments.service) {

@@ -10,7 +10,7 @@ use super::serve::runtime;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  flockmq ledger                        outcomes of the local node's message copies
+  flockmq ledger                        the message accounting of the local node
   flockmq ledger --node 10.0.0.5:8080   the ledger of another node
 
 The exit code is 0 when the ledger balances.")]
@@ -54,12 +54,12 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             return Ok(());
         }
         let (name, copies) = (visible(&ledger.name), ledger.difference);
-        Err(Failure::new(format!("the ledger of {name} is out by {copies} copies: please report it")))
+        Err(Failure::new(format!("the ledger of {name} is off by {copies} messages: please report it")))
     })
 }
 
 fn show(ledger: &Ledger) -> Result<(), Failure> {
-    let header = ["place", "came", "left", "held", "difference"];
+    let header = ["place", "in", "out", "held", "difference"];
     let row = |page: &Page| {
         let (came, left) = (counts(&page.came), counts(&page.left));
         vec![page.place.clone(), came, left, page.held.to_string(), page.difference.to_string()]

@@ -18,7 +18,7 @@ pub(super) struct Scope {
     /// List only this node's entries; give its name, short id or id
     #[arg(long, value_name = "NODE", conflicts_with = "here")]
     on: Option<String>,
-    /// List only the entries of the contacted node
+    /// List only the entries of the queried node
     #[arg(long)]
     here: bool,
     /// List at most this many entries
@@ -125,14 +125,14 @@ impl List {
             show(rows.collect::<Result<Vec<T>, Failure>>()?)?;
         }
         if next.is_some() {
-            complain(&format!("there are more {name} than these; --limit N lists up to N"));
+            complain(&format!("there are more {name}; --limit N lists up to N"));
         }
         if unreachable.is_empty() {
             return Ok(());
         }
         let silent = unreachable.iter().map(|(node, _)| format!("{} ({})", node.name, node.reason));
         let silent = visible(&silent.collect::<Vec<_>>().join(", "));
-        Err(Failure::new(format!("not all {name} are known: {silent}")))
+        Err(Failure::new(format!("the list of {name} is incomplete: {silent}")))
     }
 }
 

@@ -44,7 +44,7 @@ enum Command {
   flockmq log level debug --module cluster --for 10m
   flockmq log level warn --only node2
 
-The level lies over log.level until its time is over, it is reset, or the node restarts. A reload leaves it.")]
+The level overrides log.level until it expires, it is reset, or the node restarts. A reload does not affect it.")]
     Level {
         /// The new level
         #[arg(value_parser = LEVELS, ignore_case = true)]
@@ -52,7 +52,7 @@ The level lies over log.level until its time is over, it is reset, or the node r
         /// Only this module, such as cluster, cluster::raft, broker, server, storage or http
         #[arg(long, value_name = "MODULE")]
         module: Option<String>,
-        /// Length of the change: seconds, or a duration such as 10m; until a reset if omitted
+        /// Duration of the change: seconds, or a duration such as 10m; until a reset if omitted
         #[arg(long = "for", value_name = "TIME", value_parser = parse_seconds)]
         time: Option<Duration>,
     },
@@ -128,7 +128,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
 /// Fails with the names of the nodes that did not answer, if there are any.
 pub(super) fn fail_for_silent(unreachable: &[Silent]) -> Result<(), Failure> {
     let silent: Vec<String> = unreachable.iter().map(|it| format!("{} ({})", it.name, it.reason)).collect();
-    if silent.is_empty() { Ok(()) } else { Err(Failure::new(format!("left out: {}", silent.join(", ")))) }
+    if silent.is_empty() { Ok(()) } else { Err(Failure::new(format!("skipped: {}", silent.join(", ")))) }
 }
 
 fn row(log: NodeLog) -> Vec<String> {

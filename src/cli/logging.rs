@@ -73,7 +73,7 @@ pub(super) fn set_level(level: &str) {
 pub(super) fn finish(failure: Option<&str>) {
     if let Some(file) = file::of_process() {
         if let Some(reason) = failure {
-            error!(reason, "the process ends with an error");
+            error!(reason, "exiting with an error");
         }
         file.finish();
     }

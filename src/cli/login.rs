@@ -15,8 +15,8 @@ use crate::config::{self, CliSettings};
 /// The flags for logging in. A flag wins over a variable, and a variable over `[cli]`.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct Login {
-    /// Log in as this user of http.users_file; defaults to FLOCKMQ_HTTP_USER. The password comes from
-    /// --password-file or FLOCKMQ_HTTP_PASSWORD, or is asked for
+    /// Log in as this user of http.users_file; defaults to FLOCKMQ_HTTP_USER. The password comes from --password-file
+    /// or FLOCKMQ_HTTP_PASSWORD, or is prompted for
     #[arg(long = "user", visible_alias = "login", value_name = "NAME", global = true)]
     login: Option<String>,
     /// File with the user's password
@@ -25,7 +25,7 @@ pub(super) struct Login {
     /// File with an API key or a token of http.users_file or http.token_file; defaults to http.token_file of --config
     #[arg(long, value_name = "FILE", global = true, env = "FLOCKMQ_TOKEN_FILE")]
     token_file: Option<String>,
-    /// Use HTTPS and trust the authorities in this file instead of the system's; defaults to FLOCKMQ_HTTP_CAFILE
+    /// Use HTTPS and trust the CAs in this file instead of the system's; defaults to FLOCKMQ_HTTP_CAFILE
     #[arg(long, value_name = "FILE", global = true)]
     cafile: Option<PathBuf>,
 }

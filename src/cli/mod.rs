@@ -65,18 +65,18 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use console::{Failure, complain};
 
-/// A leaderless clustered MQTT broker: any node can die, the flock carries on.
+/// A highly available, leaderless clustered MQTT broker.
 #[derive(Debug, Parser)]
 #[command(name = "flockmq", version, arg_required_else_help = true)]
 #[command(after_help = "Examples:
   flockmq serve                                    one node on loopback, in memory
   flockmq serve --config config/node1.toml         a node of a cluster
-  flockmq demo                                     three nodes in one process, to play with
+  flockmq demo                                     a three-node cluster in one process, for trying it out
   flockmq sub -t 'sensors/#' -v                    show what is published
   flockmq pub -t sensors/1 -m 21.5                 publish
-  flockmq cluster status                           the nodes as one of them sees them
+  flockmq cluster status                           the state of each node
   flockmq clients                                  connected clients of all nodes
-  flockmq explain sensors/1                        who would get a message, and why not the others")]
+  flockmq explain sensors/1                        which clients would receive a message, and why")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -84,7 +84,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a node until it is told to stop (SIGINT or SIGTERM)
+    /// Run a node until it receives SIGINT or SIGTERM
     Serve(serve::Arguments),
     /// Check that a node would start with a configuration file
     #[command(name = "check-config")]
@@ -97,13 +97,13 @@ enum Command {
     Pub(publish::Arguments),
     /// Subscribe, and print the messages that arrive
     Sub(subscribe::Arguments),
-    /// Set or remove a user's password in a file of credentials
+    /// Set or remove a user's password in a password file
     Passwd(passwd::Arguments),
-    /// Take over the configuration, users and data of another broker
+    /// Import the configuration, users and data of another broker
     Import(import::Arguments),
-    /// Make certificates for trying TLS
+    /// Create certificates for testing TLS
     Cert(cert::Arguments),
-    /// Have a running node read its configuration again
+    /// Reload the configuration of a running node
     Reload(reload::Arguments),
     /// Show, compare or change the configuration of a running cluster
     Config(configuration::Arguments),
@@ -111,7 +111,7 @@ enum Command {
     Log(log::Arguments),
     /// Inspect or change a cluster
     Cluster(cluster::Arguments),
-    /// Print a command line that starts a further node of this flock
+    /// Print a command that adds a new node to this cluster
     Invite(invite::Arguments),
     /// Check the limits, disks, clocks, ports, certificates and settings of all nodes
     Doctor(doctor::Arguments),
@@ -127,31 +127,31 @@ enum Command {
     Retained(retained::Arguments),
     /// List, add, change or remove the MQTT users of all nodes
     Users(access::users::Arguments),
-    /// List, add or remove the access rules of all nodes
+    /// List, add or remove the ACL rules of all nodes
     Rules(access::rules::Arguments),
     /// List, create or revoke keys for the HTTP API of all nodes
     Keys(access::keys::Arguments),
-    /// Show the identity sources, try a login, or refresh the rights of clients
+    /// Show the auth sources, test a login, or refresh the permissions of clients
     Auth(auth::Arguments),
-    /// List, add or lift bans
+    /// List, add or remove bans
     Bans(bans::Arguments),
-    /// Show the bridges and web-hooks of all nodes, or pause, resume, purge or move one
+    /// Show the bridges and webhooks of all nodes, or pause, resume, purge or move one
     Bridges(bridges::Arguments),
-    /// Show the streams, which keep messages for later subscribers, or purge one
+    /// Show the streams, which store messages for replay, or purge one
     Streams(streams::Arguments),
     /// Show which clients would receive a message on a topic, and why the others would not
     Explain(explain::Arguments),
-    /// Show for each subscriber whether a past message was delivered, waits or was dropped, and why
+    /// Show for each subscriber whether a past message was delivered, is queued or was dropped, and why
     Why(why::Arguments),
-    /// Show each step of a client or a topic over all nodes, as it happens
+    /// Show each step of a client or a topic across all nodes, as it happens
     Trace(trace::Arguments),
-    /// Account for every message copy on a node, and report any that are missing
+    /// Account for every message on a node, and report any that are missing
     Ledger(ledger::Arguments),
-    /// Back up a running flock to a file, or restore one
+    /// Back up a running cluster to a file, or restore a backup
     Backup(backup::Arguments),
     /// Check, export or import the data directory of a stopped node
     Store(store::Arguments),
-    /// Put load on nodes and measure them
+    /// Generate load, and measure a broker
     Bench(bench::Arguments),
     /// Print the completions for a shell
     Completions(manual::CompletionArguments),

@@ -17,12 +17,12 @@ use super::prompt;
   flockmq passwd api-users ann --role operator       a user of the HTTP API
   flockmq passwd api-users prometheus --role viewer --token > token
 
-A new file can be read by its owner alone; an existing file keeps its owner and mode. The stored hash can verify \
-a password, by CONNECT or by SCRAM-SHA-256, but does not reveal it. Names and \
-passwords are the UTF-8 bytes as typed; control characters are refused. Nodes read the files of \
-auth.password_file and http.users_file when they start, and again by `flockmq reload`.")]
+A new file is readable by its owner only; an existing file keeps its owner and mode. The stored hash can \
+verify a password, by CONNECT or by SCRAM-SHA-256, but does not reveal it. Names and passwords are the UTF-8 \
+bytes as typed; control characters are refused. Nodes read the files of auth.password_file and http.users_file \
+when they start, and at each `flockmq reload`.")]
 pub(super) struct Arguments {
-    /// The password file; it and its directory are created when they are missing
+    /// The password file; it and its directory are created if they are missing
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// The user whose password is set
@@ -31,10 +31,10 @@ pub(super) struct Arguments {
     /// Remove the user instead
     #[arg(short, long)]
     delete: bool,
-    /// Make a user of the HTTP API, for http.users_file: a viewer reads, an operator also makes changes
+    /// Create an HTTP user for http.users_file: a viewer reads, and an operator also makes changes
     #[arg(long, value_name = "viewer|operator")]
     role: Option<Role>,
-    /// Give the HTTP user a random token instead of a password, and print it this once
+    /// Give the HTTP user a random token instead of a password, and print it once
     #[arg(long, conflicts_with = "delete")]
     token: bool,
 }
@@ -92,7 +92,7 @@ fn change_http_user(arguments: &Arguments) -> Result<(), Failure> {
     file.save().map_err(|error| failed(&error))?;
     let Some(token) = token else { return report(&user.name, done) };
     // The token stands alone on stdout, so that it can be sent to a file.
-    complain(&format!("{}: {done}; the token is shown only this once", user.name));
+    complain(&format!("{}: {done}; the token is shown only once", user.name));
     say(token)
 }
 
@@ -103,7 +103,7 @@ fn no_such_user(user: &UserName, file: &Path) -> Failure {
 fn report(user: &UserName, done: &str) -> Result<(), Failure> {
     say(format_args!("{user}: {done}"))?;
     if stdout().is_terminal() {
-        say("`flockmq reload` has a running node read the file again")?;
+        say("run `flockmq reload` to apply the change to a running node")?;
     }
     Ok(())
 }
@@ -112,7 +112,8 @@ fn report(user: &UserName, done: &str) -> Result<(), Failure> {
 fn make_directory(file: &Path) -> Result<(), Failure> {
     let directory = file.parent().filter(|path| !path.as_os_str().is_empty());
     let Some(directory) = directory.filter(|path| !path.exists()) else { return Ok(()) };
-    let failed = |error| Failure::new(format!("cannot make the directory {}: {error}", directory.display()));
+    let failed =
+        |error| Failure::new(format!("cannot create the directory {}: {error}", directory.display()));
     std::fs::create_dir_all(directory).map_err(failed)
 }
 
@@ -121,8 +122,8 @@ pub(super) fn read_password() -> Result<Password, Failure> {
     let line = if prompt::can_ask() {
         let line = prompt::ask("Password")?;
         // Otherwise a typo would show only when a client is refused.
-        if prompt::ask("The same again")? != line {
-            return Err(Failure::new("the two passwords differ, nothing was changed"));
+        if prompt::ask("Repeat the password")? != line {
+            return Err(Failure::new("the passwords do not match; nothing was changed"));
         }
         line
     } else {

@@ -9,7 +9,7 @@ use super::status::{NodeStatus, get_status};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Show what the cluster would lose if this node died now, with its disk
+    /// Show what the cluster would lose if this node failed now, along with its disk
     #[command(after_help = "Examples:
   flockmq cluster plan remove node3
   flockmq cluster plan remove 0f3a92c1 --json
@@ -114,7 +114,7 @@ pub(super) async fn run(address: &str, command: &Command, json: bool) -> Result<
         false if plan.keeps_state => {
             Err(Failure::new(visible(&format!("the Raft group has no quorum without {}", plan.node))))
         }
-        false => Err(Failure::new(visible(&format!("{} has state that no other node has", plan.node)))),
+        false => Err(Failure::new(visible(&format!("{} has data that no other node has", plan.node)))),
     }
 }
 
@@ -155,9 +155,9 @@ impl Plan {
         let count = |count: Option<u64>| count.map_or("unknown".to_owned(), |count| count.to_string());
         let outcome = match (self.adopters.is_empty(), self.keeps_state) {
             _ if 0 < self.adopting => {
-                "it keeps the sessions of a silent node: wait for their adoption".to_owned()
+                "it holds the sessions of an unresponsive node: wait for their failover".to_owned()
             }
-            (false, _) => format!("persistent ones would be adopted by {}", self.adopters.join(" or ")),
+            (false, _) => format!("persistent sessions would fail over to {}", self.adopters.join(" or ")),
             (true, true) => "nothing would be lost".to_owned(),
             (true, false) => "they would be lost: drain the node first, or raise sessions.copies".to_owned(),
         };
@@ -167,9 +167,8 @@ impl Plan {
             count(self.sessions),
             count(self.delayed)
         );
-        let refilled = self.refilled.iter().map(|node| format!("{node} would fill a new standby"));
-        let short =
-            self.below_copies.iter().map(|node| format!("{node} would have fewer copies than it asks for"));
+        let refilled = self.refilled.iter().map(|node| format!("{node} would replicate to a new standby"));
+        let short = self.below_copies.iter().map(|node| format!("{node} would be under-replicated"));
         let quorum = self.quorum.map(|Quorum { voters, remaining, holds }| {
             let verdict =
                 if holds { "a quorum" } else { "no quorum: drain the node, which hands over its vote" };
@@ -220,7 +219,7 @@ mod tests {
         ];
         let expected = [
             "a: sessions 5, delayed messages 0",
-            "persistent ones would be adopted by b",
+            "persistent sessions would fail over to b",
             "b would fill a new standby",
             "c would have fewer copies than it asks for",
         ];

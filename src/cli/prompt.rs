@@ -82,7 +82,7 @@ struct Unseen(rustix::termios::Termios);
 impl Unseen {
     fn begin() -> Result<Self, Failure> {
         use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
-        let unusable = |error| Failure::new(format!("cannot switch off the terminal's echo: {error}"));
+        let unusable = |error| Failure::new(format!("cannot turn off the terminal's echo: {error}"));
         let before = tcgetattr(io::stdin()).map_err(unusable)?;
         let mut unseen = before.clone();
         unseen.local_modes -= LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG;
@@ -106,9 +106,7 @@ struct Unseen;
 #[cfg(not(unix))]
 impl Unseen {
     fn begin() -> Result<Self, Failure> {
-        Err(Failure::new(
-            "the password cannot be hidden while it is typed here: give it as one line on stdin",
-        ))
+        Err(Failure::new("this terminal cannot hide the password: pass it as one line on stdin"))
     }
 }
 

@@ -33,25 +33,25 @@ pub(super) struct Connection {
     /// The broker's port; overrides a port given with HOST
     #[arg(short = 'p', long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// Version of the protocol
+    /// MQTT protocol version
     #[arg(short = 'V', long, value_name = "3.1|3.1.1|5", default_value = "5", value_parser = parse_version)]
     pub(super) mqtt_version: ProtocolVersion,
-    /// Client Identifier; random by default
+    /// client ID; random by default
     #[arg(short = 'i', long, value_name = "ID")]
     id: Option<String>,
-    /// User Name
+    /// User name
     #[arg(short = 'u', long, value_name = "NAME")]
     username: Option<String>,
     /// Password; the environment variable keeps it hidden from other users of the machine
     #[arg(short = 'P', long, value_name = "PASSWORD", env = "FLOCKMQ_PASSWORD", hide_env_values = true)]
     password: Option<String>,
-    /// Use TLS, and trust the authorities of the system
+    /// Use TLS, and trust the system's CAs
     #[arg(long)]
     tls: bool,
-    /// Use TLS, and trust only the authorities in this file
+    /// Use TLS, and trust only the CAs in this file
     #[arg(long, value_name = "FILE")]
     cafile: Option<PathBuf>,
-    /// Use TLS, and show this client certificate
+    /// Use TLS, and present this client certificate
     #[arg(long, value_name = "FILE", requires = "key")]
     cert: Option<PathBuf>,
     /// The private key of --cert
@@ -60,7 +60,7 @@ pub(super) struct Connection {
     /// Keep Alive in seconds; 0 turns it off
     #[arg(short = 'k', long, value_name = "S", default_value_t = 60)]
     keep_alive: u16,
-    /// The longest wait for each answer of the broker: seconds, or a duration such as 500ms
+    /// Timeout for each response from the broker: seconds, or a duration such as 500ms
     #[arg(long, value_name = "S", default_value = "10", value_parser = parse_seconds)]
     timeout: Duration,
     /// Print help
@@ -127,25 +127,25 @@ The exit code is 0 only when the broker has acknowledged every message (at QoS 0
 pub(super) struct Arguments {
     #[command(flatten)]
     connection: Connection,
-    /// Topic Name
+    /// Topic name
     #[arg(short, long)]
     topic: String,
     /// The message
     #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true)]
     message: Option<String>,
-    /// The message is this file
+    /// Send this file as the message
     #[arg(short, long)]
     file: Option<PathBuf>,
-    /// Each line of stdin is a message
+    /// Send each line of stdin as a message
     #[arg(short = 's', long)]
     lines: bool,
-    /// The message is empty; with --retain it deletes the retained one
+    /// Send an empty message; with --retain it deletes the retained one
     #[arg(short = 'n', long)]
     null: bool,
     /// Quality of Service
     #[arg(short, long, value_name = "0|1|2", default_value = "0", value_parser = parse_qos)]
     qos: Qos,
-    /// The broker keeps the message for later subscribers
+    /// Retain the message for later subscribers
     #[arg(short, long)]
     retain: bool,
     /// User Property (MQTT 5); may be repeated
@@ -247,7 +247,7 @@ impl Arguments {
             || self.response_topic.is_some()
             || self.correlation_data.is_some();
         if needs_properties && !self.connection.mqtt_version.has_properties() {
-            return Err(Failure::new("properties are new in MQTT 5: leave -V away, or the properties"));
+            return Err(Failure::new("properties need MQTT 5: omit -V or the properties"));
         }
         Ok(())
     }

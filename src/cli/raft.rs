@@ -13,7 +13,7 @@ const ID_CHARS: usize = 8;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Show the leader, the voters and learners, and the nodes that are in
+    /// Show the leader, the voters and learners, and the nodes that have a lease
     #[command(after_help = "Examples:
   flockmq cluster raft status --node 10.0.0.5:8080")]
     Status,
@@ -27,27 +27,28 @@ The number of voters stays odd, so another voter may become a learner.")]
     #[command(after_help = "Examples:
   flockmq cluster raft remove node3
 
-A running voter needs a learner to take its vote. The clients of a removed node may begin new sessions.")]
+A running voter needs a learner to take its vote. The clients of a removed node may start new sessions.")]
     Remove(Node),
     /// Make a voter the leader
     #[command(after_help = "Examples:
   flockmq cluster raft transfer node2")]
     Transfer(Node),
-    /// Found a new group at the asked node, after most voters are lost for good
+    /// Bootstrap a new group on the queried node, after most voters are permanently lost
     #[command(after_help = "Examples:
   flockmq cluster raft recover --node 10.0.0.5:8080
 
-Run it on one node only, and only if the missing voters are not merely cut off. The other nodes follow by themselves.")]
+Run it on one node only, and only if the missing voters are really lost, and not just unreachable. The other \
+nodes join automatically.")]
     Recover,
-    /// Make the asked node's group join another one that it has links to
+    /// Make the queried node's group join another one that it has links to
     #[command(after_help = "Examples:
   flockmq cluster raft join --discard --node 10.0.0.5:8080")]
     Join {
-        /// Confirm that the asked node's group loses its log; sessions and messages stay
+        /// Confirm that the queried node's group loses its log; sessions and messages are kept
         #[arg(long, required = true)]
         discard: bool,
     },
-    /// End the promises of Raft mode, before a rolling restart in gossip mode
+    /// End the guarantees of Raft mode, before a rolling restart in gossip mode
     #[command(after_help = "Examples:
   flockmq cluster raft disable")]
     Disable,

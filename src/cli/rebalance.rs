@@ -20,7 +20,7 @@ pub(super) struct Arguments {
     /// Move nothing; show the clients that would be moved, and how many have a Will or a clean session
     #[arg(long)]
     dry_run: bool,
-    /// Most clients to disconnect in a second; 500 by default
+    /// Maximum number of clients to disconnect per second; 500 by default
     #[arg(long, value_name = "N")]
     rate: Option<NonZeroU32>,
 }
@@ -59,11 +59,11 @@ pub(super) async fn run(address: &str, arguments: &Arguments, json: bool) -> Res
 /// Rebalances with the defaults. Returns a line about the outcome, which may be a failure.
 pub(super) async fn after_restart(address: &str, is_quiet: bool) -> String {
     match rounds(address, &Arguments::default(), is_quiet).await {
-        Ok((round, _, None)) => format!("the clients are spread evenly: {}", round.spread()),
+        Ok((round, _, None)) => format!("the clients are balanced: {}", round.spread()),
         Ok((_, _, Some(Failure::Message(reason)))) | Err(Failure::Message(reason)) => {
-            format!("the clients are not spread evenly: {reason}")
+            format!("the clients are not balanced: {reason}")
         }
-        Ok(_) | Err(_) => "the clients are not spread evenly".to_owned(),
+        Ok(_) | Err(_) => "the clients are not balanced".to_owned(),
     }
 }
 
@@ -121,9 +121,8 @@ impl Round {
         let waited = humantime::format_duration(STALL_MAX);
         match &self.returning_to {
             Some(name) => Some(format!(
-                "stopped, because clients keep returning to {name}: {} of {} have come back to their node. They connect \
-                 to it directly, or the load balancer picks nodes by address: let it pick the one with the fewest \
-                 connections",
+                "stopped, because clients keep returning to {name}: {} of {} reconnected to the same node. They \
+                 connect to it directly, or the load balancer hashes their address: use least-connections balancing",
                 self.sum(|it| it.returned),
                 self.sum(|it| it.moved),
             )),
@@ -133,8 +132,8 @@ impl Round {
                 self.in_transit
             )),
             None => Some(format!(
-                "stopped, because the nodes have not become more even within {waited}: check that the load balancer \
-                 knows all of them"
+                "stopped, because the balance has not improved within {waited}: check that the load balancer knows \
+                 all nodes"
             )),
         }
     }
@@ -156,7 +155,7 @@ impl Round {
 
     fn show_result(&self) -> Result<(), Failure> {
         let rows = self.nodes.iter().map(|it| it.row([it.connections, it.offline, it.moved, it.returned]));
-        say_table(&["node", "clients", "offline sessions", "disconnected", "came back"], rows)
+        say_table(&["node", "clients", "offline sessions", "disconnected", "returned"], rows)
     }
 }
 

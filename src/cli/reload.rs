@@ -15,11 +15,11 @@ use super::serve::runtime;
   flockmq reload --config /etc/flockmq/node.toml
   flockmq reload --all
 
-Listeners, users, rules, certificates, the log level, rewrites, automatic subscriptions and most limits are in force at once; \
-clients that are no longer allowed are disconnected. Other keys that have changed are named: they are read at the next \
-start. When anything is wrong nothing changes. SIGHUP does the same.")]
+Listeners, users, rules, certificates, the log level, rewrites, automatic subscriptions and most limits take \
+effect immediately; clients that are no longer allowed are disconnected. Changed keys that need a restart are \
+listed. If the configuration is invalid, nothing changes. SIGHUP does the same.")]
 pub(super) struct Arguments {
-    /// Reload every node of the cluster, once all have found their configurations valid
+    /// Reload every node of the cluster, once all have validated their configurations
     #[arg(long)]
     all: bool,
     /// Print JSON
@@ -55,8 +55,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             Some(1) => ", 1 user".to_owned(),
             Some(users) => format!(", {users} users"),
         };
-        say(format_args!("{address} has read its configuration again{users}"))?;
-        for (keys, meaning) in [(applied, "in force now"), (needs_restart, "at the next start")] {
+        say(format_args!("{address} reloaded its configuration{users}"))?;
+        for (keys, meaning) in [(applied, "applied"), (needs_restart, "needs a restart")] {
             if !keys.is_empty() {
                 say(format_args!("{meaning}: {}", visible(&keys.join(", "))))?;
             }
@@ -82,7 +82,7 @@ async fn reload_all(address: &str, json: bool) -> Result<(), Failure> {
     } else {
         say(format_args!("reloaded: {}", names(&reloaded)))?;
         if !applied.is_empty() {
-            say(format_args!("in force now: {}", visible(&applied.join(", "))))?;
+            say(format_args!("applied: {}", visible(&applied.join(", "))))?;
         }
     }
     conclude(&reloaded, &absent, &failed, &warnings)

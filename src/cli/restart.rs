@@ -25,10 +25,10 @@ pub(super) struct Arguments {
     /// Check that every node could be restarted, and restart none
     #[arg(long)]
     dry_run: bool,
-    /// Do not even out the clients afterwards
+    /// Do not rebalance the clients afterwards
     #[arg(long)]
     no_rebalance: bool,
-    /// Longest time to wait for each node: seconds, or a duration such as 30m
+    /// Maximum time to wait for each node: seconds, or a duration such as 30m
     #[arg(long, value_name = "S", default_value = "10m", value_parser = parse_seconds)]
     timeout: Duration,
 }
@@ -48,7 +48,7 @@ struct Named {
 pub(super) async fn run(address: &str, arguments: &Arguments, json: bool) -> Result<(), Failure> {
     let tell = |line: String| if json { Ok(()) } else { say(visible(&line)) };
     let Checked { nodes, absent } = parse(address, post(address, PATH, &json!({})).await?)?;
-    absent.iter().try_for_each(|it| tell(format!("{} does not run, and is left out", it.name)))?;
+    absent.iter().try_for_each(|it| tell(format!("{} is not running, and is skipped", it.name)))?;
     let mut restarted = Vec::new();
     // The asked node comes last, so that it can report on the others even if its own restart fails.
     for Named { id, name } in nodes.iter().rev() {
@@ -64,12 +64,12 @@ pub(super) async fn run(address: &str, arguments: &Arguments, json: bool) -> Res
             closed @ Failure::OutputClosed => closed,
         };
         tell(format!(
-            "restarting {name} ({} of {}); it goes on if this command ends",
+            "restarting {name} ({} of {}); it continues even if this command is interrupted",
             restarted.len() + 1,
             nodes.len()
         ))?;
         restart(address, id, nodes.len(), arguments.timeout).await.map_err(stopped)?;
-        tell(format!("{name} is ready, and all replicas are complete"))?;
+        tell(format!("{name} is ready, and replication is complete"))?;
         restarted.push(name);
     }
     let rebalances = !arguments.dry_run && !arguments.no_rebalance && 1 < nodes.len();
@@ -83,7 +83,7 @@ pub(super) async fn run(address: &str, arguments: &Arguments, json: bool) -> Res
 async fn restart(address: &str, id: &str, nodes: usize, timeout: Duration) -> Result<(), Failure> {
     let (before, _) = get_status(address).await?;
     let old =
-        before.nodes.iter().find(|it| it.id == id).ok_or_else(|| Failure::new("it is no member any more"))?;
+        before.nodes.iter().find(|it| it.id == id).ok_or_else(|| Failure::new("it is no longer a member"))?;
     post(address, PATH, &json!({ "node": id })).await?;
     let (deadline, mut progress, mut moment, mut ready_since) =
         (now() + timeout, Progress::new(), Moment::default(), None);
@@ -95,7 +95,7 @@ async fn restart(address: &str, id: &str, nodes: usize, timeout: Duration) -> Re
             Ok(Ok(())) => None,
             Ok(Err(failure)) if is_turned_away() => return Err(failure),
             Ok(Err(Failure::Message(missing))) => Some(missing),
-            Ok(Err(Failure::OutputClosed)) | Err(_) => Some(format!("no answer from {address}")),
+            Ok(Err(Failure::OutputClosed)) | Err(_) => Some(format!("no response from {address}")),
         };
         if let Some(missing) = missing {
             if deadline <= now() {
@@ -135,7 +135,7 @@ async fn check_recovery(
         require(own["ready"] == true, format!("{} is not ready", node.name))?;
         let is_complete =
             count("wanted").min(live.len() as u64) <= count("present") && count("adopting") == 0;
-        require(is_complete, format!("the replicas of {} are not complete", node.name))?;
+        require(is_complete, format!("the replication of {} is not complete", node.name))?;
     }
     require(moment.is_reached(address, &status).await, "the routes have not converged".to_owned())
 }

@@ -13,15 +13,15 @@ use super::serve::runtime;
   flockmq retained
   flockmq retained --filter 'sensors/+/temperature' --payload 40
   flockmq retained --filter '$SYS/#' --on node2    the status topics of one node
-  flockmq retained --remove sensors/7              remove it everywhere; subscribers get nothing
+  flockmq retained --remove sensors/7              remove it everywhere; subscribers are not notified
 
-Every live node is asked. One that does not answer, and may have others than these, is named, and then the exit code is \
-not 0. Payloads are shown, and messages removed, only where http.allow_changes allows it.")]
+Every live node is queried. If one that may have other messages does not respond, the command names it and \
+exits non-zero. Payloads are shown, and messages removed, only where http.allow_changes allows it.")]
 pub(super) struct Arguments {
     /// Short for --filter FILTER
     #[arg(value_name = "FILTER", conflicts_with_all = ["filter", "remove"])]
     topics: Option<String>,
-    /// Only topics that match this Topic Filter; by default all except those that begin with $
+    /// Only topics that match this topic filter; by default all except those that begin with $
     #[arg(short, long, value_name = "FILTER")]
     filter: Option<String>,
     /// Show this many bytes of each payload
@@ -84,7 +84,7 @@ fn show(rows: Vec<Retained>, has_payloads: bool) -> Result<(), Failure> {
         cells.extend(has_payloads.then_some(payload));
         cells
     };
-    say_list(&header, rows.into_iter().map(cells).collect(), "there are no such retained messages")
+    say_list(&header, rows.into_iter().map(cells).collect(), "no matching retained messages")
 }
 
 async fn forget(topic: &str, scope: &Scope) -> Result<(), Failure> {
@@ -98,7 +98,7 @@ async fn forget(topic: &str, scope: &Scope) -> Result<(), Failure> {
     }
     let mut nodes: Vec<String> = parse(&address, answer["removed"].clone())?;
     nodes.sort_cold();
-    say(visible(&format!("{topic} is not retained any more at {}", nodes.join(", "))))
+    say(visible(&format!("{topic} is no longer retained on {}", nodes.join(", "))))
 }
 
 impl Retained {

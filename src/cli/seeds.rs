@@ -35,7 +35,7 @@ fn row(Seed { seed, addresses, age_ms, error }: Seed) -> Vec<String> {
     vec![
         seed,
         addresses.join(" "),
-        age.unwrap_or_else(|| "no answer yet".to_owned()),
+        age.unwrap_or_else(|| "no response yet".to_owned()),
         error.unwrap_or_default(),
     ]
 }

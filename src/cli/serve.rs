@@ -19,8 +19,8 @@ use super::threads::Workers;
 use crate::config::{self, Basis, Config, ConfigError, Machine, Overrides};
 use crate::node::{AccessEntry, Archiver, Invited, Node, Process, Renewal, UserFileReader};
 
-const FAILED: &str = "the node failed: its log says why";
-const NOT_STORED: &str = "an invitation works once, and no data directory has the settings that it brought";
+const FAILED: &str = "the node failed: see its log";
+const NOT_STORED: &str = "an invitation works only once, and no data directory has its settings";
 /// The name that the documentation gives a configuration file.
 const USUAL_FILE: &str = "flockmq.toml";
 /// Time that startup may continue after a stop signal, so that a nearly started node shuts down gracefully
@@ -34,13 +34,13 @@ const START_GRACE: Duration = Duration::from_secs(1);
   flockmq serve --listen 0.0.0.0:1883 --allow-anonymous true --data-dir /var/lib/flockmq
   FLOCKMQ__CLUSTER__SECRET_FILE=/run/secrets/flock flockmq serve --config node.toml
 
-A flag wins over the environment (FLOCKMQ__SECTION__KEY), which wins over the file. \
-config/flockmq.toml describes every key.")]
+Flags override the environment (FLOCKMQ__SECTION__KEY), which overrides the file. `flockmq config reference` \
+describes every key.")]
 pub(super) struct Arguments {
-    /// Configuration file; without it one node on loopback, in memory
+    /// Configuration file; without it, a standalone node runs on loopback and in memory
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Join a flock and take its settings; `flockmq invite` prints the whole line
+    /// Join a cluster and copy its settings; `flockmq invite` prints the whole command
     #[arg(long, value_name = "TOKEN@HOST:PORT", conflicts_with_all = ["config", "secret_file"])]
     invitation: Option<String>,
     /// MQTT over TCP at this address, instead of the file's listeners; may be repeated
@@ -52,7 +52,7 @@ pub(super) struct Arguments {
     /// Directory for the node's identity and state
     #[arg(short, long, value_name = "DIR", overrides_with = "data_dir")]
     data_dir: Option<String>,
-    /// Label of the node
+    /// Name of the node
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// Address for peers; makes the node a member of a cluster
@@ -177,7 +177,7 @@ fn run_from(sources: Sources, check: impl FnOnce() -> Result<(), Failure>) -> Re
             Started::Running(node, config, is_asked_to_stop) => (*node, config, is_asked_to_stop),
             Started::Refused(failure) => return Err(failure),
             Started::Abandoned => {
-                info!("stopped during the start");
+                info!("stopped during startup");
                 // Nothing has been acknowledged yet, and startup may be blocked indefinitely. The runtime ends
                 // with the process, because shutting it down would make a timer of the start panic.
                 std::mem::forget(runtime);
@@ -328,7 +328,7 @@ async fn started(
     match outcome {
         Ok(Ok(Ok((node, config)))) => Started::Running(Box::new(node), config, is_asked_to_stop),
         Ok(Ok(Err(failure))) => Started::Refused(failure),
-        Ok(Err(panic)) => Started::Refused(Failure::new(format!("the start failed: {panic}"))),
+        Ok(Err(panic)) => Started::Refused(Failure::new(format!("startup failed: {panic}"))),
         Err(_) => Started::Abandoned,
     }
 }
@@ -377,7 +377,7 @@ async fn serve(
     tokio::select! {
         whole = node.stop() => match (whole, drained) {
             (true, true) => Ok(Next::Exit),
-            (true, false) => Err(Failure::new("stopped before all state was handed over: the log lists the remainder")),
+            (true, false) => Err(Failure::new("stopped before all data was handed over: the log lists the remainder")),
             (false, _) => Err(Failure::new(FAILED)),
         },
         // A second signal forces an immediate exit.

@@ -56,7 +56,7 @@ impl Status {
                 format!("{whom:?} is down: start it, or remove it with `flockmq cluster forget`"),
             )),
             [] => Err(Failure::new(format!("no live node has the name or id {whom:?}"))),
-            _ => Err(Failure::new(format!("several nodes are {whom:?}: give the id"))),
+            _ => Err(Failure::new(format!("several nodes are named {whom:?}: give the id"))),
         }
     }
 }
@@ -93,12 +93,12 @@ pub(super) async fn status(address: &str, json: bool) -> Result<(), Failure> {
     let ready = if status.ready { "ready".to_owned() } else { not_ready(address).await };
     let name = visible(&status.name);
     if status.cluster.is_empty() {
-        say(format_args!("{name} stands alone, {ready}"))?;
+        say(format_args!("{name} is a standalone node, {ready}"))?;
         return warnings(&status).iter().try_for_each(|line| say(visible(line)));
     }
     let live = status.nodes.iter().filter(|node| node.is_live()).count();
     say(format_args!(
-        "cluster {} as {name} sees it: {live} of {} nodes live, {}, {ready}",
+        "cluster {} as seen by {name}: {live} of {} nodes live, {}, {ready}",
         visible(&status.cluster),
         status.nodes.len(),
         if status.converged { "converged" } else { "not converged" },
@@ -108,11 +108,12 @@ pub(super) async fn status(address: &str, json: bool) -> Result<(), Failure> {
     }
     say(format_args!(""))?;
     status.nodes.sort_cold_by_key(|node| (!node.is_self, node.name.clone()));
-    let header = ["node", "address", "state", "link", "routes", "lag", "agrees", "seen", "unacked", "reason"];
+    let header =
+        ["node", "address", "state", "link", "routes", "lag", "in sync", "seen", "unacked", "reason"];
     say_table(
         &header,
         status.nodes.into_iter().map(|node| {
-            let name = if node.is_self { format!("{} (asked)", node.name) } else { node.name };
+            let name = if node.is_self { format!("{} (queried)", node.name) } else { node.name };
             let seen = if node.is_self { String::new() } else { ago(node.seen_ms_ago) };
             vec![
                 name,
@@ -145,7 +146,7 @@ fn warnings(status: &Status) -> Vec<String> {
     let alarms = status.nodes.iter().filter(|node| !node.alarm.is_empty());
     lines.extend(alarms.map(|node| format!("alarm: {}: {}", node.name, node.alarm)));
     let shared = status.shared_names.iter();
-    lines.extend(shared.map(|name| format!("several nodes are called {name}: give each its own node.name")));
+    lines.extend(shared.map(|name| format!("several nodes are named {name}: give each its own node.name")));
     lines
 }
 

@@ -33,10 +33,10 @@ enum Command {
   flockmq store check /var/lib/flockmq
   flockmq store check /var/lib/flockmq --json
 
-The node has to be stopped. Nothing is changed: a copy is read, which for a moment takes up to 64 MiB \
-for its journal in the same place. The exit code is 0 only when nothing is damaged.")]
+The node must be stopped. Nothing is changed: the command reads a temporary copy, which needs up to 64 MiB in \
+the same directory. The exit code is 0 only when nothing is damaged.")]
 struct CheckArguments {
-    /// The data directory of a stopped node, or its configuration file (*.toml), which may name a Redis
+    /// The data directory of a stopped node, or its configuration file (*.toml), which may refer to Redis
     #[arg(value_name = "DIRECTORY")]
     data_dir: PathBuf,
     /// Print JSON instead of text
@@ -49,10 +49,11 @@ struct CheckArguments {
   flockmq store export /var/lib/flockmq node1.jsonl
   flockmq store export /var/lib/flockmq - | zstd > node1.jsonl.zst
 
-The node has to be stopped; nothing is changed. Damaged entries are skipped and reported on stderr; the exit code is 0 when \
-the rest was written. The file has the payloads of all messages, so it can be read by its owner alone.")]
+The node must be stopped; nothing is changed. Damaged entries are skipped and reported on stderr; the exit \
+code is 0 when the rest was written. The file contains the payloads of all messages, so it is readable by its \
+owner only.")]
 struct ExportArguments {
-    /// The data directory of a stopped node, or its configuration file (*.toml), which may name a Redis
+    /// The data directory of a stopped node, or its configuration file (*.toml), which may refer to Redis
     #[arg(value_name = "DIRECTORY")]
     data_dir: PathBuf,
     /// A new file, or - for stdout
@@ -65,10 +66,10 @@ struct ExportArguments {
   flockmq store import /var/lib/flockmq node1.jsonl
   zstd -dc node1.jsonl.zst | flockmq store import /var/lib/flockmq -
 
-The data directory must have no store; it is made when it is missing. A node that starts with it is the exported one, \
-with the same Node Id: never run both.")]
+The data directory must not contain a store, and is created if it is missing. A node that starts with it has \
+the node ID of the exported one, so never run both.")]
 struct ImportArguments {
-    /// A data directory without a store, or a configuration file (*.toml) that names one or a Redis
+    /// A data directory without a store, or a configuration file (*.toml) that refers to one or to Redis
     #[arg(value_name = "DIRECTORY")]
     data_dir: PathBuf,
     /// The exported file, or - for stdin
@@ -93,7 +94,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
 fn locate(path: &Path) -> Result<StoppedStore, Failure> {
     if path.starts_with("redis:") || path.starts_with("rediss:") {
         return Err(Failure::new(
-            "name the node's configuration file instead of a URL: it has [store] and node.name",
+            "give the node's configuration file instead of a URL: it has [store] and node.name",
         ));
     }
     if path.is_dir() || path.extension().is_none_or(|extension| extension != "toml") {
@@ -131,8 +132,8 @@ fn check(arguments: &CheckArguments) -> Result<(), Failure> {
         StoppedStore::Remote(..) => "choose another store.prefix",
     };
     Err(Failure::new(format!(
-        "{data_dir} is damaged. Restore it from a copy; or save what is left with `flockmq store export {data_dir} FILE`, \
-         {clear}, and start again from `flockmq store import {data_dir} FILE`"
+        "{data_dir} is damaged. Restore it from a copy, or salvage what is left with `flockmq store export \
+         {data_dir} FILE`, {clear}, and start again from `flockmq store import {data_dir} FILE`"
     )))
 }
 

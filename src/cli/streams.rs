@@ -34,7 +34,7 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Drop all messages of a stream, also of one that has been removed from the configuration
+    /// Drop all messages of a stream, even of one that has been removed from the configuration
     #[command(after_help = "Examples:\n  flockmq streams purge climate")]
     Purge {
         /// The name of the stream
@@ -89,7 +89,7 @@ fn list(arguments: &Arguments, address: &str) -> Result<(), Failure> {
     let header = ["stream", "source", "node", "state", "messages", "size", "limit", "oldest", "readers"];
     say_list(&header, streams.iter().map(row).collect(), "there are no streams")?;
     for Stream { name, differs, .. } in streams.iter().filter(|it| !it.differs.is_empty()) {
-        say(visible(&format!("{name} is missing or configured otherwise at {}", differs.join(", "))))?;
+        say(visible(&format!("{name} is missing or configured differently on {}", differs.join(", "))))?;
     }
     unreachable.iter().try_for_each(|it| say(no_answer(it)))
 }
@@ -131,7 +131,7 @@ fn purge(arguments: &Arguments, address: &str, name: &str) -> Result<(), Failure
     let Purged { done, purged, unreachable } = parse(address, value)?;
     if !done {
         let cause = match &unreachable[..] {
-            [] => "the stream is loading or between two nodes".to_owned(),
+            [] => "the stream is loading or moving between nodes".to_owned(),
             nodes => nodes.iter().map(no_answer).collect::<Vec<_>>().join("; "),
         };
         return Err(Failure::new(format!("the purge is not confirmed: {cause}; see flockmq streams")));

@@ -23,17 +23,17 @@ use super::signal;
   flockmq sub -t '$share/workers/jobs/+' --json | jq .payload
   flockmq sub -t '$stream/climate' --since 15m
 
-With -C the exit code is 0 only when that many messages have come.")]
+With -C the exit code is 0 only when that many messages have arrived.")]
 pub(super) struct Arguments {
     #[command(flatten)]
     connection: Connection,
-    /// Topic Filter; may be repeated
+    /// Topic filter; may be repeated
     #[arg(short, long, required = true, value_name = "FILTER")]
     topic: Vec<String>,
     /// Quality of Service to request
     #[arg(short, long, value_name = "0|1|2", default_value = "0", value_parser = parse_qos)]
     qos: Qos,
-    /// Begin with the messages that a stream has kept: an age such as 15m, a time, earliest or latest (MQTT 5)
+    /// Replay the messages that a stream has stored, from an age such as 15m, a time, earliest or latest (MQTT 5)
     #[arg(long, value_name = "WHEN", value_parser = parse_since)]
     since: Option<String>,
     /// Exit after this many messages
@@ -48,10 +48,10 @@ pub(super) struct Arguments {
     /// Print each message as a line of JSON: topic, qos, retain, payload (or payload_base64), properties
     #[arg(long, conflicts_with = "verbose")]
     json: bool,
-    /// Say `subscribed` on stderr once the broker has acknowledged the subscriptions
+    /// Print `subscribed` on stderr once the broker has acknowledged the subscriptions
     #[arg(long)]
     announce: bool,
-    /// Resume the session of this Client Identifier, and keep it after exiting
+    /// Resume the session of this client ID, and keep it after exiting
     #[arg(short = 'c', long, requires = "id")]
     keep_session: bool,
     /// Session Expiry Interval in seconds (MQTT 5, with --keep-session)
@@ -97,7 +97,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             // Without a count, an interrupt is the normal way to exit.
             () = signal::stop_requested() => match arguments.count {
                 None => Ok(()),
-                Some(count) => Err(Failure::new(format!("interrupted before {count} messages came"))),
+                Some(count) => Err(Failure::new(format!("interrupted before {count} messages arrived"))),
             },
         }
     })
@@ -140,7 +140,7 @@ async fn listen(arguments: &Arguments) -> Result<(), Failure> {
     match (arguments.count, arguments.wait) {
         (Some(count), Some(wait)) if seen < count => {
             let wait = humantime::format_duration(wait);
-            Err(Failure::new(format!("only {seen} of {count} messages came within {wait}")))
+            Err(Failure::new(format!("only {seen} of {count} messages arrived within {wait}")))
         }
         _ => Ok(()),
     }
@@ -171,7 +171,7 @@ fn print(arguments: &Arguments, received: &Received) -> Result<(), Failure> {
             let lines: Vec<String> = text.split('\n').map(visible).collect();
             stdout.write_all(lines.join("\n").as_bytes())?;
         }
-        Err(_) if is_terminal => write!(stdout, "({} bytes that are not text)", received.payload.len())?,
+        Err(_) if is_terminal => write!(stdout, "({} bytes of binary data)", received.payload.len())?,
         _ => stdout.write_all(&received.payload)?,
     }
     stdout.write_all(b"\n")?;

@@ -13,7 +13,7 @@ use super::serve::runtime;
   flockmq subscriptions --filter 'sensors/*' --id meter
   flockmq subscriptions --share workers --json
 
-Every live node is asked. One that does not answer is named, and then the exit code is not 0. To see how a \
+Every live node is queried. If one does not respond, the command names it and exits non-zero. To see how a \
 message would be delivered, use flockmq explain.")]
 pub(super) struct Arguments {
     /// Short for --id ID
@@ -28,7 +28,7 @@ pub(super) struct Arguments {
     /// Only subscriptions of this share group
     #[arg(long, value_name = "GROUP")]
     share: Option<String>,
-    /// Only clients whose Client Identifier contains this text, or matches this pattern with * and ?
+    /// Only clients whose client ID contains this text, or matches this pattern with * and ?
     #[arg(long, value_name = "PATTERN")]
     id: Option<String>,
     #[command(flatten)]
@@ -66,7 +66,7 @@ fn show(rows: Vec<Subscription>) -> Result<(), Failure> {
         vec![row.node, row.client, row.filter, row.qos.to_string(), options, id]
     };
     let header = ["node", "client", "filter", "qos", "options", "id"];
-    say_list(&header, rows.into_iter().map(cells).collect(), "there are no such subscriptions")
+    say_list(&header, rows.into_iter().map(cells).collect(), "no matching subscriptions")
 }
 
 impl Subscription {

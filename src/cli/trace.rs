@@ -31,10 +31,11 @@ const FAILURES_MAX: usize = 5;
   flockmq trace --topic 'sensors/#' --for 1h --output sensors.trace
   flockmq trace --list
 
-The trace ends after its time or at Ctrl-C, and can be read again for an hour. It shows no passwords and no payloads.")]
+The trace ends after its duration or at Ctrl-C, and can be read again for an hour. It shows no passwords and \
+no payloads.")]
 #[command(group = clap::ArgGroup::new("subject").required(true).args(["name", "client", "topic", "list", "read", "stop"]))]
 pub(super) struct Arguments {
-    /// A client to follow, or a Topic Filter if it has /, + or #
+    /// A client to follow, or a topic filter if it has /, + or #
     #[arg(value_name = "CLIENT|FILTER")]
     name: Option<String>,
     /// Follow the packets and messages of this client, on whichever node it connects
@@ -43,23 +44,23 @@ pub(super) struct Arguments {
     /// Follow the messages whose topics match this filter
     #[arg(long, value_name = "FILTER")]
     topic: Option<String>,
-    /// Length of the trace: seconds, or a duration such as 30m; at most 24h
+    /// Duration of the trace: seconds, or a duration such as 30m; at most 24h
     #[arg(long = "for", value_name = "TIME", value_parser = parse_seconds, default_value = "5m")]
     #[arg(conflicts_with_all = ["list", "read", "stop"])]
     time: Duration,
     /// Append the steps to this file instead of printing them
     #[arg(short, long, value_name = "FILE", conflicts_with_all = ["list", "stop"])]
     output: Option<PathBuf>,
-    /// Print JSON: one object on a line for each step
+    /// Print JSON, with one object per line for each step
     #[arg(long)]
     json: bool,
     /// List the traces of the last hour
     #[arg(long)]
     list: bool,
-    /// Show a trace from its start, and follow it if it still runs
+    /// Show a trace from its start, and follow it if it is still running
     #[arg(long, value_name = "TRACE")]
     read: Option<String>,
-    /// End a trace
+    /// Stop a trace
     #[arg(long, value_name = "TRACE")]
     stop: Option<String>,
     #[command(flatten)]
@@ -146,7 +147,7 @@ async fn list(address: &str, json: bool) -> Result<(), Failure> {
 
 fn warn_of_silent(address: &str, value: &Value) -> Result<(), Failure> {
     for Silent { name, reason } in parse::<Vec<Silent>>(address, value["unreachable"].clone())? {
-        complain(&format!("{name} does not answer: {reason}"));
+        complain(&format!("{name} does not respond: {reason}"));
     }
     Ok(())
 }

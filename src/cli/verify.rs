@@ -122,7 +122,7 @@ async fn find_nodes(address: &str) -> Result<BTreeMap<String, Subject>, Failure>
 
 fn where_to_ask(first: &str, node: &NodeStatus) -> Result<Place, String> {
     match node.state.as_str() {
-        "down" => Err("it is down; `flockmq cluster forget` removes a node for good".to_owned()),
+        "down" => Err("it is down; `flockmq cluster forget` removes a node permanently".to_owned()),
         _ => Ok(Place::other(first, &node.id, &node.http)),
     }
 }
@@ -153,7 +153,7 @@ async fn ask(place: &Place, id: &str) -> Result<NodeViews, String> {
     if held.id == id {
         return Ok(held);
     }
-    Err(format!("{} answers at {http}, the address that it advertises", visible(&held.name)))
+    Err(format!("{} responds at {http}, the address that it advertises", visible(&held.name)))
 }
 
 /// Fetches and compares the full route sets for a suspected difference. Returns `None` if they are equal.
@@ -173,7 +173,7 @@ async fn look_closely(
         let differs = !missing.is_empty() || !extra.is_empty();
         return Ok(differs.then_some(Difference { node, owner, missing, extra }));
     }
-    let reason = format!("the routes of {owner} change too fast at {node} to be compared; try again");
+    let reason = format!("the routes of {owner} change too fast on {node} to be compared; try again");
     Err(Failure::new(reason))
 }
 
@@ -213,14 +213,14 @@ fn report(
     let asked = subjects.len() - unasked.len();
     let forgotten = subjects.values().filter(|subject| subject.is_forgotten);
     let mut problems: Vec<String> = forgotten
-        .map(|subject| format!("{} was forgotten by its cluster and has to be restarted", subject.name))
+        .map(|subject| format!("{} was forgotten by its cluster and must be restarted", subject.name))
         .collect();
     if !differences.is_empty() {
         let mut nodes: Vec<&str> = differences.iter().map(|difference| difference.node.as_str()).collect();
         nodes.dedup();
-        problems.push(format!("routes differ at {}", nodes.join(", ")));
+        problems.push(format!("routes differ on {}", nodes.join(", ")));
     }
-    problems.extend(unasked.iter().map(|(node, reason)| format!("{node} could not be asked: {reason}")));
+    problems.extend(unasked.iter().map(|(node, reason)| format!("{node} could not be queried: {reason}")));
     if json {
         say_json(&json!({
             "agree": problems.is_empty(),
@@ -233,7 +233,7 @@ fn report(
             })).collect::<Vec<_>>(),
         }))?;
     } else if problems.is_empty() {
-        let nodes = if asked == 1 { "node agrees" } else { "nodes agree" };
+        let nodes = if asked == 1 { "node is in sync" } else { "nodes are in sync" };
         return say(format_args!("all {asked} {nodes}"));
     } else if !differences.is_empty() {
         say_table(
@@ -248,8 +248,8 @@ fn report(
     let alike = asked_alike(asked, differences).saturating_sub(forgotten);
     let others = match alike {
         0 => String::new(),
-        1 => "; the other 1 agrees".to_owned(),
-        _ => format!("; the other {alike} agree"),
+        1 => "; the other 1 is in sync".to_owned(),
+        _ => format!("; the other {alike} are in sync"),
     };
     Err(Failure::new(problems.join("; ") + &others))
 }
@@ -263,7 +263,7 @@ fn asked_alike(asked: usize, differences: &[Difference]) -> usize {
 fn rows(difference: &Difference) -> Vec<Vec<String>> {
     let Difference { node, owner, missing, extra } = difference;
     let mut rows = Vec::new();
-    for (word, routes) in [("not", missing), ("too much", extra)] {
+    for (word, routes) in [("missing", missing), ("extra", extra)] {
         let row = |filter: String, share: String, durable: &str| {
             vec![node.clone(), owner.clone(), word.to_owned(), filter, share, durable.to_owned()]
         };
@@ -352,8 +352,8 @@ mod tests {
     #[tokio::test]
     async fn a_node_that_holds_other_routes_than_the_owner_is_named() {
         check(&["x"], None).await;
-        check(&["y"], Some("routes differ at b; the other 1 agrees")).await;
-        check(&[], Some("routes differ at b; the other 1 agrees")).await;
-        check(&["x", "y"], Some("routes differ at b; the other 1 agrees")).await;
+        check(&["y"], Some("routes differ on b; the other 1 is in sync")).await;
+        check(&[], Some("routes differ on b; the other 1 is in sync")).await;
+        check(&["x", "y"], Some("routes differ on b; the other 1 is in sync")).await;
     }
 }

@@ -13,16 +13,16 @@ use super::serve::runtime;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   flockmq why lights/hall                        the last message on a topic
-  flockmq why 'lights/#' --from panel --last 5   the last five of one publisher
-  flockmq why lights/hall --payload on           the last one whose payload begins so
+  flockmq why 'lights/#' --from panel --last 5   the last five from one publisher
+  flockmq why lights/hall --payload on           the last one with this payload prefix
   flockmq why 7f3a09c1d2e4b5 --client lamp-3     a message by its id, for one subscriber
 
-`flockmq explain` predicts the fate of the next message.")]
+`flockmq explain` predicts what will happen to the next message.")]
 pub(super) struct Arguments {
-    /// The id of a message, or a topic or Topic Filter to find the last one
+    /// The id of a message, or a topic or topic filter to find the last one
     #[arg(value_name = "MESSAGE")]
     message: String,
-    /// Only messages of this publisher
+    /// Only messages from this publisher
     #[arg(long, value_name = "CLIENT")]
     from: Option<String>,
     /// Only messages whose payload begins with this text
@@ -114,20 +114,20 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let since = page.recorders.iter().filter_map(|it| it.since_ms).max_by(f64::total_cmp);
     let reach = since
         .map_or("no node records messages".to_owned(), |it| format!("the records begin at {}", time(it)));
-    Err(Failure::new(format!("no such message on {} is recorded; {reach}", visible(&arguments.message))))
+    Err(Failure::new(format!("no matching message on {} is recorded; {reach}", visible(&arguments.message))))
 }
 
 fn show(page: &Page, client: Option<&str>) -> Result<(), Failure> {
     for (number, message) in page.messages.iter().enumerate() {
         say(format_args!("{}{}", if number == 0 { "" } else { "\n" }, heading(message)))?;
         match client.filter(|_| message.subscribers.is_empty()) {
-            Some(client) => say(format_args!("No node has recorded a copy for {}.\n", visible(client)))?,
+            Some(client) => say(format_args!("No node has recorded a delivery to {}.\n", visible(client)))?,
             None => say(format_args!("{}\n", visible(&message.sentence)))?,
         }
         let rows = message.nodes.iter().chain(&message.subscribers).map(row);
         say_table(&["node", "subscriber", "state", "time (UTC)", "why"], rows)?;
         if message.truncated {
-            say("Further subscribers are left out; --client shows any one.")?;
+            say("More subscribers are not shown; use --client to see one of them.")?;
         }
     }
     for Recorder { node, .. } in page.recorders.iter().filter(|it| it.since_ms.is_none()) {
@@ -142,7 +142,7 @@ fn show(page: &Page, client: Option<&str>) -> Result<(), Failure> {
 fn heading(message: &Message) -> String {
     let Message { id, at_ms, topic, publisher, qos, size, payload, .. } = message;
     let (Some(at_ms), Some(topic), Some(qos), Some(size)) = (at_ms, topic, qos, size) else {
-        return format!("message {}, whose first record is gone", visible(id));
+        return format!("message {}, whose first record was overwritten", visible(id));
     };
     let publisher = publisher.as_ref().map(|it| format!(" from {it}")).unwrap_or_default();
     let payload = payload

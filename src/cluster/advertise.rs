@@ -39,7 +39,7 @@ pub(crate) async fn advertised_address(
         if warn_at <= now() {
             warn_at = now() + WARNING_PAUSE;
             let advertise = settings.advertise.as_deref();
-            warn!(advertise, %error, "cluster.advertise has no address yet: the start waits for it");
+            warn!(advertise, %error, "cluster.advertise does not resolve yet: startup is waiting for it");
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }

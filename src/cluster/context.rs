@@ -323,11 +323,7 @@ impl Context {
         match self.stamps.observe(stamp, unix_ms()) {
             Ok(ahead) => {
                 if SKEW_MAX < ahead && self.may_warn() {
-                    warn!(
-                        node = self.name_of(from),
-                        ?ahead,
-                        "the clock of a node is far ahead of this one's"
-                    );
+                    warn!(node = self.name_of(from), ?ahead, "a peer's clock is far ahead of this node's");
                 }
                 true
             }
@@ -359,7 +355,7 @@ impl Context {
                     let unix_ms = stamp.unix_ms();
                     warn!(
                         unix_ms,
-                        "times in the data directory are more than a year ahead: they are corrected"
+                        "timestamps in the data directory are more than a year ahead: correcting them"
                     );
                 }
                 Stamp { time: 1, ..stamp }

@@ -31,7 +31,7 @@ impl PeerObserver for Cluster {
         match event {
             PeerEvent::Dial { peer, address } => self.context.links.get_or_create(peer).dial(address),
             PeerEvent::Restarted { peer, incarnation } => {
-                info!(peer = name(peer), peer_id = peer.short(), incarnation, "peer known");
+                info!(peer = name(peer), peer_id = peer.short(), incarnation, "peer discovered");
                 let link = self.context.links.get_or_create(peer);
                 if self.standby.on_peer_restarted(&link, incarnation) {
                     self.connections.drop_buffered(&link);
@@ -56,7 +56,7 @@ impl PeerObserver for Cluster {
                 }
             }
             PeerEvent::Back { peer } => {
-                info!(peer = name(peer), peer_id = peer.short(), "peer back");
+                info!(peer = name(peer), peer_id = peer.short(), "peer reconnected");
                 self.routing.set_live(peer, true);
                 self.wills.on_peer_back(peer);
                 self.standby.on_peer_back(peer);
@@ -92,7 +92,7 @@ impl PeerObserver for Cluster {
                 self.routing.drop_routes(peer);
             }
             PeerEvent::Parted { peer } => {
-                info!(peer = name(peer), peer_id = peer.short(), "parted from a peer");
+                info!(peer = name(peer), peer_id = peer.short(), "disconnected from a peer");
                 self.forwarding.on_parted(peer);
                 self.takeover.on_peer_gone(peer, true);
                 self.shared.on_peer_gone(peer);

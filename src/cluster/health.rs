@@ -28,7 +28,7 @@ pub(super) async fn await_unavailable(
     }
     error!(
         checks = failures,
-        "this node is unavailable, and cluster.health.exit_on_node_unavailable ends it"
+        "this node is unavailable, and exits because of cluster.health.exit_on_node_unavailable"
     );
     health.exit_code
 }

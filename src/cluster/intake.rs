@@ -164,7 +164,7 @@ impl<'a> Intake<'a> {
     /// Catches a panic in the broker, which would otherwise make the peer resend the same message forever.
     pub(super) fn guard(&self, act: impl FnOnce()) {
         if catch_unwind(AssertUnwindSafe(act)).is_err() {
-            error!(peer = self.context.name_of(self.from.node), "taking a message from a peer panicked");
+            error!(peer = self.context.name_of(self.from.node), "processing a message from a peer panicked");
             self.context.count_rejected("mesh_panic");
         }
     }

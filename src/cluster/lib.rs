@@ -500,7 +500,7 @@ impl Cluster {
         let reason = if self.membership.is_forgotten() {
             FORGOTTEN_ADVICE
         } else if self.membership.is_draining() {
-            "this node is being drained: it takes no clients any more"
+            "this node is draining, and no longer accepts clients"
         } else if self.membership.is_leaving() {
             "this node is leaving the cluster"
         } else if !self.is_ready() {

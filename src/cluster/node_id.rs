@@ -24,7 +24,7 @@ pub struct NodeId(u128);
 
 /// The text is not 32 hex digits.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("a node id is {DIGITS} hex digits")]
+#[error("a node id must have {DIGITS} hex digits")]
 pub struct NodeIdError;
 
 impl NodeId {

@@ -186,8 +186,13 @@ impl Seed {
         self.errors.inc_by(after.error.is_some().into());
         match &after.error {
             error if *error == before.error => {}
-            Some(error) => warn!(seed = self.text, error, "the source of a seed fails: no node is removed"),
-            None => info!(seed = self.text, "the source of a seed works again"),
+            Some(error) => warn!(
+                seed = self.text,
+                error,
+                "the source of a seed is failing: keeping its last \
+                 addresses"
+            ),
+            None => info!(seed = self.text, "the source of a seed has recovered"),
         }
         let has_changed = after.listing.hosts != before.listing.hosts;
         if has_changed {
@@ -214,7 +219,7 @@ pub(crate) async fn within<T>(
     limit: Duration,
     request: impl Future<Output = Result<T, String>>,
 ) -> Result<T, String> {
-    timeout(limit, request).await.unwrap_or_else(|_| Err(format!("no answer within {limit:?}")))
+    timeout(limit, request).await.unwrap_or_else(|_| Err(format!("no response within {limit:?}")))
 }
 
 fn shown(error: &str) -> String {

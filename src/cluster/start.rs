@@ -30,7 +30,7 @@ const PORT_ATTEMPTS_MAX: usize = 16;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The TCP address could not be bound.
-    #[error("cannot bind {listen}/TCP for the mesh: {error}")]
+    #[error("cannot bind {listen}/TCP for cluster links: {error}")]
     Bind {
         /// The address.
         listen: SocketAddr,
@@ -38,7 +38,7 @@ pub enum StartError {
         error: std::io::Error,
     },
     /// The advertised address does not resolve.
-    #[error("cluster.advertise \"{text}\" does not name an address: {error}")]
+    #[error("cluster.advertise \"{text}\" is not a valid address: {error}")]
     Advertise {
         /// As configured.
         text: String,

@@ -38,7 +38,7 @@ pub(super) fn read(
     let own_params = section.take("params", |node| params(node, OF_LOGIN))?;
     let acl_params = section.take("acl_params", |node| params(node, of_acl))?;
     if url.is_none() && (acl_url.is_none() || superuser_url.is_some() || own_params.is_some()) {
-        return Err(section.place("url").error("has to be set"));
+        return Err(section.place("url").error("must be set"));
     }
     if let (None, Some(params)) = (&acl_url, &acl_params) {
         return Err(params.place.error("needs acl_url"));
@@ -59,8 +59,10 @@ pub(super) fn read(
     refuse_unused_tls(section, common, settings.has_tls())?;
     let name = common.identity.placeholder();
     if settings.login.as_ref().is_some_and(|login| !login.placeholders().contains(name)) {
-        let problem =
-            format!("the service is not told ${{{}}}, so a client can take any user's name", name.name());
+        let problem = format!(
+            "the service does not receive ${{{}}}, so a client can claim any user's name",
+            name.name()
+        );
         section.warn(&section.place("params"), &problem);
     }
     Ok(Arc::new(settings))
@@ -99,9 +101,9 @@ fn take_headers(section: &mut Section, allowed: Placeholders) -> Result<Vec<Head
 fn header(name: &str, value: &str, allowed: Placeholders) -> Result<Header, String> {
     let name: HeaderName = name.parse().map_err(|_| "a header's name is invalid")?;
     if name == CONTENT_LENGTH || name == TRANSFER_ENCODING {
-        return Err(format!("{name} follows from the body, and cannot be set"));
+        return Err(format!("{name} is derived from the body, and cannot be set"));
     }
-    HeaderValue::from_bytes(value.as_bytes()).map_err(|_| format!("{name} has a control character"))?;
+    HeaderValue::from_bytes(value.as_bytes()).map_err(|_| format!("{name} contains a control character"))?;
     let value = Template::parse(value, allowed).map_err(|error| format!("{name}: {error}"))?;
     Ok((name, value))
 }

@@ -62,18 +62,18 @@ fn read_source(
     };
     if !is_built_in {
         return Err(place.error(format!(
-            "this program was built without the feature {type_name}: build it with --features {type_name}"
+            "this binary was built without the feature {type_name}: build it with --features {type_name}"
         )));
     }
     if earlier.len() == SOURCES_MAX {
-        return Err(place.error(format!("there are {SOURCES_MAX} sources already")));
+        return Err(place.error(format!("the limit of {SOURCES_MAX} sources is reached")));
     }
     let common = read_common(section, type_name, earlier)?;
     let own = read_type(section, &common)?;
     if common.applies_to_all && type_name == "jwt" {
         return Err(section
             .place("applies_to")
-            .error("the rules of a token bind only the client that has it"));
+            .error("the rules in a token apply only to the client that presents it"));
     }
     section.refuse(|_| true, &format!("a source of the type {type_name:?} has no such key"))?;
     let place = Place { key: format!("{AUTH_SOURCE}.{}", earlier.len()), ..place };
@@ -89,10 +89,10 @@ fn read_common(
     let is_taken = |name: &str| earlier.iter().any(|it| *it.value.common.name == *name);
     if let Some(Placed { value, place }) = section.take("name", name)? {
         if value.contains(['"', '\\', ',']) {
-            return Err(place.error("a source's name has no quotes, backslashes or commas"));
+            return Err(place.error("a source's name must not contain quotes, backslashes or commas"));
         }
         if is_taken(&value) {
-            return Err(place.error(format!("an earlier source is named {value:?} too")));
+            return Err(place.error(format!("an earlier source is also named {value:?}")));
         }
         common.name = value.into();
     }
@@ -127,7 +127,7 @@ pub(super) fn take_secret(
 
 /// Unwraps the value of a mandatory key.
 pub(super) fn required<T>(section: &Section, key: &str, value: Option<T>) -> Result<T, ConfigError> {
-    value.ok_or_else(|| section.place(key).error("has to be set"))
+    value.ok_or_else(|| section.place(key).error("must be set"))
 }
 
 /// Text that may have these placeholders.

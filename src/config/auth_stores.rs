@@ -44,7 +44,7 @@ fn read_sql(section: &mut Section, common: &CommonSettings, kind: ServerKind) ->
     let server = read_server(section, common, kind)?;
     match &query {
         None if acl_query.is_none() => {
-            return Err(section.place("query").error("query or acl_query has to be set"));
+            return Err(section.place("query").error("query or acl_query must be set"));
         }
         Some(query) if !query.value.parameters().contains(&name) => {
             section.warn(&query.place, NAME_UNCHECKED)
@@ -56,8 +56,8 @@ fn read_sql(section: &mut Section, common: &CommonSettings, kind: ServerKind) ->
     Ok(Arc::new(StoreSettings { server, requests }))
 }
 
-const NAME_UNCHECKED: &str = "does not look for the user's name, so a client can choose any: \
-                              use ${username}, or ${clientid} with identity = \"clientid\"";
+const NAME_UNCHECKED: &str = "does not look up the user name, so a client can choose any: use ${username}, or \
+     ${clientid} with identity = \"clientid\"";
 
 pub(super) fn read_redis(section: &mut Section, common: &CommonSettings) -> Read {
     let (layout, hash) = (read_layout(section)?, read_hash(section)?);
@@ -86,7 +86,7 @@ pub(super) fn read_redis(section: &mut Section, common: &CommonSettings) -> Read
     {
         section.warn(
             &only.place,
-            "the other command is not run then: set both command and acl_command, or neither",
+            "the other command would not run: set both command and acl_command, or neither",
         );
     }
     let usual = |text| RedisCommand::parse(&by_identity(text, common)).ok();
@@ -118,11 +118,13 @@ pub(super) fn read_ldap(section: &mut Section, common: &CommonSettings) -> Read 
     let user = value(section.take("bind_dn", text)?);
     let server = ServerSettings { user, ..read_server(section, common, ServerKind::Ldap)? };
     if server.user.is_some() != server.password.is_some() {
-        return Err(section.place("bind_dn").error("bind_dn and password or password_file are set together"));
+        return Err(section
+            .place("bind_dn")
+            .error("bind_dn and password or password_file must be set together"));
     }
     match (server.tls, starttls) {
         (Some(true), true) => {
-            return Err(starttls_place.error("ldaps:// has TLS from the start: use ldap://"));
+            return Err(starttls_place.error("ldaps:// already uses TLS: use ldap://"));
         }
         (None, false) if common.tls.is_set() => {
             return Err(starttls_place.error("cafile and cert need ldaps:// or starttls = true"));
@@ -184,7 +186,7 @@ fn read_server(
         return Err(place.error("the URL turns TLS off, but cafile or cert is set"));
     }
     if server.socket.is_some() && server.tls == Some(true) {
-        return Err(place.error("a Unix socket has no TLS"));
+        return Err(place.error("a Unix socket does not support TLS"));
     }
     server.set_files(common.tls.cafile.as_deref(), common.tls.key_pair.as_ref());
     warn_of_skipped_name(section, &place, &server);
@@ -245,7 +247,7 @@ fn read_hash(section: &mut Section) -> Result<HashScheme, ConfigError> {
         ),
     };
     let unused = key.map(|it| it.place).or(mac.map(|it| it.place)).or(iterations.map(|it| it.place));
-    unused.map_or(Ok(scheme), |place| Err(place.error("has no meaning with this value of hash")))
+    unused.map_or(Ok(scheme), |place| Err(place.error("has no effect with this value of hash")))
 }
 
 fn value<T>(placed: Option<Placed<T>>) -> Option<T> {

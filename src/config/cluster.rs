@@ -58,7 +58,8 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
         advertised.as_ref().map_or_else(|| section.place("advertise"), |placed| placed.place.clone());
     settings.advertise = advertised.map(|placed| placed.value);
     if settings.listen.is_ipv4() && settings.advertise.as_ref().is_some_and(|it| it.starts_with('[')) {
-        section.warn(&advertise, "is an IPv6 address, but cluster.listen takes only IPv4: [::] takes both");
+        section
+            .warn(&advertise, "is an IPv6 address, but cluster.listen accepts only IPv4: [::] accepts both");
     }
     settings.server_reference = section.take("server_reference", host_port)?.map(|placed| placed.value);
     let node_address = section.fill("node_address", list(discovery::seed), &mut settings.node_address)?;
@@ -128,7 +129,7 @@ fn read_tls(
     reader.close(section);
     let Some(Placed { value: key_pair, place }) = key_pair else { return Ok(None) };
     let ca = ca.ok_or_else(|| {
-        missing.error("is missing: the file of the authority that issues the nodes' certificates")
+        missing.error("is missing: the certificate of the CA that issues the nodes' certificates")
     })?;
     Ok(Some(Placed { value: flockmq_runtime::tls::Settings::of_node(key_pair, ca.value), place }))
 }
@@ -160,14 +161,12 @@ impl Draft {
         settings.secret = read_secret(secret, warnings)?.map(|placed| placed.value);
         if let Some(Placed { value, place }) = read_secret(accepted_secret, warnings)? {
             if settings.secret.is_none() {
-                return Err(place.error("needs cluster.secret or cluster.secret_file beside it"));
+                return Err(place.error("also needs cluster.secret or cluster.secret_file"));
             }
             settings.accepted_secret = Some(value);
         }
         if let Some(tls) = tls.filter(|_| settings.secret.is_some()) {
-            return Err(
-                tls.error("TLS takes the place of the secret: remove cluster.secret and cluster.secret_file")
-            );
+            return Err(tls.error("TLS replaces the secret: remove cluster.secret and cluster.secret_file"));
         }
         if !settings.listen.ip().is_loopback() && settings.secret.is_none() && settings.tls.is_none() {
             let problem = format!(
@@ -185,13 +184,15 @@ impl Draft {
         }
         let is_auto = settings.advertise.as_deref() == Some(Settings::ADVERTISE_AUTO);
         if is_auto && settings.listen.ip().is_unspecified() && settings.node_address.is_empty() {
-            return Err(advertise
-                .error("\"auto\" is the address towards the seeds, but cluster.node_address is empty"));
+            return Err(
+                advertise.error("\"auto\" uses the route to the seeds, but cluster.node_address is empty")
+            );
         }
         let pause = settings.gossip_interval.max(settings.heartbeat_interval);
         if settings.dead_after < 2 * pause {
             let problem = format!(
-                "{} is too short: at least twice cluster.gossip_interval and cluster.heartbeat_interval, {}",
+                "{} is too short: it must be at least twice cluster.gossip_interval and cluster.heartbeat_interval, \
+                 {}",
                 humantime::format_duration(settings.dead_after),
                 humantime::format_duration(2 * pause)
             );

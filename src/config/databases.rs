@@ -35,8 +35,8 @@ impl SentinelKeys {
 pub(super) fn warn_of_skipped_name(section: &mut Section, url: &Place, server: &ServerSettings) {
     if server.skips_name() {
         let problem = format!(
-            "verify-ca does not check the host name, so anybody with a certificate from the CA in cafile can pose as \
-             {server}: use sslmode=verify-full if that CA certifies others too"
+            "verify-ca does not check the host name, so anyone with a certificate from the CA in cafile can \
+             impersonate {server}: use sslmode=verify-full if that CA also certifies others"
         );
         section.warn(url, &problem);
     }

@@ -46,7 +46,7 @@ impl Config {
             }
         }
         if self.http.users_file.is_some() {
-            values.overrule("http.allow_changes", "false", "http.users_file demands a login");
+            values.overrule("http.allow_changes", "false", "http.users_file requires a login");
         }
         values
     }

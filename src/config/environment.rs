@@ -27,7 +27,7 @@ pub(super) fn misnamed(name: &str, keys: &[String]) -> Option<String> {
         key.insert_str(list.len(), &format!("{}.", numbers.first().unwrap_or(&"0")));
     }
     let meant = format!("{PREFIX}{}", key.replace('.', "__").to_ascii_uppercase());
-    Some(format!("{name} is not read: the variable for {key} is {meant}"))
+    Some(format!("{name} is ignored: the variable for {key} is {meant}"))
 }
 
 /// Overlays every `FLOCKMQ__` variable on the tree.

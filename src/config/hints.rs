@@ -40,13 +40,13 @@ pub(super) fn hint(line: &str) -> Option<&'static str> {
         return None;
     }
     if line.contains(TYPOGRAPHIC) {
-        return Some("quotation marks are straight here: \"");
+        return Some("use straight quotation marks: \"");
     }
     if line.starts_with("```") {
-        return Some("this line belongs to the page that the text was copied from: leave it out");
+        return Some("this line belongs to the page that the text was copied from: remove it");
     }
     if line.contains('\u{a0}') {
-        return Some("there is a no-break space, as web pages have them: write an ordinary one");
+        return Some("there is a no-break space, probably copied from a web page: use an ordinary space");
     }
     if line.starts_with(';') || line.starts_with("//") {
         return Some("a comment begins with #");
@@ -58,9 +58,7 @@ pub(super) fn hint(line: &str) -> Option<&'static str> {
             );
         }
         if MOSQUITTO.iter().any(|word| line.starts_with(word)) {
-            return Some(
-                "this looks like a mosquitto.conf: `flockmq import mosquitto FILE` writes the same for FlockMQ",
-            );
+            return Some("this looks like a mosquitto.conf: `flockmq import mosquitto FILE` converts it");
         }
         let is_yaml = line.split_once(':').is_some_and(|(key, value)| {
             let is_word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');

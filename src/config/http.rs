@@ -38,8 +38,7 @@ pub(super) fn read(reader: &mut Reader) -> Result<Draft, ConfigError> {
             section.warn(&allow_changes.place, "has no effect with http.users_file: the user's role decides");
         }
         if tls.is_none() && !settings.bind.ip().is_loopback() {
-            let problem =
-                "passwords and tokens cross the network in clear text: set cert and key in [http.tls]";
+            let problem = "passwords and tokens are sent unencrypted: set cert and key in [http.tls]";
             section.warn(&users_file.place, problem);
         }
     } else if !settings.bind.ip().is_loopback() {
@@ -48,7 +47,7 @@ pub(super) fn read(reader: &mut Reader) -> Result<Draft, ConfigError> {
             false => "see clients, topics and settings",
         };
         let problem =
-            format!("anybody who reaches this port can {rights} without a login: set http.users_file");
+            format!("anyone who reaches this port can {rights} without a login: set http.users_file");
         section.warn(&bind, &problem);
     }
     reader.close(section);

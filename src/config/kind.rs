@@ -55,7 +55,7 @@ fn name_within(node: &Node, bytes_max: usize) -> Fit<String> {
     let is_visible = |c: char| !c.is_control() && !c.is_whitespace();
     if name.is_empty() || name.len() > bytes_max || !name.chars().all(is_visible) {
         return Err(format!(
-            "{name:?} is not a name: 1 to {bytes_max} bytes without spaces or control characters"
+            "{name:?} is not a valid name: use 1 to {bytes_max} bytes without spaces or control characters"
         )
         .into());
     }
@@ -320,7 +320,7 @@ pub(super) fn entries<T>(entry: impl Fn(&Node) -> Fit<T>) -> impl Fn(&Node) -> F
     let all = list(entry);
     move |node| match all(node)? {
         entries if entries.is_empty() => {
-            Err("the list is empty and would fit nothing: leave it out to fit everything".to_owned().into())
+            Err("the list is empty and would match nothing: omit it to match everything".to_owned().into())
         }
         entries => Ok(entries),
     }

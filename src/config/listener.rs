@@ -60,7 +60,9 @@ fn give_names(listeners: &mut [ListenerDraft], open: &[Listener]) -> Result<(), 
     for listener in listeners.iter() {
         let name = &listener.value.name;
         if let Some(place) = listener.named_at.as_ref().filter(|_| !taken.insert(name.clone())) {
-            return Err(place.error(format!("{name:?} is taken by another listener, or by the node itself")));
+            return Err(
+                place.error(format!("{name:?} is already used by another listener, or by the node itself"))
+            );
         }
     }
     let mut unnamed: Vec<&mut Listener> =
@@ -197,8 +199,8 @@ impl Listeners {
             None => Ok(settings),
             Some(listener) => {
                 let problem = format!(
-                    "{} can be reached from other machines: say whether clients without credentials are taken, \
-                     auth.allow_anonymous = true or false",
+                    "{} can be reached from other machines: set auth.allow_anonymous to true or false, to decide \
+                     whether clients without credentials are accepted",
                     listener.value.bind
                 );
                 Err(listener.place.error(problem))
@@ -224,7 +226,7 @@ impl Listeners {
                     Origin::File { line: Some(line), .. } => format!(" (line {line})"),
                     _ => String::new(),
                 };
-                let problem = format!("{bind} is taken by {}{at}, {address}", earlier.key);
+                let problem = format!("{bind} is already used by {}{at}, {address}", earlier.key);
                 return Err(place.error(problem));
             }
             taken.push((place, bind));

@@ -25,7 +25,7 @@ pub(crate) struct UncoveredLogin {
 
 impl UncoveredLogin {
     /// The clients that no configuration shows.
-    pub(crate) const MANAGED_USERS: &str = "the users of `flockmq users`";
+    pub(crate) const MANAGED_USERS: &str = "built-in users";
 
     pub(crate) fn warning(&self) -> String {
         format!("{self}: set {}", self.remedy)
@@ -53,7 +53,7 @@ impl UncoveredLogin {
                 && !sources.iter().any(|(_, it)| it.own.duties().restricts_anonymous);
             let local = [
                 (takes_anonymous, "anonymous clients"),
-                (own.has_certified_users, "clients that log in by certificate"),
+                (own.has_certified_users, "clients that log in with a certificate"),
                 (
                     own.password_file.is_some() || config.auth.password_file.is_some(),
                     "the users of the password file",
@@ -62,7 +62,7 @@ impl UncoveredLogin {
             ];
             let others = sources.iter().filter(|(_, it)| it.own.duties().logs_in && !restricts(it));
             let others = others
-                .map(|(_, it)| format!("the clients that source {} lets in without rules", it.common.name));
+                .map(|(_, it)| format!("the clients that source {} accepts without rules", it.common.name));
             for clients in local.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()).chain(others) {
                 found.entry((number, clients, remedy)).or_default().push(listener.to_owned());
             }
@@ -82,7 +82,7 @@ impl fmt::Display for UncoveredLogin {
         let Self { source, clients, listeners, .. } = self;
         write!(
             f,
-            "the rules of {source} do not bind {clients}, who may use every topic (listener {})",
+            "the rules of {source} do not apply to {clients}, who may use every topic (listener {})",
             listeners.join(", ")
         )
     }

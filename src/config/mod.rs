@@ -397,7 +397,7 @@ pub(crate) fn read_text(file: &Path) -> Result<String, ConfigError> {
     let unreadable = |error: std::io::Error| ConfigError::new(&whole, "", format!("cannot read: {error}"));
     let size = std::fs::metadata(file).map_err(unreadable)?.len();
     if size > FILE_BYTES_MAX {
-        let problem = format!("{size} bytes are too many for a configuration file");
+        let problem = format!("{size} bytes is too large for a configuration file");
         return Err(ConfigError::new(&whole, "", problem));
     }
     let bytes = text_file::read_bytes(file, FILE_BYTES_MAX).map_err(unreadable)?;
@@ -562,17 +562,6 @@ impl Draft {
         http.host_names.extend(self.node_name.clone());
         http.host_names.extend(cluster.iter().flat_map(cluster::host_names));
         warnings.extend(auth_sources::hidden_grants(&auth.rules, &identity));
-        if !auth.allow_anonymous
-            && auth.password_file.is_none()
-            && !identity.has_users()
-            && auth.listeners.is_empty()
-        {
-            warnings.push(
-                "nobody can connect, except the users of `flockmq users`: auth.allow_anonymous is false, and there is no \
-                 auth.password_file"
-                    .to_owned(),
-            );
-        }
         let retained_memory_max = self.broker.retained.memory_max;
         let mut broker = self.broker;
         broker.sessions.mountpoints =

@@ -46,7 +46,7 @@ pub(super) fn fill(section: &mut Section, settings: &mut Settings) -> Result<(),
     section.fill("when_unavailable", word(answers), &mut settings.closes_when_unavailable)?;
     let place = section.set("session_expiry_max", &mut settings.session_expiry_max)?;
     if settings.session_expiry_max.is_some_and(|max| max.subsec_nanos() != 0) {
-        return Err(place.error("MQTT counts whole seconds here"));
+        return Err(place.error("must be a whole number of seconds"));
     }
     let place = section.set("min_keep_alive", &mut settings.keep_alive_min)?;
     section.set("max_keep_alive", &mut settings.keep_alive_max)?;
@@ -103,7 +103,7 @@ fn fill_restrictions(section: &mut Section, settings: &mut Settings) -> Result<(
 fn mqtt_text(node: &Node) -> Fit<String> {
     let text = text(node)?;
     if text.contains('\0') || text.len() > usize::from(u16::MAX) {
-        return Err("MQTT has no texts with U+0000 or more than 65535 bytes".to_owned().into());
+        return Err("an MQTT string cannot contain U+0000 or exceed 65535 bytes".to_owned().into());
     }
     Ok(text)
 }

@@ -11,18 +11,21 @@ use super::section::{Place, Reader, Section};
 
 const MS: Duration = Duration::from_millis(1);
 
-const ALWAYS_ON: &str = "This protects the flock from nodes that were cut off and cannot be switched off.";
+const ALWAYS_ON: &str = "This protects the cluster from nodes that were isolated, and cannot be turned off.";
 
 pub(super) const NOT_BUILT: &str =
-    "this program is built without Raft mode: install it with `--features raft`";
+    "this binary was built without Raft mode: install it with `--features raft`";
 
 /// The keys that have no use here, with the sentence that says what replaces them. A `*` stands for any ending.
 const REFUSED: &[(&[&str], &str)] = &[
-    (&["proposal_batch_timeout", "batch_append"], "Batches form by themselves: nothing waits for a timer."),
-    (&["max_inflight_msgs"], "Each node has one batch under way: see cluster.raft.proposal_batch_size."),
+    (&["proposal_batch_timeout", "batch_append"], "Batching is automatic, and does not use a timer."),
+    (&["max_inflight_msgs"], "Each node has one batch in flight: see cluster.raft.proposal_batch_size."),
     (&["health"], "These keys are under [cluster.health], because they also work in gossip mode."),
-    (&["skip_bcast_commit"], "Every node has to hear of a commit at once: CONNACK waits for it."),
-    (&["priority", "leader_id"], "Leaders are elected: move one with flockmq cluster raft transfer."),
+    (&["skip_bcast_commit"], "Every node must learn of a commit immediately, because CONNACK waits for it."),
+    (
+        &["priority", "leader_id"],
+        "Leaders are elected: change the leader with flockmq cluster raft transfer.",
+    ),
     (
         &["grpc_*", "node_grpc_*", "laddr", "raft_peer_addrs", "message_type", "task_exec_queue_*"],
         "Raft uses the links between nodes: see cluster.node_address, cluster.heartbeat_interval and cluster.dead_after.",
@@ -53,9 +56,8 @@ pub(super) fn read(
     }
     let founders = section.fill("founders", list(name), &mut settings.founders)?;
     if !settings.founders.is_empty() && !settings.voters.is_empty() {
-        return Err(
-            founders.error("the nodes of cluster.raft.voters found the group: set only one of the two keys")
-        );
+        return Err(founders
+            .error("the nodes of cluster.raft.voters bootstrap the group: set only one of the two keys"));
     }
     section.fill(
         "isolated",
@@ -84,7 +86,7 @@ pub(super) fn read(
     if let Some(other) =
         section.take("read_only_option", name)?.filter(|it| !it.value.eq_ignore_ascii_case("safe"))
     {
-        return Err(other.place.error("Reads ask a quorum: only Safe is there."));
+        return Err(other.place.error("Reads use a quorum: only Safe is supported."));
     }
     reader.close(section);
     Ok(election)
@@ -103,13 +105,13 @@ fn read_ticks(section: &mut Section, settings: &mut RaftSettings) -> Result<Plac
     let (max, max_place) = max.map_or((2 * min, min_place.clone()), |it| (it.value, it.place));
     if min < 2 * heartbeat {
         return Err(min_place.error(format!(
-            "{min} ticks are too few: at least twice cluster.raft.heartbeat_tick, {}",
+            "{min} ticks is too few: it must be at least twice cluster.raft.heartbeat_tick, {}",
             2 * heartbeat
         )));
     }
     if max <= min {
         return Err(max_place
-            .error(format!("{max} ticks are too few: more than the shortest election timeout, {min}")));
+            .error(format!("{max} ticks is too few: it must exceed the shortest election timeout, {min}")));
     }
     (settings.heartbeat_interval, settings.election_min, settings.election_max) =
         (tick * heartbeat, tick * min, tick * max);
@@ -127,7 +129,8 @@ pub(super) fn check_election(
     }
     let (election, lease) = (format_duration(settings.election_time()), format_duration(dead_after));
     Err(place.error(format!(
-        "an election may take {election}, and leases last cluster.dead_after, {lease}: lower the ticks, or raise that"
+        "an election may take {election}, and leases last cluster.dead_after, {lease}: lower the ticks, or raise \
+         cluster.dead_after"
     )))
 }
 

@@ -23,10 +23,10 @@ pub(super) fn read(reader: &mut Reader) -> Result<Vec<RateLimitSettings>, Config
             _ => return Err(section.place("client_id").error("set either client_id or user")),
         };
         if limits.iter().any(|it| it.whom == whom) {
-            return Err(place.error("another rate_limit is for the same name"));
+            return Err(place.error("another rate_limit has the same name"));
         }
         if matches!(&whom, Limited::Client(name) | Limited::User(name) if name.contains(['*', '?'])) {
-            section.warn(&place, "this is one exact name: * and ? are no wildcards here");
+            section.warn(&place, "this must be one exact name: * and ? are not wildcards here");
         }
         let message_rate_max = section.get("max_message_rate")?.map(|it| it.value);
         let byte_rate_max = section.get("max_byte_rate")?.map(|it| it.value);

@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn the_manual_lists_exactly_the_reloadable_keys() {
         let page = include_str!("../../docs/configuration.md");
-        let table = page.split_once("| applied by a reload |").unwrap().1.split("\n\n").next().unwrap();
+        let table = page.split_once("| Applied by a reload |").unwrap().1.split("\n\n").next().unwrap();
         let cells = table.lines().skip(2).map(|row| row.split('|').nth(1).unwrap());
         let name = |code: &str| match code.strip_prefix('[') {
             Some(section) => format!("{}.", section.trim_matches(['[', ']'])),

@@ -97,7 +97,7 @@ fn add_auth_rule(
     }
     for (place, scopes) in [(&topic, &rule.topics), (&topic_eq, &rule.topics_eq)] {
         if scopes.iter().any(|scope| scope.has_unknown_gap()) {
-            section.warn(place, "only %c, %u, ${clientid} and ${username} stand for something in a rule");
+            section.warn(place, "the only placeholders in a rule are %c, %u, ${clientid} and ${username}");
         }
     }
     if let Some(retain) = retain.filter(|_| !rule.is_for_publishing()) {
@@ -114,7 +114,7 @@ fn add_auth_rule(
     let place = section.place("permission");
     if permission.is_none() {
         // An unknown key may be a misspelling of `permission`, and is reported instead.
-        return if section.has_rest() { Ok(()) } else { Err(place.error("has to be set")) };
+        return if section.has_rest() { Ok(()) } else { Err(place.error("must be set")) };
     }
     let added = if is_fallback { settings.add_fallback(rule) } else { settings.add(rule) };
     added.map_err(|problem| place.error(problem))
@@ -175,7 +175,7 @@ fn add_auto_subscription(
 fn required(section: &mut Section, key: &'static str) -> Result<Option<Placed<String>>, ConfigError> {
     let placed = section.take(key, text)?;
     if placed.is_none() && section.is_present() {
-        return Err(section.place(key).error("has to be set"));
+        return Err(section.place(key).error("must be set"));
     }
     Ok(placed)
 }

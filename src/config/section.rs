@@ -321,7 +321,7 @@ impl Section {
             Ok(value) => {
                 if is_time::<T>() && means_months(&node.value) {
                     let place = Place { key: join(&self.path, key), origin: node.origin.clone() };
-                    self.warn(&place, "M is a month: m is a minute");
+                    self.warn(&place, "M means months: use m for minutes");
                 }
                 Ok(Some(Placed { value, place: Place { key: join(&self.path, key), origin: node.origin } }))
             }
@@ -391,7 +391,7 @@ impl Section {
         };
         if is_size && limit == SIZE_MAX {
             let problem =
-                format!("is lowered to {SIZE_MAX} bytes, the most for a {}-bit program", usize::BITS);
+                format!("is lowered to {SIZE_MAX} bytes, the maximum on a {}-bit system", usize::BITS);
             self.warn(&self.place(key), &problem);
         }
         *setting = limit;

@@ -13,7 +13,7 @@ use super::kind::{boolean, name, parsed, path, word};
 use super::section::{Place, Placed, Reader};
 use super::tls::take_client_key_pair;
 
-pub(crate) const REDIS_NOT_BUILT: &str = "this program was built without the cargo feature redis";
+pub(crate) const REDIS_NOT_BUILT: &str = "this binary was built without the cargo feature redis";
 
 /// The keys of `[store]`.
 #[derive(Clone, Debug)]
@@ -86,7 +86,7 @@ pub(super) fn read(
         return Err(kind.place.error(REDIS_NOT_BUILT));
     }
     if let Some(data_dir) = data_dir {
-        return Err(data_dir.error("a node has either data_dir or [store]: remove one of them"));
+        return Err(data_dir.error("a node can have either data_dir or [store]: remove one of them"));
     }
     if tls.is_set() && store.server.tls != Some(true) {
         return Err(place.error("cafile and cert need a URL with rediss://"));
@@ -94,7 +94,7 @@ pub(super) fn read(
     if !has_node_name {
         section.warn(
             &kind.place,
-            "set node.name: the store is found by it, so another host name means an empty store",
+            "set node.name: the data is stored under it, so a different host name would mean an empty store",
         );
     }
     store.tls = tls;

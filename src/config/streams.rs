@@ -62,12 +62,13 @@ impl Draft {
             && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
         let problem = if !is_plain || NAME_BYTES_MAX < name.len() {
             format!(
-                "{name:?} is not a name: 1 to {NAME_BYTES_MAX} ASCII letters and digits, with - _ . between them"
+                "{name:?} is not a valid name: use 1 to {NAME_BYTES_MAX} ASCII letters and digits, with - _ . \
+                 between them"
             )
         } else if self.streams.iter().any(|other| other.name == name) {
-            format!("another stream is named {name:?} too")
+            format!("another stream is also named {name:?}")
         } else if self.streams.len() == STREAMS_MAX {
-            format!("there are {STREAMS_MAX} streams already")
+            format!("the limit of {STREAMS_MAX} streams is reached")
         } else {
             return Ok(name);
         };
@@ -79,7 +80,7 @@ fn source(node: &Node) -> Fit<TopicFilter> {
     let filter = parsed(TopicFilter::parse)(node)?;
     match filter.as_str().split('/').next().filter(|level| PREFIXES.contains(level)) {
         Some(prefix) => Err(format!(
-            "no message has a topic in {prefix}/: name the topics themselves, such as \"sensors/#\""
+            "no message has a topic in {prefix}/: give the topics themselves, such as \"sensors/#\""
         )
         .into()),
         None => Ok(filter),

@@ -65,7 +65,7 @@ pub(super) fn read_bytes(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
         _ = sender.send(read_whole(&own, bytes_max));
     })?;
     text.recv_timeout(PIPE_PATIENCE).unwrap_or_else(|_| {
-        let error = format!("it is a pipe, and nobody has written to it for {} s", PIPE_PATIENCE.as_secs());
+        let error = format!("it is a pipe, and nothing was written to it for {} s", PIPE_PATIENCE.as_secs());
         Err(io::Error::new(io::ErrorKind::TimedOut, error))
     })
 }
@@ -95,7 +95,7 @@ pub(super) fn secret_of(
 ) -> Result<Option<Placed<String>>, ConfigError> {
     match (text, file) {
         (Some(text), Some(file)) if text.place.origin.rank() == file.place.origin.rank() => {
-            Err(file.place.error(format!("{} is set too: set one of the two", text.place.key)))
+            Err(file.place.error(format!("{} is also set: set only one of the two", text.place.key)))
         }
         (Some(text), Some(file)) if text.place.origin.rank() > file.place.origin.rank() => Ok(Some(text)),
         (text, None) => Ok(text),
@@ -103,7 +103,8 @@ pub(super) fn secret_of(
             let value = read_secret(&file).map_err(|problem| place.error(problem))?;
             let visible = value.trim_start_matches(BYTE_ORDER_MARK);
             if visible.trim() != visible {
-                let problem = "the file's text begins or ends with a blank: remove it unless it is a part of the secret";
+                let problem =
+                    "the file's text begins or ends with a space: remove it unless it is part of the secret";
                 warnings.push(place.error(problem).to_string());
             }
             Ok(Some(Placed { value, place }))
@@ -125,7 +126,7 @@ pub(super) fn read_secret(file: &Path) -> Result<String, String> {
     }
     if let Some(mode) = mode_for_others_to_write(&metadata) {
         let path = file.display();
-        return Err(format!("others than its owner may write {path} (mode {mode:o}): chmod go-w {path}"));
+        return Err(format!("{path} is writable by other users (mode {mode:o}): chmod go-w {path}"));
     }
     let text = read(file, SECRET_BYTES_MAX).map_err(unreadable)?;
     // The line end that editors and `echo` add does not belong to the secret.

@@ -10,7 +10,7 @@ use super::section::{Place, Placed, Reader, Section};
 
 /// Most certificates of one server. Each handshake searches them.
 const SNI_MAX: usize = 1_000;
-const NEEDS_CA: &str = "needs client_ca, the authority of the clients";
+const NEEDS_CA: &str = "needs client_ca, the CA of the client certificates";
 
 /// Reads `[parent.tls]` with the keys `cert` and `key`; `name` is its full dotted name. The place is that of `cert`.
 pub(super) fn read(
@@ -45,7 +45,9 @@ pub(super) fn read_listener(
     for mut entry in entries.unwrap_or_else(|| vec![reader.stand_in("listener.tls.sni", String::new())]) {
         sni.extend(read_key_pair(&mut entry)?.map(|pair| pair.value));
         if SNI_MAX < sni.len() {
-            return Err(entry.place("cert").error(format!("a listener has at most {SNI_MAX} certificates")));
+            return Err(entry
+                .place("cert")
+                .error(format!("a listener can have at most {SNI_MAX} certificates")));
         }
         reader.close(entry);
     }
@@ -59,7 +61,7 @@ pub(super) fn read_listener(
 /// Reads `cert` and `key`, which a section that is present must have.
 pub(super) fn read_key_pair(section: &mut Section) -> Result<Option<Placed<KeyPairSettings>>, ConfigError> {
     let missing =
-        |place: Place, what| place.error(format!("is missing: {what}; `flockmq cert demo` makes one"));
+        |place: Place, what| place.error(format!("is missing: {what}; `flockmq cert demo` creates one"));
     match (section.take("cert", path)?, section.take("key", path)?) {
         (Some(Placed { value: cert, place }), Some(key)) => {
             Ok(Some(Placed { value: KeyPairSettings { cert, key: key.value }, place }))
@@ -93,6 +95,6 @@ pub(super) fn take_client_key_pair(section: &mut Section) -> Result<Option<KeyPa
     match (section.take("cert", path)?, section.take("key", path)?) {
         (Some(cert), Some(key)) => Ok(Some(KeyPairSettings { cert: cert.value, key: key.value })),
         (None, None) => Ok(None),
-        (Some(one), None) | (None, Some(one)) => Err(one.place.error("cert and key are set together")),
+        (Some(one), None) | (None, Some(one)) => Err(one.place.error("cert and key must be set together")),
     }
 }

@@ -44,7 +44,7 @@ pub(super) fn read(
     let mut kind = Type::Tcp;
     let type_place = section.fill("type", word(TYPES), &mut kind)?;
     if kind == Type::Quic && !cfg!(feature = "quic") {
-        return Err(type_place.error("this program is built without QUIC: install it with `--features quic`"));
+        return Err(type_place.error("this binary was built without QUIC: install it with `--features quic`"));
     }
     let port = match kind {
         Type::Tcp | Type::Unix => 1883,
@@ -79,7 +79,7 @@ pub(super) fn read(
     listener.tls = only_if(has_tls, "tls, wss or quic", tls)?;
     if has_tls && listener.tls.is_none() {
         return Err(
-            type_place.error("needs [listener.tls] with cert and key; `flockmq cert demo` makes them")
+            type_place.error("needs [listener.tls] with cert and key; `flockmq cert demo` creates them")
         );
     }
     let record_size = section.get::<u16>("max_record_size")?;
@@ -94,7 +94,7 @@ fn read_proxy_protocol(section: &mut Section, listener: &mut Listener) -> Result
     let needs_proxies = "needs proxy_protocol_from, the addresses of the load balancers";
     let proxies_place = section.fill("proxy_protocol_from", list(network), &mut listener.proxies)?;
     if listener.carrier == Carrier::Quic && !listener.proxies.is_empty() {
-        return Err(proxies_place.error("QUIC has no PROXY protocol"));
+        return Err(proxies_place.error("QUIC does not support the PROXY protocol"));
     }
     let name_place =
         section.fill("proxy_user_name", word(&[("cn", true)]), &mut listener.trusts_proxied_name)?;

@@ -224,7 +224,7 @@ pub(super) fn overlay(
             Value::Array(items) => {
                 let Some(index) = segments.next().and_then(|index| index.parse::<usize>().ok()) else {
                     let problem = if next_is_index {
-                        "is set as a whole: the values with commas between them"
+                        "must be set as a whole, with commas between the values"
                     } else {
                         "needs the entry's number, as in FLOCKMQ__LISTENER__0__BIND"
                     };

@@ -64,7 +64,7 @@ function route() {
   main.replaceChildren();
   if (!isFirst) main.focus({ preventScroll: true });
   scrollTo(0, 0);
-  const unknown = () => [sentence("There is no such page."), hint(h("a", { href: to("flock") }, "Show the flock"))];
+  const unknown = () => [sentence("Page not found."), hint(h("a", { href: to("flock") }, "Show the overview"))];
   if (PAGES.has(page)) PAGES.get(page)?.mount(main, shown.life.signal);
   else main.append(h("div", { class: "sky" }, unknown()));
 }

@@ -46,7 +46,7 @@ pub(crate) fn apply(server: &mut ServerSettings, query: &str) -> Result<(), Stri
             server.cafile = Some(cafile)
         }
         (None, None) => {}
-        _ => return Err("a client certificate and its key are set together".to_owned()),
+        _ => return Err("a client certificate and its key must be set together".to_owned()),
     }
     if server.cafile.is_some() || server.key_pair.is_some() {
         server.tls.get_or_insert(true);
@@ -65,7 +65,7 @@ impl Options<'_> {
         let (server, word) = (&mut *self.server, normalized(value));
         let text = || (!value.is_empty()).then(|| value.to_owned());
         match (server.kind, name, word.as_str()) {
-            (Ldap, ..) => return Err("a URL of LDAP has no options"),
+            (Ldap, ..) => return Err("an LDAP URL cannot have options"),
             (_, "user" | "username", _) => server.user = text(),
             (_, "password", _) => server.password = text().map(Secret::new),
             (Redis, "db", _) | (Postgres, "dbname", _) => server.database = text(),

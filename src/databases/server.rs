@@ -139,10 +139,10 @@ impl ServerSettings {
         };
         match kind {
             ServerKind::Redis if server.database.as_ref().is_some_and(|it| it.parse::<u32>().is_err()) => {
-                Err("the database of Redis is a number".into())
+                Err("the Redis database must be a number".into())
             }
             ServerKind::Ldap if server.database.is_some() || server.user.is_some() => {
-                Err("the URL has only host and port: set base_dn and bind_dn".into())
+                Err("the URL may have only a host and a port: set base_dn and bind_dn".into())
             }
             _ => Ok(server),
         }
@@ -263,7 +263,7 @@ pub fn with_tls_hint(cause: String) -> String {
     let hints = [
         ("UnknownIssuer", "set cafile to the certificate of the server's CA"),
         ("not valid for name", "with a cafile, ?sslmode=verify-ca accepts any name"),
-        ("no encryption", "if the server demands TLS, add ?sslmode=require"),
+        ("no encryption", "if the server requires TLS, add ?sslmode=require"),
         ("insecure transport", "add ?sslmode=require"),
     ];
     match hints.iter().find(|(sign, _)| cause.contains(sign)) {

@@ -135,7 +135,7 @@ fn a_url_that_cannot_be_honoured_is_refused_without_its_password() {
         (Redis, "redis+sentinel://a,,b/main", "/NAME"),
         (Redis, "redis+sentinel://u:1/s3cret@a/main", "/NAME"),
         (Redis, "redis+sentinel://a/main/s3cret", "a number"),
-        (Ldap, "ldap://h?sslmode=require", "no options"),
+        (Ldap, "ldap://h?sslmode=require", "have options"),
     ] {
         let error = ServerSettings::parse(kind, url).unwrap_err();
         assert!(error.contains(expected) && !error.contains("s3cret"), "{url}: {error}");

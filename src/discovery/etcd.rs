@@ -61,7 +61,7 @@ impl Etcd {
     pub(crate) fn open(server: ServerUrl, prefix: String, settings: &EtcdSettings) -> Result<Self, String> {
         let EtcdSettings { ttl, user, password, cafile, key_pair } = settings.clone();
         if user.is_some() != password.is_some() {
-            return Err("cluster.etcd.user and its password or password_file are set together".to_owned());
+            return Err("cluster.etcd.user and its password or password_file must be set together".to_owned());
         }
         let api = JsonApi::open(server, cafile, key_pair)?;
         let login = user.map(|user| (user, ServerPassword::new(password)));

@@ -55,7 +55,7 @@ pub(crate) async fn by_system(name: String) -> Vec<SocketAddr> {
 fn checked(entries: Vec<String>) -> Result<SeedListing, String> {
     let count = entries.len();
     if HOSTS_MAX < count {
-        return Err(format!("the answer lists more than {HOSTS_MAX} nodes"));
+        return Err(format!("the response lists more than {HOSTS_MAX} nodes"));
     }
     let (right, wrong): (Vec<_>, Vec<_>) = entries.into_iter().partition(|entry| is_host_port(entry));
     // An entry is not quoted, since it may be another program's secret.

@@ -104,7 +104,7 @@ impl JsonApi {
         };
         let response = tokio::time::timeout(REQUEST_TIME_MAX, client.send(request, ANSWER_BYTES_MAX))
             .await
-            .map_err(|_| format!("no answer within {REQUEST_TIME_MAX:?}"))?
+            .map_err(|_| format!("no response within {REQUEST_TIME_MAX:?}"))?
             .map_err(|error| error.to_string())?;
         self.client = response.status().is_success().then_some(client);
         Ok(response)
@@ -197,11 +197,11 @@ pub(crate) fn parse<T: DeserializeOwned>(response: &Response<Bytes>) -> Result<T
     if status.is_success() {
         // The parser's error is left out, since it may quote a token.
         return serde_json::from_slice(response.body())
-            .map_err(|_| "the answer is not the expected JSON".to_owned());
+            .map_err(|_| "the response is not the expected JSON".to_owned());
     }
     Err(match serde_json::from_slice(response.body()) {
-        Ok(Failure { message }) => format!("the server answers {status}: {message}"),
-        Err(_) => format!("the server answers {status}"),
+        Ok(Failure { message }) => format!("the server responded with {status}: {message}"),
+        Err(_) => format!("the server responded with {status}"),
     })
 }
 

@@ -180,7 +180,7 @@ impl Heard {
     /// Returns whether the datagram announces a new address.
     fn on_datagram(&mut self, now: Instant, datagram: &[u8], from: IpAddr, cluster_name: &str) -> bool {
         let problem = match decode(datagram) {
-            None => format!("{from} sends datagrams that are no announcements"),
+            None => format!("{from} sends datagrams that are not announcements"),
             // Clusters may share a group.
             Some((name, ..)) if name != cluster_name => return false,
             Some((_, host, _)) if HOSTS_MAX <= self.hosts.len() && !self.hosts.contains_key(host) => {

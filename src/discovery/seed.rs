@@ -56,7 +56,7 @@ fn srv(name: &str) -> Result<Seed, &'static str> {
 
 fn etcd(url: &str) -> Result<Seed, &'static str> {
     let (server, path) = ServerUrl::parse(url)?.split_path();
-    let prefix = path.strip_prefix('/').ok_or("the prefix of the keys is missing behind the port")?;
+    let prefix = path.strip_prefix('/').ok_or("the key prefix is missing after the port")?;
     let prefix = percent_decode_str(prefix).decode_utf8().map_err(|_| "the prefix is not UTF-8")?;
     Ok(Seed::Etcd { server, prefix: prefix.into_owned() })
 }
@@ -68,7 +68,7 @@ fn kubernetes(path: &str) -> Result<Seed, &'static str> {
             && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
     };
     if !is_label(namespace) || !is_label(service) {
-        return Err("each name has 1 to 63 lower-case letters, digits and hyphens");
+        return Err("each name must have 1 to 63 lower-case letters, digits and hyphens");
     }
     Ok(Seed::Kubernetes { namespace: namespace.to_owned(), service: service.to_owned() })
 }

@@ -53,7 +53,7 @@ impl Srv {
                 .is_no_records_found()
             {
                 true => "the name has no SRV record".to_owned(),
-                false => format!("the name server gives no usable answer: {error}"),
+                false => format!("the name server returned no usable response: {error}"),
             })?;
         let targets: Vec<String> = records.answers().iter().filter_map(target).collect();
         if targets.is_empty() {

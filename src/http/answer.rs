@@ -149,7 +149,7 @@ pub(super) async fn while_starting(path: &str, obstacle: &str) -> Response {
 /// Check that the node takes clients.
 #[utoipa::path(get, path = "/health/ready",
     params(("rebalance" = Option<String>, Query, pattern = "^404$",
-        description = "With `404`, that is the status of a ready node that a rebalance wants no new clients at.")),
+        description = "With `404`, a ready node returns that status while a rebalance should send it no new clients.")),
     responses(
     (status = 200, description = "The node is ready.", body = ReadinessReport),
     (status = 400, description = "`rebalance` has another value."),
@@ -163,7 +163,7 @@ async fn ready(Shared(state): Shared<State>, uri: Uri) -> Response {
     let is_full = match (options.next(), options.next()) {
         (None, _) => false,
         (Some("404"), None) => state.broker.admin().rebalancer.is_full(clock::now()),
-        (Some(_), _) => return refuse(StatusCode::BAD_REQUEST, "rebalance is 404"),
+        (Some(_), _) => return refuse(StatusCode::BAD_REQUEST, "rebalance must be 404"),
     };
     let status = match (ready, is_full) {
         (false, _) => StatusCode::SERVICE_UNAVAILABLE,
@@ -294,9 +294,12 @@ fn alone(state: &State, ready: bool) -> Status {
 }
 
 async fn unknown(uri: Uri) -> Response {
-    refuse(StatusCode::NOT_FOUND, &format!("there is nothing at {}", uri.path()))
+    refuse(StatusCode::NOT_FOUND, &format!("not found: {}", uri.path()))
 }
 
 async fn method_not_allowed() -> Response {
-    refuse(StatusCode::METHOD_NOT_ALLOWED, "not with this method: GET reads, POST and DELETE change")
+    refuse(
+        StatusCode::METHOD_NOT_ALLOWED,
+        "method not allowed: use GET to read, and POST or DELETE to make changes",
+    )
 }

@@ -98,12 +98,12 @@ pub(super) fn register(routes: &mut Routes) {
     serve!(routes, begin, progress, piece);
 }
 
-/// Begin to write a backup of the flock, or the doctor's bundle, for download.
+/// Begin to write a backup of the cluster, or the doctor's bundle, for download.
 ///
 /// The node keeps the file for 30 minutes, or until the next archive is begun.
 #[utoipa::path(post, path = "/api/v1/archives", request_body = ArchiveOrder, responses(
-    (status = 202, description = "The node writes the archive.", body = Archive),
-    (status = 409, description = "Another archive is being written, or the node runs inside another program.")))]
+    (status = 202, description = "The node has started writing the archive.", body = Archive),
+    (status = 409, description = "Another archive is being written, or the node is embedded in another application.")))]
 async fn begin(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -111,7 +111,7 @@ async fn begin(
 ) -> Result<(StatusCode, Json<Archive>), Refusal> {
     let ArchiveOrder { kind } = permit(&state, &headers, body)?;
     let conflict = |error: &str| Refusal::new(StatusCode::CONFLICT, error);
-    let lacking = || conflict("this node writes no archives: use `flockmq backup` or `flockmq doctor`");
+    let lacking = || conflict("this node cannot write archives: use `flockmq backup` or `flockmq doctor`");
     let archiver = state.archives.archiver.ok_or_else(lacking)?;
     let archive = Archive { id: format!("{:032x}", rand::random::<u128>()), ..Archive::default() };
     let mut latest = state.archives.latest.lock();
@@ -169,7 +169,7 @@ async fn piece(
 fn find(state: &State, headers: &HeaderMap, id: &str) -> Result<Archive, Refusal> {
     allow(state, headers)?;
     let found = state.archives.latest.lock().clone().filter(|archive| archive.id == id);
-    let error = "there is no such archive: it has expired, was replaced, or is at another node";
+    let error = "there is no such archive: it has expired, was replaced, or is on another node";
     found.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, error))
 }
 
@@ -226,15 +226,18 @@ impl LocalApi {
         let request =
             Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, "application/json");
         let request = request.body(axum::body::Body::from(body)).map_err(|error| error.to_string())?;
-        let Ok(response) =
-            self.stopping.run_until_cancelled(self.router.call(request)).await.ok_or("the node stops")?;
+        let Ok(response) = self
+            .stopping
+            .run_until_cancelled(self.router.call(request))
+            .await
+            .ok_or("the node is stopping")?;
         let status = response.status();
         let body = axum::body::to_bytes(response.into_body(), PEER_ANSWER_BYTES_MAX).await;
         let body = body.map_err(|error| error.to_string())?;
         if self.bytes_max < self.bytes.fetch_add(body.len() as u64, Ordering::Relaxed) {
             let mebibytes = self.bytes_max >> 20;
             return Err(format!(
-                "a download from this node holds at most {mebibytes} MiB: use `flockmq backup create`"
+                "a download from this node can have at most {mebibytes} MiB: use `flockmq backup create`"
             ));
         }
         Ok(Answer { status, body })

@@ -62,11 +62,11 @@ struct BackupJob {
     id: String,
     /// The nodes that take part.
     nodes: Vec<BackupNode>,
-    /// The nodes that have left the flock, and take no part.
+    /// The nodes that have left the cluster, and take no part.
     left: Vec<BackupNode>,
 }
 
-/// A node of the flock.
+/// A node of the cluster.
 #[derive(Serialize, ToSchema)]
 struct BackupNode {
     /// The node's id.
@@ -80,8 +80,8 @@ struct BackupNode {
 /// This is the first request of `flockmq backup`. A node gives the job up after 30 s without a step.
 #[utoipa::path(post, path = "/api/v1/backups", request_body = BackupOrder, responses(
     (status = 200, description = "The job is open.", body = BackupJob),
-    (status = 409, description = "Another job runs, or a node is joining or suspect. Try again."),
-    (status = 502, description = "A node is down, does not answer, or runs an earlier release.")))]
+    (status = 409, description = "Another job is running, or a node is joining or suspect. Try again."),
+    (status = 502, description = "A node is down, does not respond, or runs an earlier release.")))]
 async fn open_job(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -89,7 +89,7 @@ async fn open_job(
 ) -> Result<Json<BackupJob>, Refusal> {
     let BackupOrder { action } = permit(&state, &headers, body)?;
     if ![CREATE, RESTORE].contains(&action.as_str()) {
-        return Err(Refusal::wrong("action is create or restore"));
+        return Err(Refusal::wrong("action must be create or restore"));
     }
     let labels = NodeLabels::new(state.cluster.as_deref());
     let own = BackupNode { id: state.identity.id, name: labels.of(state.identity.id, &state.identity.name) };
@@ -103,7 +103,7 @@ async fn open_job(
             "down" => {
                 let word = if name == bare { bare } else { id.short() };
                 let error =
-                    format!("{name} is down: start it, or give it up with `flockmq cluster forget {word}`");
+                    format!("{name} is down: start it, or remove it with `flockmq cluster forget {word}`");
                 return Err(Refusal::new(StatusCode::BAD_GATEWAY, error));
             }
             _ => return Err(Refusal::new(StatusCode::CONFLICT, format!("{name} is {state}"))),
@@ -136,8 +136,8 @@ struct BackupStepOrder {
     request_body(content = BackupStepOrder, description = "JSON of at most 1.5 MiB."),
     responses(
         (status = 200, description = "The node's reply.", content_type = "application/octet-stream", body = String),
-        (status = 409, description = "The node does not know the job, or cannot go on with it."),
-        (status = 502, description = "The node does not answer.")))]
+        (status = 409, description = "The node does not know the job, or cannot continue it."),
+        (status = 502, description = "The node does not respond.")))]
 async fn run_step(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -171,7 +171,7 @@ struct BackupClosed {
 /// End a backup or a restore on all nodes, whether it is complete or not.
 #[utoipa::path(delete, path = "/api/v1/backups/{id}",
     params(("id" = String, Path, description = "The job's id.")),
-    responses((status = 200, description = "No node that answers has the job any more.", body = BackupClosed)))]
+    responses((status = 200, description = "No responding node has the job any more.", body = BackupClosed)))]
 async fn close_job(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -192,7 +192,7 @@ fn peers(state: &State) -> Vec<NodeStatus> {
 
 /// Has this node or a peer act on a job.
 async fn ask(state: &State, node: NodeId, verb: &str, id: &str, body: &[u8]) -> Result<Vec<u8>, Refusal> {
-    const EARLIER: &str = "it runs an earlier release, which has no backups: upgrade it";
+    const EARLIER: &str = "it runs an earlier release, which does not support backups: upgrade it";
     if node == state.identity.id {
         return act(state, verb.to_owned(), id.to_owned(), body.to_vec()).await;
     }
@@ -206,8 +206,8 @@ async fn ask(state: &State, node: NodeId, verb: &str, id: &str, body: &[u8]) -> 
     let query = RemoteQuery { method: QueryMethod::Post(body.to_vec()), may_change: true, path };
     let answer = tokio::time::timeout(PEER_TIME_MAX, queries.ask(node, query)).await;
     let answer = answer
-        .map_err(|_| failed("it does not answer"))?
-        .ok_or_else(|| failed("the link to it broke off"))?;
+        .map_err(|_| failed("it does not respond"))?
+        .ok_or_else(|| failed("the link to it was interrupted"))?;
     match StatusCode::from_u16(answer.status).unwrap_or(StatusCode::BAD_GATEWAY) {
         StatusCode::OK => Ok(answer.body),
         StatusCode::NOT_FOUND => Err(failed(EARLIER)),

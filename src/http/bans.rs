@@ -24,11 +24,11 @@ pub(super) fn register(routes: &mut Routes) {
 /// The bans of the cluster.
 #[derive(Serialize, ToSchema)]
 struct BanList {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
-    /// The name of the node that answers.
+    /// The name of the node that responds.
     name: String,
-    /// The bans in force.
+    /// The bans in effect.
     bans: Vec<BanListing>,
 }
 
@@ -57,7 +57,7 @@ struct BanOrder {
     reason: String,
 }
 
-/// A ban that is in force.
+/// A ban that is in effect.
 #[derive(Serialize, ToSchema)]
 struct BanAdded {
     /// The target, in its normal form.
@@ -68,7 +68,7 @@ struct BanAdded {
 
 /// Ban a client, user or address on all nodes.
 #[utoipa::path(post, path = "/api/v1/bans", request_body = BanOrder, responses(
-    (status = 200, description = "The ban is in force.", body = BanAdded),
+    (status = 200, description = "The ban is in effect.", body = BanAdded),
     (status = 507, description = "The table of bans is full.")))]
 async fn add(
     Shared(state): Shared<State>,
@@ -84,7 +84,7 @@ async fn add(
 /// Makes a ban, and returns the number of clients that this node has disconnected.
 pub(super) fn ban(state: &State, who: Banned, seconds: Option<u64>, reason: &str) -> Result<usize, Refusal> {
     if seconds == Some(0) {
-        return Err(Refusal::wrong("seconds: a ban lasts for one at least; without it, for ever"));
+        return Err(Refusal::wrong("seconds: must be at least 1; omit it for a permanent ban"));
     }
     if REASON_BYTES_MAX < reason.len() {
         return Err(Refusal::wrong(format!("reason: it has more than {REASON_BYTES_MAX} bytes")));

@@ -38,7 +38,7 @@ pub(super) fn register(routes: &mut Routes) {
     serve!(routes, list, show, failed, order);
 }
 
-/// The bridges and web-hooks.
+/// The bridges and webhooks.
 #[derive(Serialize, Deserialize, ToSchema)]
 struct BridgeList {
     /// The bridges, by name.
@@ -115,19 +115,19 @@ struct BridgeOutcome {
     unreachable: Vec<Unreachable>,
 }
 
-/// List the bridges and web-hooks, with the state and the backlog of each worker.
+/// List the bridges and webhooks, with the state and the backlog of each worker.
 #[utoipa::path(get, path = "/api/v1/bridges", params(Scope),
     responses((status = 200, description = "All bridges.", body = BridgeList)))]
 async fn list(Shared(state): Shared<State>, query: RawQuery) -> Result<Json<BridgeList>, Refusal> {
     Ok(Json(gather(&state, &Audience::of_raw(&state, &query)?).await))
 }
 
-/// Show one bridge or web-hook.
+/// Show one bridge or webhook.
 #[utoipa::path(get, path = "/api/v1/bridges/{name}",
     params(("name" = String, Path, description = "The bridge's name.", example = "cloud"), Scope),
     responses(
         (status = 200, description = "A list with this bridge.", body = BridgeList),
-        (status = 404, description = "No node that answers has the bridge or its queue.")))]
+        (status = 404, description = "No responding node has the bridge or its queue.")))]
 async fn show(
     Shared(state): Shared<State>,
     name: Result<Path<String>, PathRejection>,
@@ -138,13 +138,13 @@ async fn show(
     Ok(Json(BridgeList { bridges: vec![bridge], unreachable }))
 }
 
-/// List the messages that a bridge has set aside, with their errors.
+/// List the messages that a bridge has dead-lettered, with their errors.
 #[utoipa::path(get, path = "/api/v1/bridges/{name}/failed",
     params(("name" = String, Path, description = "The bridge's name.", example = "cloud"),
-        ("limit" = Option<u16>, Query, description = "Most messages; 100 by default.", minimum = 1, maximum = 1000), Scope),
+        ("limit" = Option<u16>, Query, description = "The maximum number of messages; 100 by default.", minimum = 1, maximum = 1000), Scope),
     responses(
         (status = 200, description = "The oldest dead letters.", body = FailedList),
-        (status = 404, description = "No node that answers has the bridge or its queue.")))]
+        (status = 404, description = "No responding node has the bridge or its queue.")))]
 async fn failed(
     Shared(state): Shared<State>,
     name: Result<Path<String>, PathRejection>,
@@ -182,9 +182,9 @@ async fn failed(
 /// failing now, `retry` sends the dead letters again, and `purge_failed` drops them.
 #[utoipa::path(post, path = "/api/v1/bridges/{name}/{action}", request_body = BridgeOrder,
     params(("name" = String, Path, description = "The bridge's name.", example = "cloud"),
-        ("action" = inline(BridgeAction), Path, description = "The order."), Scope),
+        ("action" = inline(BridgeAction), Path, description = "The action."), Scope),
     responses(
-        (status = 200, description = "The order is given; `done` says whether it is complete.", body = BridgeOutcome),
+        (status = 200, description = "The action has started; `done` says whether it is complete.", body = BridgeOutcome),
         (status = 404, description = "There is no such bridge, or no live node to move it to."),
         (status = 409, description = "The node to move it to lacks the bridge, or several nodes have its name.")))]
 async fn order(
@@ -197,10 +197,10 @@ async fn order(
     let BridgeOrder { node, id } = permit(&state, &headers, body)?;
     let (Path((name, action)), mut audience) = (path?, Audience::of_raw(&state, &query)?);
     if node.is_some() != (action == BridgeAction::Move) {
-        return Err(Refusal::wrong("node: move needs it, and no other order takes it"));
+        return Err(Refusal::wrong("node: required for move, and not allowed for other actions"));
     }
     if id.is_some() && !matches!(action, BridgeAction::Retry | BridgeAction::PurgeFailed) {
-        return Err(Refusal::wrong("id: only retry and purge_failed take it"));
+        return Err(Refusal::wrong("id: allowed only for retry and purge_failed"));
     }
     let (to, to_name) = node.map(|node| live_node(&state, &node)).transpose()?.unzip();
     if !audience.is_flock {
@@ -235,7 +235,7 @@ async fn order(
             outcome.workers.extend(parts.into_iter().flat_map(|it| it.workers));
             for node in unreachable.iter_mut().filter(|it| it.reason.contains("unknown variant")) {
                 node.reason = match action {
-                    BridgeAction::Unpin => "its version does not spread workers: upgrade it",
+                    BridgeAction::Unpin => "its version does not rebalance workers: upgrade it",
                     _ => "its version keeps no dead letters: upgrade it, or move the worker",
                 }
                 .to_owned();
@@ -288,7 +288,7 @@ async fn carry_out(
         _ = tell.send(BridgeOutcome { workers: numbers.into_iter().collect(), ..outcome });
     });
     told.await
-        .map_err(|_| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the order was broken off".to_owned()))
+        .map_err(|_| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the action was interrupted".to_owned()))
 }
 
 /// Finds the id and name of the one node that `text` names among those that take sessions.

@@ -75,7 +75,7 @@ pub struct Reloaded {
     pub users: Option<usize>,
     /// Users in `http.users_file`; `None` without one.
     pub http_users: Option<usize>,
-    /// Keys that have changed and are in force.
+    /// Keys that have changed and are in effect.
     pub applied: Vec<String>,
     /// Keys that have changed and are read at the next start only.
     pub needs_restart: Vec<String>,
@@ -148,10 +148,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
 pub(super) fn allow(state: &State, headers: &HeaderMap) -> Result<(), Refusal> {
     check_rights(&state.changes, headers, "set http.token_file, and send that token")?;
     if origin::is_foreign(headers) {
-        return Err(Refusal(
-            StatusCode::FORBIDDEN,
-            "a web page of another origin asks for this: not allowed".to_owned(),
-        ));
+        return Err(Refusal(StatusCode::FORBIDDEN, "cross-origin requests are not allowed".to_owned()));
     }
     Ok(())
 }
@@ -164,11 +161,11 @@ fn check_rights(changes: &Changes, headers: &HeaderMap, without_accounts: &str) 
     }
     let has_key = credentials(headers, "Bearer").is_some_and(|it| it.starts_with(KEY_PREFIX.as_bytes()));
     let (cause, remedy) = if has_key {
-        ("need the role operator", "`flockmq keys create NAME --role operator` makes such a key")
+        ("need the operator role", "`flockmq keys create NAME --role operator` creates such a key")
     } else if changes.accounts.has_users() {
-        ("need the role operator", "`flockmq passwd FILE USER --role operator`")
+        ("need the operator role", "`flockmq passwd FILE USER --role operator`")
     } else if changes.accounts.has_any() {
-        ("need a token, and none was sent", "give commands an operator's with --token-file FILE")
+        ("need a token, and none was sent", "pass an operator token to commands with --token-file FILE")
     } else if changes.follows_bind {
         ("are not allowed because http.bind is open to other machines", without_accounts)
     } else {
@@ -191,7 +188,7 @@ pub(super) fn permit<T: DeserializeOwned>(
 }
 
 fn cluster(state: &State) -> Result<&Cluster, Refusal> {
-    let alone = || Refusal(StatusCode::CONFLICT, "this node stands alone: it has no [cluster]".to_owned());
+    let alone = || Refusal(StatusCode::CONFLICT, "this node is standalone: it has no [cluster]".to_owned());
     state.cluster.as_deref().ok_or_else(alone)
 }
 
@@ -222,7 +219,8 @@ struct ForgottenNode {
 #[utoipa::path(post, path = "/api/v1/cluster/forget", request_body = Forget, responses(
     (status = 200, description = "The node is forgotten.", body = ForgottenNode),
     (status = 404, description = "The node is unknown."),
-    (status = 409, description = "The name is ambiguous, the node is alive or is this one, or this node stands alone or waits for a majority.")))]
+    (status = 409, description = "The name is ambiguous, the node is alive or is this one, or this node is \
+         standalone or waits for a majority.")))]
 async fn forget(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -232,8 +230,8 @@ async fn forget(
     cluster(&state)?.standby().await_adoptions().await;
     super::recheck::credentials().await?;
     if state.broker.is_fenced() {
-        let error = "this node hears no majority, so it cannot remove a member: ask another node, or run \
-                     `flockmq cluster serve-alone` first (in Raft mode `flockmq cluster raft recover`)";
+        let error = "this node cannot reach a majority, so it cannot remove a member: use another node, or run \
+             `flockmq cluster serve-alone` first (in Raft mode `flockmq cluster raft recover`)";
         return Err(Refusal::new(StatusCode::CONFLICT, error));
     }
     let forgotten = cluster(&state)?.membership().forget(&node, force).map_err(|error| {
@@ -267,7 +265,7 @@ struct JoinedNode {
 /// Join the cluster of another node.
 #[utoipa::path(post, path = "/api/v1/cluster/join", request_body = Join, responses(
     (status = 200, description = "The nodes are in one cluster.", body = JoinedNode),
-    (status = 409, description = "This node stands alone, is forgotten, or has no room for another peer."),
+    (status = 409, description = "This node is standalone, is forgotten, or has no room for another peer."),
     (status = 502, description = "The other node cannot be reached, or refuses this one.")))]
 async fn join(
     Shared(state): Shared<State>,
@@ -287,7 +285,7 @@ async fn join(
 
 /// Read this node's configuration again.
 #[utoipa::path(post, path = "/api/v1/reload", request_body = Nothing, responses(
-    (status = 200, description = "The reloadable settings are in force.", body = Reloaded),
+    (status = 200, description = "The reloadable settings are in effect.", body = Reloaded),
     (status = 409, description = "The configuration is invalid, and nothing has changed.")))]
 async fn reload(
     Shared(state): Shared<State>,
@@ -295,12 +293,12 @@ async fn reload(
     body: Body<Nothing>,
 ) -> Result<Response, Refusal> {
     // A key that would allow this request could only take effect by a reload.
-    check_rights(&state.changes, &headers, "send the node's process SIGHUP, which reloads too")?;
+    check_rights(&state.changes, &headers, "send SIGHUP to the node's process, which also reloads it")?;
     let Nothing {} = permit(&state, &headers, body)?;
     let Some(reload) = &state.changes.reload else {
         return Err(Refusal(
             StatusCode::CONFLICT,
-            "this node has no configuration that can be read again: restart the program that runs it"
+            "this node has no configuration that can be reloaded: restart the application that runs it"
                 .to_owned(),
         ));
     };
@@ -324,8 +322,8 @@ struct ServingNode {
 ///
 /// Ends its `cluster.minority_wait`. If the other nodes are running, messages can be lost or duplicated as in a partition.
 #[utoipa::path(post, path = "/api/v1/cluster/serve-alone", request_body = Nothing, responses(
-    (status = 200, description = "The node serves until it hears a majority again.", body = ServingNode),
-    (status = 409, description = "This node stands alone, does not wait for a majority, or needs a Raft lease.")))]
+    (status = 200, description = "The node serves alone until it reaches a majority again.", body = ServingNode),
+    (status = 409, description = "This node is standalone, does not wait for a majority, or needs a Raft lease.")))]
 async fn serve_alone(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -347,8 +345,8 @@ struct LeavingNode {
 
 /// Make this node leave the cluster and stop.
 #[utoipa::path(post, path = "/api/v1/cluster/leave", request_body = Nothing, responses(
-    (status = 202, description = "The node begins to leave.", body = LeavingNode),
-    (status = 409, description = "This node stands alone.")))]
+    (status = 202, description = "The node has started to leave.", body = LeavingNode),
+    (status = 409, description = "This node is standalone.")))]
 async fn leave(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -382,7 +380,7 @@ async fn drain(
 
 fn check_can_drain(state: &State, cluster: &Cluster) -> Result<(), String> {
     let error = if cluster.membership().heirs().is_empty() {
-        "there is no live peer to take over this node's state: wait for one, or let the node leave"
+        "there is no live peer to take over this node's data: wait for one, or let the node leave"
     } else if cluster.raft().is_some_and(|raft| raft.vote_handover() == VoteHandover::NoSuccessor) {
         "no other node can take this node's Raft vote: start one with a data_dir, or let the node leave"
     } else {
@@ -425,7 +423,7 @@ async fn drain_node(
     let Nothing {} = permit(&state, &headers, body)?;
     let nodes = cluster(&state)?.admin().status().nodes;
     let Some(peer) = nodes.iter().find(|peer| peer.id.to_string() == node) else {
-        return Err(Refusal(StatusCode::NOT_FOUND, format!("no node of the id {node:?} is known")));
+        return Err(Refusal(StatusCode::NOT_FOUND, format!("no node with the id {node:?} is known")));
     };
     let path = format!("/api/v1/cluster/drain/{node}");
     let answered = ask_one(&state, peer, QueryMethod::Post(b"{}".to_vec()), path).await;
@@ -449,11 +447,11 @@ async fn drained(Shared(state): Shared<State>, extensions: Extensions) -> Respon
 /// A node and its drain.
 #[derive(Serialize, ToSchema)]
 struct DrainProgress {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
-    /// The name of the node that answers.
+    /// The name of the node that responds.
     name: String,
-    /// The incarnation of the node that answers.
+    /// The incarnation of the node that responds.
     incarnation: u64,
     /// The progress; `None` until a drain has begun.
     drain: Option<DrainReport>,

@@ -32,7 +32,7 @@ pub(super) fn register(routes: &mut Routes) {
 /// The recent past of one client.
 #[derive(Serialize, ToSchema)]
 struct ClientHistory {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
     /// The name of that node.
     name: String,
@@ -46,7 +46,7 @@ struct ClientHistory {
     last_refusal: Option<ClientRefusal>,
     /// The spans of five minutes in the last day in which messages waited for the client, oldest first.
     queue: Vec<ClientQueue>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
@@ -114,7 +114,7 @@ struct Known {
 /// Get a client's recent past over all nodes.
 #[utoipa::path(get, path = "/api/v1/clients/{id}/history",
     params(Scope, ("id" = String, Path, description = "The Client Identifier.")),
-    responses((status = 200, description = "The past, which is empty for an unknown client.", body = ClientHistory)))]
+    responses((status = 200, description = "The history, which is empty for an unknown client.", body = ClientHistory)))]
 async fn show(
     Shared(state): Shared<State>,
     id: Result<Path<String>, PathRejection>,
@@ -130,7 +130,7 @@ async fn show(
     for reply in replies {
         match Known::deserialize(&reply.value) {
             Ok(part) => parts.push((clock_behind_ms(part.now_ms, asked_ms), part)),
-            Err(_) => unreachable.push(Unreachable::lacking(&reply, "show a client's past")),
+            Err(_) => unreachable.push(Unreachable::lacking(&reply, "show a client's history")),
         }
     }
     let (mut events, mut refusals, mut queue) = (Vec::new(), Vec::new(), BTreeMap::<u64, u32>::new());

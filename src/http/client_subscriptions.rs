@@ -48,8 +48,8 @@ struct SubscriptionOrder {
     responses(
         (status = 200, description = "The client has the subscription.", body = SubscriptionChanged),
         (status = 404, description = "No node has such a client."),
-        (status = 409, description = "The client is away or moving, or may not have the subscription."),
-        (status = 502, description = "No client was found, and a node did not answer.")))]
+        (status = 409, description = "The client is offline or moving, or is not allowed the subscription."),
+        (status = 502, description = "No client was found, and a node did not respond.")))]
 async fn add(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -74,7 +74,7 @@ async fn add(
         (status = 200, description = "The subscription is removed.", body = SubscriptionChanged),
         (status = 404, description = "No node has such a subscription."),
         (status = 409, description = "The session is moving, or its node is not ready."),
-        (status = 502, description = "No subscription was found, and a node did not answer.")))]
+        (status = 502, description = "No subscription was found, and a node did not respond.")))]
 async fn remove(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -107,7 +107,7 @@ async fn settle(edit: Result<SubscriptionEdit, SubscriptionEditError>) -> Result
         return Err(Refusal::new(StatusCode::CONFLICT, problem));
     }
     let unstored =
-        |_| Refusal::new(StatusCode::CONFLICT, "the change is in force, but the node cannot store it");
+        |_| Refusal::new(StatusCode::CONFLICT, "the change is in effect, but the node cannot store it");
     until_safe(&durability).await.map(|()| true).map_err(unstored)
 }
 

@@ -36,7 +36,7 @@ pub(super) fn register(routes: &mut Routes) {
     responses(
         (status = 200, description = "The session.", body = ClientFound),
         (status = 404, description = "No node has such a session."),
-        (status = 502, description = "No session was found, and a node did not answer.")))]
+        (status = 502, description = "No session was found, and a node did not respond.")))]
 pub(crate) async fn find(
     Shared(state): Shared<State>,
     id: Id,
@@ -68,7 +68,7 @@ struct ClientDetails {
     /// One row for each node that has a session of the client.
     #[schema(value_type = Vec<ClientDetailsRow>)]
     nodes: Vec<Value>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
@@ -87,7 +87,7 @@ struct ClientDetailsRow {
 #[utoipa::path(get, path = "/api/v1/clients/{id}/details",
     params(("id" = String, Path, description = "The Client Identifier.", example = "meter-7"), Scope,
         ("payload" = Option<u32>, Query, maximum = 65536,
-            description = "Bytes of the Will's payload to include. The caller needs the right to make changes.")),
+            description = "Bytes of the Will's payload to include. The caller needs permission to make changes.")),
     responses((status = 200, description = "The details; no row for an unknown client.", body = ClientDetails)))]
 async fn details(
     Shared(state): Shared<State>,
@@ -119,11 +119,11 @@ async fn details(
 /// Disconnect a client.
 #[utoipa::path(delete, path = "/api/v1/clients/{id}",
     params(("id" = String, Path, description = "The Client Identifier.", example = "meter-7"), Scope,
-        ("session" = Option<bool>, Query, description = "Whether to end the client's session too.")),
+        ("session" = Option<bool>, Query, description = "Whether to delete the client's session too.")),
     responses(
         (status = 200, description = "The client is disconnected.", body = ClientKicked),
         (status = 404, description = "No node has such a client."),
-        (status = 502, description = "No client was found, and a node did not answer.")))]
+        (status = 502, description = "No client was found, and a node did not respond.")))]
 pub(crate) async fn kick(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -137,7 +137,7 @@ pub(crate) async fn kick(
     let kick = match query.get("session") {
         None | Some("false") => Kick::Connection,
         Some("true") => Kick::Session,
-        Some(_) => return Err(Refusal::wrong("session is true or false")),
+        Some(_) => return Err(Refusal::wrong("session must be true or false")),
     };
     let audience = Audience::of(&state, &query)?;
     let own = audience.is_here.then(|| state.broker.lifecycle().kick(clock::now(), &id, kick)).flatten();
@@ -170,7 +170,7 @@ fn trouble(state: &State, id: &str, has_session: bool) -> Option<Value> {
     let (node, remedy) = (&state.identity.name, remedy(reason));
     let ago = humantime::format_duration(Duration::from_secs(seconds_ago));
     let because = if detail.is_empty() { reason.to_owned() } else { format!("{reason} ({detail})") };
-    let mut text = format!("{subject}{} {ago} ago at {node}: {because}", kind.name());
+    let mut text = format!("{subject}{} {ago} ago on {node}: {because}", kind.name());
     if !remedy.is_empty() {
         text.extend([": ", remedy]);
     }

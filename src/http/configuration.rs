@@ -26,7 +26,7 @@ pub struct Setting {
     /// The dotted key.
     pub key: String,
     /// The value as TOML writes it, with `(not shown)` for each part that is not known to be safe. If such a part
-    /// differs between the nodes of an answer, `(variant N)` follows.
+    /// differs between the nodes of a response, `(variant N)` follows.
     pub value: String,
     /// The source: a file and line, a variable, a flag, or the default.
     pub from: String,
@@ -61,7 +61,7 @@ pub(super) fn register(routes: &mut Routes) {
     serve!(routes, show);
 }
 
-/// Get the configuration that is in force on each node.
+/// Get the configuration that is in effect on each node.
 #[utoipa::path(get, path = "/api/v1/config", params(Scope),
     responses((status = 200, description = "The settings, without secrets.", body = ConfigurationList)))]
 async fn show(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result<Json<Value>, Refusal> {
@@ -122,8 +122,8 @@ mod tests {
             assert_eq!(silent["name"], "node2");
             assert!(silent["reason"].as_str().unwrap().contains(expected), "{silent}");
         };
-        check(StatusCode::NOT_FOUND, "there is nothing at /api/v1/config", "an earlier release");
-        check(StatusCode::SERVICE_UNAVAILABLE, "too many questions at once", "too many questions");
+        check(StatusCode::NOT_FOUND, "not found: /api/v1/config", "an earlier release");
+        check(StatusCode::SERVICE_UNAVAILABLE, "too many requests at once", "too many requests");
         let rows = rows_of(reply(StatusCode::OK, json!({ "nodes": [{ "node": "node2" }] })));
         assert_eq!(rows, Ok(vec![json!({ "node": "node2" })]));
     }

@@ -91,7 +91,7 @@ pub(super) async fn accept(
             }
             Err(error) => {
                 // Mostly a lack of file descriptors: accepting at once again would burn the processor.
-                warn!(%error, "cannot accept HTTP connections for the moment");
+                warn!(%error, "temporarily unable to accept HTTP connections");
                 tokio::time::sleep(backoff.next_pause()).await;
             }
         }
@@ -152,7 +152,7 @@ async fn open(
         Ok(Opened::Plain(stream)) => {
             converse(stream, Sender { lacks_tls: true, ..sender }, responder, tasks, presence).await;
         }
-        Err(error) => debug!(peer = %sender.address, %error, "TLS handshake at the HTTP port failed"),
+        Err(error) => debug!(peer = %sender.address, %error, "TLS handshake on the HTTP port failed"),
     }
 }
 
@@ -186,7 +186,7 @@ async fn converse(
     tokio::select! {
         ended = connection.as_mut() => {
             if let Err(error) = ended {
-                debug!(%error, "HTTP connection broke");
+                debug!(%error, "HTTP connection lost");
             }
             return;
         }
@@ -212,7 +212,7 @@ async fn answer(
     request.extensions_mut().insert(presence.closing.clone());
     let answered = tokio::time::timeout(ANSWER_TIME_MAX, responder.answer(sender, request)).await;
     let mut response =
-        answered.unwrap_or_else(|_| refuse(StatusCode::SERVICE_UNAVAILABLE, "the answer took too long"));
+        answered.unwrap_or_else(|_| refuse(StatusCode::SERVICE_UNAVAILABLE, "the response took too long"));
     match response.extensions().get::<Streaming>() {
         Some(Streaming) => presence.is_streaming.store(true, Ordering::Relaxed),
         None => presence.on_answered(),

@@ -113,7 +113,7 @@ struct CallerRights {
 
 /// Show the caller's name and rights.
 #[utoipa::path(get, path = "/api/v1/whoami",
-    responses((status = 200, description = "The caller's name and rights.", body = CallerRights)))]
+    responses((status = 200, description = "The caller's name and permissions.", body = CallerRights)))]
 async fn whoami(
     Shared(state): Shared<State>,
     caller: Option<Extension<Caller>>,

@@ -18,13 +18,13 @@ use super::state::State;
 /// message comes from a peer.
 const PARAMETERS: &[&str] = &["topic", "client", "publisher", "qos", "forwarded"];
 
-/// The node that answers, and its answer.
+/// The node that responds, and its response.
 #[derive(Serialize, ToSchema)]
 #[schema(as = NodeExplanation)]
 struct Answer {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
-    /// The name of the node that answers.
+    /// The name of the node that responds.
     name: String,
     /// Whether the cluster has forgotten this node, so that no peer receives its messages.
     forgotten: bool,
@@ -45,7 +45,7 @@ enum Refusal {
     Query(#[from] QueryError),
     #[error("{0}: {1}")]
     Question(&'static str, QuestionError),
-    #[error("forwarded is true or false")]
+    #[error("forwarded must be true or false")]
     Forwarded,
 }
 
@@ -55,12 +55,12 @@ pub(super) fn register(routes: &mut Routes) {
 
 /// Explain which clients and nodes would get a message, and why the others would not.
 ///
-/// Nothing is published. The answer is this node's part; `nodes` names the peers to ask next.
+/// Nothing is published. The response is this node's part; `nodes` names the peers to ask next.
 #[utoipa::path(get, path = "/api/v1/explain",
     params(
         ("topic" = String, Query, description = "The Topic Name.", min_length = 1, example = "lights/hall"),
-        ("client" = Option<String>, Query, description = "The Client Identifier of one receiver to ask about."),
-        ("publisher" = Option<String>, Query, description = "The Client Identifier of the publisher."),
+        ("client" = Option<String>, Query, description = "The client ID of one subscriber to explain."),
+        ("publisher" = Option<String>, Query, description = "The client ID of the publisher."),
         ("qos" = Option<u8>, Query, description = "The QoS of the message.", maximum = 2),
         ("forwarded" = Option<bool>, Query, description = "Whether the message comes from a peer.")),
     responses((status = 200, description = "The explanation.", body = Answer)))]

@@ -50,7 +50,7 @@ pub(super) struct Audience {
     absent: Vec<Unreachable>,
 }
 
-/// A node that gave no answer, and the reason.
+/// A node that gave no response, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 pub(super) struct Unreachable {
     /// The node's id.
@@ -92,7 +92,7 @@ impl Audience {
                 let error = format!("this is {} ({})", own.name, own.id);
                 return Err(Refusal::new(StatusCode::MISDIRECTED_REQUEST, error));
             }
-            Some(_) => return Err(Refusal::wrong("scope is flock or node")),
+            Some(_) => return Err(Refusal::wrong("scope must be flock or node")),
         }
         let nodes = state.cluster.as_ref().map(|cluster| cluster.admin().status().nodes).unwrap_or_default();
         let others = nodes.into_iter().filter(|node| !node.is_self);
@@ -270,7 +270,7 @@ impl Found {
             return (StatusCode::NOT_FOUND, Json(answer)).into_response();
         }
         let each: Vec<String> = unreachable.iter().map(|it| format!("{} ({})", it.name, it.reason)).collect();
-        let error = format!("no node that answers has a {thing}; not known: {}", each.join(", "));
+        let error = format!("no responding node has a {thing}; not known: {}", each.join(", "));
         let answer = Json(json!({ "error": error, "unreachable": unreachable }));
         (StatusCode::BAD_GATEWAY, answer).into_response()
     }
@@ -320,10 +320,12 @@ pub(super) async fn ask_one(
     match &state.cluster {
         Some(cluster) if cluster.queries().can_ask(peer.id) => {
             if matches!(method, QueryMethod::Post(_)) && !cluster.queries().can_post(peer.id) {
-                return Err("it runs an earlier release, which takes no changes from other nodes".to_owned());
+                return Err(
+                    "it runs an earlier release, which accepts no changes from other nodes".to_owned()
+                );
             }
             let query = RemoteQuery { method, may_change: state.changes.allowed, path };
-            query.check().map_err(|part| format!("the request has {part} to be passed on"))?;
+            query.check().map_err(|part| format!("the request has {part} to be forwarded"))?;
             ask_linked(cluster, peer, query).await
         }
         _ => ask_over_http(peer, method, path).await,
@@ -337,13 +339,13 @@ async fn ask_linked(
 ) -> Result<(StatusCode, Value), String> {
     let Ok(answer) = tokio::time::timeout(PEER_TIME_MAX, cluster.queries().ask(peer.id, question)).await
     else {
-        return Err(format!("no answer within {} s", PEER_TIME_MAX.as_secs()));
+        return Err(format!("no response within {} s", PEER_TIME_MAX.as_secs()));
     };
-    let answer = answer.ok_or("the link to it broke off")?;
+    let answer = answer.ok_or("the link to it was interrupted")?;
     let value = serde_json::from_slice(&answer.body);
     match (StatusCode::from_u16(answer.status), value) {
         (Ok(status), Ok(value)) => Ok((status, value)),
-        _ => Err("it does not answer like a node".to_owned()),
+        _ => Err("it does not look like a FlockMQ node".to_owned()),
     }
 }
 
@@ -356,17 +358,17 @@ async fn ask_over_http(
     let asked =
         ask(&peer.http, method, &path, String::from_utf8_lossy(&body).into_owned(), PEER_ANSWER_BYTES_MAX);
     let Ok(answer) = tokio::time::timeout(PEER_TIME_MAX, asked).await else {
-        return Err(why(peer, &format!("no answer within {} s", PEER_TIME_MAX.as_secs())));
+        return Err(why(peer, &format!("no response within {} s", PEER_TIME_MAX.as_secs())));
     };
     let Answer { status, body } = answer.map_err(|error| match error {
         AskError::Connect(error) => why(peer, &format!("cannot reach it: {error}")),
-        error => why(peer, &format!("does not answer like a node: {error}")),
+        error => why(peer, &format!("does not look like a FlockMQ node: {error}")),
     })?;
     if status == StatusCode::MISDIRECTED_REQUEST {
-        return Err(why(peer, "another node answers there"));
+        return Err(why(peer, "another node responds at that address"));
     }
     let value = serde_json::from_slice(&body);
-    Ok((status, value.map_err(|_| why(peer, "does not answer like a node"))?))
+    Ok((status, value.map_err(|_| why(peer, "does not look like a FlockMQ node"))?))
 }
 
 /// The HTTP method and the body of a query.
@@ -384,7 +386,7 @@ fn why(peer: &NodeStatus, what: &str) -> String {
     let loopback = |text: &str| text.parse::<SocketAddr>().is_ok_and(|address| is_loopback(address.ip()));
     if loopback(http) && !loopback(&peer.address) {
         return format!(
-            "{http}: {what}; its http.bind is a loopback address, which only its own machine reaches"
+            "{http}: {what}; its http.bind is a loopback address, which only its own machine can reach"
         );
     }
     format!("{http}: {what}")

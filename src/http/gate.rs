@@ -87,7 +87,8 @@ impl Gate {
         // EMQX's API tells nothing without credentials, so DNS rebinding gains nothing there.
         if !is_emqx && let Err(host) = self.host_names.check(request.method(), request.headers()) {
             let error = format!(
-                "this node has no name {host:?}: ask it by its address, or add the name to http.host_names"
+                "this node does not accept the host name {host:?}: use its address, or add the name to \
+                 http.host_names"
             );
             return refuse(StatusCode::FORBIDDEN, &error);
         }
@@ -105,7 +106,7 @@ impl Gate {
             return route(self.routers.get(false), request.map(Body::new)).await;
         }
         if sender.lacks_tls {
-            let error = "this port speaks HTTPS: use https:// in the address, and --cafile for a private CA";
+            let error = "this port uses HTTPS: use https:// in the address, and --cafile for a private CA";
             return refuse(StatusCode::BAD_REQUEST, error);
         }
         if is_emqx && request.uri().path() == emqx::LOGIN {
@@ -160,7 +161,7 @@ impl Gate {
                 login.change(route(router, Request::from_parts(head, body.into()))).await.into_response()
             }
             Err(error) if error.is::<LengthLimitError>() => too_large(),
-            Err(_) => refuse(StatusCode::BAD_REQUEST, "the request's body broke off"),
+            Err(_) => refuse(StatusCode::BAD_REQUEST, "the request's body was interrupted"),
         };
         entry.finish(response.status());
         response

@@ -30,17 +30,17 @@ pub(super) fn register(routes: &mut Routes) {
     serve!(routes, auth_status, auth_try, auth_refresh);
 }
 
-/// The identity sources of the cluster.
+/// The auth sources of the cluster.
 #[derive(Serialize, ToSchema)]
 struct AuthStatus {
     /// The sources of each node.
     #[schema(value_type = Vec<SourcesOfNode>)]
     nodes: Vec<Value>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
-/// The identity sources of one node.
+/// The auth sources of one node.
 #[derive(Serialize, ToSchema)]
 struct SourcesOfNode {
     /// The node's name.
@@ -51,9 +51,9 @@ struct SourcesOfNode {
     sources: Vec<SourceReport>,
 }
 
-/// Show the identity sources of all nodes.
+/// Show the auth sources of all nodes.
 #[utoipa::path(get, path = "/api/v1/auth/status", params(Scope),
-    responses((status = 200, description = "Each source with its condition.", body = AuthStatus)))]
+    responses((status = 200, description = "Each source with its state.", body = AuthStatus)))]
 async fn auth_status(Shared(state): Shared<State>, query: RawQuery) -> Result<Json<AuthStatus>, Refusal> {
     let audience = audience(&state, query)?;
     let own = audience.is_here.then(|| {
@@ -61,7 +61,7 @@ async fn auth_status(Shared(state): Shared<State>, query: RawQuery) -> Result<Js
         json!(SourcesOfNode { node: state.identity.name.clone(), node_id: state.identity.id, sources })
     });
     let replies = audience.ask(&Method::GET, "/api/v1/auth/status").await;
-    let (nodes, unreachable) = rows_by_node(own, replies, "have identity sources");
+    let (nodes, unreachable) = rows_by_node(own, replies, "have auth sources");
     Ok(Json(AuthStatus { nodes, unreachable }))
 }
 
@@ -100,7 +100,7 @@ struct AuthTrial {
 impl AuthTrial {
     fn question(&self) -> Result<Option<AccessQuestion>, Refusal> {
         if 2 < self.qos {
-            return Err(Refusal::wrong("qos is 0, 1 or 2"));
+            return Err(Refusal::wrong("qos must be 0, 1 or 2"));
         }
         let Some(topic) = &self.topic else { return Ok(None) };
         let usual = if topic.contains(['+', '#']) { "subscribe" } else { "publish" };
@@ -113,7 +113,7 @@ impl AuthTrial {
             "subscribe" => {
                 AccessQuestion::subscription(&TopicFilter::parse(topic).map_err(Refusal::wrong)?, self.qos)
             }
-            _ => return Err(Refusal::wrong("action is publish or subscribe")),
+            _ => return Err(Refusal::wrong("action must be publish or subscribe")),
         }))
     }
 }
@@ -123,7 +123,7 @@ impl AuthTrial {
 /// The trial uses the caches as a client would. It opens no session.
 #[utoipa::path(post, path = "/api/v1/auth/try", request_body = AuthTrial,
     responses(
-        (status = 200, description = "The decisions, also if they are refusals.", body = TrialOutcome),
+        (status = 200, description = "The decisions, including refusals.", body = TrialOutcome),
         (status = 409, description = "The node has no listeners.")))]
 async fn auth_try(
     Shared(state): Shared<State>,
@@ -184,7 +184,7 @@ struct RefreshOfNode {
     failed: Option<usize>,
 }
 
-/// Empty the caches of the identity sources on all nodes, and fetch the rights of connected clients again.
+/// Empty the caches of the auth sources on all nodes, and fetch the rights of connected clients again.
 #[utoipa::path(post, path = "/api/v1/auth/refresh", params(Scope), request_body = AuthRefresh,
     responses(
         (status = 200, description = "The outcome on each node.", body = AuthRefreshed),
@@ -208,7 +208,7 @@ async fn auth_refresh(
         }))
     };
     let (own, replies) = tokio::join!(here, audience.post("/api/v1/auth/refresh", &body));
-    let (nodes, unreachable) = rows_by_node(own, replies, "refresh identity sources");
+    let (nodes, unreachable) = rows_by_node(own, replies, "refresh auth sources");
     Ok(Json(AuthRefreshed { nodes, unreachable }))
 }
 

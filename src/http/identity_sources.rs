@@ -25,7 +25,7 @@ pub trait IdentitySources: fmt::Debug + Send + Sync + 'static {
     fn refresh<'a>(&'a self, user: Option<&'a str>) -> BoxFuture<'a, (usize, usize)>;
 }
 
-/// The condition of one identity source.
+/// The condition of one auth source.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct SourceReport {
     /// The source's name.

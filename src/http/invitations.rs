@@ -15,9 +15,9 @@ use super::state::State;
 
 const SECONDS_DEFAULT: u64 = 15 * 60;
 const SECONDS_MAX: u64 = 24 * 3_600;
-const ALONE: &str = "this node stands alone, so there is no flock to join yet: write a secret with \
-                     `openssl rand -hex 16 > secret`, and restart the node with `--cluster-listen IP:7946 \
-                     --secret-file secret`, where IP is this machine's address";
+const ALONE: &str = "this node is standalone, so there is no cluster to join yet: generate a secret with `openssl \
+     rand -hex 16 > secret`, and restart the node with `--cluster-listen IP:7946 --secret-file secret`, where IP is \
+     this machine's address";
 
 /// Makes the invitations of a member of a cluster.
 pub trait Inviter: Send + Sync + 'static {
@@ -33,7 +33,7 @@ pub trait Inviter: Send + Sync + 'static {
 pub struct IssuedInvitation {
     /// The invitation's name in the audit log.
     pub id: String,
-    /// The line for a POSIX shell. Its holder can join the flock.
+    /// The line for a POSIX shell. Its holder can join the cluster.
     pub command: String,
     /// The words of that line, without quoting.
     pub arguments: Vec<String>,
@@ -58,7 +58,7 @@ pub(super) fn register(routes: &mut Routes) {
 /// Invite a further node.
 #[utoipa::path(post, path = "/api/v1/cluster/invitations", request_body = InvitationOrder, responses(
     (status = 200, description = "A command line that works once.", body = IssuedInvitation),
-    (status = 409, description = "This node stands alone, or its settings cannot be passed on.")))]
+    (status = 409, description = "This node is standalone, or its settings cannot be copied.")))]
 async fn invite(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -66,7 +66,7 @@ async fn invite(
 ) -> Result<Json<IssuedInvitation>, Refusal> {
     let seconds = permit(&state, &headers, body)?.seconds.unwrap_or(SECONDS_DEFAULT);
     if !(1..=SECONDS_MAX).contains(&seconds) {
-        return Err(Refusal::wrong("an invitation lasts from 1 second to 24 hours"));
+        return Err(Refusal::wrong("an invitation must last from 1 second to 24 hours"));
     }
     let inviter = state.inviter.clone().ok_or_else(|| Refusal::new(StatusCode::CONFLICT, ALONE))?;
     let issued = state.readers.read(move || inviter.invite(Duration::from_secs(seconds))).await?;

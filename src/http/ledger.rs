@@ -20,9 +20,9 @@ pub(super) fn register(routes: &mut Routes) {
 /// One node's account of its message copies since its start.
 #[derive(Serialize, ToSchema)]
 struct LedgerReport {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
-    /// The name of the node that answers.
+    /// The name of the node that responds.
     name: String,
     /// Whether every copy is accounted for.
     balances: bool,

@@ -58,7 +58,7 @@ pub(super) fn register(routes: &mut Routes) {
 #[utoipa::path(get, path = "/api/v1/clients",
     params(Scope, Paging,
         ("client" = Option<String>, Query, min_length = 1, max_length = 256,
-            description = "A pattern for the Client Identifier."),
+            description = "A pattern for the client ID."),
         ("sort" = Option<String>, Query, pattern = "^(rate|bytes|queued|dropped)$",
             description = "Lists the clients with the highest figures, on one page. The measurement takes a second."),
         ("slow" = Option<bool>, Query, description = "Selects the slow subscribers, or all other clients."),
@@ -75,7 +75,7 @@ async fn clients(state: Shared<State>, headers: HeaderMap, query: RawQuery) -> R
 #[utoipa::path(get, path = "/api/v1/sessions",
     params(Scope, Paging,
         ("client" = Option<String>, Query, min_length = 1, max_length = 256,
-            description = "A pattern for the Client Identifier."),
+            description = "A pattern for the client ID."),
         ("sort" = Option<String>, Query, pattern = "^(rate|bytes|queued|dropped)$",
             description = "Lists the clients with the highest figures, on one page. The measurement takes a second."),
         ("slow" = Option<bool>, Query, description = "Selects the slow subscribers, or all other clients."),
@@ -97,10 +97,10 @@ pub(crate) async fn sessions(
 #[utoipa::path(get, path = "/api/v1/subscriptions",
     params(Scope, Paging,
         ("client" = Option<String>, Query, min_length = 1, max_length = 256,
-            description = "A pattern for the Client Identifier."),
+            description = "A pattern for the client ID."),
         ("filter" = Option<String>, Query, min_length = 1, max_length = 256,
-            description = "A pattern for the text of the Topic Filter."),
-        ("topic" = Option<String>, Query, description = "Selects the subscriptions that match this Topic Name."),
+            description = "A pattern for the text of the topic filter."),
+        ("topic" = Option<String>, Query, description = "Selects the subscriptions that match this topic name."),
         ("share" = Option<String>, Query, description = "Selects the shared subscriptions of this group.")),
     responses((status = 200, description = "One page.", body = SubscriptionPage)))]
 pub(crate) async fn subscriptions(
@@ -114,9 +114,9 @@ pub(crate) async fn subscriptions(
 /// List the retained messages.
 #[utoipa::path(get, path = "/api/v1/retained",
     params(Scope, Paging,
-        ("filter" = Option<String>, Query, description = "A Topic Filter; `#` by default."),
+        ("filter" = Option<String>, Query, description = "A topic filter; `#` by default."),
         ("payload" = Option<u32>, Query, maximum = 65536,
-            description = "Bytes of each payload to include. The caller needs the right to make changes.")),
+            description = "Bytes of each payload to include. The caller needs permission to make changes.")),
     responses((status = 200, description = "One page.", body = RetainedPage)))]
 async fn retained(state: Shared<State>, headers: HeaderMap, query: RawQuery) -> Result<Response, Refusal> {
     list(Kind::Retained, &state, &headers, query).await
@@ -151,13 +151,13 @@ impl Kind {
                     (Self::Clients, _) | (_, Some("true")) => Some(true),
                     (_, Some("false")) => Some(false),
                     (_, None) => None,
-                    (_, Some(_)) => return Err(Refusal::wrong("connected is true or false")),
+                    (_, Some(_)) => return Err(Refusal::wrong("connected must be true or false")),
                 },
                 slow: query
                     .get("slow")
                     .map(str::parse)
                     .transpose()
-                    .map_err(|_| Refusal::wrong("slow is true or false"))?,
+                    .map_err(|_| Refusal::wrong("slow must be true or false"))?,
             }),
             Self::Subscriptions => {
                 let wanted = SubscriptionQuery {
@@ -335,7 +335,7 @@ fn one_for_all(rows: Vec<Value>) -> Vec<Value> {
 
 pub(super) fn page(query: &Query) -> Result<Page, Refusal> {
     let limit = match query.get("limit") {
-        Some(text) => text.parse().map_err(|_| Refusal::wrong("limit is a number"))?,
+        Some(text) => text.parse().map_err(|_| Refusal::wrong("limit must be a number"))?,
         None => LIMIT_DEFAULT,
     };
     let first = Page::first(limit).map_err(|error| wrong("limit", error))?;
@@ -351,7 +351,9 @@ pub(super) fn pattern(query: &Query, name: &str) -> Result<Option<Pattern>, Refu
 
 pub(super) fn payload_bytes(text: &str) -> Result<usize, Refusal> {
     let bytes = text.parse().ok().filter(|bytes| *bytes <= PAYLOAD_BYTES_MAX);
-    bytes.ok_or_else(|| Refusal::wrong(format!("payload is a number of bytes, at most {PAYLOAD_BYTES_MAX}")))
+    bytes.ok_or_else(|| {
+        Refusal::wrong(format!("payload must be a number of bytes, at most {PAYLOAD_BYTES_MAX}"))
+    })
 }
 
 fn wrong(name: &str, error: impl std::fmt::Display) -> Refusal {

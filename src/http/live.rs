@@ -92,7 +92,7 @@ struct Rate {
     shown: usize,
     /// The time that the numbers cover, in milliseconds.
     ms: u64,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
@@ -105,14 +105,14 @@ enum LiveEvent {
     Rate(Rate),
 }
 
-/// Watch the messages of the whole flock.
+/// Watch the messages of the whole cluster.
 ///
 /// At most 20 events `message` come in a second. An event `rate` comes when the watch has begun and then every second,
 /// with the messages `matched` and `shown` in the last `ms` milliseconds, and the `unreachable` nodes. The stream ends
 /// after 100 seconds. The caller needs the right to make changes.
 #[utoipa::path(get, path = "/api/v1/live",
     params(
-        ("filter" = Option<String>, Query, max_length = 4096, description = "A Topic Filter; `#` by default."),
+        ("filter" = Option<String>, Query, max_length = 4096, description = "A topic filter; `#` by default."),
         ("payload" = Option<u32>, Query, maximum = 16384, description = "Bytes of each payload; 1,024 by default.")),
     responses((status = 200, description = "Server-sent events; the `data` of each is one of these.",
         content_type = "text/event-stream", body = LiveEvent)))]
@@ -148,7 +148,7 @@ async fn watch(
 #[utoipa::path(get, path = "/api/v1/live/batch",
     params(
         ("watch" = Option<u64>, Query, description = "A number that names the watch."),
-        ("filter" = Option<String>, Query, max_length = 4096, description = "A Topic Filter; `#` by default."),
+        ("filter" = Option<String>, Query, max_length = 4096, description = "A topic filter; `#` by default."),
         ("payload" = Option<u32>, Query, maximum = 16384, description = "Bytes of each payload; 1,024 by default.")),
     responses((status = 200, description = "The messages since the last request.", body = LiveBatch)))]
 async fn batch(
@@ -168,10 +168,12 @@ fn wanted(id: u64, query: &Query) -> Result<(TapQuery, String), Refusal> {
     let filter = query.get("filter").unwrap_or("#");
     let payload = query.number("payload").map_err(Refusal::wrong)?.unwrap_or(PAYLOAD_BYTES_DEFAULT);
     if PAYLOAD_BYTES_MAX < payload {
-        return Err(Refusal::wrong(format!("payload is a number of bytes, at most {PAYLOAD_BYTES_MAX}")));
+        return Err(Refusal::wrong(format!(
+            "payload must be a number of bytes, at most {PAYLOAD_BYTES_MAX}"
+        )));
     }
     if FILTER_BYTES_MAX < filter.len() {
-        return Err(Refusal::wrong(format!("filter has at most {FILTER_BYTES_MAX} bytes")));
+        return Err(Refusal::wrong(format!("filter can have at most {FILTER_BYTES_MAX} bytes")));
     }
     let wanted = TapQuery::new(id, filter, payload as usize);
     let wanted = wanted.map_err(|error| Refusal::wrong(format!("filter: {error}")))?;
@@ -223,10 +225,10 @@ impl Watcher {
         }
         let asked_ms = clock::unix_ms();
         let asked = ask_one(&self.state, peer, QueryMethod::Get, self.path.clone());
-        let late = |_| format!("no answer within {} s", PEER_TIME_MAX.as_secs());
+        let late = |_| format!("no response within {} s", PEER_TIME_MAX.as_secs());
         let mut batch: LiveBatch = match tokio::time::timeout(PEER_TIME_MAX, asked).await.map_err(late)?? {
             (StatusCode::OK, value) => {
-                serde_json::from_value(value).map_err(|_| "it does not answer like a node")?
+                serde_json::from_value(value).map_err(|_| "it does not look like a FlockMQ node")?
             }
             (StatusCode::NOT_FOUND, _) => {
                 return Err("it runs an earlier release, which cannot show its messages".to_owned());

@@ -34,16 +34,16 @@ pub(super) fn register(routes: &mut Routes) {
 /// The log levels of the cluster.
 #[derive(Serialize, ToSchema)]
 struct LogLevels {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
-    /// The name of the node that answers.
+    /// The name of the node that responds.
     name: String,
     /// The log of each node.
     #[schema(value_type = Vec<LogOfNode>)]
     nodes: Vec<Value>,
     /// The modules that can get a level of their own.
     modules: Vec<&'static str>,
-    /// The nodes that did not answer, or did not make the change.
+    /// The nodes that did not respond, or did not make the change.
     unreachable: Vec<Unreachable>,
 }
 
@@ -93,7 +93,7 @@ struct LogChange {
 /// Show the log levels of all nodes.
 #[utoipa::path(get, path = "/api/v1/log", params(Scope),
     responses(
-        (status = 200, description = "The levels in force.", body = LogLevels),
+        (status = 200, description = "The levels in effect.", body = LogLevels),
         (status = 409, description = "The process has no log.")))]
 async fn show(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result<Json<LogLevels>, Refusal> {
     let query = Query::parse(query.as_deref().unwrap_or_default(), &[NODE, SCOPE]).map_err(Refusal::wrong)?;
@@ -107,8 +107,8 @@ async fn show(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result
 /// The level lies over `log.level` until its time is over, it is reset, or the node restarts. A reload leaves it.
 #[utoipa::path(post, path = "/api/v1/log", params(Scope), request_body = LogChange,
     responses(
-        (status = 200, description = "The levels in force after the change.", body = LogLevels),
-        (status = 409, description = "Too many modules have a level of their own.")))]
+        (status = 200, description = "The levels in effect after the change.", body = LogLevels),
+        (status = 409, description = "Too many modules have their own level.")))]
 async fn set(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -120,7 +120,9 @@ async fn set(
     let level = levels::level(&change.level).map_err(Refusal::wrong)?;
     let module = change.module.as_deref().map(levels::module).transpose().map_err(Refusal::wrong)?;
     if change.seconds.is_some_and(|seconds| !(1..=SECONDS_MAX).contains(&seconds)) {
-        return Err(Refusal::wrong("seconds: a level lasts from 1 s to 30 days; without it, until a reset"));
+        return Err(Refusal::wrong(
+            "seconds: must be from 1 s to 30 days; omit it to keep the level until a reset",
+        ));
     }
     let until = change.seconds.map(|seconds| clock::now() + Duration::from_secs(seconds));
     let audience = Audience::of(&state, &query)?;
@@ -132,7 +134,7 @@ async fn set(
 #[utoipa::path(delete, path = "/api/v1/log",
     params(Scope, ("module" = Option<String>, Query, description = "Reset only this module.")),
     responses(
-        (status = 200, description = "The levels in force after the reset.", body = LogLevels),
+        (status = 200, description = "The levels in effect after the reset.", body = LogLevels),
         (status = 409, description = "The process has no log.")))]
 async fn reset(
     Shared(state): Shared<State>,
@@ -191,7 +193,7 @@ fn answer(state: &State, own: Option<LogOfNode>, replies: (Vec<Reply>, Vec<Unrea
 pub(super) async fn expire_levels(tasks: Tasks) {
     while tasks.stopping().run_until_cancelled(tokio::time::sleep(EXPIRY_PAUSE)).await.is_some() {
         if levels::of_process().is_some_and(|mut levels| levels.expire(clock::now())) {
-            info!("the time of a log level is over");
+            info!("a temporary log level has expired");
         }
     }
 }

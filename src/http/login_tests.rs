@@ -56,7 +56,7 @@ async fn the_role_decides_what_a_caller_may_do() {
             let (status, head, answer) = ask(&server, &authorization, request, body).await;
             assert_eq!(status, expected, "{authorization} {request}: {answer}");
             assert_eq!(head.contains("www-authenticate: basic"), status == 401, "{head}");
-            assert_eq!(answer.contains("the role operator"), status == 403, "{answer}");
+            assert_eq!(answer.contains("the operator role"), status == 403, "{answer}");
         }
     }
 }

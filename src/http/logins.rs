@@ -303,7 +303,7 @@ impl IntoResponse for Denial {
                 basic,
                 "this node needs a login: a user of http.users_file (--user NAME) or a token (--token-file FILE)",
             ),
-            Self::WrongToken => challenge("Bearer", "the token is not that of http.token_file"),
+            Self::WrongToken => challenge("Bearer", "the token does not match http.token_file"),
             Self::WrongKey => challenge("Bearer", "the API key is unknown, revoked or expired"),
             Self::Wrong => challenge(basic, "the user, password or token is wrong"),
             Self::LockedOut(left) => {
@@ -314,10 +314,10 @@ impl IntoResponse for Denial {
             }
             Self::Unconfirmed => refuse(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "no peer has confirmed the API key since this node's start: ask another node, or log in by \
+                "no peer has confirmed the API key since this node started: use another node, or log in with \
                  http.token_file or http.users_file",
             ),
-            Self::Stopping => refuse(StatusCode::SERVICE_UNAVAILABLE, "the node stops"),
+            Self::Stopping => refuse(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping"),
         }
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn register(routes: &mut Routes) {
 struct StreamList {
     /// The streams, by name.
     streams: Vec<StreamReport>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
@@ -54,14 +54,14 @@ struct StreamPurged {
     done: bool,
     /// The number of dropped messages; 0 for a stream that is no longer configured.
     purged: u64,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
 /// The newest stored messages of a topic.
 #[derive(Default, Serialize, ToSchema)]
 struct StoredMessages {
-    /// The stream that has them; null if no stream has the topic, or if it does not answer.
+    /// The stream that has them; null if no stream has the topic, or if it does not respond.
     stream: Option<String>,
     /// The messages, oldest first.
     messages: Vec<StoredMessage>,
@@ -108,7 +108,7 @@ async fn list_streams(Shared(state): Shared<State>, query: RawQuery) -> Result<J
     params(("name" = String, Path, description = "The stream's name.", example = "climate"), Scope),
     responses(
         (status = 200, description = "A list with this stream.", body = StreamList),
-        (status = 404, description = "No node that answers has the stream or its messages.")))]
+        (status = 404, description = "No responding node has the stream or its messages.")))]
 async fn show_stream(
     Shared(state): Shared<State>,
     name: Result<Path<String>, PathRejection>,
@@ -122,8 +122,9 @@ async fn show_stream(
 #[utoipa::path(post, path = "/api/v1/streams/{name}/purge", request_body = StreamPurge,
     params(("name" = String, Path, description = "The stream's name.", example = "climate"), Scope),
     responses(
-        (status = 200, description = "The nodes were asked; `done` says whether the messages are gone.", body = StreamPurged),
-        (status = 404, description = "No node that answers has the stream or its messages.")))]
+        (status = 200, description = "The request was sent to the nodes; `done` says whether the messages are \
+             deleted.", body = StreamPurged),
+        (status = 404, description = "No responding node has the stream or its messages.")))]
 async fn purge_stream(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -150,11 +151,12 @@ async fn purge_stream(
 
 /// List the newest messages that a stream has of one topic.
 ///
-/// The answer has payloads, so it is for operators only.
+/// The response has payloads, so it is for operators only.
 #[utoipa::path(get, path = "/api/v1/stream-messages",
     params(
         ("topic" = String, Query, description = "The Topic Name.", min_length = 1, example = "sensors/hall"),
-        ("limit" = Option<usize>, Query, minimum = 1, maximum = 1000, description = "The most messages; 100 by default."),
+        ("limit" = Option<usize>, Query, minimum = 1, maximum = 1000, description = "The maximum number of messages; \
+             100 by default."),
         ("payload" = Option<u32>, Query, maximum = 16384, description = "Bytes of each payload; 1,024 by default.")),
     responses((status = 200, description = "The messages.", body = StoredMessages)))]
 async fn list_stream_messages(
@@ -170,7 +172,9 @@ async fn list_stream_messages(
     let limit = query.limit(LIMIT_DEFAULT, LIMIT_MAX).map_err(Refusal::wrong)?;
     let shown = query.number("payload").map_err(Refusal::wrong)?.unwrap_or(PAYLOAD_BYTES_DEFAULT);
     if PAYLOAD_BYTES_MAX < shown {
-        return Err(Refusal::wrong(format!("payload is a number of bytes, at most {PAYLOAD_BYTES_MAX}")));
+        return Err(Refusal::wrong(format!(
+            "payload must be a number of bytes, at most {PAYLOAD_BYTES_MAX}"
+        )));
     }
     let history = state.broker.streams().history(topic, limit).await;
     Ok(Json(history.map_or_else(StoredMessages::default, |history| StoredMessages {

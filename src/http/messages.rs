@@ -40,7 +40,7 @@ pub(super) fn register(routes: &mut Routes) {
 /// Messages and their fates.
 #[derive(Serialize, ToSchema)]
 struct MessageList {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
     /// The name of that node.
     name: String,
@@ -50,7 +50,7 @@ struct MessageList {
     next: Option<String>,
     /// The nodes that answered.
     recorders: Vec<Recorder>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
@@ -72,10 +72,11 @@ struct Recorder {
 /// The messages come from the black boxes of all nodes, newest first. A page can be short and still have a `next`.
 #[utoipa::path(get, path = "/api/v1/messages",
     params(
-        ("topic" = Option<String>, Query, description = "A Topic Filter that the topic matches."),
-        ("publisher" = Option<String>, Query, description = "The publisher's Client Identifier."),
-        ("payload" = Option<String>, Query, description = "The beginning of the payload; for operators only."),
-        ("subscriber" = Option<String>, Query, description = "Only messages with a copy for this client. Excludes the three parameters above."),
+        ("topic" = Option<String>, Query, description = "A topic filter that the topic matches."),
+        ("publisher" = Option<String>, Query, description = "The publisher's client ID."),
+        ("payload" = Option<String>, Query, description = "A prefix of the payload; for operators only."),
+        ("subscriber" = Option<String>, Query, description = "Only messages with a delivery to this client. Excludes \
+             the three parameters above."),
         ("client" = Option<String>, Query, description = "The only subscriber to show."),
         ("limit" = Option<usize>, Query, minimum = 1, maximum = 1000, description = "The size of a page; 20 by default."),
         ("after" = Option<String>, Query, description = "The `next` of the previous page.")),
@@ -119,14 +120,14 @@ async fn list_messages(
 
 /// Show the fate of one message.
 ///
-/// The answer says for each subscriber at each node whether the message is delivered, waits or was dropped.
+/// The response says for each subscriber at each node whether the message is delivered, waits or was dropped.
 #[utoipa::path(get, path = "/api/v1/messages/{id}",
     params(
         ("id" = String, Path, pattern = "^[0-9a-fA-F]{14}$", description = "The id of the message."),
         ("client" = Option<String>, Query, description = "The only subscriber to show.")),
     responses(
         (status = 200, description = "A list of this one message.", body = MessageList),
-        (status = 404, description = "No node that answers has a record of the message.")))]
+        (status = 404, description = "No responding node has a record of the message.")))]
 async fn show_message(
     Shared(mut state): Shared<State>,
     headers: HeaderMap,
@@ -139,7 +140,7 @@ async fn show_message(
     let mut flock = Answers::new(&state)?;
     flock.gather(BTreeSet::from([tag]), query.get("client")).await?;
     let Some(verdict) = Trails::new(&flock.nodes, &names(&state)).verdict(tag) else {
-        let error = format!("no node that answers has a record of message {tag}: it may be too old");
+        let error = format!("no responding node has a record of message {tag}: it may be too old");
         return Err(Refusal::new(StatusCode::NOT_FOUND, error));
     };
     Ok(Json(flock.into_list(vec![verdict], None)))
@@ -147,11 +148,11 @@ async fn show_message(
 
 /// Read the records of this node's black box.
 ///
-/// Nodes call this on each other to answer `/api/v1/messages`. Without `ids`, the answer is the result of a search.
+/// Nodes call this on each other to answer `/api/v1/messages`. Without `ids`, the response is the result of a search.
 #[utoipa::path(get, path = "/api/v1/black-box",
     params(Scope,
-        ("ids" = Option<String>, Query, description = "Message ids with commas between them."),
-        ("client" = Option<String>, Query, description = "With `ids`: the only client whose copies are wanted."),
+        ("ids" = Option<String>, Query, description = "Comma-separated message ids."),
+        ("client" = Option<String>, Query, description = "With `ids`: the only client whose deliveries are wanted."),
         ("topic" = Option<String>, Query, description = "As for `/api/v1/messages`."),
         ("publisher" = Option<String>, Query, description = "As for `/api/v1/messages`."),
         ("payload" = Option<String>, Query, description = "As for `/api/v1/messages`."),
@@ -217,13 +218,13 @@ impl Search {
         let topic = topic.map_err(|error| Refusal::wrong(format!("topic: {error}")))?;
         if subscriber.is_some() && (topic.is_some() || publisher.is_some() || payload.is_some()) {
             return Err(Refusal::wrong(
-                "subscriber excludes topic, publisher and payload; client goes with them",
+                "subscriber cannot be combined with topic, publisher or payload; use client with those",
             ));
         }
         let limit = query.limit(LIMIT_DEFAULT, LIMIT_MAX).map_err(Refusal::wrong)?;
         let position = |text: &str| {
             let position = text.split_once('-').and_then(|(at, tag)| at.parse().ok().zip(tag.parse().ok()));
-            position.ok_or_else(|| Refusal::wrong("after is the next of an earlier page"))
+            position.ok_or_else(|| Refusal::wrong("after must be the next value of an earlier page"))
         };
         let after = query.get("after").map(position).transpose()?;
         Ok(Self { topic, publisher, payload, subscriber, limit, after })

@@ -75,7 +75,7 @@ struct FlockVitals {
     /// The nodes that answered, sorted by name.
     #[schema(value_type = Vec<NodeVitals>)]
     nodes: Vec<Value>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 

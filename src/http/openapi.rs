@@ -27,12 +27,11 @@ use super::settings::BODY_BYTES_MAX;
 use super::shapes::ErrorBody;
 use super::state::State;
 
-const INTRODUCTION: &str = "The HTTP API of a FlockMQ node. Any node answers for the whole cluster.\n\n\
-    Percent-encode paths and query values. A `+` is a literal plus sign, and a space is `%20`. Most \
-    requests refuse an unknown or repeated query parameter.\n\n\
-    A list that takes `limit` and `after` comes in pages: pass a page's `next` as `after`, until `next` is `null`. \
-    A page can be short or empty and still have a `next`.\n\n\
-    A later release may add fields to a response.";
+const INTRODUCTION: &str = "The HTTP API of a FlockMQ node. Any node responds for the whole \
+     cluster.\n\nPercent-encode paths and query values. A `+` is a literal plus sign, and a space is `%20`. Most \
+     requests refuse an unknown or repeated query parameter.\n\nA list that takes `limit` and `after` is paginated: \
+     pass a page's `next` as `after`, until `next` is `null`. A page can be short or empty and still have a \
+     `next`.\n\nA later release may add fields to a response.";
 
 /// The errors that every request can get, apart from the health checks.
 const ERRORS: &[(&str, &str)] = &[
@@ -40,7 +39,7 @@ const ERRORS: &[(&str, &str)] = &[
     ("401", "The credentials are wrong, or the node has `http.users_file` and they are missing."),
     ("403", "The caller may not do this, or the `Host` header is not a name of this node."),
     ("429", "Too many logins have failed. `Retry-After` has the seconds to wait."),
-    ("503", "The node stops, is too busy, or has not found the answer in time."),
+    ("503", "The node is stopping, is too busy, or has timed out."),
 ];
 /// The errors of a request with a body.
 const BODY_ERRORS: &[(&str, &str)] = &[
@@ -206,7 +205,7 @@ fn security_schemes() -> Value {
         "bearer": {
             "type": "http",
             "scheme": "bearer",
-            "description": "A user's token, or the token of `http.token_file`, which has an operator's rights.",
+            "description": "A user's token, or the token of `http.token_file`, which has the operator role.",
         },
     })
 }
@@ -239,7 +238,7 @@ impl IntoParams for Paging {
         query_parameters(&[
             (
                 "limit",
-                "Most rows of the page. Rows with the same key stay together and can exceed it.",
+                "The maximum number of rows per page. Rows with the same key stay together and can exceed it.",
                 json!({ "type": "integer", "minimum": 1, "maximum": Page::ROWS_MAX, "default": LIMIT_DEFAULT }),
             ),
             ("after", "The `next` of the previous page.", json!({ "type": "string" })),

@@ -82,9 +82,9 @@ enum Format {
 /// The outcome of publishing.
 #[derive(Serialize, ToSchema)]
 struct PublishOutcome {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
-    /// The name of the node that answers.
+    /// The name of the node that responds.
     name: String,
     /// The topic after `[[rewrite]]`.
     topic: String,
@@ -105,7 +105,7 @@ struct PublishOutcome {
 #[utoipa::path(post, path = "/api/v1/publish", request_body = Message, responses(
     (status = 200, description = "The message is published, as with a PUBACK.", body = PublishOutcome),
     (status = 403, description = "Publishing to this topic is forbidden."),
-    (status = 503, description = "The node restores a backup, waits for one, or hears no majority."),
+    (status = 503, description = "The node is restoring a backup, is waiting for one, or cannot reach a majority."),
     (status = 507, description = "A `[retained]` or `[delayed]` limit is reached, or the data directory is not writable.")))]
 async fn publish(
     Shared(state): Shared<State>,
@@ -131,13 +131,14 @@ async fn publish(
 pub(super) async fn announce(state: &State, announcement: &Announcement) -> Result<Announced, Refusal> {
     state.broker.caught_up().await;
     if !state.broker.await_thaw(None).await {
-        let error = "this node hears no majority of its cluster: publish at another node";
+        let error = "this node cannot reach a majority of its cluster: publish on another node";
         return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
     }
     state.broker.admin().publisher.room_for(announcement).await;
     super::recheck::credentials().await?;
     if state.broker.backups().is_closed() {
-        let error = "this node restores a backup or waits for one, so the message would miss its subscribers";
+        let error =
+            "this node is restoring a backup or waiting for one, so the message would miss its subscribers";
         return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
     }
     state.broker.admin().publisher.publish(clock::now(), announcement).map_err(|refused| {
@@ -156,7 +157,8 @@ pub(super) async fn until_safe(durability: &PublishDurability) -> Result<(), Ref
             Safety::Safe => return Ok(()),
             Safety::Refused(obstacle) => {
                 let error = format!(
-                    "the data directory cannot be written: {obstacle}; the message may have reached clients, and is not kept"
+                    "the data directory cannot be written: {obstacle}; the message may have reached clients, and is \
+                     not stored"
                 );
                 return Err(Refusal::new(StatusCode::INSUFFICIENT_STORAGE, error));
             }
@@ -166,7 +168,7 @@ pub(super) async fn until_safe(durability: &PublishDurability) -> Result<(), Ref
         // The HTTP client may have disconnected.
         durability.on_news(Box::new(move || _ = tell.send(())));
         if told.await.is_err() {
-            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the node stops"));
+            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping"));
         }
     }
 }
@@ -194,9 +196,7 @@ fn announcement(message: Message) -> Result<Announcement, Refusal> {
 /// Decodes a field that is given either as text or in Base64.
 fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Option<Vec<u8>>, Refusal> {
     match (text, base64) {
-        (Some(_), Some(_)) => {
-            Err(Refusal::wrong(format!("{name} and {name}_base64 are given: one is enough")))
-        }
+        (Some(_), Some(_)) => Err(Refusal::wrong(format!("{name} and {name}_base64 cannot be combined"))),
         (Some(text), None) => Ok(Some(text.into_bytes())),
         (None, Some(text)) => {
             let decoded = STANDARD.decode(text);

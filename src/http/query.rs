@@ -9,22 +9,22 @@ use percent_encoding::percent_decode_str;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum QueryError {
     /// `%` is not followed by two hexadecimal digits.
-    #[error("a % in a query is followed by two hexadecimal digits; % itself is written %25")]
+    #[error("a % in a query must be followed by two hexadecimal digits; write % itself as %25")]
     Percent,
     /// The decoded bytes are not UTF-8.
     #[error("the value of {0} is not UTF-8")]
     Utf8(String),
     /// The parameter is unknown.
-    #[error("there is no parameter {0:?}; there are: {1}")]
+    #[error("unknown parameter {0:?}; the parameters are: {1}")]
     Unknown(String, String),
     /// The parameter is repeated.
     #[error("{0} is given twice")]
     Twice(String),
     /// The value is not a whole number from 0 on.
-    #[error("{0} is a whole number, 0 or more")]
+    #[error("{0} must be a whole number, 0 or more")]
     Number(&'static str),
     /// The parameter `limit` is not a number from 1 to this maximum.
-    #[error("limit is a number from 1 to {0}")]
+    #[error("limit must be a number from 1 to {0}")]
     Limit(usize),
     /// A required parameter is missing.
     #[error("{0} is missing")]

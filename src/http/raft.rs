@@ -49,7 +49,7 @@ struct Arguments {
     responses(
         (status = 200, description = "The group after the command.", body = RaftStatus),
         (status = 404, description = "The command or the node is unknown."),
-        (status = 409, description = "The command is refused or not done in time, or this node is not in Raft mode.")))]
+        (status = 409, description = "The command was refused or timed out, or this node is not in Raft mode.")))]
 async fn command(
     Shared(state): Shared<State>,
     command: Result<Path<String>, PathRejection>,

@@ -24,9 +24,10 @@ const WINDOW: Duration = Duration::from_secs(1);
 pub(super) fn of(query: &Query) -> Result<Option<ClientRank>, Refusal> {
     let Some(sort) = query.get("sort") else { return Ok(None) };
     if query.get("after").is_some() {
-        return Err(Refusal::wrong("a sorted list has one page: raise limit instead of giving after"));
+        return Err(Refusal::wrong("a sorted list has only one page: raise limit instead of passing after"));
     }
-    serde_json::from_value(json!(sort)).map_err(|_| Refusal::wrong("sort is rate, bytes, queued or dropped"))
+    serde_json::from_value(json!(sort))
+        .map_err(|_| Refusal::wrong("sort must be rate, bytes, queued or dropped"))
 }
 
 /// Measures this node's clients, and returns the first `limit`.

@@ -81,6 +81,12 @@ impl Login {
 /// Refuses the current request if its credentials have ended. A handler calls this between a wait and its change.
 pub(super) async fn credentials() -> Result<(), Refusal> {
     let Ok(login) = LOGIN.try_with(Arc::clone) else { return Ok(()) };
-    let ended = |_| Refusal::new(StatusCode::FORBIDDEN, "the credentials ended while the request waited");
+    let ended = |_| {
+        Refusal::new(
+            StatusCode::FORBIDDEN,
+            "the credentials expired or were revoked while the request \
+         was waiting",
+        )
+    };
     login.confirm().await.map_err(ended)
 }

@@ -44,7 +44,7 @@ impl HttpQueryHandler {
 impl QueryHandler for HttpQueryHandler {
     fn answer(&self, query: RemoteQuery, reply: Box<dyn FnOnce(Answer) + Send>) {
         let Ok(place) = Arc::clone(&self.free).try_acquire_owned() else {
-            return reply(refusal(StatusCode::SERVICE_UNAVAILABLE, "too many questions at once"));
+            return reply(refusal(StatusCode::SERVICE_UNAVAILABLE, "too many requests at once"));
         };
         if query.path.starts_with(fingerprints::PEER_PREFIX) {
             let body = serde_json::json!(fingerprints::answer_peer(&self.state, &query.path)).to_string();
@@ -82,7 +82,7 @@ impl QueryHandler for HttpQueryHandler {
         let answers = TowerToHyperService::new(router.clone());
         self.tasks.spawn("peer-question", async move {
             let answer = tokio::time::timeout(ANSWER_TIME_MAX, look_up(answers, query)).await;
-            let late = |_| refusal(StatusCode::SERVICE_UNAVAILABLE, "the answer took too long");
+            let late = |_| refusal(StatusCode::SERVICE_UNAVAILABLE, "the response took too long");
             reply(answer.unwrap_or_else(late));
             drop(place);
         });
@@ -95,7 +95,7 @@ async fn look_up(answers: TowerToHyperService<Router>, query: RemoteQuery) -> An
     let request = Request::builder().method(&method).uri(&query.path);
     let Ok(request) = request.header(header::CONTENT_TYPE, "application/json").body(Body::from(body.clone()))
     else {
-        return refusal(StatusCode::BAD_REQUEST, "that is no path");
+        return refusal(StatusCode::BAD_REQUEST, "invalid path");
     };
     let Ok(response) = answers.call(request).await;
     let status = response.status();
@@ -104,7 +104,7 @@ async fn look_up(answers: TowerToHyperService<Router>, query: RemoteQuery) -> An
     }
     match to_bytes(response.into_body(), PEER_ANSWER_BYTES_MAX).await {
         Ok(body) => Answer { status: status.as_u16(), body: body.into() },
-        Err(_) => refusal(StatusCode::INSUFFICIENT_STORAGE, "the answer is too large"),
+        Err(_) => refusal(StatusCode::INSUFFICIENT_STORAGE, "the response is too large"),
     }
 }
 
@@ -125,9 +125,9 @@ pub(super) fn register(routes: &mut Routes) {
         ("node" = String, Path, description = "The id of the other node."),
         ("path" = String, Path, description = "The path below `/api/v1/`, with its slashes unencoded.", example = "ledger")),
     responses(
-        (status = "default", description = "The other node's answer.", body = serde_json::Value),
-        (status = 404, description = "The node is unknown, or answers 404."),
-        (status = 502, description = "The node does not answer.")))]
+        (status = "default", description = "The other node's response.", body = serde_json::Value),
+        (status = 404, description = "The node is unknown, or returns 404."),
+        (status = 502, description = "The node does not respond.")))]
 async fn elsewhere(
     Shared(mut state): Shared<State>,
     headers: HeaderMap,
@@ -141,13 +141,13 @@ async fn elsewhere(
     };
     // Proxy one hop only.
     if format!("/api/v1/{path}").starts_with(PREFIX) {
-        return Err(Refusal::wrong("a node is asked by one other, not by way of several"));
+        return Err(Refusal::wrong("a request can be forwarded only once"));
     }
     let nodes = state.cluster.as_ref().map(|cluster| cluster.admin().status().nodes).unwrap_or_default();
     let Some(peer) = nodes.iter().find(|peer| !peer.is_self && peer.id.to_string() == node) else {
         return Err(Refusal::new(
             StatusCode::NOT_FOUND,
-            format!("no other node of the id {node:?} is known"),
+            format!("no other node with the id {node:?} is known"),
         ));
     };
     let answered = ask_one(&state, peer, QueryMethod::Get, format!("/api/v1/{path}")).await;

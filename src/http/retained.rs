@@ -32,7 +32,7 @@ pub(super) fn register(routes: &mut Routes) {
     responses(
         (status = 200, description = "The message is removed.", body = RetainedRemoved),
         (status = 404, description = "No node has a retained message for the topic."),
-        (status = 502, description = "No message was found, and a node did not answer.")))]
+        (status = 502, description = "No message was found, and a node did not respond.")))]
 async fn remove(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -59,7 +59,7 @@ struct BranchRemoved {
     removed: u64,
     /// Whether a node has more of them. Repeat the request then.
     more: bool,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
@@ -98,7 +98,7 @@ async fn remove_branch(
                 all.removed = all.removed.saturating_add(if has_all { 0 } else { part.removed });
                 all.more |= part.more;
             }
-            Err(_) => all.unreachable.push(Unreachable::lacking(&reply, "remove a branch")),
+            Err(_) => all.unreachable.push(Unreachable::lacking(&reply, "remove a subtree")),
         }
     }
     Ok(Json(all))

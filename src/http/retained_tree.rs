@@ -28,7 +28,7 @@ pub(super) fn register(routes: &mut Routes) {
 /// One page of the children of a topic.
 #[derive(Serialize, ToSchema)]
 struct TreePage {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
     /// The name of that node.
     name: String,
@@ -48,7 +48,7 @@ struct TreePage {
     rest: Option<TreeRange>,
     /// Whether every topic was counted. A node stops at five million.
     complete: bool,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
@@ -97,7 +97,7 @@ struct Counted {
     params(Scope, Paging,
         ("under" = Option<String>, Query, description = "The topic whose children are listed; by default the top level."),
         ("payload" = Option<u32>, Query, maximum = 65536,
-            description = "Bytes of each payload to include. The caller needs the right to make changes.")),
+            description = "Bytes of each payload to include. The caller needs permission to make changes.")),
     responses((status = 200, description = "One page.", body = TreePage)))]
 async fn tree(
     Shared(state): Shared<State>,

@@ -50,14 +50,14 @@ async fn of_owner(
     from: Result<Query<From>, QueryRejection>,
 ) -> Response {
     let Ok(Query(From { after })) = from else {
-        return refuse(StatusCode::BAD_REQUEST, "after is a number");
+        return refuse(StatusCode::BAD_REQUEST, "after must be a number");
     };
     let Some(owner) = owner.ok().and_then(|owner| owner.parse::<NodeId>().ok()) else {
-        return refuse(StatusCode::BAD_REQUEST, "a node id has 32 hex digits");
+        return refuse(StatusCode::BAD_REQUEST, "a node id must have 32 hex digits");
     };
     let page = cluster.and_then(|cluster| cluster.route_inspector().routes_of(owner, after));
     match page {
         Some(page) => Json(page).into_response(),
-        None => refuse(StatusCode::NOT_FOUND, "nothing of this owner is held here"),
+        None => refuse(StatusCode::NOT_FOUND, "this node has no routes of that owner"),
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn register(routes: &mut Routes) {
 
 /// List the route table: the nodes that have subscribers for each filter.
 ///
-/// Without `limit` and `after`, the answer is the whole table.
+/// Without `limit` and `after`, the response is the whole table.
 #[utoipa::path(get, path = "/api/v1/cluster/routes", params(Paging),
     responses((status = 200, description = "The table, or one page.", body = RouteTable)))]
 async fn table(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result<Response, Refusal> {

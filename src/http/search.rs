@@ -34,7 +34,7 @@ pub(super) fn register(routes: &mut Routes) {
 /// One page of the clients that were found.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct SearchPage {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
     /// The name of that node.
     name: String,
@@ -47,7 +47,7 @@ pub(crate) struct SearchPage {
     clients: Vec<Value>,
     /// The `after` of the next page; `null` on the last.
     next: Option<String>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
     /// With `scope=node`: hashes of the refused clients' names, by which a peer counts each client once.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -121,9 +121,9 @@ struct Search {
 #[utoipa::path(get, path = "/api/v1/search/clients",
     params(Scope, Paging,
         ("client" = Option<String>, Query, min_length = 1, max_length = 256,
-            description = "A part of the Client Identifier, or a pattern with `*` and `?` for all of it."),
+            description = "A part of the client ID, or a pattern with `*` and `?` for all of it."),
         ("find" = Option<String>, Query, min_length = 1, max_length = 256,
-            description = "In place of `client`: the same for identifier, user and address, in any letter case."),
+            description = "Instead of `client`: the same for the client ID, user and address, in any letter case."),
         ("state" = Option<String>, Query, pattern = "^(all|connected|away|slow|refused)$",
             description = "The clients to list. `all`, the default, is those with a session.")),
     responses((status = 200, description = "One page.", body = SearchPage)))]
@@ -203,7 +203,7 @@ impl Search {
         let (client, text) = (pattern(query, "client")?, query.get("find").map(Pattern::parse_any_case));
         let text = text.transpose().map_err(|error| Refusal::wrong(format!("find: {error}")))?;
         if client.is_some() && text.is_some() {
-            return Err(Refusal::wrong("client and find are given: one is enough"));
+            return Err(Refusal::wrong("client and find cannot be combined"));
         }
         let all = SessionQuery { client, ..SessionQuery::default() };
         let sessions = match query.get("state") {
@@ -211,7 +211,7 @@ impl Search {
             Some("connected") => SessionQuery { connected: Some(true), ..all },
             Some("away") => SessionQuery { connected: Some(false), ..all },
             Some("slow") => SessionQuery { slow: Some(true), ..all },
-            Some(_) => return Err(Refusal::wrong("state is all, connected, away, slow or refused")),
+            Some(_) => return Err(Refusal::wrong("state must be all, connected, away, slow or refused")),
         };
         let after = query.get("after").unwrap_or_default().to_owned();
         Ok(Self {

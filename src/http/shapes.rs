@@ -24,7 +24,7 @@ pub(super) struct ErrorBody {
     /// The client's latest incident on each node that has one.
     #[schema(nullable = false)]
     troubles: Option<Vec<Trouble>>,
-    /// The nodes that did not answer, in a 502.
+    /// The nodes that did not respond, in a 502.
     #[schema(nullable = false)]
     unreachable: Option<Vec<Unreachable>>,
 }
@@ -74,74 +74,74 @@ pub(super) struct SessionRow {
 /// A page of connected clients.
 #[derive(ToSchema)]
 pub(super) struct ClientPage {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
-    /// The name of the node that answers.
+    /// The name of the node that responds.
     name: String,
     /// The sessions that have a connection, sorted by Client Identifier.
     clients: Vec<SessionRow>,
     /// The `after` of the next page; `None` on the last page.
     #[schema(required)]
     next: Option<String>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
 /// A page of sessions.
 #[derive(ToSchema)]
 pub(super) struct SessionPage {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
-    /// The name of the node that answers.
+    /// The name of the node that responds.
     name: String,
     /// The sessions, sorted by Client Identifier.
     sessions: Vec<SessionRow>,
     /// The `after` of the next page; `None` on the last page.
     #[schema(required)]
     next: Option<String>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
 /// One client.
 #[derive(ToSchema)]
 pub(super) struct ClientFound {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
-    /// The name of the node that answers.
+    /// The name of the node that responds.
     name: String,
     /// One session, or more while several nodes have a session of that name.
     clients: Vec<SessionRow>,
     /// The client's latest incident on each node that has one.
     #[schema(nullable = false)]
     troubles: Option<Vec<Trouble>>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
 /// The outcome of adding or removing a subscription.
 #[derive(ToSchema)]
 pub(super) struct SubscriptionChanged {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
-    /// The name of the node that answers.
+    /// The name of the node that responds.
     name: String,
     /// The names of the nodes at which a session was changed.
     changed: Vec<String>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
 /// The outcome of disconnecting a client.
 #[derive(ToSchema)]
 pub(super) struct ClientKicked {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
-    /// The name of the node that answers.
+    /// The name of the node that responds.
     name: String,
     /// One entry for each node that had the client.
     kicked: Vec<ClientKick>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
@@ -174,16 +174,16 @@ pub(super) struct SubscriptionRow {
 /// A page of subscriptions.
 #[derive(ToSchema)]
 pub(super) struct SubscriptionPage {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
-    /// The name of the node that answers.
+    /// The name of the node that responds.
     name: String,
     /// The subscriptions, sorted by Client Identifier and then by filter.
     subscriptions: Vec<SubscriptionRow>,
     /// The `after` of the next page; `None` on the last page.
     #[schema(required)]
     next: Option<String>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
@@ -206,46 +206,46 @@ pub(super) struct RetainedRow {
 /// A page of retained messages.
 #[derive(ToSchema)]
 pub(super) struct RetainedPage {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
-    /// The name of the node that answers.
+    /// The name of the node that responds.
     name: String,
     /// The messages, sorted by topic.
     retained: Vec<RetainedRow>,
     /// The `after` of the next page; `None` on the last page.
     #[schema(required)]
     next: Option<String>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
 /// The outcome of removing a retained message.
 #[derive(ToSchema)]
 pub(super) struct RetainedRemoved {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
-    /// The name of the node that answers.
+    /// The name of the node that responds.
     name: String,
     /// The names of the nodes that have removed it.
     removed: Vec<String>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
 /// The configuration of the nodes.
 #[derive(ToSchema)]
 pub(super) struct ConfigurationList {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
-    /// The name of the node that answers.
+    /// The name of the node that responds.
     name: String,
     /// One entry for each node that answered.
     nodes: Vec<NodeConfiguration>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
-/// The configuration in force on one node.
+/// The configuration in effect on one node.
 #[derive(ToSchema)]
 pub(super) struct NodeConfiguration {
     /// The name of the node that has it.

@@ -87,11 +87,11 @@ impl Streams {
 fn take(free: &Arc<Semaphore>, max: usize, request: &Extensions) -> Result<Place, Refusal> {
     let Some(Closing(closing)) = request.get() else {
         return Err(Refusal::wrong(
-            "a stream is not passed on between nodes: every node has it for the whole flock",
+            "an event stream is not forwarded between nodes: every node serves it for the whole cluster",
         ));
     };
     let permit = Arc::clone(free).try_acquire_owned().map_err(|_| {
-        let error = format!("this node has {max} such streams open: close one, or ask another node");
+        let error = format!("this node has {max} such streams open: close one, or use another node");
         Refusal::new(StatusCode::TOO_MANY_REQUESTS, error)
     })?;
     let Renewal(renewal) = request.get().cloned().unwrap_or_default();

@@ -266,20 +266,24 @@ async fn invalid_explain_query_is_refused_with_the_reason() {
         assert!(error.contains(expected), "{query}: {error}");
     };
     check("", "topic is missing").await;
-    check("?topic=", "topic: a Topic Name has at least one character").await;
+    check("?topic=", "topic: a topic name must not be empty").await;
     for query in ["?topic=a/+/b", "?topic=a/%23", "?topic=a%2Bb"] {
-        check(query, "ask about one topic").await;
+        check(query, "give one topic").await;
     }
     check("?topic=a%00", "U+0000").await;
     check("?topic=%FF", "not UTF-8").await;
     check("?topic=a%2", "hexadecimal").await;
     check("?topic=a&topic=b", "given twice").await;
-    check("?topic=a&q=1", "no parameter \"q\"; there are: topic, client, publisher, qos, forwarded").await;
+    check(
+        "?topic=a&q=1",
+        "unknown parameter \"q\"; the parameters are: topic, client, publisher, qos, forwarded",
+    )
+    .await;
     for qos in ["3", "-1", "x", "256", ""] {
-        check(&format!("?topic=a&qos={qos}"), "qos: a QoS is 0, 1 or 2").await;
+        check(&format!("?topic=a&qos={qos}"), "qos: must be 0, 1 or 2").await;
     }
-    check("?topic=a&client=", "client: a Client Identifier").await;
-    check("?topic=a&publisher=", "publisher: a Client Identifier").await;
+    check("?topic=a&client=", "client: a client ID").await;
+    check("?topic=a&publisher=", "publisher: a client ID").await;
     check("?topic=a&forwarded=yes", "true or false").await;
 }
 
@@ -303,10 +307,7 @@ async fn explain_topic_beyond_the_header_limit_is_refused() {
 #[tokio::test]
 async fn unknown_path_or_method_gets_a_json_error() {
     let server = Fixture::start(None).await;
-    assert_eq!(
-        server.get_json("/api/v2/x?y").await,
-        (404, json!({ "error": "there is nothing at /api/v2/x" }))
-    );
+    assert_eq!(server.get_json("/api/v2/x?y").await, (404, json!({ "error": "not found: /api/v2/x" })));
     let (status, head, _) =
         server.exchange("DELETE /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await;
     assert_eq!(status, 405);

@@ -42,7 +42,7 @@ impl Token {
             ));
         }
         if !text.chars().all(|c| c.is_ascii_graphic()) {
-            return Err("the token has other characters than letters, digits and signs".to_owned());
+            return Err("the token contains characters other than letters, digits and punctuation".to_owned());
         }
         Ok(Self(text.to_owned()))
     }

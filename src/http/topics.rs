@@ -38,7 +38,7 @@ struct TopicListing {
     page: TopicPage,
     /// The `after` of the next page; `null` on the last.
     next: Option<String>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
@@ -50,10 +50,10 @@ struct TopicListing {
     params(Scope, Paging,
         ("under" = Option<String>, Query, description = "The topic whose children are listed; by default the top level."),
         ("find" = Option<String>, Query, min_length = 1, max_length = 256,
-            description = "In place of `under`: a Topic Filter with a wildcard, or a pattern in any letter case."),
-        ("retained" = Option<bool>, Query, description = "`false` leaves out the retained messages and `$SYS`."),
+            description = "Instead of `under`: a topic filter with a wildcard, or a pattern in any letter case."),
+        ("retained" = Option<bool>, Query, description = "`false` omits the retained messages and `$SYS`."),
         ("payload" = Option<u32>, Query, maximum = 65536,
-            description = "Bytes of each payload to include. The caller needs the right to make changes.")),
+            description = "Bytes of each payload to include. The caller needs permission to make changes.")),
     responses((status = 200, description = "One page.", body = TopicListing)))]
 async fn list(
     Shared(state): Shared<State>,
@@ -67,7 +67,7 @@ async fn list(
         (None, Some(text)) => {
             TopicSelection::search(text).map_err(|error| Refusal::wrong(format!("find: {error}")))?
         }
-        (Some(_), Some(_)) => return Err(Refusal::wrong("under and find are given: one is enough")),
+        (Some(_), Some(_)) => return Err(Refusal::wrong("under and find cannot be combined")),
     };
     let (wanted, contents) = (page(&query)?, contents(&state, &headers, &query)?);
     let (audience, limit, broker) =
@@ -89,7 +89,7 @@ async fn list(
 /// The recent past of one topic.
 #[derive(Serialize, Deserialize, ToSchema)]
 struct TopicHistory {
-    /// The clock of the node that answers, in Unix milliseconds. All times are on this clock.
+    /// The clock of the node that responds, in Unix milliseconds. All times are on this clock.
     now_ms: u64,
     /// The number of messages since the nodes began to count.
     count: u64,
@@ -99,7 +99,7 @@ struct TopicHistory {
     retained: Option<MessageListing>,
     /// Up to 100 of the latest messages, oldest first.
     messages: Vec<TopicMessage>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
@@ -122,10 +122,10 @@ struct TopicMessage {
 #[utoipa::path(get, path = "/api/v1/topics/history",
     params(Scope,
         ("topic" = String, Query, description = "The Topic Name.", min_length = 1, example = "lights/hall"),
-        ("seconds" = Option<u64>, Query, description = "Leaves out the messages that are older."),
-        ("retained" = Option<bool>, Query, description = "`false` leaves out the retained message and `$SYS`."),
+        ("seconds" = Option<u64>, Query, description = "Omits older messages."),
+        ("retained" = Option<bool>, Query, description = "`false` omits the retained message and `$SYS`."),
         ("payload" = Option<u32>, Query, maximum = 65536,
-            description = "Bytes of each payload to include. The caller needs the right to make changes.")),
+            description = "Bytes of each payload to include. The caller needs permission to make changes.")),
     responses((status = 200, description = "The history, which is empty for an unknown topic.", body = TopicHistory)))]
 async fn history(
     Shared(state): Shared<State>,
@@ -179,7 +179,7 @@ fn contents(state: &State, headers: &HeaderMap, query: &Query) -> Result<TopicCo
         allow(state, headers)?;
     }
     let has_retained = query.get("retained").map_or(Ok(true), str::parse);
-    let has_retained = has_retained.map_err(|_| Refusal::wrong("retained is true or false"))?;
+    let has_retained = has_retained.map_err(|_| Refusal::wrong("retained must be true or false"))?;
     Ok(TopicContents { has_retained, payload_bytes_max })
 }
 

@@ -104,7 +104,7 @@ struct TraceInfo {
 struct TraceAnswer {
     /// The trace.
     trace: TraceInfo,
-    /// The nodes that did not answer, or refused.
+    /// The nodes that did not respond, or refused.
     unreachable: Vec<Unreachable>,
 }
 
@@ -113,7 +113,7 @@ struct TraceAnswer {
 struct TraceList {
     /// The traces, newest first.
     traces: Vec<TraceInfo>,
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     unreachable: Vec<Unreachable>,
 }
 
@@ -158,7 +158,7 @@ impl TraceInfo {
 /// The trace records each step of one client, or of the messages on some topics, and ends by itself.
 #[utoipa::path(post, path = "/api/v1/traces", params(Scope), request_body = TraceOrder,
     responses(
-        (status = 200, description = "The trace runs.", body = TraceAnswer),
+        (status = 200, description = "The trace is running.", body = TraceAnswer),
         (status = 409, description = "Too many traces are running."),
         (status = 502, description = "No node has started the trace.")))]
 async fn start(
@@ -173,7 +173,7 @@ async fn start(
     let target = Target::new(order.client.as_deref(), order.topic.as_deref()).map_err(Refusal::wrong)?;
     let seconds = order.seconds.unwrap_or(SECONDS_DEFAULT);
     if !(1..=SECONDS_MAX).contains(&seconds) {
-        return Err(Refusal::wrong("seconds: a trace lasts from 1 s to 24 h"));
+        return Err(Refusal::wrong("seconds: must be from 1 s to 24 h"));
     }
     let id = order.id.as_deref().map_or_else(|| Ok(rand::random()), parse_id)?;
     let own = audience.is_here.then(|| state.traces.tracer.start(id, target, Duration::from_secs(seconds)));
@@ -224,7 +224,7 @@ async fn list(
     responses(
         (status = 200, description = "The trace has ended.", body = TraceAnswer),
         (status = 404, description = "No node has this trace."),
-        (status = 502, description = "No node that answers has this trace.")))]
+        (status = 502, description = "No responding node has this trace.")))]
 async fn stop(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -246,7 +246,7 @@ fn id_in(path: Id) -> Result<u64, Refusal> {
 fn parse_id(text: &str) -> Result<u64, Refusal> {
     let id = u64::from_str_radix(text, 16).ok().filter(|id| format!("{id:016x}") == text);
     id.ok_or_else(|| {
-        Refusal::wrong("the id of a trace has 16 hexadecimal digits: `flockmq trace --list` shows it")
+        Refusal::wrong("a trace id must have 16 hexadecimal digits: `flockmq trace --list` shows it")
     })
 }
 
@@ -287,7 +287,7 @@ impl IntoResponse for Unknown {
             let error = json!({ "error": format!("there is no trace {id:016x}"), UNKNOWN: true });
             return (StatusCode::NOT_FOUND, Json(error)).into_response();
         }
-        let error = format!("no node that answers has the trace {id:016x}");
+        let error = format!("no responding node has the trace {id:016x}");
         (StatusCode::BAD_GATEWAY, Json(json!({ "error": error, "unreachable": unreachable }))).into_response()
     }
 }

@@ -39,7 +39,7 @@ impl Endpoint {
         let (scheme, rest) = text.trim().split_once("://").ok_or(FORM)?;
         let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         if authority.contains("${") {
-            return Err("placeholders may stand only in the path and the query of a URL".to_owned());
+            return Err("placeholders are allowed only in the path and the query of a URL".to_owned());
         }
         let url = Url::parse(&format!("{scheme}://{authority}")).map_err(|_| FORM)?;
         let origin = url.origin().ascii_serialization();

@@ -10,13 +10,14 @@ flockmq_runtime::metrics! {
     /// The metrics of all sources of a node.
     pub struct IdentityMetrics {
         auth_requests: Family<Labels, Counter> = "auth_requests",
-            "Requests for logins and permissions to an identity source";
+            "Requests to an auth source. The result is `allow`, `deny`, `ignore`, `rules` for a fetched list, \
+             `error` or `busy`. Labels: `source`, `result`";
         auth_cache_hits: Family<Labels, Counter> = "auth_cache_hits",
-            "Logins and lists of rules that came from the cache";
+            "Logins and rule lists that were served from the cache. Label: `source`";
         auth_skipped_rules: Family<Labels, Counter> = "auth_skipped_rules",
-            "Invalid rules in the answers of an identity source that were skipped, because they only allow";
+            "Invalid allow rules that were skipped, counted each time they are read. Label: `source`";
         auth_source_up: Family<Labels, Gauge> = "auth_source_up",
-            "Whether an identity source answers: 0 after five failures in a row";
+            "0 while the auth source is down, after five failures in a row. Label: `source`";
     }
 }
 

@@ -128,7 +128,7 @@ fn add_topic(rule: &mut RuleSettings, topic: &str, facts: &Facts<'_>) -> Result<
     }
     let scope = match facts.login.cert_common_name.as_deref().filter(|_| topic.contains(COMMON_NAME)) {
         Some(name) if name.contains(['/', '+', '#', '%', '$']) => {
-            return Err(RuleError::new("the certificate's Common Name cannot stand in a topic"));
+            return Err(RuleError::new("the certificate's Common Name cannot be used in a topic"));
         }
         Some(name) => Scope::parse(&topic.replace(COMMON_NAME, name)),
         None => Scope::parse(topic),
@@ -146,7 +146,7 @@ pub fn emqx_acl(acl: &Value, facts: &Facts<'_>) -> Result<Vec<RuleSettings>, Rul
         Value::Array(rules) => {
             let allows = |rule: &&Value| rule["permission"].as_str().is_some_and(is_allow);
             read_list(rules, facts, allows, |rule| {
-                emqx_object(rule.as_object().ok_or_else(|| RuleError::new("it is no JSON object"))?, facts)
+                emqx_object(rule.as_object().ok_or_else(|| RuleError::new("it is not a JSON object"))?, facts)
             })
         }
         Value::Object(lists) => {
@@ -165,7 +165,7 @@ pub fn emqx_acl(acl: &Value, facts: &Facts<'_>) -> Result<Vec<RuleSettings>, Rul
             rules.push(RuleSettings::new(Permission::Deny));
             Ok(rules)
         }
-        _ => Err(RuleError::new("the rules are no JSON list")),
+        _ => Err(RuleError::new("the rules are not a JSON list")),
     }
 }
 
@@ -257,5 +257,5 @@ pub(crate) fn plain_text(value: &Value) -> String {
 }
 
 fn topic_text(topic: &Value) -> Result<&str, RuleError> {
-    topic.as_str().ok_or_else(|| RuleError::new("topic is no text"))
+    topic.as_str().ok_or_else(|| RuleError::new("topic is not a string"))
 }

@@ -191,7 +191,7 @@ pub enum SourceError {
 
 impl SourceError {
     pub(crate) fn timed_out(limit: Duration) -> Self {
-        Self::Unavailable(format!("timeout: no answer within {limit:?}"))
+        Self::Unavailable(format!("timeout: no response within {limit:?}"))
     }
 
     /// Describes a library's error with all its causes.

@@ -29,7 +29,7 @@ pub enum TemplateError {
     #[error("a placeholder begins with ${{ and has no }}")]
     Unclosed,
     /// A placeholder is not among these.
-    #[error("a placeholder is unknown here: this key takes {0}")]
+    #[error("unknown placeholder: this key accepts {0}")]
     Unknown(Placeholders),
 }
 

@@ -84,7 +84,8 @@ impl Backing {
             }
             Some(Renewal::OtherNode { is_copy }) => {
                 if is_copy && let Some(aside) = self.set_store_aside(unix_ms)? {
-                    warn!(target: LOG_TARGET, %aside, "the original has all that this copy had: it was put aside and can be deleted");
+                    warn!(target: LOG_TARGET, %aside, "the original node has all the data of this clone: the copy \
+                         was moved aside and can be deleted");
                 }
                 Incarnation::of_other_node(last, random, unix_ms)
             }
@@ -143,7 +144,7 @@ impl Backing {
             }
             Self::Remote(store) => Store::open(store.engine(), settings, moment, metrics).map_err(|error| {
                 EngineError(format!(
-                    "the store cannot be read: {error}. `flockmq store check` says what is damaged"
+                    "the store cannot be read: {error}. `flockmq store check` shows what is damaged"
                 ))
             }),
         }

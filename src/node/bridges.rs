@@ -34,7 +34,7 @@ pub(super) fn open_one(config: &Config, bridge: &ConfiguredBridge) -> Result<Ope
     if config.cluster.as_ref().is_some_and(|cluster| !cluster.sessions) {
         return Err(wrong(
             "name",
-            "a bridge in a flock needs cluster.sessions = true, or every node would run it",
+            "a bridge in a cluster needs cluster.sessions = true, or every node would run it",
         ));
     }
     OpenedBridge::open(bridge.settings.clone()).map_err(|error| wrong(error.key, &error.problem))

@@ -99,7 +99,7 @@ impl NodeBuilder {
         let call = move |event: &inner::Event| {
             let Some((_, kind)) = pairs.iter().find(|(inner, _)| *inner == event.kind) else { return };
             if catch_unwind(AssertUnwindSafe(|| observe(Event::of(*kind, event)))).is_err() {
-                error!(?kind, "an observer has panicked");
+                error!(?kind, "an observer panicked");
             }
         };
         self.observers.push((wanted, Box::new(call)));

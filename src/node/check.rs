@@ -6,6 +6,7 @@ use std::path::Path;
 
 use flockmq_runtime::net::clock;
 use flockmq_server::{Carrier, read_certificates};
+use flockmq_storage::AccessFile;
 
 use super::http_files::HttpFiles;
 use super::{authenticator, cluster_credentials, identity_sources};
@@ -85,7 +86,7 @@ fn note_bind(
         None => {}
         // Most likely in use by the node that this file configures.
         Some(error) if error.kind() == ErrorKind::AddrInUse => {
-            notes.push(format!("{key}: {bind} is in use at this moment"));
+            notes.push(format!("{key}: {bind} is currently in use"));
         }
         Some(error) => return Err(config.places.error(key, format!("cannot listen on {bind}: {error}"))),
     }
@@ -110,23 +111,26 @@ fn access_notes(config: &Config, users: Option<usize>) -> Vec<String> {
     let mut notes = Vec::new();
     if config.server.listeners.iter().all(|listener| listener.bind.ip().is_loopback()) {
         notes.push(
-            "only this machine can connect: every listener is on loopback; \
-             bind = \"0.0.0.0:1883\" below [[listener]] lets the network in",
+            "only this machine can connect: every listener is on loopback; bind = \"0.0.0.0:1883\" in [[listener]] \
+             accepts connections from the network",
         );
     }
-    if users == Some(0)
+    let may_have_built_in_users =
+        config.store.is_some() || config.data_dir.as_deref().is_some_and(AccessFile::exists_in);
+    if users.unwrap_or(0) == 0
+        && !may_have_built_in_users
         && !config.identity.has_users()
         && !config.auth.allow_anonymous
         && config.auth.listeners.is_empty()
     {
-        notes.push("nobody can connect: auth.password_file has no user; `flockmq passwd FILE USER` adds one");
+        notes.push("nobody can connect until a user exists: `flockmq users add NAME` creates one");
     }
     let exposed = config.cluster.as_ref().filter(|cluster| !cluster.listen.ip().is_loopback());
     let secret = exposed.and_then(|cluster| cluster.secret.as_ref());
     if secret.is_some_and(|secret| secret.is_example() || secret.is_short()) {
         notes.push(
-            "cluster.secret is short or from the example files, so it can be guessed; \
-             `openssl rand -hex 16` makes one for all nodes",
+            "cluster.secret is short or from the example files, so it can be guessed; `openssl rand -hex 16` \
+             generates one for all nodes",
         );
     }
     let authority =
@@ -137,7 +141,7 @@ fn access_notes(config: &Config, users: Option<usize>) -> Vec<String> {
     {
         notes.push(
             "cluster.tls.ca is also a listener's client_ca, so a client's certificate may be able to join the \
-             cluster; give the nodes an authority of their own",
+             cluster; give the nodes their own CA",
         );
     }
     notes.into_iter().map(str::to_owned).collect()

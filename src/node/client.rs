@@ -27,7 +27,7 @@ pub struct Message {
 #[non_exhaustive]
 pub enum ClientError {
     /// The node has refused it with this Reason Code of MQTT 5.
-    #[error("the node has refused it: {}", .0.name())]
+    #[error("the node refused it: {}", .0.name())]
     Refused(ReasonCode),
     /// The node has stopped, or the client was kicked or taken over. A message may have been published all the same.
     #[error("the connection has ended")]

@@ -87,7 +87,7 @@ impl SourceType for Hook {
     }
 
     fn location(&self) -> String {
-        "the embedding program".to_owned()
+        "the embedding application".to_owned()
     }
 
     fn open(&self, _: &CommonSettings) -> Result<Box<dyn Source>, OpenError> {
@@ -143,7 +143,7 @@ impl Source for Hook {
 async fn call<R>(decide: &Decide<R>, request: R) -> Result<Decision, SourceError> {
     let outcome = AssertUnwindSafe(async { decide(request).await }).catch_unwind().await;
     outcome
-        .unwrap_or_else(|_| Err("the hook has panicked".into()))
+        .unwrap_or_else(|_| Err("the hook panicked".into()))
         .map_err(|error| SourceError::unavailable(&*error))
 }
 

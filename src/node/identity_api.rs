@@ -25,7 +25,7 @@ impl IdentityApi {
     fn login(&self, client: TrialClient) -> Result<Login, String> {
         let listeners = self.listeners.names();
         if let Some(name) = client.listener.as_ref().filter(|name| !listeners.contains(name)) {
-            return Err(format!("there is no listener {name:?}; there are: {}", listeners.join(", ")));
+            return Err(format!("unknown listener {name:?}; the listeners are: {}", listeners.join(", ")));
         }
         let client_id = ClientId::parse(&client.client_id, u16::MAX.into())
             .map_err(|error| format!("client: {error}"))?;

@@ -19,16 +19,16 @@ static STARTED: LazyLock<u64> = LazyLock::new(|| clock::unix_ms() / 1_000);
 flockmq_runtime::metrics! {
     /// The metrics of the machine.
     pub struct MachineMetrics {
-        build: Family<[(&'static str, &'static str); 1], Gauge> = "build_info", "1, with the release of this node";
+        build: Family<[(&'static str, &'static str); 1], Gauge> = "build_info", "Always 1. Label: `version`";
         disk_free: Gauge = "disk_free_bytes", "Free space on the disk of the data directory; 0 without one";
-        disk_size: Gauge = "disk_size_bytes", "Size of the disk of the data directory; 0 without one";
-        cpu: Counter<f64, AtomicU64> = "process_cpu_seconds", "User and system CPU time in seconds";
-        resident: Gauge = "process_resident_memory_bytes", "Resident memory in bytes";
-        virtual_memory: Gauge = "process_virtual_memory_bytes", "Virtual memory in bytes";
-        threads: Gauge = "process_threads", "Threads of the process";
+        disk_size: Gauge = "disk_size_bytes", "Size of the disk of the data directory";
+        cpu: Counter<f64, AtomicU64> = "process_cpu_seconds", "User and system CPU time";
+        resident: Gauge = "process_resident_memory_bytes", "Resident memory";
+        virtual_memory: Gauge = "process_virtual_memory_bytes", "Virtual memory";
+        threads: Gauge = "process_threads", "Number of threads";
         open_files: Gauge = "process_open_fds", "Open file descriptors";
-        open_files_max: Gauge = "process_max_fds", "Limit of the open file descriptors";
-        started: Gauge = "process_start_time_seconds", "Start of the process in Unix seconds";
+        open_files_max: Gauge = "process_max_fds", "Limit of open file descriptors";
+        started: Gauge = "process_start_time_seconds", "Start time of the process, in Unix seconds";
     }
 }
 

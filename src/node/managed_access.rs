@@ -71,7 +71,7 @@ impl ManagedAccess {
         in_force.is_serving = true;
         if 0 < registry.size() {
             let (users, rules, keys) = (registry.count(USER), in_force.rules.total(), registry.count(KEY));
-            info!(users, rules, keys, "users, rules and keys of the API read");
+            info!(users, rules, keys, "built-in users, rules and keys loaded");
         }
         tasks.spawn_essential("access", in_force.run(tasks.clone()));
         tasks.spawn_essential("access-file", store(registry, file, tasks.clone()));
@@ -200,7 +200,7 @@ impl InForce {
     fn apply_rule(&self, id: RuleId, rule: Option<TableRule>, changed: &mut Changed) {
         if let Some(rule) = rule.as_ref().filter(|rule| !rule.is_readable()) {
             let denies_everything = !rule.is_skipped();
-            error!(rule = %id, denies_everything, "a rule is of a later release: upgrade this node");
+            error!(rule = %id, denies_everything, "a rule is from a later release: upgrade this node");
         }
         for rule in self.rules.get(id).iter().chain(&rule) {
             if rule.is_indexed() {
@@ -291,7 +291,7 @@ async fn store(registry: Arc<AccessRegistry>, mut file: Option<Stored>, tasks: T
                 (outcome, file) = written;
             }
             if let (Err(error), None) = (&outcome, registry.store_error()) {
-                error!(%error, "changed users, rules or keys are in force, but not stored");
+                error!(%error, "changed users, rules or keys are in effect, but not stored");
             }
             has_failed = outcome.is_err();
             registry.on_stored(outcome);

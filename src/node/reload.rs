@@ -60,7 +60,7 @@ pub trait Process: Send + Sync + 'static {
     /// The reason for which it cannot.
     #[doc(hidden)]
     fn check_restart(&self) -> Result<(), String> {
-        Err("it is embedded in another program: restart that program".to_owned())
+        Err("it is embedded in another application: restart that application".to_owned())
     }
 
     /// The function that reads an uploaded file of users.
@@ -243,7 +243,7 @@ impl Reloader {
     /// The first problem in the configuration or in a file that it names. Nothing is changed then.
     pub async fn reload(&self) -> Result<Reloaded, String> {
         self.reload_with(None).await.inspect_err(|error| {
-            warn!(%error, "the configuration is not read again: nothing has changed");
+            warn!(%error, "reload failed: nothing has changed");
         })
     }
 
@@ -294,7 +294,7 @@ impl Reloader {
             http_users = reloaded.http_users,
             applied = reloaded.applied.join(" "),
             needs_restart = reloaded.needs_restart.join(" "),
-            "configuration read again"
+            "configuration reloaded"
         );
         reloaded.warnings.iter().for_each(|warning| warn!("{warning}"));
         Ok(reloaded)

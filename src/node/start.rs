@@ -181,7 +181,7 @@ impl Inputs {
         super::streams::check(config)?;
         let authenticator = authenticator(config)?;
         if let Some(users) = authenticator.users() {
-            info!(target: LOG_TARGET, users, "credentials read");
+            info!(target: LOG_TARGET, users, "credentials loaded");
         }
         Ok(Self {
             authenticator,

@@ -16,7 +16,7 @@ pub(super) fn log(config: &Config, mqtt_addresses: &[SocketAddr], http_address: 
     if mqtt_addresses.iter().all(|address| address.ip().is_loopback()) {
         info!(
             target: LOG_TARGET,
-            remedy = "bind = '0.0.0.0:1883' below [[listener]], or --listen 0.0.0.0:1883",
+            remedy = "bind = '0.0.0.0:1883' in [[listener]], or --listen 0.0.0.0:1883",
             "only this machine can connect: every listener is on loopback"
         );
     }
@@ -30,9 +30,9 @@ pub(super) fn log(config: &Config, mqtt_addresses: &[SocketAddr], http_address: 
     let url = dashboard_url(&config.http, http_address);
     if http_address.ip().is_loopback() {
         let from_elsewhere = format!("ssh -L {}:{http_address} HOST", http_address.port());
-        info!(target: LOG_TARGET, url, from_elsewhere, "the dashboard is open to this machine");
+        info!(target: LOG_TARGET, url, from_elsewhere, "the dashboard is reachable from this machine only");
     } else {
-        info!(target: LOG_TARGET, url, "the dashboard is open to the network");
+        info!(target: LOG_TARGET, url, "the dashboard is reachable from the network");
     }
 }
 
@@ -54,8 +54,8 @@ pub(super) fn http_bind_error(config: &Config, error: &BindError) -> ConfigError
     }
     let other = SocketAddr::new(error.bind.ip(), 8090);
     let problem = format!(
-        "{error}; another program, such as zigbee2mqtt or a node, has the dashboard's port: write bind = \"{other}\" \
-         below [http], and give commands that file with --config"
+        "{error}; another application, such as zigbee2mqtt or a node, uses the dashboard's port: set bind = \
+         \"{other}\" in [http], and pass that file to commands with --config"
     );
     config.places.error("http.bind", problem)
 }

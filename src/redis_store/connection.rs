@@ -27,10 +27,10 @@ pub enum RedisError {
     #[error("{0}")]
     Refused(String),
     /// The store lacks commits that the server had confirmed.
-    #[error("the store is damaged: {0}. Restore its data, or restart the node to go on with what is left")]
+    #[error("the store is damaged: {0}. Restore its data, or restart the node to continue with what is left")]
     Behind(String),
     /// The store has another owner.
-    #[error("the store is in use by another process; each node needs a node.name of its own")]
+    #[error("the store is in use by another process; each node needs its own node.name")]
     Fenced,
 }
 
@@ -48,7 +48,7 @@ impl From<RedisFailure> for RedisError {
             "BEHIND" => Self::Behind(details.clone()),
             "DAMAGED" => Self::Refused(format!("the store is damaged: {details}")),
             _ if failure.is_unexplained() => {
-                Self::Refused(format!("the server answers {:?}", format!("{code} {details}")))
+                Self::Refused(format!("the server responded with {:?}", format!("{code} {details}")))
             }
             _ => Self::Refused(failure.to_string()),
         }
@@ -110,7 +110,7 @@ impl Connection {
 
     pub(crate) fn ask<T: FromRedisValue>(&mut self, command: &Cmd) -> Result<T, RedisError> {
         let answer = from_redis_value(self.0.ask(command)?);
-        answer.map_err(|_| RedisError::Unavailable("the answer does not fit the command".to_owned()))
+        answer.map_err(|_| RedisError::Unavailable("the response does not match the command".to_owned()))
     }
 
     /// Runs a command that a server may have disabled; `None` if it is refused.

@@ -21,7 +21,7 @@ pub(crate) fn check(connection: &mut Connection, fsync: Fsync) -> Result<(), Red
         return refuse("Redis Cluster is not supported");
     }
     if field(&info, "role") == Some("slave") {
-        return refuse("the server is a replica: name its primary");
+        return refuse("the server is a replica: use its primary");
     }
     // The other policies evict only keys that expire.
     if let Some(policy) = field(&info, "maxmemory_policy").filter(|it| it.starts_with("allkeys")) {

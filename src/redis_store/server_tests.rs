@@ -158,7 +158,7 @@ fn a_commit_without_an_answer_is_no_damage_and_cannot_undo_a_later_one() {
         let mut store = RedisStore::open(settings).unwrap();
         let outcomes = (put(&mut store, b"old"), put(&mut store, b"new"));
         drop(store);
-        check_error(outcomes.0, "connection is lost");
+        check_error(outcomes.0, "connection was lost");
         outcomes.1.unwrap();
         cut.join().unwrap()
     });

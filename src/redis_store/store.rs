@@ -205,7 +205,7 @@ impl RemoteStore for RedisStore {
     fn begin_import(&self) -> Result<(), EngineError> {
         if self.header.damage.as_deref() != Some(INTERRUPTED) && !self.page(b"-", b"+")?.0.is_empty() {
             return Err(EngineError(format!(
-                "{self} is there already: delete its keys, or choose another store.prefix"
+                "{self} already exists: delete its keys, or choose another store.prefix"
             )));
         }
         self.with(|client| client.commit([Change::Clear, Change::Meta("importing", "1")]))

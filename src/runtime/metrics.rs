@@ -160,76 +160,79 @@ impl Metrics {
     #[must_use]
     pub fn new() -> Self {
         let mut catalog = Catalog::new();
-        let by_reason: Family<ReasonLabel, Counter> =
-            catalog.register("messages_dropped", "Message copies removed without delivery");
+        let by_reason: Family<ReasonLabel, Counter> = catalog.register(
+            "messages_dropped",
+            "Messages removed without delivery, once per recipient. Label: `reason`",
+        );
         let takeover_seconds = Histogram::new(exponential_buckets(0.000_5, 4.0, 8));
-        catalog.registry.register(
+        catalog.register_handle(
             "takeover_seconds",
-            "How long clients waited for peers before their CONNACK",
+            "Time that CONNECTs waited for peers and for their session",
             takeover_seconds.clone(),
         );
-        catalog.registry.register(
+        catalog.register_handle(
             "log_lines_dropped",
-            "Lines that could not be written to the log",
+            "Lines that did not reach the log or stderr",
             crate::logs::LINES_DROPPED.clone(),
         );
         Self {
             incidents: Incidents::default(),
             black_box: BlackBox::default(),
-            ledger: Ledger::new(&mut catalog.registry),
-            spans: Spans::new(&mut catalog.registry),
-            tls: TlsMetrics::new(&mut catalog.registry),
+            ledger: Ledger::new(&mut catalog),
+            spans: Spans::new(&mut catalog),
+            tls: TlsMetrics::new(&mut catalog),
             extension: OnceLock::new(),
-            backlogs: BacklogMetrics::new(&mut catalog.registry),
+            backlogs: BacklogMetrics::new(&mut catalog),
             traffic: TrafficMetrics::new(&mut catalog),
             connections: catalog.register("connections", "Connected MQTT clients"),
-            connects: catalog.register("connects", "CONNECTs that were accepted"),
+            connects: catalog.register("connects", "Accepted CONNECTs"),
             connections_refused: catalog.register(
-                "connections_refused",
-                "Network connections refused or closed before an accepted CONNECT",
+                "connections_refused", "Connections closed before a CONNECT was accepted. Label: `reason`",
             ),
-            sockets: catalog.register("sockets", "Network connections that were accepted"),
-            sessions: catalog.register("sessions", "Sessions, connected or not"),
+            sockets: catalog.register("sockets", "Accepted network connections, whatever their outcome"),
+            sessions: catalog.register("sessions", "Sessions, online or offline"),
             queued: Level::of(
-                catalog.register("queued_messages", "Copies that wait in the queues of this node's clients"),
+                catalog.register("queued_messages", "Queue depth: messages in client queues, excluding those in flight"),
             ),
             queued_bytes: Level::of(
-                catalog.register("queued_bytes", "Bytes of the message copies in client queues"),
+                catalog.register("queued_bytes", "Size of the queued messages, as counted for `mqtt.max_queue_bytes`"),
             ),
             queued_memory_bytes: catalog.register(
-                "queued_memory_bytes",
-                "Bytes of client queues that are in memory; the rest is in the data directory only",
+                "queued_memory_bytes", "Queue memory, with 128 bytes of overhead per message; excludes messages on disk only",
             ),
             outbox_bytes: Level::of(
                 catalog.register(
-                    "outbox_bytes",
-                    "Bytes waiting for the sockets of clients that read too slowly",
+                    "outbox_bytes", "Bytes in the send buffers of slow clients, at most `sessions.max_outbox_memory`",
                 ),
             ),
-            routes: catalog.register("routes", "Entries of the replicated route table"),
+            routes: catalog.register("routes", "Entries in the route table, including this node's"),
             bytes_received: catalog.register("bytes_received", "Bytes read from clients"),
             bytes_sent: catalog.register("bytes_sent", "Bytes written to clients"),
-            packets_received: catalog.register("packets_received", "Packets from clients"),
-            packets_sent: catalog.register("packets_sent", "Packets for clients"),
+            packets_received: catalog.register("packets_received", "MQTT packets of every type from clients"),
+            packets_sent: catalog.register("packets_sent", "MQTT packets of every type to clients"),
             payload_bytes_received: catalog
-                .register("payload_bytes_received", "Bytes of the payloads of messages from clients"),
+                .register("payload_bytes_received", "Payload bytes from clients"),
             payload_bytes_sent: catalog
-                .register("payload_bytes_sent", "Bytes of the payloads of messages for clients"),
-            throttled: catalog.register("throttled", "Pauses of clients that sent more than they may"),
+                .register("payload_bytes_sent", "Payload bytes to clients"),
+            throttled: catalog.register("throttled",
+                "Times that backpressure slowed a publisher down. The reason is `messages` \
+                 (`mqtt.max_message_rate`), `bytes` (`mqtt.max_byte_rate`), `link` (a peer fell behind), `standby` \
+                 (a standby fell behind), `store` (the disk was too slow) or `pause` (a retained message was held \
+                 for a second after the node had stalled). Label: `reason`"),
             throttled_seconds: catalog.register(
-                "throttled_seconds",
-                "How long clients were held back because they sent more than they may",
+                "throttled_seconds", "Total time for which publishers were paused",
             ),
             retained_refused: catalog.register(
                 "retained_refused",
-                "Retained messages of other nodes that this node had no room for",
+                "Arrivals of peers' retained messages that exceeded this node's `[retained]` limits; in `fetch` \
+                 mode, messages that a new subscription had no room for",
             ),
-            delayed: catalog.register("delayed", "Delayed messages that are not due yet"),
-            messages_received: catalog.register("messages_received", "PUBLISH packets accepted from clients"),
-            messages_delivered: catalog.register("messages_delivered", "Message copies handed to clients"),
-            messages_forwarded: catalog.register("messages_forwarded", "Message copies sent to peers"),
+            delayed: catalog.register("delayed", "Pending delayed messages (`$delayed/…`)"),
+            messages_received: catalog.register("messages_received", "PUBLISH packets accepted from clients of this node"),
+            messages_delivered: catalog.register("messages_delivered", "Deliveries to clients of this node"),
+            messages_forwarded: catalog.register("messages_forwarded", "Messages for peers, once per peer, including those still queued"),
             messages_from_peers: catalog
-                .register("messages_from_peers", "Message copies that arrived from peers"),
+                .register("messages_from_peers", "Messages that arrived from peers"),
             dropped: DROP_REASONS.map(|(_, reason)| by_reason.get_or_create(&ReasonLabel { reason }).clone()),
             takeover_seconds,
             released: ReleasedMetrics::new(&mut catalog),
@@ -244,6 +247,13 @@ impl Metrics {
     /// The name belongs to a metric of another type.
     pub fn register<M: Metric + Clone + Default>(&self, name: &'static str, help: &str) -> M {
         self.catalog.lock().register(name, help)
+    }
+
+    /// All registered metrics, including those with labels that have no sample yet.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn descriptions(&self) -> Vec<catalog::Description> {
+        self.catalog.lock().descriptions()
     }
 
     /// The counter of one drop reason.

@@ -8,16 +8,17 @@ pub(crate) type ListenerLabel = [(&'static str, String); 1];
 flockmq_runtime::metrics! {
     /// The metrics of listeners.
     pub struct ServerMetrics {
-        batching: Gauge = "batching", "Whether the node handles its events in batches at present";
-        connections_delayed: Counter = "connections_delayed",
-            "Network connections delayed because too many arrived at once";
-        connects_held: Counter = "connects_held", "CONNECTs that have waited for the end of a transient fault";
-        listener_connections: Family<ListenerLabel, Gauge> = "listener_connections", "Open connections of each listener";
-        listener_accepted: Family<ListenerLabel, Counter> = "listener_accepted", "Connections that each listener has accepted";
+        batching: Gauge = "batching", "1 while the node handles its events in batches";
+        connections_delayed: Counter = "connections_delayed", "Connections delayed by `listener.max_connect_rate`";
+        connects_held: Counter = "connects_held", "CONNECTs that were held during a fault";
+        listener_connections: Family<ListenerLabel, Gauge> = "listener_connections",
+            "Open connections, including those in their handshake. Label: `listener`";
+        listener_accepted: Family<ListenerLabel, Counter> = "listener_accepted",
+            "Connections that were accepted for a handshake. Label: `listener`";
         listener_bytes_received: Family<ListenerLabel, Counter> = "listener_bytes_received",
-            "Bytes read from the clients of each listener";
+            "Bytes read from clients. Label: `listener`";
         listener_bytes_sent: Family<ListenerLabel, Counter> = "listener_bytes_sent",
-            "Bytes written to the clients of each listener";
+            "Bytes written to clients. Label: `listener`";
     }
 }
 

@@ -306,5 +306,5 @@ async fn accept(
         }
     }
     drop(port);
-    info!(%bind, "not listening any more");
+    info!(%bind, "stopped listening");
 }

@@ -153,7 +153,7 @@ impl State {
             if self.followed.as_mut().is_some_and(|followed| !std::mem::replace(&mut followed.has_gap, true))
             {
                 let client = Some(self.client.as_str());
-                let detail = "the trace began amid a backlog for the client: its packets are not shown";
+                let detail = "the trace started during a backlog for the client: its packets are not shown";
                 tracer.record(
                     |target| target.wants(client, None),
                     &TraceStep::new("gap", detail).of(client, None),

@@ -92,9 +92,9 @@ impl Exporter {
             let error = outcome.err().map(|error| failure.unwrap_or_else(|| error.to_string()));
             match &error {
                 Some(error) if !was_failing => {
-                    warn!(error, "spans are lost: the OpenTelemetry collector does not take them")
+                    warn!(error, "spans are lost: the OpenTelemetry collector does not accept them")
                 }
-                None if was_failing => info!("the OpenTelemetry collector takes spans again"),
+                None if was_failing => info!("the OpenTelemetry collector accepts spans again"),
                 _ => {}
             }
             was_failing = error.is_some();

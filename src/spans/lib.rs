@@ -65,7 +65,7 @@ impl Exporter {
     /// # Errors
     /// An endpoint is set.
     pub fn new(settings: &Settings) -> Result<Option<Self>, String> {
-        let error = "this program is built without OpenTelemetry: build it with `--features opentelemetry`";
+        let error = "this binary was built without OpenTelemetry: build it with `--features opentelemetry`";
         settings.endpoint.as_ref().map_or(Ok(None), |_| Err(error.to_owned()))
     }
 

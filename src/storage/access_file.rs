@@ -27,6 +27,12 @@ pub struct AccessFile {
 }
 
 impl AccessFile {
+    /// Whether a node has stored entries in this data directory.
+    #[must_use]
+    pub fn exists_in(data_dir: &Path) -> bool {
+        data_dir.join(NAME).exists()
+    }
+
     /// Reads the body; `None` if there is no file.
     ///
     /// # Errors
@@ -49,8 +55,8 @@ impl AccessFile {
     #[must_use]
     pub fn damaged(&self, problem: &str) -> EngineError {
         EngineError(format!(
-            "{} is damaged: {problem}. It has the users, rules and keys of the API: copy it from a stopped node or \
-             a backup, or remove it to get them from the peers",
+            "{} is damaged: {problem}. It holds the built-in users, rules and keys: copy it from a stopped node or a \
+             backup, or remove it to get them from the peers",
             self.path().display()
         ))
     }
@@ -112,7 +118,7 @@ fn checksum(body: &[u8]) -> u32 {
 
 /// The body that the header vouches for. Bytes behind it are from an append that was never confirmed.
 fn body_of(bytes: &[u8]) -> Result<&[u8], &'static str> {
-    let short = "it is cut short";
+    let short = "it is truncated";
     let rest = bytes.strip_prefix(MAGIC).ok_or("it has an unknown format")?;
     let (len, rest) = rest.split_first_chunk().ok_or(short)?;
     let (sum, rest) = rest.split_first_chunk().ok_or(short)?;

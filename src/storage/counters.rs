@@ -6,17 +6,14 @@ flockmq_runtime::metrics! {
     /// The metrics of the data directory.
     pub struct StorageMetrics {
         storage_commits: Counter = "storage_commits", "Commits to the data directory";
-        storage_writes: Counter = "storage_writes",
-            "Keys that commits to the data directory wrote or removed";
-        storage_errors: Counter = "storage_errors",
-            "Commits to the data directory that the disk refused; each is tried again";
-        storage_failing: Gauge = "storage_failing", "Whether the data directory cannot be written at present";
+        storage_writes: Counter = "storage_writes", "Keys written or removed";
+        storage_errors: Counter = "storage_errors", "Failed commits, which are retried, and failed reads";
+        storage_failing: Gauge = "storage_failing", "1 while the disk is failing or nearly full";
         storage_restored_commits: Counter = "storage_restored_commits",
-            "Commits that Redis had lost, and that the node has written again";
+            "Commits that Redis had lost, and that the node has rewritten";
         storage_missing_commits: Gauge = "storage_missing_commits",
-            "Commits that Redis has lost, and that the node cannot write again";
-        storage_waiting: Gauge = "storage_waiting", "Changes that are not in the data directory yet";
-        storage_waiting_bytes: Gauge = "storage_waiting_bytes",
-            "Memory of the changes that are not in the data directory yet, in bytes";
+            "Commits that Redis has lost and the node cannot restore; `/health/live` fails while it is above 0";
+        storage_waiting: Gauge = "storage_waiting", "Uncommitted changes";
+        storage_waiting_bytes: Gauge = "storage_waiting_bytes", "Memory used by uncommitted changes";
     }
 }

@@ -100,7 +100,7 @@ impl Disk {
         if last_commit < acknowledged && !seeded_bugs::has(Bug::DamageIgnored) {
             return Err(EngineError(format!(
                 "{} is damaged: it ends with commit {last_commit}, and commit {acknowledged} was acknowledged. \
-                 Restore it from a copy; or remove {} to go on with what is left. {}",
+                 Restore it from a copy, or remove {} to continue with what is left. {}",
                 directory.display(),
                 mark_path.display(),
                 advice(data_dir)
@@ -197,7 +197,8 @@ fn open_torn(data_dir: &Path, error: EngineError) -> Result<Opened, EngineError>
     }
     drop(opened);
     copy.cut_journals(journal_bytes)?;
-    warn!(%error, journal_bytes, "the last commit was written in part, and is left out: it was never acknowledged");
+    warn!(%error, journal_bytes, "the last commit was only partly written, and is discarded: it was never \
+         acknowledged");
     Opened::open(&data_dir.join(STORE_DIRECTORY), TABLE_BYTES_MAX, WORKERS)
 }
 
@@ -352,7 +353,7 @@ impl Opened {
 
 fn damaged(data_dir: &Path, error: &EngineError) -> EngineError {
     EngineError(format!(
-        "{} cannot be opened: {error}. Restore it from a copy; or move it away to start without sessions and \
+        "{} cannot be opened: {error}. Restore it from a copy, or move it away to start without sessions and \
          retained messages. {}",
         data_dir.join(STORE_DIRECTORY).display(),
         advice(data_dir)
@@ -369,7 +370,7 @@ pub fn unreadable(data_dir: &Path, error: &EngineError) -> EngineError {
 fn advice(data_dir: &Path) -> String {
     let data_dir = data_dir.display();
     format!(
-        "`flockmq store check {data_dir}` says what is damaged, `flockmq store export` saves what is left"
+        "`flockmq store check {data_dir}` shows what is damaged, and `flockmq store export` salvages what is left"
     )
 }
 

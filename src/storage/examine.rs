@@ -116,7 +116,7 @@ pub(super) fn examine(
         opened.get(FORMAT_KEY).ok().flatten().as_deref()
     {
         return Err(EngineError(format!(
-            "{} is of an earlier release, in format {older}: start a node with it first, which brings it up to date",
+            "{} is from an earlier release, in format {older}: start a node with it first, which converts it",
             store.display()
         )));
     }
@@ -339,7 +339,7 @@ impl Reading<'_> {
                     None if self.bodies.contains(&copy.body) => {
                         json!({ "kind": "copy", "session": session, "message": copy.body })
                     }
-                    None => return Err(Malformed("message that a session waits for")),
+                    None => return Err(Malformed("queued message of a session")),
                 };
                 self.findings.waiting += 1;
                 Ok(what)

@@ -142,7 +142,7 @@ pub fn import(data_dir: &Path, moment: Moment, text: &mut dyn BufRead) -> Result
     for name in [STORE_DIRECTORY, MARK_FILE] {
         let path = data_dir.join(name);
         if path.exists() {
-            let problem = format!("{} is there already: move it away, or import elsewhere", path.display());
+            let problem = format!("{} already exists: move it away, or import elsewhere", path.display());
             return Err(EngineError(problem));
         }
     }
@@ -200,7 +200,7 @@ fn fill(engine: &mut dyn Engine, moment: Moment, text: &mut dyn BufRead) -> Resu
     };
     let (_, line) = next_line()?;
     let first: First = serde_json::from_slice(&line)
-        .map_err(|_| EngineError("this is no export of a store: line 1 does not say so".to_owned()))?;
+        .map_err(|_| EngineError("this is not an export of a store: line 1 lacks the header".to_owned()))?;
     if first.flockmq_store_export != EXPORT_VERSION {
         let version = first.flockmq_store_export;
         let problem = format!("the export has version {version}, this release knows {EXPORT_VERSION}");
@@ -211,7 +211,7 @@ fn fill(engine: &mut dyn Engine, moment: Moment, text: &mut dyn BufRead) -> Resu
         let (number, line) = next_line()?;
         let wrong = |problem: String| EngineError(format!("line {number}: {problem}"));
         if line.is_empty() {
-            return Err(wrong("the export ends too early: its last line is missing".to_owned()));
+            return Err(wrong("the export is truncated: its last line is missing".to_owned()));
         }
         if let Ok(last) = serde_json::from_slice::<Last>(&line) {
             if last.entries != entries {

@@ -237,7 +237,7 @@ fn read(path: &Path) -> Result<Option<Incarnation>, DataDirError> {
     let text = fs::read_to_string(path).map_err(|error| io_error("read", path, error))?;
     let stored: Stored = serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
     if stored.form != FORM {
-        return Err(damaged(format!("its form is {}, this version knows {FORM}", stored.form)));
+        return Err(damaged(format!("its format is {}, this version knows {FORM}", stored.form)));
     }
     let node = u128::from_str_radix(&stored.node, 16).map_err(|error| damaged(format!("node: {error}")))?;
     Ok(Some(Incarnation { node, incarnation: stored.incarnation }))

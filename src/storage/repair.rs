@@ -39,7 +39,7 @@ pub(super) fn repair(store: &Path) -> Result<Vec<String>, EngineError> {
     let mut damage = Vec::new();
     let version = store.join("version");
     if read_at_most(&version, VERSION.len() as u64).ok().flatten().as_deref() != Some(VERSION) {
-        damage.push("the file `version` is damaged, and holds nothing of yours".to_owned());
+        damage.push("the file `version` is damaged, but holds no user data".to_owned());
         fs::write(&version, VERSION)?;
     }
     let keyspaces = store.join("keyspaces");
@@ -49,8 +49,7 @@ pub(super) fn repair(store: &Path) -> Result<Vec<String>, EngineError> {
         Keyspace::of(&keyspaces, *number).repair(&mut damage)?;
     }
     if !names {
-        damage
-            .push("the list of keyspaces (`keyspaces/0`) is damaged, and holds nothing of yours".to_owned());
+        damage.push("the list of keyspaces (`keyspaces/0`) is damaged, but holds no user data".to_owned());
         write_names(store, &numbers)?;
     }
     Ok(damage)
@@ -235,7 +234,7 @@ fn sound_entries(mut bytes: &[u8]) -> Vec<InternalValue> {
 }
 
 fn read_manifest(keyspace: &Path) -> Result<Vec<Vec<Vec<u64>>>, EngineError> {
-    let damaged = || EngineError("it ends too early".to_owned());
+    let damaged = || EngineError("it is truncated".to_owned());
     let current = read_whole(&keyspace.join("current"))?;
     let version = current.first_chunk().ok_or_else(damaged)?;
     let path = keyspace.join(format!("v{}", u64::from_le_bytes(*version)));
@@ -265,8 +264,7 @@ fn read_manifest(keyspace: &Path) -> Result<Vec<Vec<Vec<u64>>>, EngineError> {
 }
 
 fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], EngineError> {
-    let (taken, rest) =
-        bytes.split_first_chunk().ok_or_else(|| EngineError("it ends too early".to_owned()))?;
+    let (taken, rest) = bytes.split_first_chunk().ok_or_else(|| EngineError("it is truncated".to_owned()))?;
     *bytes = rest;
     Ok(*taken)
 }

@@ -43,7 +43,7 @@ impl fmt::Display for Room {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const MIB: u64 = 1 << 20;
         let (free, reserve) = (self.free / MIB, self.reserve / MIB);
-        write!(f, "{free} MiB are left, and {reserve} MiB are kept for deletions (disk_reserve)")
+        write!(f, "{free} MiB are left, and {reserve} MiB are reserved for deletions (disk_reserve)")
     }
 }
 

@@ -21,7 +21,7 @@ const COMMIT_ENTRIES: usize = 1_024;
 /// The directory exists, or cannot be written.
 pub fn seed(data_dir: &Path, moment: Moment, writes: &[Write]) -> Result<(), EngineError> {
     if data_dir.exists() {
-        return Err(EngineError(format!("{} is there already", data_dir.display())));
+        return Err(EngineError(format!("{} already exists", data_dir.display())));
     }
     let _lock = DataDir::open(data_dir).map_err(|error| EngineError(error.to_string()))?;
     let mut disk = Disk::open(data_dir)?;

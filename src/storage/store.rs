@@ -417,9 +417,9 @@ impl Store {
             match self.backlog.is_stuck() {
                 true => warn!(
                     writes,
-                    "the data directory does not answer: messages that it must keep are refused"
+                    "the data directory does not respond: messages that must be stored are refused"
                 ),
-                false => info!("the data directory answers again"),
+                false => info!("the data directory responds again"),
             }
         }
     }
@@ -461,7 +461,7 @@ impl Store {
     #[must_use]
     pub fn obstacle(&self) -> Option<String> {
         if self.backlog.is_stuck() {
-            return Some("the disk does not answer".to_owned());
+            return Some("the disk does not respond".to_owned());
         }
         let open = self.open.lock();
         let shortage = || open.shortage.map(|room| format!("the disk is nearly full: {room}"));

@@ -152,7 +152,7 @@ impl Writer {
         match taken_up.and_then(|()| self.commit()) {
             Ok(()) => {
                 if std::mem::take(&mut self.is_failing) {
-                    info!("the data directory can be written again");
+                    info!("the data directory is writable again");
                 }
                 self.store.on_commit(self.ticket, std::mem::take(&mut self.load));
                 for reading in std::mem::take(&mut self.doubted) {
@@ -167,7 +167,7 @@ impl Writer {
             }
             Err(error) => {
                 if !std::mem::replace(&mut self.is_failing, true) {
-                    error!(%error, "the data directory cannot be written: messages that it must keep are refused");
+                    error!(%error, "the data directory cannot be written: messages that must be stored are refused");
                 }
                 self.store.counters.storage_errors.inc();
                 self.store.counters.storage_failing.set(1);
@@ -183,9 +183,9 @@ impl Writer {
         self.store.counters.storage_failing.set(i64::from(shortage.is_some()));
         match (before.shortage, shortage) {
             (None, Some(room)) => {
-                warn!("the disk is nearly full: {room}. Messages that the node must keep are refused")
+                warn!("the disk is nearly full: {room}. Messages that must be stored are refused")
             }
-            (Some(_), None) => info!("the disk has room again for messages that the node must keep"),
+            (Some(_), None) => info!("the disk has free space again"),
             (None, None) | (Some(_), Some(_)) => {}
         }
         if before.shortage.is_some() || shortage.is_some() {
@@ -231,7 +231,7 @@ impl Writer {
             return Err(error.clone());
         }
         self.engine.commit(&Batch::default(), self.store.syncs())?;
-        error!(%error, "a part of the store cannot be read, so messages that wait there are lost");
+        error!(%error, "a part of the store cannot be read, so the messages queued there are lost");
         self.store.counters.storage_errors.inc();
         let moment = (self.clock)();
         for write in std::mem::take(&mut self.writes) {
@@ -280,7 +280,7 @@ impl Writer {
                     match copy {
                         Ok(copy) => copies.push((place, copy.ok_or(Absent::Gone))),
                         Err(error) => {
-                            error!(session, place, %error, "a message that waits cannot be read: it is lost");
+                            error!(session, place, %error, "a queued message cannot be read: it is lost");
                             self.store.counters.storage_errors.inc();
                             copies.push((place, Err(Absent::Unreadable)));
                         }
@@ -304,7 +304,8 @@ impl Writer {
                 for topic in topics {
                     let message = scribe::read_retained(&mut *self.engine, &self.batch, moment, &topic);
                     let message = message.inspect_err(|error| {
-                        error!(topic = topic.as_str(), %error, "a retained message cannot be read: nobody gets it");
+                        error!(topic = topic.as_str(), %error, "a retained message cannot be read: it is not \
+                             delivered");
                         self.store.counters.storage_errors.inc();
                     });
                     messages.push(message.unwrap_or(None));

@@ -280,7 +280,7 @@ fn a_retained_message_waits_and_can_be_deleted() {
     assert_eq!((&message["payload"], &message["retain"]), (&json!("kept"), &json!(true)));
     publish(&["-n"]);
     let nothing = node.run(&["sub", "-t", "r", "-C", "1", "-W", "300ms"], "");
-    failed(&nothing, 1, &["only 0 of 1 messages came within 300ms"]);
+    failed(&nothing, 1, &["only 0 of 1 messages arrived within 300ms"]);
 }
 
 #[test]
@@ -344,7 +344,7 @@ fn unreachable_node_error_names_the_address_and_flag() {
     failed(&run(&["sub", "-h", &nowhere, "-t", "a"], &[], ""), 1, &[&nowhere, "--broker"]);
     failed(&run(&["cluster", "status", "--node", &nowhere], &[], ""), 1, &[&nowhere, "--node"]);
     let wait = ["cluster", "wait", "--nodes", "1", "--timeout", "0.2", "--node", &nowhere];
-    failed(&run(&wait, &[], ""), 1, &["not reached within 200ms", &nowhere]);
+    failed(&run(&wait, &[], ""), 1, &["timed out after 200ms", &nowhere]);
 }
 
 #[test]
@@ -370,7 +370,7 @@ fn standalone_node_is_live_ready_and_converged() {
     assert_eq!(routes, json!({ "routes": [] }));
     succeeded(&node.run(&["cluster", "wait", "--converged", "--nodes", "1", "--timeout", "5"], ""));
     let two = node.run(&["cluster", "wait", "--converged", "--nodes", "2", "--timeout", "0.3"], "");
-    failed(&two, 1, &["not reached within 300ms: 1 of 2 nodes live"]);
+    failed(&two, 1, &["timed out after 300ms: 1 of 2 nodes live"]);
 }
 
 #[test]
@@ -433,7 +433,7 @@ fn an_address_or_directory_that_cannot_be_used_is_named_with_its_line() {
 fn demo_once_delivers_a_message_across_three_nodes() {
     let output = run(&["demo", "--once"], &[], "");
     let said = succeeded(&output);
-    assert!(said.contains("a message that crossed the flock"), "{said}");
+    assert!(said.contains("a message that crossed the cluster"), "{said}");
     assert!(!said.contains("MQTT "), "no addresses of nodes that are gone: {said}");
     assert!(output.stderr.is_empty(), "{output:?}");
 }

@@ -66,16 +66,16 @@ fn limits_that_contradict_each_other_are_refused() {
     );
     check(
         "[mqtt]\nsession_expiry_max = \"500ms\"",
-        "node.toml:2: mqtt.session_expiry_max: MQTT counts whole seconds here",
+        "node.toml:2: mqtt.session_expiry_max: must be a whole number of seconds",
     );
     check(
         "[mqtt]\nresponse_information = \"a\\u0000\"",
-        "node.toml:2: mqtt.response_information: MQTT has no texts with U+0000 or more than 65535 bytes",
+        "node.toml:2: mqtt.response_information: MQTT string cannot contain U+0000 or exceed 65535 bytes",
     );
     check(
         "[[rewrite]]\nsource = \"a\"\npattern = \"a\"\ntarget = \"$SYS/a\"",
-        "node.toml:4: rewrite.0.target: a message could not be published to it: topics that begin with $ are the \
-         node's own",
+        "node.toml:4: rewrite.0.target: a message could not be published to it: topics that begin with $ \
+         are reserved for the broker",
     );
 }
 
@@ -269,16 +269,16 @@ fn listener_keys_must_fit_its_type() {
     for (lines, error) in [
         (
             "type = \"tls\"",
-            "2: listener.0.type: needs [listener.tls] with cert and key; `flockmq cert demo` makes them",
+            "2: listener.0.type: needs [listener.tls] with cert and key; `flockmq cert demo` creates them",
         ),
         (tls, "3: listener.0.tls.cert: needs a listener of type tls, wss or quic"),
         (
             "type = \"wss\"\n[listener.tls]\ncert = \"c\"",
-            "3: listener.0.tls.key: is missing: the file of the private key; `flockmq cert demo` makes one",
+            "3: listener.0.tls.key: is missing: the file of the private key; `flockmq cert demo` creates one",
         ),
         (
             &format!("type = \"tls\"\n{tls}\nuser_name = \"cn\""),
-            "6: listener.0.tls.user_name: needs client_ca, the authority of the clients",
+            "6: listener.0.tls.user_name: needs client_ca, the CA of the client certificates",
         ),
         (
             &format!("type = \"tls\"\n{tls}\nclientca = \"x\""),
@@ -305,7 +305,7 @@ fn listener_keys_must_fit_its_type() {
         ),
         (
             &format!("type = \"tls\"\n{tls}\nlegacy_certificates = true"),
-            "6: listener.0.tls.legacy_certificates: needs client_ca, the authority of the clients",
+            "6: listener.0.tls.legacy_certificates: needs client_ca, the CA of the client certificates",
         ),
         ("type = \"unix\"", "1: listener.0.bind: is missing: the path of the socket"),
         (
@@ -401,12 +401,12 @@ fn tls_between_nodes_needs_three_files_and_no_secret() {
     let pair = "[cluster.tls]\ncert = \"node.crt\"\nkey = \"node.key\"\n";
     check(
         pair,
-        "node.toml:1: cluster.tls.ca: is missing: the file of the authority that issues the nodes' certificates",
+        "node.toml:1: cluster.tls.ca: is missing: the certificate of the CA that issues the nodes' certificates",
     );
     let whole = format!("{pair}ca = \"ca.crt\"");
     check(
         &format!("[cluster]\nsecret = \"hush\"\n{whole}"),
-        "node.toml:4: cluster.tls.cert: TLS takes the place of the secret: remove cluster.secret and cluster.secret_file",
+        "node.toml:4: cluster.tls.cert: TLS replaces the secret: remove cluster.secret and cluster.secret_file",
     );
     let exposed = format!("[cluster]\nlisten = \"10.0.0.5:7946\"\n{whole}");
     assert!(load_with(&exposed, &[], &Overrides::default()).unwrap().cluster.unwrap().tls.is_some());
@@ -416,7 +416,7 @@ fn tls_between_nodes_needs_three_files_and_no_secret() {
 fn the_accepted_secret_stands_beside_a_secret_and_is_never_shown() {
     check(
         "[cluster]\naccepted_secret = \"hush\"",
-        "node.toml:2: cluster.accepted_secret: needs cluster.secret or cluster.secret_file beside it",
+        "node.toml:2: cluster.accepted_secret: needs cluster.secret or cluster.secret_file",
     );
     let both = "[cluster]\nsecret = \"old\"\naccepted_secret = \"hush\"\n";
     check(
@@ -535,7 +535,7 @@ fn invalid_rewrite_rule_is_reported_with_key_and_reason() {
     load_with(&rule("", ""), &[], &Overrides::default()).expect("unchanged it is right");
     check(
         &rule("source", "a/#/b"),
-        "node.toml:2: rewrite.0.source: # fills a level of its own, the last one",
+        "node.toml:2: rewrite.0.source: # must be a whole level, and the last one",
     );
     check(
         &rule("pattern", "a/(.*"),
@@ -548,12 +548,12 @@ fn invalid_rewrite_rule_is_reported_with_key_and_reason() {
     );
     check(
         &rule("target", "b/#"),
-        "node.toml:4: rewrite.0.target: a message could not be published to it: a Topic Name does not hold the \
-         wildcards + and #",
+        "node.toml:4: rewrite.0.target: a message could not be published to it: a topic name must not \
+         contain the wildcards + and #",
     );
     check(
         &format!("{}[[rewrite]]\n\nsource = 'a'\npattern = 'a'", rule("", "")),
-        "node.toml:5: rewrite.1.target: has to be set",
+        "node.toml:5: rewrite.1.target: must be set",
     );
     check(
         &format!("{}action = 'both'", rule("", "")),
@@ -566,15 +566,15 @@ fn invalid_rewrite_rule_is_reported_with_key_and_reason() {
     check_environment(
         "",
         &[("FLOCKMQ__REWRITE__0__SOURCE", "a")],
-        "FLOCKMQ__REWRITE__0__SOURCE: rewrite.0.pattern: has to be set",
+        "FLOCKMQ__REWRITE__0__SOURCE: rewrite.0.pattern: must be set",
     );
     let many = rule("", "").repeat(257);
-    check(&many, "node.toml:1026: rewrite.256.source: there are 256 rules already");
+    check(&many, "node.toml:1026: rewrite.256.source: the limit of 256 rules is reached");
 }
 
 #[test]
 fn invalid_auto_subscribe_is_reported_with_key_and_reason() {
-    check("[[auto_subscribe]]\nqos = 1", "node.toml:1: auto_subscribe.0.filter: has to be set");
+    check("[[auto_subscribe]]\nqos = 1", "node.toml:1: auto_subscribe.0.filter: must be set");
     check(
         "[[auto_subscribe]]\nfilter = 'a/${name}'",
         "node.toml:2: auto_subscribe.0.filter: nothing is called \"name\" here: ${clientid} and ${username} are, \
@@ -582,11 +582,11 @@ fn invalid_auto_subscribe_is_reported_with_key_and_reason() {
     );
     check(
         "[[auto_subscribe]]\nfilter = '$share//a'",
-        "node.toml:2: auto_subscribe.0.filter: a Share Name has at least one character",
+        "node.toml:2: auto_subscribe.0.filter: a share name must not be empty",
     );
     check(
         "[[auto_subscribe]]\nfilter = '$share/g/a'\nno_local = true",
-        "node.toml:3: auto_subscribe.0.no_local: a shared subscription has no such option",
+        "node.toml:3: auto_subscribe.0.no_local: a shared subscription does not support this option",
     );
     check(
         "[[auto_subscribe]]\nfilter = 'a'\nqos = 3",
@@ -597,7 +597,7 @@ fn invalid_auto_subscribe_is_reported_with_key_and_reason() {
         "node.toml:3: auto_subscribe.0.retain_handling: -1 is out of range: from 0 to 2",
     );
     let many = "[[auto_subscribe]]\nfilter = 'a'\n".repeat(65);
-    check(&many, "node.toml:130: auto_subscribe.64.filter: there are 64 of them already");
+    check(&many, "node.toml:130: auto_subscribe.64.filter: the limit of 64 is reached");
 }
 
 #[test]
@@ -610,13 +610,13 @@ fn invalid_auth_rule_is_reported_with_key_and_line() {
         "action = \"read\"",
         "action: expected \"all\" or \"publish\" or \"subscribe\", found \"read\"",
     );
-    check_rule("topic = [\"a\", \"a#\"]", "topic.1: # fills a level of its own, the last one");
+    check_rule("topic = [\"a\", \"a#\"]", "topic.1: # must be a whole level, and the last one");
     check_rule(
         "topic = [\"$delayed/5/a\"]",
-        "topic.0: rules see the topic without $delayed/ and the seconds: leave them out",
+        "topic.0: rules see the topic without $delayed/ and the seconds: omit them",
     );
     check_rule("user = [\"\"]", "user.0: a name cannot be empty");
-    check_rule("user = []", "user: the list is empty and would fit nothing: leave it out to fit everything");
+    check_rule("user = []", "user: the list is empty and would match nothing: omit it to match everything");
     check_rule(
         "address = [\"10.0.0.0/33\"]",
         "address.0: expected a network such as \"10.0.0.0/8\" or \"2001:db8::/32\", found \"10.0.0.0/33\"",
@@ -627,7 +627,7 @@ fn invalid_auth_rule_is_reported_with_key_and_line() {
         "retain: retain applies only to publishing: the rule needs action = \"publish\"",
     );
     check_rule("topics = [\"a\"]", "topics: unknown key, did you mean \"topic\"?");
-    check("[[auth.rule]]\ntopic = [\"a\"]", "node.toml:1: auth.rule.0.permission: has to be set");
+    check("[[auth.rule]]\ntopic = [\"a\"]", "node.toml:1: auth.rule.0.permission: must be set");
     check("[[auth.rules]]", "node.toml:1: auth.rules: unknown key, did you mean \"rule\"?");
     check(
         "[auth]\nno_match = \"no\"",
@@ -645,10 +645,10 @@ fn invalid_auth_rule_is_reported_with_key_and_line() {
     check_environment(
         "",
         &[("FLOCKMQ__AUTH__RULE__0__PERMISSION", "deny"), ("FLOCKMQ__AUTH__RULE__0__TOPIC", "a/#/b")],
-        "FLOCKMQ__AUTH__RULE__0__TOPIC: auth.rule.0.topic.0: # fills a level of its own, the last one",
+        "FLOCKMQ__AUTH__RULE__0__TOPIC: auth.rule.0.topic.0: # must be a whole level, and the last one",
     );
     let many = "[[auth.rule]]\npermission = \"deny\"\n".repeat(1_001);
-    check(&many, "node.toml:2001: auth.rule.1000.permission: there are 1000 rules already");
+    check(&many, "node.toml:2001: auth.rule.1000.permission: the limit of 1000 rules is reached");
 }
 
 #[test]
@@ -659,15 +659,15 @@ fn raft_keys_without_a_use_say_what_replaces_them() {
         let error = load_with(&text, &[], &Overrides::default()).expect_err(line);
         assert!(error.starts_with(&format!("node.toml:4: cluster.raft.{key}: {problem}")), "{error}");
     };
-    check("batch_append = true", "Batches form by themselves");
-    check("max_inflight_msgs = 256", "Each node has one batch under way");
-    check("skip_bcast_commit = false", "Every node has to hear of a commit at once");
+    check("batch_append = true", "Batching is automatic, and");
+    check("max_inflight_msgs = 256", "Each node has one batch in flight");
+    check("skip_bcast_commit = false", "Every node must learn of a commit immediately, because");
     check("health = { exit_code = 1 }", "These keys are under [cluster.health]");
     check("leader_id = 1", "Leaders are elected");
     check("grpc_timeout = \"6s\"", "Raft uses the links between nodes");
     check("task_exec_queue_max = 1", "Raft uses the links between nodes");
-    check("pre_vote = false", "This protects the flock");
-    check("read_only_option = \"LeaseBased\"", "Reads ask a quorum");
+    check("pre_vote = false", "This protects the cluster");
+    check("read_only_option = \"LeaseBased\"", "Reads use a quorum");
     check("election_tick = 5", "5 ticks are too few");
     check(
         "election_tick = 20",
@@ -694,20 +694,20 @@ const STREAM: &str = "[[stream]]\nname = 'climate'\nsource = 'sensors/#'\n";
 fn invalid_stream_is_reported_with_key_and_reason() {
     let many: String = (0..257).map(|number| STREAM.replace("climate", &number.to_string())).collect();
     for (text, expected) in [
-        ("[[stream]]\nsource = '#'".to_owned(), "1: stream.0.name: has to be set"),
-        ("[[stream]]\nname = 'a'".to_owned(), "1: stream.0.source: has to be set"),
+        ("[[stream]]\nsource = '#'".to_owned(), "1: stream.0.name: must be set"),
+        ("[[stream]]\nname = 'a'".to_owned(), "1: stream.0.source: must be set"),
         ("[stream]\nname = 'a'".to_owned(), "1: stream: expected sections [[stream]] in double brackets"),
         (STREAM.replace("source", "sorce"), "3: stream.0.sorce: unknown key, did you mean \"source\"?"),
         (STREAM.replace("climate", "a/b"), "2: stream.0.name: \"a/b\" is not a name"),
         (STREAM.replace("sensors/#", "#/a"), "3: stream.0.source: "),
         (STREAM.replace("sensors", "$stream/a"), "3: stream.0.source: no message has a topic in $stream/"),
-        (STREAM.repeat(2), "5: stream.1.name: another stream is named \"climate\" too"),
+        (STREAM.repeat(2), "5: stream.1.name: another stream is also named \"climate\""),
         (format!("{STREAM}max_age = '0s'"), "4: stream.0.max_age: 0s is out of range: from 1s to 100years"),
         (
             format!("{STREAM}max_bytes = 100"),
             "4: stream.0.max_bytes: 100 is out of range: from 1048576 bytes",
         ),
-        (many, "770: stream.256.name: there are 256 streams already"),
+        (many, "770: stream.256.name: the limit of 256 streams is reached"),
     ] {
         let error = load_with(&text, &[], &Overrides::default()).expect_err(&text);
         assert!(error.starts_with(&format!("node.toml:{expected}")), "{error}");
@@ -716,7 +716,7 @@ fn invalid_stream_is_reported_with_key_and_reason() {
         load_with(&format!("{STREAM}[cluster]\nsessions = false"), &[], &Overrides::default()).unwrap();
     let error = flockmq::node::check(&config).unwrap_err().to_string();
     assert!(
-        error.contains(":2: stream.0.name: a stream in a flock needs cluster.sessions = true"),
+        error.contains(":2: stream.0.name: a stream in a cluster needs cluster.sessions = true"),
         "{error}"
     );
 }

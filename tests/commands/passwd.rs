@@ -86,11 +86,11 @@ fn invalid_user_name_or_password_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("passwords");
     check_refused(&passwd(&file, &[""], "x\n"), &["the user name is empty"]);
-    check_refused(&passwd(&file, &["a\nb"], "x\n"), &["the user name has a control character"]);
-    check_refused(&passwd(&file, &["#fin"], "x\n"), &["does not begin with '#'"]);
+    check_refused(&passwd(&file, &["a\nb"], "x\n"), &["the user name contains a control character"]);
+    check_refused(&passwd(&file, &["#fin"], "x\n"), &["must not begin with '#'"]);
     check_refused(&passwd(&file, &["fin"], "\n"), &["the password is empty"]);
     check_refused(&passwd(&file, &["fin"], ""), &["the password is empty"]);
-    check_refused(&passwd(&file, &["fin"], "a\tb\n"), &["the password has a control character"]);
+    check_refused(&passwd(&file, &["fin"], "a\tb\n"), &["the password contains a control character"]);
     check_refused(&passwd(&file, &["fin"], &"x".repeat(1_025)), &["the limit is 1024"]);
     assert!(!file.exists(), "nothing was done");
 }
@@ -115,7 +115,7 @@ fn invalid_password_file_is_reported_before_startup() {
     let output = Command::new(PROGRAM).arg("check-config").arg(&config).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     fs::set_permissions(&file, Permissions::from_mode(0o660)).unwrap();
-    check(&["others than its owner may write", "mode 660", "chmod go-w"]);
+    check(&["is writable by other users", "mode 660", "chmod go-w"]);
     check_refused(&passwd(&file, &["ann"], "down\n"), &["mode 660"]);
     fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
     fs::write(&file, "# comment\nann:down\n").unwrap();
@@ -180,7 +180,7 @@ fn a_terminal_does_not_show_the_password() {
     let file = directory.path().join("passwords");
     let mut terminal = Terminal::start(&file);
     terminal.answer("Password: ", "featherx\x7f\r");
-    terminal.answer("The same again: ", "feather\n");
+    terminal.answer("Repeat the password: ", "feather\n");
     let (is_success, said, shown) = terminal.end();
     assert!(is_success, "{shown}");
     assert_eq!(said, "fin: added\n");
@@ -194,9 +194,9 @@ fn password_mismatch_or_interrupt_changes_nothing() {
     let file = directory.path().join("passwords");
     let mut terminal = Terminal::start(&file);
     terminal.answer("Password: ", "feather\n");
-    terminal.answer("The same again: ", "feathre\n");
+    terminal.answer("Repeat the password: ", "feathre\n");
     let (is_success, _, shown) = terminal.end();
-    assert!(!is_success && shown.contains("the two passwords differ"), "{shown}");
+    assert!(!is_success && shown.contains("the passwords do not match;"), "{shown}");
     let mut terminal = Terminal::start(&file);
     terminal.answer("Password: ", "feat\x03");
     let (is_success, _, shown) = terminal.end();

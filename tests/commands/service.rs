@@ -104,7 +104,7 @@ fn a_node_that_waits_for_a_peer_is_live_and_asks_for_more_time() {
 #[test]
 fn the_start_of_a_node_that_waits_for_a_restore_ends() {
     let service = Service::start("[node]\nwait_for_restore = true");
-    assert!(service.hear("READY=1").contains("STATUS=not ready: this node waits for a restore"));
+    assert!(service.hear("READY=1").contains("STATUS=not ready: this node is waiting for a restore"));
     service.check_health(&[], 1, "flockmq backup restore");
 }
 

@@ -91,7 +91,7 @@ export async function checkBridgeForms({ page, nodes, photograph }) {
   await press(page, "Edit…");
   await fill(page, { url: "http://127.0.0.1:1/in" });
   await press(page, "Review…");
-  await seesRefusal(page, "its secrets have to be entered again");
+  await seesRefusal(page, "its secrets must be entered again");
   await fill(page, { url, timeout: "7s" });
   await save(page, 'webhook.yard.timeout = "7s"');
   await visit(page, "why", { topic: "yard/probe" });

@@ -73,7 +73,7 @@ fn a_failed_scram_exchange_is_logged_with_the_password_as_remedy() {
     stream.read_exact(&mut challenge).unwrap();
     assert_eq!(challenge, [AUTH]);
     stream.write_all(&wire::packet(AUTH, &with_scram(&[0x18], "c=biws,r=wrong,p=AAAA"))).unwrap();
-    line(node, &["client=lamp", "check the name and the password"]);
+    line(node, &["client=lamp", "check the user name and password"]);
 
     let mut malformed = with_scram(b"\0\x04MQTT\x05\x02\0\0", "no first message");
     wire::string(&mut malformed, "meter");

@@ -16,7 +16,7 @@ use crate::terminal::Terminal;
 fn a_peer_without_a_link_is_suspect() {
     let mut flock = Flock::start_with(2, |_, spec| spec.cluster_lines += "dead_after = \"2m\"\n");
     flock.nodes[1].kill();
-    wait_alarm(&flock.nodes[0], "node_suspect", "warning", "node2 does not answer");
+    wait_alarm(&flock.nodes[0], "node_suspect", "warning", "node2 does not respond");
 }
 
 #[test]

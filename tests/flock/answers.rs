@@ -65,11 +65,11 @@ fn start_unready(cluster_lines: &str, reason: &str) -> (Flock, Spec) {
 
 #[test]
 fn a_node_without_its_raft_lease_is_ready_nowhere() {
-    let (mut flock, second) = start_unready("consistency = 'raft'\njoin_grace = '100ms'", "not founded");
+    let (mut flock, second) = start_unready("consistency = 'raft'\njoin_grace = '100ms'", "not bootstrapped");
     let (terminal, options) = (terminal_at(&flock.nodes[0]), Options::new(Version::V5, "lamp"));
     assert_eq!(Client::refusal(flock.nodes[0].mqtt(), &options), Some(0x88));
     assert_has(&terminal.run("flockmq cluster status --json"), r#""ready": false"#);
-    assert_has(&terminal.run("flockmq cluster status"), "not ready: the Raft group is not founded");
+    assert_has(&terminal.run("flockmq cluster status"), "not ready: the Raft group is not bootstrapped");
     terminal.fail("flockmq cluster wait --ready --timeout 0.3");
     flock.spawn(second);
     terminal.run("flockmq cluster wait --ready");
@@ -79,7 +79,7 @@ fn a_node_without_its_raft_lease_is_ready_nowhere() {
 #[test]
 fn a_node_that_waits_for_a_seed_says_so() {
     let (flock, _) = start_unready("join_grace = '60s'", r#""ready":false"#);
-    assert_has(&terminal_at(&flock.nodes[0]).run("flockmq cluster status"), "not all seeds have answered");
+    assert_has(&terminal_at(&flock.nodes[0]).run("flockmq cluster status"), "not all seeds have responded");
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn nodes_are_listed_in_order_and_logged_by_name() {
     flock.nodes[1].kill();
     flock.wait_state(3, "node2", &["down"]);
     terminal.run("flockmq cluster forget node2");
-    for event in ["peer known", "peer live", "peer down", "node forgotten"] {
+    for event in ["peer discovered", "peer live", "peer down", "node forgotten"] {
         line(&flock.nodes[3], &[event, "peer=node2"]);
     }
 }

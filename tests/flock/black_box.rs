@@ -75,7 +75,7 @@ fn each_subscriber_at_each_node_has_its_state_through_a_move_and_a_death() {
     );
     let (_, text) = why(one, &["b/second"]);
     assert!(text.contains("4 subscribers: 1 delivered, 1 sent at QoS 0, 1 waiting, 1 dropped."), "{text}");
-    assert!(text.contains("queue_full: the queue of the session was full"), "{text}");
+    assert!(text.contains("queue_full: the session's queue was full"), "{text}");
 
     let id = first["id"].as_str().expect("an id");
     let mut moved = Client::connect(one.mqtt(), &away);
@@ -119,11 +119,9 @@ fn a_lone_node_explains_refused_delayed_and_unwanted_messages_and_pages_through_
     }
     reader.expect_message();
     expect(node, &["later"], &["reader lone sent -"]);
-    for (topic, sentence) in [
-        ("$SYS/mine", "(topic_refused)"),
-        ("nobody", "No subscription matched."),
-        ("never", "waits for its delay"),
-    ] {
+    for (topic, sentence) in
+        [("$SYS/mine", "(topic_refused)"), ("nobody", "No subscription matched."), ("never", "is delayed")]
+    {
         let (is_found, text) = why(node, &[topic]);
         assert!(is_found && text.contains(sentence) && !text.contains('\x1b'), "{text}");
     }

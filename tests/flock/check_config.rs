@@ -49,7 +49,10 @@ fn an_environment_variable_with_single_underscores_is_told_a_name_that_works() {
 
 #[test]
 fn a_duration_in_months_gets_a_warning() {
-    check_warning("[mqtt]\nsession_expiry_max = '5M'", "node.toml:2: mqtt.session_expiry_max: M is a month");
+    check_warning(
+        "[mqtt]\nsession_expiry_max = '5M'",
+        "node.toml:2: mqtt.session_expiry_max: M means months: use",
+    );
     assert!(!with_config("[mqtt]\nsession_expiry_max = '5 Minutes'").run(CHECK).contains("month"));
 }
 
@@ -72,7 +75,7 @@ fn one_authority_for_nodes_and_clients_gets_a_warning_and_a_client_certificate_i
     };
     let terminal = with_config(&config("server"));
     terminal.run("flockmq cert demo");
-    assert_has(&terminal.run(CHECK), "give the nodes an authority of their own");
+    assert_has(&terminal.run(CHECK), "give the nodes their own");
     terminal.save("node.toml", &config("client"));
     assert_has(
         &terminal.fail(CHECK),
@@ -119,7 +122,10 @@ fn a_data_directory_below_a_file_is_an_error() {
 #[test]
 fn a_dual_stack_http_port_collides_with_an_ipv4_listener() {
     let terminal = with_config("[[listener]]\nbind = '127.0.0.1:PORT'");
-    assert_has(&terminal.fail(&format!("FLOCKMQ__HTTP__BIND=[::]:PORT {CHECK}")), "is taken by http.bind");
+    assert_has(
+        &terminal.fail(&format!("FLOCKMQ__HTTP__BIND=[::]:PORT {CHECK}")),
+        "is already used by http.bind",
+    );
 }
 
 #[test]
@@ -128,7 +134,7 @@ fn a_password_file_of_mosquitto_is_recognized() {
     terminal.run("mosquitto_passwd -b -c passwords phone secret");
     assert_has(&terminal.run(CHECK), ": ok");
     terminal.run("echo 'tablet:$argon2id$v=19$m=47104,t=1,p=1$c2FsdA$aGFzaA' >> passwords");
-    assert_has(&terminal.fail(CHECK), "passwords:2: of mosquitto's hashes only $7$");
+    assert_has(&terminal.fail(CHECK), "passwords:2: the only supported mosquitto hashes are $7$");
 }
 
 #[test]

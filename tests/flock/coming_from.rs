@@ -14,7 +14,7 @@ const NOT_AUTHORIZED: u8 = 0x87;
 
 #[test]
 fn users_and_a_rule_of_emqx_work_as_printed() {
-    let Some(mut machines) = Machines::new() else { return };
+    let Some(mut machines) = installed() else { return };
     let page = "docs/from-emqx.md";
     for node in NODES {
         machines.run(node, "mkdir /etc/emqx");
@@ -35,7 +35,7 @@ fn users_and_a_rule_of_emqx_work_as_printed() {
 fn raft_logins_and_a_web_hook_of_rmqtt_work_as_printed() {
     let Some(mut machines) = installed() else { return };
     let service = start_service(&machines);
-    machines.follow("docs/from-rmqtt.md");
+    machines.follow_text(&section_of_other_brokers("RMQTT"));
     let event = posted(&service, "/hook");
     assert_eq!([&event["action"], &event["payload"]], [&json!("message_publish"), &json!("MjE=")]);
     check_strangers_are_refused();
@@ -52,7 +52,7 @@ fn data_and_users_of_comqtt_work_as_printed() {
     let (user, retained) =
         (format!("comqtt-auth fin '{user}'"), format!("comqtt:ret sensors/kitchen '{retained}'"));
     start_redis(&mut machines, &[&user, "comqtt-acl:fin sensors/# 3", &retained]);
-    machines.follow("docs/from-comqtt.md");
+    machines.follow_text(&section_of_other_brokers("comqtt"));
     let publish = "flockmq pub -u fin -P feather -q 1 -t sensors/hall -m 19";
     machines.wait_output(2, &format!("{publish} && flockmq why sensors/hall"), "$bridge/kafka/");
     check_strangers_are_refused();
@@ -60,15 +60,14 @@ fn data_and_users_of_comqtt_work_as_printed() {
 
 #[test]
 fn three_nodes_of_mosquitto_cluster_become_a_flock_as_printed() {
-    let Some(mut machines) = Machines::new() else { return };
-    let page = "docs/from-mosquitto-cluster.md";
+    let Some(mut machines) = installed() else { return };
+    let section = section_of_other_brokers("mosquitto-cluster");
     for node in NODES {
         machines
             .run(node, "mkdir /etc/mosquitto && mosquitto_passwd -b -c /etc/mosquitto/passwd fin feather");
-        machines.terminals[node]
-            .save("etc/mosquitto/mosquitto.conf", fenced(&repository_file(page), "text")[0]);
+        machines.terminals[node].save("etc/mosquitto/mosquitto.conf", fenced(&section, "text")[0]);
     }
-    machines.follow(page);
+    machines.follow_text(&section);
     for (node, name) in NODES.into_iter().zip(["north", "south", "west"]) {
         let status: Value =
             serde_json::from_str(&machines.run(node, "flockmq cluster status --json")).unwrap();
@@ -112,7 +111,7 @@ fn the_import_finds_its_own_entry_among_the_nodes() {
 fn the_import_names_the_wrong_line_of_a_list_of_nodes() {
     let terminal = Terminal::new();
     for (lines, problem) in [
-        ("node_address 127.0.0.1", "1: node_address: no node_name stands before"),
+        ("node_address 127.0.0.1", "1: node_address: no node_name precedes"),
         ("node_name a\nnode_name b\nnode_address 127.0.0.1", "1: node_name: no node_address follows"),
         ("node_name\nnode_address 127.0.0.1", "1: node_name: the value is missing"),
         ("node_name a\nnode_address 127.0.0.1:0", "2: node_address: expected HOST or HOST:PORT"),
@@ -122,6 +121,12 @@ fn the_import_names_the_wrong_line_of_a_list_of_nodes() {
         terminal.save("m.conf", lines);
         assert_has(&terminal.fail("flockmq import mosquitto m.conf --http 127.0.0.1:8080"), problem);
     }
+}
+
+fn section_of_other_brokers(broker: &str) -> String {
+    let page = repository_file("docs/from-other-brokers.md");
+    let (_, rest) = page.split_once(&format!("\n## {broker}\n")).expect("the page has the section");
+    rest.split("\n## ").next().unwrap_or_default().to_owned()
 }
 
 /// Three machines with the package and a common secret.

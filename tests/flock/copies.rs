@@ -48,7 +48,7 @@ fn cloned_data_directory_gets_a_new_node_id() {
     assert_eq!((&now.id, now.incarnation), (&original.id, original.incarnation), "not even started anew");
     assert_ne!(now.id, other.id);
     let log = flock.nodes[copy].log();
-    assert!(log.contains("another process runs with this node's identity"), "{log}");
+    assert!(log.contains("another process is running with this node's identity"), "{log}");
     let mut publisher = client(&flock.nodes[copy], "publisher");
     publisher.subscribe("kept", 1);
     assert_eq!(publisher.expect_message().payload, b"kept", "from the others");

@@ -125,7 +125,7 @@ fn another_secret_is_not_taken_for_a_closed_port() {
     let _first = first.start(&terminal, &format!("flockmq serve --secret-file right {}", first.flags()));
     let command = format!("flockmq serve --secret-file wrong --seed {} {}", first.cluster, second.flags());
     let _second = second.start(&terminal, &command);
-    wait_findings(second.http, &[("critical tcp", "answers, but the handshake fails")]);
+    wait_findings(second.http, &[("critical tcp", "responds, but the handshake fails")]);
     assert_has(
         &terminal.fail(&format!("flockmq doctor --node {} >&2", second.http)),
         "Give both nodes the same secret",

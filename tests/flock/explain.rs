@@ -64,15 +64,15 @@ fn explain_lists_the_subscribers_of_all_nodes() {
     let lines = wait_until("both are away", PATIENCE, || explain(&flock.nodes[0], &["news/sport"]), gone);
 
     assert_eq!(lines[0], "3 clients on 3 nodes would get it; 1 would not: offline");
-    assert_eq!(line(&lines, "node1 here"), "node1 here news/+ 0 sent sent at once");
-    assert_eq!(line(&lines, "node2 there"), "node2 there news/# 1 sent sent at once");
+    assert_eq!(line(&lines, "node1 here"), "node1 here news/+ 0 sent sent immediately");
+    assert_eq!(line(&lines, "node2 there"), "node2 there news/# 1 sent sent immediately");
     assert!(
         line(&lines, "node3 sleeper")
-            .starts_with("node3 sleeper news/sport 1 kept away; kept until it is back")
+            .starts_with("node3 sleeper news/sport 1 kept offline; queued until it reconnects")
     );
     assert_eq!(
         line(&lines, "node3 unheard"),
-        "node3 unheard news/sport 0 dropped away, and QoS 0 is not kept"
+        "node3 unheard news/sport 0 dropped offline, and QoS 0 is not queued"
     );
     assert_eq!(line(&lines, "node2 live"), "node2 live news/# yes forwarded");
     assert_eq!(line(&lines, "node3 live"), "node3 live news/sport (durable) yes forwarded");
@@ -87,7 +87,7 @@ fn explain_lists_the_subscribers_of_all_nodes() {
 
     assert_eq!(
         explain(&flock.nodes[0], &["other"])[0],
-        "nobody on any node would get it: no subscription matches"
+        "no client on any node would receive it: no subscription matches"
     );
     let only = explain(&flock.nodes[0], &["news/sport", "--here"]);
     assert_eq!(only[0], "1 client on 1 node would get it");
@@ -101,15 +101,15 @@ fn explain_shows_why_a_clients_subscriptions_do_not_match() {
         fin.subscribe(filter, 1);
     }
     let lines = explain(&flock.nodes[0], &["a/b", "--client", "fin"]);
-    assert_eq!(lines[0], "fin would get it at node2: sent at once");
-    assert_eq!(line(&lines, "node2 fin"), "node2 fin a/+ 1 sent sent at once");
-    let expected = r#"node2 a/b/c the topic ends before level 3, which is to be "c""#;
+    assert_eq!(lines[0], "fin would receive it on node2: sent immediately");
+    assert_eq!(line(&lines, "node2 fin"), "node2 fin a/+ 1 sent sent immediately");
+    let expected = r#"node2 a/b/c the topic ends before level 3, which must be "c""#;
     assert_eq!(line(&lines, "node2 a/b/c"), expected);
     assert_eq!(line(&lines, "node2 x/#"), r#"node2 x/# level 1 is "a", not "x""#);
     let lines = explain(&flock.nodes[0], &["b", "--client", "fin"]);
     assert_eq!(lines[0], "fin would not get it: none of its subscriptions matches");
     let lines = explain(&flock.nodes[0], &["b", "--client", "gus"]);
-    assert_eq!(lines[0], "gus would not get it: no node that answers has a session of that name");
+    assert_eq!(lines[0], "gus would not receive it: no responding node has a session with that client ID");
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_killed_node_is_named_and_its_routes_are_not_used() {
     let lines = explain(&flock.nodes[0], &["a"]);
     assert_eq!(
         lines[0],
-        "nobody on the nodes that answer would get it: no subscription matches; not known: node2 (down; a subscription there matches)"
+        "no client on the nodes that respond would receive it: no subscription matches; not known: node2 (down; a subscription there matches)"
     );
     let expected =
         "node2 down a no a subscription there matches, but the node is down and its routes are not used";
@@ -178,8 +178,8 @@ fn explain_rejects_invalid_arguments_in_one_line() {
         assert!(!output.status.success() && error.lines().count() == 1, "{output:?}");
         assert!(error.contains(words), "{words:?} is not in {error}");
     };
-    check(&["a/#"], "ask about one topic");
-    check(&["a/+/b"], "ask about one topic");
+    check(&["a/#"], "give one topic");
+    check(&["a/+/b"], "give one topic");
     check(&[""], "at least one character");
     check(&["a", "--client", ""], "Client Identifier");
     check(&[&"x".repeat(65_535)], "a node takes");
@@ -193,6 +193,9 @@ fn explain_rejects_invalid_arguments_in_one_line() {
     assert_eq!(lines[0], "1 client on 1 node would get it");
     assert!(lines.iter().all(|line| !line.contains('\u{9b}')), "{lines:?}");
     let lines = explain(&flock.nodes[at], &["$SYS/broker/version"]);
-    assert!(lines[0].starts_with("nobody on any node would get it: only the node itself"), "{lines:?}");
+    assert!(
+        lines[0].starts_with("no client on any node would receive it: only the node itself"),
+        "{lines:?}"
+    );
     flock.nodes[at].assert_alive();
 }

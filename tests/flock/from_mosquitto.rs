@@ -6,6 +6,8 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 
+use regex::Regex;
+
 use crate::process::Process;
 use crate::support::clients::installed;
 use crate::support::mqtt::{Client, Options, Version};
@@ -205,7 +207,7 @@ fn a_node_that_differs_or_fails_gives_way_to_mosquitto_again() {
     ] {
         let report = machine.terminal.fail(&format!("{variable} {IMPORT} --to new --take-over"));
         assert_has(&report, cause);
-        assert_has(&report, "mosquitto runs again");
+        assert_has(&report, "mosquitto is running again");
         assert!(!is_running(&mut mosquitto));
         machine.probe("mosquitto", "get -p PORT1 -t lamp -C 1 => lamp=on ok");
         machine.terminal.run("test -d new/data && rm -r new");
@@ -216,8 +218,10 @@ fn a_node_that_differs_or_fails_gives_way_to_mosquitto_again() {
 fn the_page_works_as_printed() {
     const FILE: &str = "/etc/mosquitto/mosquitto.conf";
     let page = repository_file("docs/from-mosquitto.md");
-    let step =
-        |marker| commands(&page, marker).into_iter().map(|line| line.replace("sudo -u mosquitto ", ""));
+    let without_sudo = Regex::new(r"^sudo (-u \w+ )?|-o mosquitto ").unwrap();
+    let step = |marker| {
+        commands(&page, marker).into_iter().map(|line| without_sudo.replace_all(&line, "").into_owned())
+    };
     let machine = Machine::new(&repository_file("tests/mosquitto/03-debian.conf"));
     let terminal = &machine.terminal;
     terminal.run(&format!("mkdir /etc/mosquitto && tail -n +2 mosquitto.conf > {FILE}"));
@@ -229,24 +233,44 @@ fn the_page_works_as_printed() {
     assert_has(&printed, "[[listener]]");
     let (_, note) = page.split_once("flockmq: note: /etc/").expect("the page shows a note");
     assert_has(&printed, note.lines().next().unwrap());
-    for command in step("install -d") {
-        terminal.run(&command.replace("sudo ", "").replace("-o mosquitto ", ""));
-    }
-    let node = machine.start_node(&step("--take-over").next().unwrap());
+    let [directory, take_over] = step("--take-over").collect::<Vec<_>>().try_into().unwrap();
+    terminal.run(&directory);
+    let node = machine.start_node(&take_over);
     assert!(!is_running(&mut mosquitto));
     assert_has(
         &terminal.read("new.log"),
         "imported 1 retained messages, 1 sessions, 1 subscriptions, 1 waiting",
     );
-    let shown: Vec<String> = step("sessions --config /var/lib/flockmq").map(|it| terminal.run(&it)).collect();
-    assert_has(&shown[0], "reader");
-    assert_has(&shown[1], "lamp");
     machine.stop(node);
 
     let waiting = "get -p PORT1 -u bob -P secret -c -i reader -t none -C 1 => lamp=on ok";
     let node = machine.start_node(&step("flockmq serve").next().unwrap());
     machine.probe("flockmq", waiting);
     machine.stop(node);
+    let back = machine.start_mosquitto(FILE);
+
+    // The steps for the package, with stand-ins for the service manager. The test's user owns all files.
+    terminal.run("mkdir /etc/flockmq /var/lib/flockmq");
+    let (mut mosquitto, mut node) = (back, None);
+    for command in step("systemctl stop mosquitto") {
+        match command.split(' ').collect::<Vec<_>>()[..] {
+            ["systemctl", "stop", "mosquitto"] => {
+                terminal.run(&format!("kill {}", mosquitto.0.id()));
+                assert!(mosquitto.0.wait().unwrap().success());
+            }
+            ["systemctl", "start", "flockmq"] => {
+                node = Some(machine.start_node("flockmq serve --config /etc/flockmq/flockmq.toml"));
+            }
+            ["systemctl", "disable", "mosquitto"] => {}
+            ["chown", .., path] => _ = terminal.run(&format!("test -d {path}")),
+            _ => _ = terminal.run(&command),
+        }
+    }
+    let shown: Vec<String> = step("sessions --config /etc/flockmq").map(|it| terminal.run(&it)).collect();
+    assert_has(&shown[0], "reader");
+    assert_has(&shown[1], "lamp");
+    machine.probe("flockmq", waiting);
+    machine.stop(node.expect("the page starts the service"));
     let _back = machine.start_mosquitto(FILE);
     machine.probe("mosquitto", waiting);
 }
@@ -264,7 +288,7 @@ fn a_takeover_that_is_not_safe_leaves_mosquitto_running() {
     terminal.run("cp mosquitto.conf other.conf");
     assert_has(
         &terminal.fail("flockmq import mosquitto other.conf --to new --take-over --force"),
-        "no mosquitto runs",
+        "no mosquitto is running",
     );
     terminal.save("mosquitto.conf", &format!("{base}certfile gone.crt\nkeyfile gone.key\n"));
     assert_has(&terminal.fail(&format!("{take_over} --force")), "a node would not start");
@@ -274,16 +298,16 @@ fn a_takeover_that_is_not_safe_leaves_mosquitto_running() {
     terminal.run(&format!(
         "sed -i '/file gone/d' mosquitto.conf && echo 'listener {port} 127.0.0.1' >> mosquitto.conf"
     ));
-    assert_has(&terminal.fail(&format!("{take_over} --force")), "another program than mosquitto listens");
+    assert_has(&terminal.fail(&format!("{take_over} --force")), "a process other than mosquitto listens");
     terminal.save("mosquitto.conf", &format!("{base}persistence true\n"));
     assert_has(&terminal.fail(&format!("FLOCKMQ__DATA_DIR=other {take_over}")), "unset FLOCKMQ__DATA_DIR");
     assert_has(&terminal.run(&format!("{IMPORT} --to early 2>&1")), "mosquitto is still running");
     terminal.save("mosquitto.conf", base);
     let occupant = TcpListener::bind(machine.http).unwrap();
-    assert_has(&terminal.fail(&format!("{take_over} --force")), "the HTTP port is taken");
+    assert_has(&terminal.fail(&format!("{take_over} --force")), "the HTTP port is in use");
     close_listener(occupant);
     terminal.run("echo mine > new/flockmq.toml");
-    assert_has(&terminal.fail(&format!("{take_over} --force")), "is there already");
+    assert_has(&terminal.fail(&format!("{take_over} --force")), "already exists");
     assert_eq!(terminal.run("cat new/* && rm new/flockmq.toml"), "mine\n");
     assert!(is_running(&mut mosquitto));
     machine.probe("mosquitto", "pub -p PORT1 -t a -m x => ok");
@@ -376,7 +400,7 @@ fn an_expired_revocation_list_is_missing_until_a_newer_one_follows_it() {
          -gencrl -crl_lastupdate 200101000000Z -crl_nextupdate 200201000000Z -out old.pem",
     );
     let import = || terminal.run("flockmq import mosquitto m.conf 2>&1");
-    assert_has(&import(), "crlfile: a list is out of date");
+    assert_has(&import(), "crlfile: a revocation list has expired");
     terminal.run("cat revoked.pem >>old.pem");
     assert!(!import().contains("out of date"));
 }

@@ -1,11 +1,11 @@
 //! The operator's guide documents every metric that a node exposes.
 
 use std::collections::BTreeSet;
-use std::fs;
 
 use crate::support::flock::Flock;
 use crate::support::http;
 use crate::support::mqtt::{Client, Options, Version};
+use crate::terminal::repository_file;
 
 #[test]
 fn every_metric_and_every_reason_of_a_drop_is_explained() {
@@ -13,8 +13,7 @@ fn every_metric_and_every_reason_of_a_drop_is_explained() {
     let client = Client::connect(flock.nodes[0].mqtt(), &Options::new(Version::V5, "counted"));
     client.disconnect();
     let page = http::get(flock.nodes[0].http(), "/metrics").expect("the page is there").body;
-    let guide = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring.md");
-    let guide = fs::read_to_string(guide).expect("the guide is there");
+    let guide = repository_file("docs/reference/metrics.md") + &repository_file("docs/alarms.md");
 
     // The guide names counters as samples do, with `_total`. Metrics without any sample are not on the page
     // yet.

@@ -39,7 +39,7 @@ fn an_http_port_for_the_network_warns_and_explains_a_refused_reload() {
     let flock = start_with("FLOCKMQ__HTTP__BIND", "0.0.0.0:PORT");
     let (node, terminal) = (&flock.nodes[0], terminal_at(&flock.nodes[0]));
     let refusal = terminal.fail("flockmq reload");
-    assert_has(&refusal, "because http.bind is open to other machines: send the node's process SIGHUP");
+    assert_has(&refusal, "because http.bind is open to other machines: send SIGHUP to the node's process");
     line(node, &["WARN", "without a login: set http.users_file"]);
     line(node, &["dashboard", &format!("url=http://pi:{}/", node.http().port())]);
 
@@ -48,7 +48,7 @@ fn an_http_port_for_the_network_warns_and_explains_a_refused_reload() {
         it.replace("[http]", &format!("[http]\ntoken_file = {:?}", terminal.path("token")))
     });
     terminal.run(&format!("kill -HUP {}", node.pid()));
-    line(node, &["configuration read again"]);
+    line(node, &["configuration reloaded"]);
     assert_has(&terminal.fail("flockmq reload"), "need a token, and none was sent");
     terminal.run("flockmq keys create grafana --role viewer --token-file token > key; chmod 600 key");
     assert_has(&terminal.fail("flockmq reload --token-file key"), "role operator: `flockmq keys create");
@@ -63,7 +63,7 @@ fn a_reload_applies_a_limit_together_with_a_new_listener() {
     let flock = start("");
     edit(&flock, &flock.nodes[0], |it| it + "[mqtt]\nmax_qos = 1\n[[listener]]\nbind = '127.0.0.1:0'");
     let said = terminal_at(&flock.nodes[0]).run("flockmq reload");
-    assert_has(&said, "in force now: listener.1.bind, mqtt.max_qos");
+    assert_has(&said, "applied: listener.1.bind, mqtt.max_qos");
     assert!(!said.contains("next start"), "{said}");
 }
 

@@ -37,7 +37,7 @@ fn start_with_tls() -> (Terminal, Process) {
 fn commands_log_in_over_https_and_changes_are_audited() {
     let (terminal, _node) = start_with_tls();
     let ann = format!("{NODE} --user ann --password-file password");
-    assert_has(&terminal.fail("flockmq bans --node localhost:PORT"), "this port speaks HTTPS");
+    assert_has(&terminal.fail("flockmq bans --node localhost:PORT"), "this port uses HTTPS");
     assert_has(&terminal.fail("flockmq bans --node https://localhost:PORT"), "--cafile");
     assert_has(&terminal.fail(&format!("flockmq bans {NODE}")), "this node needs a login");
     assert_has(&terminal.fail(&format!("flockmq bans {NODE} --user ann")), "FLOCKMQ_HTTP_PASSWORD");
@@ -48,7 +48,7 @@ fn commands_log_in_over_https_and_changes_are_audited() {
     terminal.run(&format!("flockmq bans add client:a {ann}"));
     assert_has(&terminal.run(&format!("flockmq bans {NODE} --token-file token")), "client:a");
     let by_viewer = format!("flockmq bans remove client:a {NODE} --token-file token");
-    assert_has(&terminal.fail(&by_viewer), "the role operator");
+    assert_has(&terminal.fail(&by_viewer), "the operator role");
     let variables =
         format!("FLOCKMQ_HTTP_USER=ann FLOCKMQ_HTTP_PASSWORD={PASSWORD} FLOCKMQ_HTTP_CAFILE=certs/ca.crt");
     terminal.run(&format!("{variables} flockmq bans remove client:a --config node.toml"));
@@ -117,7 +117,7 @@ fn an_operator_of_one_node_makes_changes_at_its_peers() {
     }
     let kick = format!("flockmq clients lamp --kick --node {}", flock.nodes[0].http());
     assert_has(&terminal.fail(&kick), "this node needs a login");
-    assert_has(&terminal.fail(&format!("{kick} --token-file token")), "the role operator");
+    assert_has(&terminal.fail(&format!("{kick} --token-file token")), "the operator role");
     lamp.ping();
     terminal.run(&format!("{kick} --login ann --password-file password"));
     assert!(lamp.wait_closed(PATIENCE));
@@ -130,20 +130,20 @@ fn passwd_keeps_http_users_and_mqtt_users_apart() {
     assert_has(&terminal.run("flockmq passwd api-users ann"), "ann: changed");
     assert_has(&terminal.read("api-users"), "\nann operator SCRAM-SHA-256$");
     assert_has(&terminal.fail("flockmq passwd api-users bob"), "needs --role");
-    assert_has(&terminal.fail("flockmq passwd api-users a:b --role viewer"), "no colon");
+    assert_has(&terminal.fail("flockmq passwd api-users a:b --role viewer"), "not contain a colon");
     assert_has(&terminal.fail("flockmq passwd api-users bob --delete"), "there is no user");
     assert!(!terminal.read("api-users").contains(terminal.read("token").trim()));
     assert_eq!(terminal.run("stat -c %a api-users"), "600\n");
 
     terminal.run("flockmq passwd passwords lamp");
-    assert_has(&terminal.fail("flockmq passwd passwords ann --role viewer"), "a file of their own");
+    assert_has(&terminal.fail("flockmq passwd passwords ann --role viewer"), "a separate file");
     terminal.save("node.toml", "[http]\nusers_file = 'passwords'");
     assert_has(
         &terminal.fail("flockmq check-config node.toml"),
         "node.toml:2: http.users_file: passwords:1:",
     );
     terminal.save("node.toml", "[http]\nbind = '0.0.0.0:0'\nusers_file = 'api-users'");
-    assert_has(&terminal.run("flockmq check-config node.toml"), "clear text");
+    assert_has(&terminal.run("flockmq check-config node.toml"), "unencrypted");
 }
 
 /// Changes the text of a node's configuration file.

@@ -107,14 +107,14 @@ fn a_bad_row_is_named_and_nothing_changes() {
     user("ann,31337,1", "3: the row has more cells");
     user("ann,\"31337\nbob,x", "3: a quote is not closed");
     user("ann,\"313\"37", "3: text follows a closing quote");
-    user("ann,31337 ", "3: user \"ann\": the password begins or ends with a blank");
+    user("ann,31337 ", "3: user \"ann\": the password begins or ends with a space");
     user("ann,#NAME?", "3: user \"ann\": the password looks like a spreadsheet's formula");
     user("3.56938E+14,31337", "3: the user name \"3.56938E+14\" looks like a long number");
-    user("fin,31337", "3: the user \"fin\" is already defined in line 2");
+    user("fin,31337", "3: the user \"fin\" is already defined on line 2");
     user("username,password", "3: the row repeats the column names");
     user(&format!("ann,{BCRYPT}"), "3: user \"ann\": the password looks hashed");
     check(b"username,password\nJ\xfcrgen,31337\n", "2: the line is not UTF-8");
-    check(b"fin,31337\n", "1: no row names the columns");
+    check(b"fin,31337\n", "1: no header row found");
     check(b"fin,31337\nusername,password\n", "1: this row looks like data");
     check(b"username,password,enabled\nfin,31337,no\n", "2: the row is disabled");
     check(b"username,password,status\nfin,31337,Blocked\n", "2: the row is disabled");
@@ -220,7 +220,7 @@ fn a_fleet_is_outside_the_limit_of_rules_and_is_listed_and_restored() {
     };
     check(node);
 
-    assert_has(&terminal.run("flockmq rules"), "there are 4502 rules in all");
+    assert_has(&terminal.run("flockmq rules"), "there are 4502 rules in total");
     let all: Value = serde_json::from_str(&terminal.run("flockmq rules --limit 9000 --json")).expect("JSON");
     let topics =
         Vec::from_iter(all["rules"].as_array().expect("a list").iter().map(|rule| rule["topic"][0].clone()));

@@ -170,10 +170,10 @@ fn only_an_operator_invites_and_the_new_node_has_the_same_guards() {
     assert_has(&terminal.fail(&format!("flockmq invite --node {http}")), "needs a login");
     assert_has(
         &terminal.fail(&format!("flockmq invite --node {http} --token-file token")),
-        "the role operator",
+        "the operator role",
     );
     let (line, notes) = invite(&terminal, &format!("flockmq invite {ann}"));
-    assert_has(&notes, "the listener tls is left out");
+    assert_has(&notes, "the listener tls is omitted");
     let is_audit = |line: &str| line.contains("user=ann") && line.contains("/cluster/invitations");
     assert!(terminal.read(&first.log()).lines().any(is_audit));
 
@@ -211,11 +211,11 @@ fn the_bare_line_works_on_another_machine_and_rules_hold_before_it_has_a_peer() 
     assert_eq!(["hall", "vault"].map(|filter| client.try_subscribe(filter, 0)), [0, 0x87]);
     assert_has(
         &elsewhere.fail(&format!("{on_second} flockmq doctor >&2")),
-        "answers TCP, but has sent no gossip",
+        "responds over TCP, but has sent no gossip",
     );
     network.heal();
     terminal.run(&format!("{on_first} flockmq cluster wait --converged --nodes 2"));
-    assert_has(&terminal.run(&format!("{on_first} flockmq doctor; true")), "The settings of 2 nodes agree.");
+    assert_has(&terminal.run(&format!("{on_first} flockmq doctor; true")), "The settings of 2 nodes match.");
 }
 
 #[cfg(feature = "raft")]
@@ -244,7 +244,7 @@ fn a_node_that_cannot_invite_says_what_to_do() {
     let [cert, key, ca] = ["node.crt", "node.key", "ca.crt"].map(|name| files.of("node").join(name));
     terminal.save("node.toml", &format!("[cluster.tls]\ncert = {cert:?}\nkey = {key:?}\nca = {ca:?}"));
     let _node = ports.start(&terminal, &format!("flockmq serve --config node.toml {}", ports.flags()));
-    assert_has(&terminal.fail(&invite), "private keys do not travel");
+    assert_has(&terminal.fail(&invite), "private keys are not copied");
 }
 
 #[test]

@@ -108,7 +108,7 @@ fn check_left(node: &Node) {
     let http = node.http().to_string();
     let ask = |arguments: &[&str]| flockmq(&[arguments, &["--node", &http]].concat());
     let explained = ask(&["explain", "t"]);
-    succeeded(&explained, &["nobody on any node would get it", "it has left"]);
+    succeeded(&explained, &["no client on any node would receive it", "it has left"]);
     assert!(!String::from_utf8_lossy(&explained.stdout).contains("not known"), "{explained:?}");
     for list in ["clients", "sessions", "subscriptions", "retained"] {
         succeeded(&ask(&[list]), &[]);
@@ -141,7 +141,10 @@ fn a_live_node_that_was_forgotten_says_so_wherever_it_is_asked() {
     failed(&cluster(node, &["wait", "--converged", "--timeout", "1"]), &["not converged", "forgotten"]);
     failed(&cluster(node, &["verify"]), &["node3 was forgotten by its cluster"]);
     let address = node.http().to_string();
-    succeeded(&flockmq(&["explain", "t", "--node", &address]), &["has forgotten node3: nothing leaves it"]);
+    succeeded(
+        &flockmq(&["explain", "t", "--node", &address]),
+        &["has forgotten node3, so it forwards nothing"],
+    );
     succeeded(&cluster(&flock.nodes[0], &["verify"]), &["all 2 nodes agree"]);
     let log = flock.nodes[2].log();
     assert_eq!(log.matches("this node was forgotten by its cluster").count(), 1, "{log}");
@@ -182,7 +185,7 @@ fn a_dead_node_is_named_and_hides_no_retained_message() {
         }
     });
     // Two nodes have the same name, which is reported.
-    succeeded(&cluster(&flock.nodes[2], &["status"]), &["several nodes are called node1"]);
+    succeeded(&cluster(&flock.nodes[2], &["status"]), &["several nodes are named node1"]);
     let said = |node: &Node| node.log().contains("several nodes have this name");
     wait_until("the log says so", PATIENCE, || said(&flock.nodes[2]), |said| *said);
 
@@ -209,13 +212,13 @@ fn a_node_without_seeds_joins_at_run_time() {
         flock.nodes[n].wait_ready();
     }
     let addresses: Vec<String> = flock.nodes.iter().map(|node| node.spec.mesh_address()).collect();
-    succeeded(&cluster(&flock.nodes[1], &["join", &addresses[0]]), &["joined by node1"]);
+    succeeded(&cluster(&flock.nodes[1], &["join", &addresses[0]]), &["joined via node1"]);
     // Join through the node that joined last, using a host name.
     let by = addresses[1].replace("127.0.0.1", "localhost");
-    succeeded(&cluster(&flock.nodes[2], &["join", &by]), &["joined by node2"]);
+    succeeded(&cluster(&flock.nodes[2], &["join", &by]), &["joined via node2"]);
     flock.wait_converged(3);
     failed(&cluster(&flock.nodes[0], &["join", &addresses[0]]), &["leads back to this node"]);
-    failed(&cluster(&flock.nodes[0], &["join", "127.0.0.1:1"]), &["cannot join by 127.0.0.1:1"]);
+    failed(&cluster(&flock.nodes[0], &["join", "127.0.0.1:1"]), &["cannot join via 127.0.0.1:1"]);
     for wrong in [&["wait"][..], &["wait", "--nodes", "0"]] {
         let output = cluster(&flock.nodes[0], wrong);
         let said = String::from_utf8_lossy(&output.stderr);

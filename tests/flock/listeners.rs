@@ -96,7 +96,7 @@ fn websocket_listener_closes_on_text_frames_plain_mqtt_and_web_requests() {
         Peer::connect(Binary::open(tcp(door.at[0]), "null").expect("any page"), "page").expect("a client");
     peer.stream.0.send(Message::text("hello")).expect("the connection is open");
     assert!(matches!(peer.stream.0.read(), Ok(Message::Close(Some(close))) if u16::from(close.code) == 1003));
-    door.wait_line(&["client cut off", "page", "a text frame"]);
+    door.wait_line(&["client disconnected by the broker", "page", "a text frame"]);
 
     let mut plain = tcp(door.at[0]);
     plain.write_all(&connect_packet("plain")).expect("the port is open");

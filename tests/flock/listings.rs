@@ -95,7 +95,7 @@ fn every_node_lists_the_clients_and_subscriptions_of_all() {
     assert_eq!((is_well, complaint.as_str()), (false, "flockmq: there is no client \"nobody\"\n"));
     let (is_well, lines, complaint) = ask(node, &["clients", "--limit", "2"]);
     assert!(is_well && lines.len() == 3, "{lines:#?}");
-    assert!(complaint.contains("there are more clients than these"), "{complaint}");
+    assert!(complaint.contains("there are more clients"), "{complaint}");
 
     c.die();
     let offline = || ask(node, &["sessions", "--offline"]).1;
@@ -146,7 +146,7 @@ fn kick_disconnects_a_client_of_another_node() {
     assert!(far.session_present);
     let (is_well, lines, complaint) = ask(&flock.nodes[1], &["clients", "far", "--kick", "--session"]);
     assert!(is_well, "{complaint}");
-    assert_eq!(lines, ["far at node3 is disconnected and its session ends"]);
+    assert_eq!(lines, ["far on node3 is disconnected, and its session is deleted"]);
     assert!(far.wait_closed(PATIENCE));
     flock.wait_route("t", &[]);
     assert!(!persistent(&flock.nodes[2], "far").session_present);
@@ -170,7 +170,7 @@ fn listing_reports_unreachable_nodes() {
         assert_eq!(names(&answer, "unreachable", "name"), ["node3"]);
         let (is_well, lines, complaint) = ask(&flock.nodes[0], &["clients"]);
         assert!(!is_well && lines.len() == 3, "{lines:#?}");
-        assert!(complaint.starts_with("flockmq: not all clients are known: node3 ("), "{complaint}");
+        assert!(complaint.starts_with("flockmq: the list of clients is incomplete: node3 ("), "{complaint}");
     }
     let answer = http::get(flock.nodes[0].http(), "/api/v1/clients/nobody").expect("an answer");
     assert!(answer.status == 502 && answer.body.contains("node3 (down)"), "{answer:?}");

@@ -47,7 +47,7 @@ fn rewrites_subscriptions_and_limits_change_under_connected_clients() {
 fn the_log_level_follows_a_reload() {
     let flock = Flock::start(1);
     let node = &flock.nodes[0];
-    let told = || node.log().matches("configuration read again").count();
+    let told = || node.log().matches("configuration reloaded").count();
     reload_with(&flock, node, "[log]\nlevel = 'warn'");
     assert_eq!(told(), 0);
     edit(&flock, node, |text| text.replace("'warn'", "'info'"));

@@ -43,8 +43,11 @@ impl Machines {
     }
 
     pub(crate) fn follow(&mut self, page: &str) {
-        let page = repository_file(page);
-        for block in fenced(&page, "sh") {
+        self.follow_text(&repository_file(page));
+    }
+
+    pub(crate) fn follow_text(&mut self, text: &str) {
+        for block in fenced(text, "sh") {
             let (place, script) = block.split_once('\n').expect("a block has lines");
             let machines: &[usize] = match place {
                 "# On each node" => &NODES,
@@ -66,6 +69,7 @@ impl Machines {
         let words: Vec<&str> = command.split_whitespace().collect();
         match words[..] {
             ["apt", "install", package, ..] => self.install(machine, package),
+            ["systemctl", "disable", _] => {}
             ["systemctl", verb, "--no-block", unit] => self.control(machine, verb, unit),
             ["systemctl", verb, unit] => {
                 self.control(machine, verb, unit);
@@ -132,7 +136,11 @@ impl Machines {
             let text = repository_file(&format!("packaging/{file}"));
             self.terminals[machine].save(&format!("etc/flockmq/{file}"), &text);
         }
-        self.run(machine, "chmod 644 /etc/flockmq/*");
+        self.run(machine, "chmod 644 /etc/flockmq/* && mkdir -p /usr/share/flockmq/prometheus");
+        for file in ["haproxy.cfg", "prometheus/alerts.yml"] {
+            let text = repository_file(&format!("config/{file}"));
+            self.terminals[machine].save(&format!("usr/share/flockmq/{file}"), &text);
+        }
         // The machines share one host name.
         self.terminals[machine].export("FLOCKMQ__NODE__NAME", format!("node{}", machine + 1));
         self.perform(machine, "systemctl start flockmq");
@@ -187,7 +195,7 @@ impl Machines {
             let text = source.read(file).replace(&source.path("").display().to_string(), "/");
             // The shell creates the file, so that its mode does not depend on the test's umask.
             target.run(&format!("touch {directory}{name}"));
-            target.save(&format!(".{directory}{name}"), &text);
+            target.save(&format!("./{directory}{name}"), &text);
         }
     }
 }

@@ -208,7 +208,7 @@ fn the_first_user_rule_and_key_lock_nobody_else_out() {
     assert_has(&allowed["warnings"].to_string(), "allows everything that no rule matches");
     assert!(may_subscribe(node, "#"));
     let key = ask(node, "POST /api/v1/keys", &json!({ "name": "deploy", "role": "operator" }));
-    assert_has(&key["warnings"].to_string(), "also answers requests without a key");
+    assert_has(&key["warnings"].to_string(), "also accepts requests without a key");
 
     // A rule ends the subscriptions that it forbids. The older rule goes first unless the newer has a lower priority.
     let denied = ask(node, "POST /api/v1/rules", &json!({ "permission": "deny", "topic": ["keys/#"] }));
@@ -243,7 +243,7 @@ fn the_password_file_wins_and_a_reload_keeps_the_entries_of_the_api() {
     let node = &flock.nodes[0];
     let run = |command: &str| terminal.run(&format!("flockmq {command} --node {}", node.http()));
     let fail = |command: &str| terminal.fail(&format!("flockmq {command} --node {}", node.http()));
-    assert_has(&fail("users add fin"), "exists already in auth.password_file");
+    assert_has(&fail("users add fin"), "exists in auth.password_file");
     assert_has(&fail("users remove fin"), "`flockmq passwd` changes that file");
     assert_has(&run("users add ann"), "ann: added on alone");
     assert_has(&run("rules add deny --topic keys/#"), "added on alone");
@@ -253,7 +253,7 @@ fn the_password_file_wins_and_a_reload_keeps_the_entries_of_the_api() {
     let mut clients =
         [("fin", "feather"), ("ann", PASSWORD)].map(|it| Client::connect(node.mqtt(), &login(it.0, it.1)));
     assert_has(&run("users import passwords"), "1 users imported on alone");
-    assert_has(&run("users --match fi"), "auth.password_file wins");
+    assert_has(&run("users --match fi"), "auth.password_file takes precedence");
     terminal.run("flockmq passwd passwords fin --delete");
     run("reload");
     clients.iter_mut().for_each(Client::ping);
@@ -315,7 +315,7 @@ fn wrong_requests_are_refused_without_quoting_a_password() {
         assert_has(answer.1["error"].as_str().expect("an error"), error);
         assert!(!answer.1.to_string().contains("31337"), "{answer:?}");
     };
-    check("POST users", user("fin", "31337"), 409, "exists already");
+    check("POST users", user("fin", "31337"), 409, "already exists");
     check("POST users", user("#a", "31337"), 400, "does not begin");
     check("POST users", user(&"a".repeat(257), "31337"), 400, "the limit is 256");
     check("POST users", user("a", "31337\n"), 400, "control character");
@@ -333,7 +333,7 @@ fn wrong_requests_are_refused_without_quoting_a_password() {
     check("POST rules", deny("retain", json!(true)), 400, "only to publishing");
     check("POST rules", deny("comment", json!("a".repeat(9_000))), 400, "more than 8192 bytes");
     check("DELETE rules?id=0000000a", Value::Null, 404, "no rule");
-    check("POST keys", json!({ "name": "a", "role": "viewer" }), 409, "exists already");
+    check("POST keys", json!({ "name": "a", "role": "viewer" }), 409, "already exists");
     check("POST keys", json!({ "name": "a b", "role": "viewer" }), 400, "name");
     check("POST keys", json!({ "name": "b", "role": "admin" }), 400, "viewer or operator");
     check("POST keys", json!({ "name": "b", "role": "viewer", "seconds": u64::MAX }), 400, "seconds");
@@ -386,7 +386,12 @@ fn the_file_moves_with_an_export_and_a_damaged_one_stops_the_node() {
     fs::create_dir(terminal.path("data/access.new")).expect("a writable directory");
     let answer = ask(node, "POST /api/v1/rules", &json!({ "permission": "deny", "topic": ["keys/#"] }));
     assert_eq!(names(&answer["pending"]), ["alone"]);
-    wait_until("the node complains", PATIENCE, || node.log(), |log| log.contains("in force, but not stored"));
+    wait_until(
+        "the node complains",
+        PATIENCE,
+        || node.log(),
+        |log| log.contains("in effect, but not stored"),
+    );
     assert!(!may_subscribe(node, "keys/a"));
     let alarms = || ask(node, "GET /api/v1/alarms", &Value::Null).to_string();
     wait_until("the node raises an alarm", PATIENCE, alarms, |it| it.contains("changes of users, rules"));
@@ -415,7 +420,7 @@ fn a_revoked_key_loses_its_stream_and_changes_that_could_mislead_are_named() {
     let flock = Flock::start(1);
     let node = &flock.nodes[0];
     let key = ask(node, "POST /api/v1/keys", &json!({ "name": "watcher", "role": "operator" }));
-    assert_has(&key["warnings"].to_string(), "has met no peer");
+    assert_has(&key["warnings"].to_string(), "has not reached a peer");
     let mapped = json!({ "permission": "deny", "address": ["::ffff:127.0.0.1"] });
     assert_eq!(ask_as("", node, "POST /api/v1/rules", &mapped).0, 400);
 

@@ -141,7 +141,7 @@ fn minority_outlasts_a_restart_until_an_operator_ends_it() {
     flock.nodes[0] = Node::spawn(flock.nodes[0].spec.clone(), flock.directory());
     let last = &flock.nodes[0];
     wait_alarm(last, "no_majority", "critical", "refuses clients");
-    assert!(serve_alone(last).unwrap().contains("serves without a majority"));
+    assert!(serve_alone(last).unwrap().contains("is serving without a majority"));
     wake(last, &sleeper_once_accepted(last));
     assert!(last.log().contains("POST /api/v1/cluster/serve-alone"));
 
@@ -219,7 +219,7 @@ fn resumed_raft_node_without_a_lease_refuses_clients_before_it_thaws() {
     flock.nodes[1..].iter().for_each(Node::pause);
     node.resume();
     assert_eq!(Client::refusal(node.mqtt(), &sleeper), Some(0x88));
-    assert!(!node.log().contains("reads from its clients again"));
+    assert!(!node.log().contains("is serving its clients again"));
 }
 
 fn start(wait: &str, adapt: impl Fn(usize, &mut Spec)) -> Flock {

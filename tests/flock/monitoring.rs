@@ -120,7 +120,7 @@ fn the_metrics_are_valid_and_include_all_that_the_rules_and_the_dashboard_name()
 #[test]
 fn each_alert_is_valid_has_a_sentence_and_a_remedy_and_is_documented() {
     check_rules(&file(RULES));
-    let (rules, page, faults) = (read(RULES), read("docs/monitoring.md"), read("tests/system/alerts.py"));
+    let (rules, page, faults) = (read(RULES), read("docs/alarms.md"), read("tests/system/alerts.py"));
     let alerts: Vec<&str> = rules.split("- alert: ").skip(1).collect();
     assert!(10 < alerts.len());
     for alert in alerts {
@@ -128,7 +128,7 @@ fn each_alert_is_valid_has_a_sentence_and_a_remedy_and_is_documented() {
         for part in ["severity: ", "summary: ", "remedy: "] {
             assert!(alert.contains(part), "{name} lacks {part}");
         }
-        assert!(page.contains(&format!("`{name}`")), "docs/monitoring.md lacks {name}");
+        assert!(page.contains(&format!("`{name}`")), "docs/alarms.md lacks {name}");
         assert!(faults.contains(&format!("\"{name}\"")), "tests/system/alerts.py makes no fault for {name}");
     }
 }

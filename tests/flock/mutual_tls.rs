@@ -1,4 +1,4 @@
-//! A flock with `[cluster.tls]` and no secret. Its certificates are made by the commands of docs/operations.md.
+//! A flock with `[cluster.tls]` and no secret. Its certificates are made by the commands of docs/encryption.md.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -64,7 +64,7 @@ type Authorities = Option<&'static [&'static str]>;
 
 /// The manual's commands for an authority, and those for a node.
 fn commands() -> (String, String) {
-    let page = include_str!("../../docs/operations.md");
+    let page = include_str!("../../docs/encryption.md");
     let (_, section) = page.split_once("\n## Certificates for nodes\n").expect("the section");
     let block = section.split("\n\n").find(|block| block.starts_with("    openssl")).expect("its commands");
     let block = block.replace("\\\n", "");
@@ -91,14 +91,14 @@ fn the_authority_rotates_without_losing_a_link_and_a_node_of_the_old_one_is_cut_
     Load::during(nodes, |load| {
         // The first round is left to the watcher of the files.
         nodes.iter().for_each(|node| files.trust(&node.spec.name, &["old", "new"]));
-        nodes.iter().for_each(|node| wait_logged(node, "TLS files read again", 1));
+        nodes.iter().for_each(|node| wait_logged(node, "TLS files reloaded", 1));
 
         // The third round cannot come before the second.
         files.trust("node1", &["new"]);
         let early = flockmq(&["reload", "--node", &nodes[0].http().to_string()]);
         let said = String::from_utf8_lossy(&early.stderr);
         assert!(
-            !early.status.success() && said.contains("not from an authority in cluster.tls.ca"),
+            !early.status.success() && said.contains("not issued by a CA in cluster.tls.ca"),
             "{early:?}"
         );
         files.trust("node1", &["old", "new"]);
@@ -130,14 +130,9 @@ fn nodes_with_a_foreign_certificate_or_a_secret_are_refused_with_a_reason() {
     let began = Instant::now();
     // Each case has a node of its own on either side, because one warning holds back the next.
     let cases: [(Authorities, Authorities, &str, &str); 4] = [
-        (
-            Some(&["ours"]),
-            Some(&["foreign", "ours"]),
-            "mesh_tls",
-            "is not from an authority in cluster.tls.ca",
-        ),
+        (Some(&["ours"]), Some(&["foreign", "ours"]), "mesh_tls", "is not issued by a CA in cluster.tls.ca"),
         (Some(&["ours"]), Some(&["foreign"]), "mesh_tls", "refuses this node's certificate"),
-        (Some(&["ours"]), None, "gossip_no_tls", "this node has [cluster.tls], and takes no secret"),
+        (Some(&["ours"]), None, "gossip_no_tls", "this node has [cluster.tls], and accepts no secret"),
         (None, Some(&["ours"]), "mesh_tls", "this node has no [cluster.tls]"),
     ];
     let mut flock = Flock::empty();

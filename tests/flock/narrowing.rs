@@ -61,7 +61,10 @@ fn a_new_denial_leaves_wildcard_subscribers_their_other_topics_and_names_them() 
         assert_eq!([(); 2].map(|()| client.expect_message().topic), ["hall/temp"; 2]);
     }
     let narrowed = "denied topics: recorder (#), sleeper (#), thermostat (+/temp), worker ($share/g/#);";
-    assert!(said.contains(narrowed) && said.contains("subscriptions end: clerk (payroll/+)"), "{said}");
+    assert!(
+        said.contains(narrowed) && said.contains("subscriptions are removed: clerk (payroll/+)"),
+        "{said}"
+    );
 }
 
 #[test]

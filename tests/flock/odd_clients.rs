@@ -59,7 +59,7 @@ fn a_retained_topic_with_control_characters_is_logged_with_a_command_that_remove
     let logged = line(node, &["client=lamp", r"lamp\r\n", "mqtt.refuse_control_characters"]);
     terminal.export("FLOCKMQ__HTTP__BIND", node.http());
     terminal.replace("TOPIC", r"lamp\r\n");
-    assert_has(&terminal.run(logged.split('`').nth(1).unwrap()), "is not retained any more");
+    assert_has(&terminal.run(logged.split('`').nth(1).unwrap()), "is no longer retained on");
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn control_characters_can_be_refused_and_the_log_names_the_key() {
     lamp.publish("lamp\n", b"on", 0);
     assert!(lamp.wait_closed(PATIENCE));
     assert_eq!(lamp.disconnect_reason, Some(0x90));
-    line(node, &["client cut off", "client=lamp", "mqtt.refuse_control_characters"]);
+    line(node, &["client disconnected by the broker", "client=lamp", "mqtt.refuse_control_characters"]);
     let with_will = Options::new(Version::V5, "meter").retained_will("meter\n", b"gone", 0);
     assert_eq!(Client::refusal(node.mqtt(), &with_will), Some(0x90));
 }

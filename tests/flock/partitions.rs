@@ -291,7 +291,7 @@ pub(crate) fn without_gossip_the_links_carry_on() {
     for node in &flock.nodes {
         assert_eq!(node.status().live(), 3, "{} sees all as live", node.spec.name);
         let other = if node.spec.name == "node1" { "node2" } else { "node1" };
-        wait_alarm(node, other, "no_gossip", "let UDP through");
+        wait_alarm(node, other, "no_gossip", "allow UDP");
     }
     network.heal();
     flock.wait_converged(3);
@@ -310,8 +310,8 @@ fn without_links_gossip_tells_that_a_peer_lives() {
     flock.wait_state(1, "node1", &["suspect"]);
     // A message published meanwhile is queued for the peer and delivered when the link returns.
     publisher.publish("kept/1", b"kept", 1);
-    wait_alarm(&flock.nodes[0], "node2", "no_link", "let TCP through");
-    wait_alarm(&flock.nodes[1], "node1", "no_link", "let TCP through");
+    wait_alarm(&flock.nodes[0], "node2", "no_link", "allow TCP");
+    wait_alarm(&flock.nodes[1], "node1", "no_link", "allow TCP");
     assert_eq!(flock.nodes[2].metric("flockmq_cluster_disagreements"), 0.0, "node3 reaches both");
     network.heal();
     assert_eq!(subscriber.expect_message().payload, b"kept");
@@ -365,5 +365,5 @@ fn remote_query_reaches_a_node_with_an_unreachable_http_address() {
     let output = flockmq(&["cluster", "verify", "--node", &near.to_string()]);
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(said.contains("node3 could not be asked") && said.contains("the other 2 agree"), "{said}");
+    assert!(said.contains("node3 could not be asked") && said.contains("the other 2 are in sync"), "{said}");
 }

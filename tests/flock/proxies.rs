@@ -78,7 +78,7 @@ fn proxy_require_admits_only_clients_that_haproxy_vouches_for() {
         }
     };
     check([true; 3]);
-    door.wait_line(&["client refused", "proxy_require", "the balancer reports no TLS"]);
+    door.wait_line(&["client refused", "proxy_require", "the load balancer reports no TLS"]);
     assert!(door.reload(&[("require = \"tls\"", "require = \"certificate\"")]).0);
     check([false, false, true]);
     assert_eq!(door.node().metric_of("flockmq_connections_refused_total", "proxy_require"), 8.0);

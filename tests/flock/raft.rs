@@ -177,7 +177,7 @@ fn raft_voter_that_returns_is_adopted_without_the_quorum_that_it_completes() {
     flock.nodes[1..].iter_mut().for_each(Node::kill);
     flock.nodes[2].restart();
     wake(&flock.nodes[2], &sleeper);
-    assert!(!flock.nodes[2].log().contains("has not finished adopting"));
+    assert!(!flock.nodes[2].log().contains("has not finished the failover of"));
 }
 
 #[test]
@@ -303,7 +303,7 @@ fn raft_commands_move_votes_and_the_leadership() {
         assert!(table.lines().any(|line| line.contains(name) && line.contains("leader")), "{table}");
     }
     for (arguments, error) in [
-        (&["transfer", "node4"][..], "it is no voter"),
+        (&["transfer", "node4"][..], "it is not a voter"),
         (&["add", "nobody"], "has no node"),
         (&["recover"], "nothing to recover"),
         (&["join", "--discard"], "no linked node is in another"),

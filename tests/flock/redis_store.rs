@@ -175,10 +175,10 @@ fn a_node_moves_to_redis_and_back_with_its_identity_and_users() {
     let spec = on(&redis, Spec::new("moved"));
     fs::write(&config, spec.config(flock.directory())).unwrap();
     check_command(&["store", "export", &before, &one], true, &[]);
-    check_command(&["store", "import", &config, &config], false, &["no export"]);
+    check_command(&["store", "import", &config, &config], false, &["not an export"]);
     check_command(&["store", "check", &config], false, &["there is no store"]);
     check_command(&["store", "import", &config, &one], true, &[]);
-    check_command(&["store", "import", &config, &one], false, &["there already"]);
+    check_command(&["store", "import", &config, &one], false, &["already exists"]);
     check_command(&["store", "check", "redis://:hush@127.0.0.1:1"], false, &["configuration file"]);
     add_user(&ready(&flock, spec), "finch");
     check_command(&["store", "check", &config], true, &["1 sessions with 1 subscriptions and 6 messages"]);
@@ -286,7 +286,7 @@ fn clients_of_comqtt_find_their_sessions_queues_and_retained_messages() {
         let ids: Vec<u16> = (65_533..=65_535).chain(1..=last).collect();
         let (url, to) = (format!("redis://127.0.0.1:{}", redis.port), path(&flock, ""));
         let import = ["import", "comqtt", &url, "--to", &to];
-        check_command(&import, false, &["no data of comqtt"]);
+        check_command(&import, false, &["no comqtt data"]);
         fill_as_comqtt(&redis, is_cluster, &ids);
         let report = [
             "1 retained messages, 1 sessions, 1 subscriptions",
@@ -296,7 +296,7 @@ fn clients_of_comqtt_find_their_sessions_queues_and_retained_messages() {
             "had refused",
         ];
         check_command(&import, true, &report);
-        check_command(&import, false, &["there already"]);
+        check_command(&import, false, &["already exists"]);
         check_command(&["store", "check", &path(&flock, "flockmq.toml")], true, &["1 sessions"]);
 
         let node = ready(&flock, alone("data"));

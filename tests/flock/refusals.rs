@@ -69,5 +69,5 @@ fn repeated_takeover_is_logged_as_a_duplicate_client_identifier() {
     let node = &flock.nodes[0];
     let twin = Options::new(Version::V311, "twin");
     let _twins: Vec<Client> = (0..4).map(|_| Client::connect(node.mqtt(), &twin)).collect();
-    line(node, &["client=twin", "two devices have it", "remedy="]);
+    line(node, &["client=twin", "two devices use this client ID", "remedy="]);
 }

@@ -1,4 +1,4 @@
-//! The cluster secret is replaced node by node, as docs/operations.md describes, while messages flow.
+//! The cluster secret is replaced node by node, as docs/encryption.md describes, while messages flow.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -129,7 +129,7 @@ fn the_secret_rotates_without_losing_a_link_and_a_node_with_the_old_one_is_cut_o
                     ["gossip_unsealed", "mesh_proof"].map(|reason| node.metric_of(REJECTED, reason));
                 assert_eq!(refused, [0.0; 2], "nothing is refused before the old secret is removed");
                 let said = reload_with(&flock, node, Some(secret), &lines);
-                assert!(said.ends_with(&format!("in force now: {applied}")), "{said}");
+                assert!(said.ends_with(&format!("applied: {applied}")), "{said}");
                 load.let_flow();
             }
         }
@@ -145,7 +145,7 @@ fn the_secret_rotates_without_losing_a_link_and_a_node_with_the_old_one_is_cut_o
     let file = flock.directory().join("secret");
     fs::write(&file, format!("{NEW}\n")).expect("it can be written");
     let said = reload_with(&flock, &flock.nodes[3], None, &format!("secret_file = {file:?}"));
-    assert!(said.ends_with("in force now: cluster.secret, cluster.secret_file\n"), "{said}");
+    assert!(said.ends_with("applied: cluster.secret, cluster.secret_file\n"), "{said}");
     flock.wait_converged(4);
 
     // A forgotten node starts again within its process, and must not fall back to the secret of its first start.
@@ -162,5 +162,5 @@ fn a_first_secret_needs_a_restart() {
     let flock =
         Flock::start_with(1, |_, spec| (spec.secret, spec.cluster_lines) = (None, PATIENT.to_owned()));
     let said = reload_with(&flock, &flock.nodes[0], Some(NEW), "");
-    assert!(said.ends_with("at the next start: cluster.secret\n") && !said.contains("in force"), "{said}");
+    assert!(said.ends_with("needs a restart: cluster.secret\n") && !said.contains("in force"), "{said}");
 }

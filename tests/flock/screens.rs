@@ -45,10 +45,10 @@ fn empty_lists_say_so() {
     let (flock, mut terminal) = (Flock::start(1), Terminal::new());
     terminal.export("FLOCKMQ__HTTP__BIND", flock.nodes[0].http());
     for (command, sentence) in [
-        ("sessions", "no such sessions"),
-        ("subscriptions", "no such subscriptions"),
-        ("clients", "no such client is connected"),
-        ("retained", "no such retained messages"),
+        ("sessions", "no matching sessions"),
+        ("subscriptions", "no matching subscriptions"),
+        ("clients", "no matching client is connected"),
+        ("retained", "no matching retained messages"),
         ("bans", "no bans"),
         ("cluster routes", "no routes"),
     ] {

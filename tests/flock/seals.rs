@@ -63,7 +63,7 @@ pub(crate) fn sealed_node_with_input_of_a_moved_client_restarts_and_repeats_noth
         let _moved = sell_again(&flock, second);
         network.heal();
 
-        wait_restarted(sealed, "restarts because it is sealed");
+        wait_restarted(sealed, "is restarting because it was fenced");
         assert!(till.wait_closed(PATIENCE));
         flock.wait_route("sales/#", &["node3"]);
         connect(sealed, "end").publish("sales/end", b"", 2);
@@ -109,7 +109,7 @@ fn sealed_node_that_has_spooled_after_a_hidden_pause_restarts() {
     wait_read(&flock.nodes[0]);
     wait_adopted(&flock);
     network.heal();
-    wait_restarted(&flock.nodes[0], "the clock has hidden the pause");
+    wait_restarted(&flock.nodes[0], "the clock did not show the pause");
 }
 
 /// Seals are kept in memory, so each new process must learn them from its peers.
@@ -129,7 +129,7 @@ fn seal_outlasts_all_processes_that_have_made_it() {
         wait_copies(&flock, 1..3, 2);
     }
     network.heal();
-    wait_restarted(&flock.nodes[0], "the adopter is gone");
+    wait_restarted(&flock.nodes[0], "the new owner is gone");
 }
 
 /// The first node is so patient that a cut is to it like a pause with a standing clock: it reads from its clients, and

@@ -118,11 +118,11 @@ fn doctor_probes_sources_and_bridges_and_notes_dead_letters() {
         );
     });
     let (node, warning) =
-        (&flock.nodes[0], "whoever may subscribe to \"failed\" can read the failed messages of hook");
+        (&flock.nodes[0], "anyone who may subscribe to \"failed\" can read the failed messages of hook");
     let expected = [
         ("critical source", "away fails: cannot connect"),
         ("critical source", "jwt fails: jwks_url: the status is 401"),
-        ("warning bridge", "the step login has failed: HTTP 401"),
+        ("warning bridge", "the step login failed: HTTP 401"),
         ("warning bridge", &format!("cloud cannot use 127.0.0.1:{closed}")),
         ("note dead_letter", warning),
     ];

@@ -67,10 +67,9 @@ fn wait_admitted(node: &Node, options: &Options, expected: bool) {
 }
 
 #[test]
-fn every_weekly_task_works_as_printed() {
+fn every_common_task_works_as_printed() {
     let mut flock = Flock::start(3);
     let mut operator = Operator::new(flock.nodes[0].http());
-    operator.terminal.replace("10.0.0.5:8080", flock.nodes[1].http());
     operator.terminal.replace("10.0.0.7:8080", flock.nodes[2].http());
     let (near, far) = (&flock.nodes[1], &flock.nodes[2]);
     // A subscriber takes some seconds to count as slow, so it begins first.
@@ -92,7 +91,7 @@ fn every_weekly_task_works_as_printed() {
     let table = operator.run(&status);
     ["node1", "node2", "node3", "live"].iter().for_each(|part| assert_has(&table, part));
 
-    let [drain] = operator.task("Evacuate a node");
+    let [drain] = operator.task("Take a node down for maintenance");
     let options = Options::new(Version::V5, "absent").persistent();
     let mut absent = Client::connect(far.mqtt(), &options);
     absent.subscribe("post", 1);
@@ -103,7 +102,7 @@ fn every_weekly_task_works_as_printed() {
     assert!(flock.nodes[2].wait_exit().success());
     assert_eq!(Client::connect(flock.nodes[0].mqtt(), &options).expect_message().payload, b"letter");
 
-    let [alarms] = operator.task("Read the alarms");
+    let [alarms] = operator.task("List the alarms");
     flock.nodes[1].kill();
     assert_has(&operator.run_until(&alarms, "node2 is down"), "flockmq cluster forget");
 
@@ -112,7 +111,7 @@ fn every_weekly_task_works_as_printed() {
 }
 
 fn manage_access(operator: &Operator, far: &Node) {
-    let [add, passwd, remove] = operator.task("Add a user");
+    let [add, passwd, remove] = operator.task("Add a user or change a password");
     let login = |password| Options::new(Version::V5, "meter-1").user("meter", password);
     operator.run(&add);
     wait_admitted(far, &login("wrong"), false);
@@ -126,7 +125,7 @@ fn manage_access(operator: &Operator, far: &Node) {
 
     restrict_a_topic(operator, far);
 
-    let [create, revoke] = operator.task("Give a program an API key");
+    let [create, revoke] = operator.task("Create an API key");
     operator.run(&create);
     let token = operator.terminal.read("grafana.token");
     let status = || ask_as(token.trim(), far, "GET /api/v1/cluster", &Value::Null).0;
@@ -180,13 +179,13 @@ fn follow_clients_and_messages(operator: &Operator, near: &Node, far: &Node) {
     lamp.expect_message();
     assert_has(&operator.run_until(&why, "delivered"), "lamp-7");
 
-    let [find, kick] = operator.task("Find and disconnect a client");
+    let [find, kick] = operator.task("List and disconnect clients");
     let found = operator.run_until(&find, "lamp-7");
     assert!(found.contains("node3") && !found.contains("switch"), "{found}");
     operator.run(&kick);
     assert!(lamp.wait_closed(PATIENCE));
 
-    let [list, remove] = operator.task("Read or remove a retained message");
+    let [list, remove] = operator.task("Read or delete a retained message");
     switch.retain("hall/mode", b"evening");
     operator.run_until(&list, "evening");
     operator.run(&remove);
@@ -196,18 +195,15 @@ fn follow_clients_and_messages(operator: &Operator, near: &Node, far: &Node) {
 
 fn change_settings(operator: &Operator, flock: &Flock) {
     let (near, far) = (&flock.nodes[1], &flock.nodes[2]);
-    let [reload] = operator.task("Limit the message rate");
+    let [limit] = operator.task("Rate-limit clients");
     let mut hasty = client(near, "hasty");
-    let setting = operator.page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
-    let file = fs::File::options().append(true).open(flock.directory().join("node2.toml"));
-    write!(file.expect("the node has a file"), "\n{}", setting.expect("a block")).expect("a writable file");
-    assert_has(&operator.run(&reload), "max_message_rate");
+    assert_has(&operator.run(&limit), "in effect on node1, node2, node3");
     wait_for("the connected client is throttled", PATIENCE, || {
         hasty.publish_many("hasty", 150);
         (0.0 < near.metric("flockmq_throttled_total")).then_some(())
     });
 
-    let [level] = operator.task("Raise the log level");
+    let [level] = operator.task("Turn on debug logging");
     let has_debug_line = || far.log().lines().any(|line| line.contains("DEBUG") && line.contains("cluster"));
     assert!(!has_debug_line());
     operator.run(&level);

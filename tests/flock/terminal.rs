@@ -16,7 +16,7 @@ const REPOSITORY: &str = env!("CARGO_MANIFEST_DIR");
 /// The answer to every prompt.
 pub(crate) const PASSWORD: &str = "secret";
 
-/// A shell whose home, `/etc` and `/var/lib` are in a temporary directory.
+/// A shell whose home, `/etc`, `/var/lib` and `/usr/share/flockmq` are in a temporary directory.
 pub(crate) struct Terminal {
     root: TempDir,
     /// Printed paths and addresses, each with the test's own.
@@ -31,7 +31,7 @@ impl Terminal {
         let root = tempfile::tempdir().expect("a directory");
         let mut terminal =
             Self { root, replacements: Vec::new(), environment: Vec::new(), started: Mutex::default() };
-        for directory in ["etc/", "var/lib/"] {
+        for directory in ["etc/", "var/lib/", "usr/share/flockmq/"] {
             let own = terminal.path(directory);
             fs::create_dir_all(&own).expect("a writable directory");
             terminal.replace(&format!("/{directory}"), own.display());

@@ -131,7 +131,7 @@ fn publisher_leaves_a_node_whose_disk_hangs_and_its_message_arrives_once() {
 
     std::fs::write(&flag, "").unwrap();
     till.send(&sale(0x34));
-    raft::wait_unready(&flock.nodes[0], "the disk does not answer");
+    raft::wait_unready(&flock.nodes[0], "the disk does not respond");
     assert_eq!(office.expect_message().topic, "till/sale");
     assert_eq!(office.expect_message().topic, "till/status");
 
@@ -160,7 +160,7 @@ fn node_whose_disk_hangs_is_unready_and_sheds_its_persistent_clients() {
 
     std::fs::write(&flag, "").unwrap();
     office.publish("commands", b"first", 1);
-    raft::wait_unready(&flock.nodes[0], "the disk does not answer");
+    raft::wait_unready(&flock.nodes[0], "the disk does not respond");
     assert!(persistent.wait_closed(PATIENCE));
     assert_eq!(Client::refusal(flock.nodes[0].mqtt(), &options), Some(0x88));
     clean.ping();

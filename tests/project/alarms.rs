@@ -15,8 +15,8 @@ const CHECKED_OTHERWISE: [(&str, &str); 5] = [
 
 #[test]
 fn the_manual_lists_the_alarms_of_the_code() {
-    let page = read("docs/monitoring.md");
-    let (_, table) = page.split_once("| name | severity |").expect("the page has the table");
+    let page = read("docs/alarms.md");
+    let (_, table) = page.split_once("| Name | Severity |").expect("the page has the table");
     let rows = table.lines().skip(2).map_while(|row| row.strip_prefix("| `")?.split('`').next());
     assert_eq!(rows.map(str::to_owned).collect::<BTreeSet<_>>(), built_in());
 }

@@ -76,6 +76,7 @@ fn section(path: &str, heading: &str) -> String {
 fn the_page_and_the_table_have_the_same_promises() {
     let pages = [
         read("docs/guarantees.md"),
+        read("docs/exceptions.md"),
         read("docs/cluster.md"),
         section("docs/bridges.md", "\n## Delivery\n"),
         section("docs/raft.md", "\n## Guarantees\n"),

@@ -1,6 +1,7 @@
 //! The project agrees with itself: imports point down, and the pages match the code.
 
 mod alarms;
+mod generated;
 mod guarantees;
 mod layering;
 mod library;

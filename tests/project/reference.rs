@@ -27,22 +27,22 @@ fn the_api_page_has_exactly_the_routes_of_the_code() {
 
 /// Reads the sources, because a node shows no metric with labels before its first sample.
 #[test]
-fn the_monitoring_page_has_exactly_the_metrics_of_the_code() {
+fn the_metrics_page_has_exactly_the_metrics_of_the_code() {
     let code = sources("src");
-    let mut registered = captures(r#"\.register\(\s*"(\w+)",\s*""#, &code);
+    let mut registered = captures(r#"\.register(?:_handle)?\(\s*"(\w+)",\s*""#, &code);
     for declaration in captures(r"(?s)metrics! \{(.*?)\n\}", &code) {
         registered.extend(captures(r#"=\s+"(\w+)",\s+""#, &declaration));
     }
-    let page = read("docs/monitoring.md");
+    let page = read("docs/reference/metrics.md");
     let mut documented = captures(r"\n\| `flockmq_(\w+?)(?:_total)?` \|", &page);
     documented.extend(captures(r"\n\| `(process_\w+?)(?:_total)?` \|", &page));
     assert_same(&registered, &documented);
 }
 
 #[test]
-fn the_monitoring_page_has_exactly_the_drop_reasons_of_the_code() {
+fn the_alarms_page_has_exactly_the_drop_reasons_of_the_code() {
     let counted = DROP_REASONS.iter().map(|(_, name)| (*name).to_owned()).collect();
-    assert_same(&counted, &first_column(&read("docs/monitoring.md"), "Drop reasons"));
+    assert_same(&counted, &first_column(&read("docs/alarms.md"), "Drop reasons"));
 }
 
 /// The tests of `config` compare config/flockmq.toml with the code.
@@ -63,11 +63,11 @@ fn every_key_that_the_manual_names_exists() {
 }
 
 #[test]
-fn the_index_links_every_page() {
-    let linked = captures(r"\]\(([^)#]+)", &read("docs/README.md"));
+fn the_table_of_contents_links_every_page() {
+    let linked = captures(r"\]\(([^)#]+)", &read("docs/SUMMARY.md"));
     let mut pages = files("docs", "md");
     pages.retain(|page| !linked.iter().any(|link| Path::new("docs").join(link) == *page));
-    assert_eq!(pages, [PathBuf::from("docs/README.md")], "only the index itself may be missing from it");
+    assert_eq!(pages, [PathBuf::from("docs/SUMMARY.md")], "only the table itself may be missing from it");
 }
 
 /// The sections and keys of config/flockmq.toml, such as `cluster` and `cluster.name`.

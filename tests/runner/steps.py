@@ -15,8 +15,7 @@ ENVIRONMENT = {
     "JEPSEN": str(OUT / "debug/jepsen"),
     "INSTALLED": str(OUT / "installed/bin/flockmq"),
     "PYTHONUNBUFFERED": "1",
-    "PATH": os.pathsep.join([*os.get_exec_path(), str(OUT / "tools/bin")]),
-}
+    }
 
 
 @dataclass(frozen=True)
@@ -87,12 +86,6 @@ def simulations(name: str, options: str, seeds: int, parts: int) -> list[Step]:
 SETUP = """
     scripts/setup-tests
     jepsen/setup controls
-    if command -v cargo-deny; then exit; fi
-    if command -v micromamba; then
-        micromamba create --yes --prefix "$CHECK_DIR/tools" -c conda-forge cargo-deny
-    else
-        cargo install --locked --root "$CHECK_DIR/tools" cargo-deny
-    fi
 """
 BUILD = """
     source scripts/features.bash
@@ -119,7 +112,7 @@ FAULTS = f'FLOCKMQ_OTHER="$PWD/target/released/{RELEASES[-1]}/flockmq" jepsen/ru
 CONTROLS = 'FLOCKMQ_SEEDED="$TARGET_DIR/debug/flockmq-seeded" jepsen/run controls'
 
 STEPS = [
-    Step("setup", "install servers, clients and cargo-deny", SETUP),
+    Step("setup", "install servers and clients", SETUP),
     Step("build", "build the debug binary and the fault harness", BUILD, ("setup",)),
     check("quick", "scripts/test", "scripts/test"),
     *(

@@ -168,11 +168,12 @@ lints() {
     # With --examples, the libraries have the features of the tests, so clippy has checked them already.
     step "documentation" env RUSTDOCFLAGS="-D warnings" \
         cargo doc "${features[@]}" --lib --examples --no-deps --document-private-items
-    if command -v cargo-deny >/dev/null; then
-        step "licences and advisories" cargo deny --offline check bans licenses sources
-    else
-        echo "SKIPPED licences and advisories: cargo-deny is not installed"
-    fi
+    step "licences" check_licences
+    step "the manual" scripts/manual --check
+}
+
+check_licences() {
+    use_tool cargo-deny 0.19.0 && cargo deny --log-level error --locked check bans licenses sources
 }
 
 # run_tests CARGO_OPTION... [-- FILTER...]

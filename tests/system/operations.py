@@ -114,7 +114,7 @@ def add_fourth(cluster: Cluster) -> None:
     cluster.nodes[3].start()
     cluster.nodes[3].wait_ready()
     command(cluster.nodes[0], "cluster", "wait", "--converged", "--nodes", "4")
-    wait(lambda: all(node.has_replicas() for node in cluster.nodes), goal="all replicas are complete")
+    wait(lambda: all(node.has_replicas() for node in cluster.nodes), goal="replication is complete")
 
 
 def clients_at(cluster: Cluster) -> list[int]:

@@ -36,7 +36,7 @@ impl Kind {
             Self::Rumqttd => installed("rumqttd/bin/rumqttd", "cargo")?,
             Self::Nats => match env::var_os("NATS_SERVER") {
                 Some(path) => path.into(),
-                None => installed("nats/usr/sbin/nats-server", "apt-get")?,
+                None => installed("nats/bin/nats-server", "go")?,
             },
             Self::Rabbitmq => installed("rabbitmq/lib/rabbitmq/sbin/rabbitmq-server", "micromamba")?,
         };

@@ -71,10 +71,10 @@ pub enum HashError {
     #[error("the stored password does not name a known algorithm, as hash = \"auto\" requires")]
     Unnamed,
     /// A part is missing or has the wrong encoding or length.
-    #[error("the stored password is no valid {0}")]
+    #[error("the stored password is not a valid {0}")]
     Malformed(&'static str),
     /// A check would take too much time or memory.
-    #[error("the stored password is too costly to check: the limit is {0}")]
+    #[error("the stored password is too expensive to verify: the limit is {0}")]
     Cost(&'static str),
 }
 

@@ -35,7 +35,7 @@ pub(super) fn read(stored: &[u8]) -> Result<Form, HashError> {
             .map_err(|_| HashError::Malformed("SCRAM verifier of 4,096 to 2,000,000 iterations")),
         [b"", b"6", salt, digest] => {
             let fields = decode(salt).zip(decode(digest).filter(|digest| digest.len() == 64));
-            let (salt, expected) = fields.ok_or(HashError::Malformed("$6$ hash of mosquitto"))?;
+            let (salt, expected) = fields.ok_or(HashError::Malformed("mosquitto $6$ hash"))?;
             Ok(Form::Fast {
                 digest: FastDigest::Sha(Sha::Sha512),
                 position: SaltPosition::Suffix,

@@ -116,17 +116,18 @@ impl Credential {
 pub enum LineError {
     /// A part is missing, as in a password file for MQTT.
     #[error(
-        "expected NAME ROLE HASH: HTTP users have a file of their own, made by `flockmq passwd FILE USER --role ROLE`"
+        "expected NAME ROLE HASH: HTTP users need a separate file, created with `flockmq passwd FILE USER --role \
+         ROLE`"
     )]
     Form,
     /// The role is unknown.
-    #[error("the role is viewer or operator")]
+    #[error("the role must be viewer or operator")]
     Role,
     /// The user name is invalid.
     #[error(transparent)]
     UserName(#[from] UserNameError),
     /// The name cannot be sent by Basic authentication, or cannot be told from the space around it.
-    #[error("the name of an HTTP user has no colon, and no space at its start or end")]
+    #[error("the name of an HTTP user must not contain a colon, or begin or end with a space")]
     UnfitName,
     /// The password's verifier is invalid.
     #[error(transparent)]
@@ -135,7 +136,7 @@ pub enum LineError {
     #[error("expected {TOKEN_SCHEME} and 32 bytes in Base64")]
     Token,
     /// The user, or the token, has a line already.
-    #[error("the user or the token is already in line {0}")]
+    #[error("the user or the token is already on line {0}")]
     Again(usize),
     /// The file has too many users.
     #[error("more than {USERS_MAX} users")]

@@ -32,7 +32,7 @@ pub fn add_emqx_topic(rule: &mut ImportedRule, topic: &str) -> Result<(), String
     if let Some(at) = ["${", "%u", "%c"].iter().filter_map(|it| plain.find(it)).min() {
         let found = plain[at..].split_inclusive(['}', '/']).next().unwrap_or_default().trim_end_matches('/');
         return Err(format!(
-            "a rule's topic cannot have {found}: only ${{username}} and ${{clientid}} are supported"
+            "a rule's topic cannot contain {found}: only ${{username}} and ${{clientid}} are supported"
         ));
     }
     list.push(topic.strip_prefix("eq ").unwrap_or(topic).to_owned());
@@ -46,7 +46,7 @@ impl ImportedRule {
     /// The field that is wrong, and its problem.
     #[doc(hidden)]
     pub fn from_emqx(fields: &Value) -> Result<Self, String> {
-        let mut names = fields.as_object().ok_or("a rule is a JSON object")?.keys();
+        let mut names = fields.as_object().ok_or("a rule must be a JSON object")?.keys();
         // Ignoring a condition would apply the rule to more clients.
         if let Some(name) =
             names.find(|it| !["topic", "permission", "action", "qos", "retain"].contains(&it.as_str()))
@@ -55,11 +55,11 @@ impl ImportedRule {
         }
         let field = |name: &str| fields[name].clone();
         let permission: RulePermission =
-            serde_json::from_value(field("permission")).map_err(|_| "permission is allow or deny")?;
-        let action =
-            serde_json::from_value(field("action")).map_err(|_| "action is publish, subscribe or all")?;
+            serde_json::from_value(field("permission")).map_err(|_| "permission must be allow or deny")?;
+        let action = serde_json::from_value(field("action"))
+            .map_err(|_| "action must be publish, subscribe or all")?;
         let qos: Option<Vec<u8>> =
-            serde_json::from_value(field("qos")).map_err(|_| "qos is a list of 0, 1 and 2")?;
+            serde_json::from_value(field("qos")).map_err(|_| "qos must be a list of 0, 1 and 2")?;
         if qos.as_ref().is_some_and(Vec::is_empty) {
             return Err("qos is an empty list".to_owned());
         }
@@ -68,7 +68,10 @@ impl ImportedRule {
             Value::Bool(flag) => Some(*flag),
             other if other == "all" => None,
             other => Some(
-                other.as_str().and_then(|it| it.parse().ok()).ok_or("retain is true, false or \"all\"")?,
+                other
+                    .as_str()
+                    .and_then(|it| it.parse().ok())
+                    .ok_or("retain must be true, false or \"all\"")?,
             ),
         };
         let qos = qos.filter(|it| it != &[0, 1, 2]).unwrap_or_default();

@@ -82,7 +82,7 @@ pub fn check_key_name(name: &str) -> Result<(), String> {
     if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_fit) {
         return Ok(());
     }
-    Err(format!("a key's name has 1 to {NAME_BYTES_MAX} letters, digits and the signs - _ . @"))
+    Err(format!("a key's name must have 1 to {NAME_BYTES_MAX} letters, digits or the characters - _ . @"))
 }
 
 /// The keys in force. `Debug` shows only their number.

@@ -82,7 +82,9 @@ impl RuleSetId {
     /// No rule can name exactly this user or client.
     pub fn new(kind: RuleSetKind, name: &str) -> Result<Self, String> {
         if name.is_empty() || USER_NAME_BYTES_MAX < name.len() || name.contains(char::is_control) {
-            return Err(format!("a name has 1 to {USER_NAME_BYTES_MAX} bytes, and no control character"));
+            return Err(format!(
+                "a name must have 1 to {USER_NAME_BYTES_MAX} bytes, and no control characters"
+            ));
         }
         if name.contains('*') {
             return Err(format!(

@@ -32,7 +32,7 @@ impl FromStr for RuleId {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let id = u32::from_str_radix(text, 16).ok().map(Self);
-        id.filter(|id| id.to_string() == text).ok_or("a rule's id has 8 hexadecimal digits, in lower case")
+        id.filter(|id| id.to_string() == text).ok_or("a rule's id must be 8 lower-case hexadecimal digits")
     }
 }
 
@@ -182,14 +182,14 @@ impl ManagedRule {
     pub(super) fn new_settings(&self) -> Result<RuleSettings, String> {
         let settings = self.settings()?;
         if settings.topics.iter().chain(&settings.topics_eq).any(|it| it.has_unknown_gap()) {
-            return Err("topic: only %c, %u, ${clientid} and ${username} stand for something".to_owned());
+            return Err("topic: the only placeholders are %c, %u, ${clientid} and ${username}".to_owned());
         }
         Ok(settings)
     }
 
     pub(super) fn settings(&self) -> Result<RuleSettings, String> {
         if self.qos.iter().any(|qos| 2 < *qos) {
-            return Err("qos: a level is 0, 1 or 2".to_owned());
+            return Err("qos: a level must be 0, 1 or 2".to_owned());
         }
         Ok(RuleSettings {
             permission: match self.permission {

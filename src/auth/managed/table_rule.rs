@@ -91,7 +91,7 @@ impl FromStr for RuleOrder {
             };
             Some(Self { priority: priority.parse().ok()?, origin })
         };
-        parse().ok_or("it is not the `next` of a page")
+        parse().ok_or("it is not the `next` value of a page")
     }
 }
 

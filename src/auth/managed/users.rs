@@ -167,7 +167,7 @@ pub fn hashes_of_file(text: &str) -> Result<Vec<(&str, &str)>, (usize, String)> 
     Credentials::parse(text).map_err(|(line, error)| (line, error.to_string()))?;
     let users = (1..).zip(text.lines()).filter_map(|(number, line)| match Line::parse(line) {
         Ok(Line::User(_, hash)) if hash.starts_with('$') => {
-            Some(Err((number, "a hash of mosquitto cannot be imported: set the password anew".to_owned())))
+            Some(Err((number, "a mosquitto hash cannot be imported: set the password again".to_owned())))
         }
         Ok(Line::User(name, hash)) => Some(Ok((name, hash))),
         Ok(Line::Blank | Line::UnknownUsers(_)) | Err(_) => None,

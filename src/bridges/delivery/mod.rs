@@ -31,9 +31,8 @@ const ROUTE_DELAY_MAX: Duration = Duration::from_secs(5);
 const SKIP_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The time after a start in which the other members become known.
 const MEETING_MAX: Duration = Duration::from_secs(60);
-const UNKNOWN_RULE: &str = "its rule is that of a node which is not a member now";
-const FOREIGN_RULE: &str =
-    "another node may have the rule of a message, which waits until this node has it too";
+const UNKNOWN_RULE: &str = "its rule came from a node that is no longer a member";
+const FOREIGN_RULE: &str = "a message is waiting for a rule that only another node may have";
 
 pub(crate) type Batch = policy::Batch<Item>;
 

@@ -94,7 +94,7 @@ impl KafkaSource {
     async fn check(&mut self) -> Result<(), String> {
         let topics: Vec<String> = self.partition_counts.keys().cloned().collect();
         if self.client.partition_counts(topics).await? != self.partition_counts {
-            return Err("a topic has new partitions, so the worker joins its group again".to_owned());
+            return Err("a topic has new partitions, so the worker rejoins its group".to_owned());
         }
         if clock::now() < self.progressed + CHECK_INTERVAL {
             return Ok(());

@@ -79,7 +79,7 @@ impl Kafka {
             .iter()
             .any(|word| text.to_lowercase().contains(word));
         let hint = match (self.context.tls.is_some(), self.own.sasl.is_some()) {
-            _ if text.contains("IllegalSaslState") => "this port takes no login, so remove sasl",
+            _ if text.contains("IllegalSaslState") => "this port does not use authentication, so remove sasl",
             _ if text.contains("fatal alert") => "check cert and key",
             (false, false) if is_cut => "check that this port is Kafka's, and whether it needs TLS or sasl",
             (false, true) if is_cut => "check that this port is Kafka's, and whether it needs TLS",
@@ -103,7 +103,7 @@ impl Kafka {
             let server = relay::route(&self.context, seed, broker.address())?;
             let dialed = within(settings.timeout, Transport::new(&self.context, &server).connect()).await;
             dialed.and_then(|it| it.map_err(|failure| cannot_connect(failure).cause)).map_err(|error| {
-                format!("Kafka sends its clients to {server}, as its advertised.listeners says: {error}")
+                format!("Kafka redirects clients to {server}, according to its advertised.listeners: {error}")
             })?;
         }
         client.partition_counts(Vec::from_iter(streams::probed_topics(settings, sample))).await?;

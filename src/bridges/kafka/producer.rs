@@ -104,7 +104,7 @@ impl KafkaSink {
         let counts = self.client.look_up(unknown.clone()).await?;
         let configured = self.configured_limits(&unknown).await;
         for topic in unknown {
-            let count = *counts.get(&topic).ok_or("Kafka's answer lacks a topic")?;
+            let count = *counts.get(&topic).ok_or("Kafka's response lacks a topic")?;
             let limit = configured.get(&topic).copied().unwrap_or(ROUND_BYTES_MAX);
             self.limits.lock().insert(topic, count.map(|_| limit));
         }
@@ -135,7 +135,7 @@ impl KafkaSink {
         for (index, delivery) in deliveries {
             match delivery.await {
                 Ok(receipt) if receipt.is_persisted() => {}
-                Ok(_) => return Err(KrafkaError::illegal_state("Kafka has not acknowledged a record")),
+                Ok(_) => return Err(KrafkaError::illegal_state("Kafka did not acknowledge a record")),
                 Err(KrafkaError::Broker { code, .. })
                     if is_about_record(code, round.has_event_times) || is_about_topic(code) =>
                 {
@@ -176,9 +176,7 @@ impl Sink for KafkaSink {
                 _ if codes.contains(&ErrorCode::InvalidTimestamp) => {
                     rounds.push(Round { indexes, has_event_times: false });
                 }
-                [code] => {
-                    rejected.push((indexes[0], Rejection::new(format!("Kafka has refused it: {code:?}"))))
-                }
+                [code] => rejected.push((indexes[0], Rejection::new(format!("Kafka refused it: {code:?}")))),
                 _ => {
                     let later = indexes.split_off(indexes.len() / 2);
                     let has_event_times = round.has_event_times;
@@ -218,7 +216,7 @@ fn plan(batch: &[&Record], limits: &Limits, rejected: &mut Vec<(usize, Rejection
         };
         let size = record.size() + RECORD_FRAMING_BYTES + record.headers.len() * HEADER_FRAMING_BYTES;
         if BUFFER_BYTES < size || HEADERS_MAX < record.headers.len() {
-            let cause = format!("a record has at most {BUFFER_BYTES} bytes and {HEADERS_MAX} headers");
+            let cause = format!("a record can have at most {BUFFER_BYTES} bytes and {HEADERS_MAX} headers");
             rejected.push((index, Rejection::new(cause)));
             continue;
         }

@@ -29,7 +29,8 @@ pub(super) async fn connect(
         let (cause, may_be_ordinary) = match answer {
             Ok(Ok(terms)) => return Ok((link, terms)),
             Ok(Err((ReasonCode::UnsupportedProtocolVersion, _))) if connect.is_bridge => {
-                let cause = "the broker refuses this version or try_private, without which `in` would get the messages of `out`";
+                let cause = "the broker refuses this version or try_private, without which `in` would receive the \
+                     messages of `out`";
                 (cause.to_owned(), !would_echo)
             }
             Ok(Err((_, cause))) => (cause, false),
@@ -38,7 +39,7 @@ pub(super) async fn connect(
             // A restarting broker closes too, so the flag is given up only where it has no effect.
             Err(Failure::Closed(cause)) => {
                 let transport = if server.is_tls { "a client certificate" } else { "mqtts://" };
-                let protocol = if connect.is_bridge { "try_private = false" } else { "another version" };
+                let protocol = if connect.is_bridge { "try_private = false" } else { "a different version" };
                 (
                     format!("{cause} without a CONNACK; it may need {transport} or {protocol}"),
                     settings.incoming.is_empty(),
@@ -84,9 +85,9 @@ fn terms_of(own: &MqttSettings, server: &Server, answer: Packet<'_>) -> Result<T
     match answer {
         Packet::ConnAck(it) if it.reason.is_error() => {
             let reason = describe(it.reason, it.properties.reason_string, it.properties.server_reference);
-            Err((it.reason, format!("the broker has refused the connection: {reason}")))
+            Err((it.reason, format!("the broker refused the connection: {reason}")))
         }
         Packet::ConnAck(it) => Ok(Terms::new(own, server.to_string(), &it)),
-        _ => Err((ReasonCode::ProtocolError, "the first answer is not a CONNACK".to_owned())),
+        _ => Err((ReasonCode::ProtocolError, "the first response is not a CONNACK".to_owned())),
     }
 }

@@ -112,7 +112,7 @@ impl<'a> Inbound<'a> {
     ) -> Result<(), Failure> {
         if publish.properties.topic_alias.is_some() {
             return Err(Failure::Other(
-                "the broker has sent a Topic Alias, although none was allowed".to_owned(),
+                "the broker sent a Topic Alias, although none was allowed".to_owned(),
             ));
         }
         self.check_window()?;

@@ -64,16 +64,16 @@ impl Link {
         });
         exchanged.await.map_err(|error: io::Error| match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
-                Failure::Closed("the broker has closed the connection".to_owned())
+                Failure::Closed("the broker closed the connection".to_owned())
             }
             io::ErrorKind::InvalidData => Failure::Tls(error.to_string()),
-            _ => Failure::Other(format!("the connection has failed: {error}")),
+            _ => Failure::Other(format!("the connection failed: {error}")),
         })
     }
 
     /// Decodes the next packet if it is complete.
     pub(super) fn next_packet(&mut self) -> Result<Option<Packet<'_>>, Failure> {
-        let invalid = |error| Failure::Other(format!("the answer is not MQTT {}: {error}", self.version));
+        let invalid = |error| Failure::Other(format!("the response is not MQTT {}: {error}", self.version));
         let rest = &self.input[self.decoded..];
         let header = codec::peek_in(self.version, rest, u32::MAX).map_err(invalid)?;
         let Some(frame) = header.and_then(|header| rest.get(..header.total_len)) else { return Ok(None) };

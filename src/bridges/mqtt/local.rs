@@ -129,7 +129,7 @@ impl<'a> Local<'a> {
         if self.slow_start.on_settled(now) {
             self.worker.health.on_recovery(Direction::In);
         }
-        let rejection = |what| Rejection::new(format!("this broker has refused {what}: {}", code.name()));
+        let rejection = |what| Rejection::new(format!("this broker refused {what}: {}", code.name()));
         let LocalMessage { content, origin, original, .. } = *message;
         match (original, code.is_error()) {
             (Some(original), true) => {

@@ -125,7 +125,7 @@ impl<'a> Outbound<'a> {
         let screen = |event: &Event, record: &Record| {
             retained.on_queued(event, record);
             match record.retain && event.address.is_none() && self.unreplayed.contains(&record.target) {
-                true => Err(Rejection::new("its topic has ended earlier connections")),
+                true => Err(Rejection::new("its topic caused earlier disconnects")),
                 false => Ok(()),
             }
         };
@@ -161,13 +161,13 @@ impl<'a> Outbound<'a> {
         }
         let error = match code {
             ReasonCode::QuotaExceeded | ReasonCode::PacketIdentifierInUse => {
-                let error = format!("the other broker cannot take a message: {}", code.name());
+                let error = format!("the other broker cannot accept a message: {}", code.name());
                 self.window = 1;
                 self.worker.on_refusal(&error);
                 SendError::Overloaded(error, None)
             }
             _ => {
-                let rejection = Rejection::new(format!("the other broker has refused it: {}", code.name()));
+                let rejection = Rejection::new(format!("the other broker refused it: {}", code.name()));
                 SendError::Rejected(rejection.with_detail(text.unwrap_or_default()))
             }
         };
@@ -301,7 +301,7 @@ impl<'a> Outbound<'a> {
 fn on_closing(item: &mut Item, failure: &Failure) -> Rejection {
     item.closings = CLOSINGS_MAX.min(item.closings + 1);
     match item.closings {
-        CLOSINGS_MAX => Rejection::new(format!("it has ended {CLOSINGS_MAX} connections: {failure}")),
+        CLOSINGS_MAX => Rejection::new(format!("it caused {CLOSINGS_MAX} disconnects: {failure}")),
         _ => Rejection::unspecific(failure.to_string()),
     }
 }

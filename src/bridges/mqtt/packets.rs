@@ -90,7 +90,7 @@ impl Terms {
         if size_max < size {
             out.truncate(start);
             return Err(Rejection::new(format!(
-                "its packet has {size} bytes, and the other broker takes {size_max}"
+                "its packet has {size} bytes, and the other broker's limit is {size_max}"
             )));
         }
         Ok(())
@@ -103,11 +103,11 @@ pub(super) enum Failure {
     /// The broker has closed the connection in a way that a message can cause.
     #[error("{0}")]
     Closed(String),
-    #[error("another client with the same client_id has taken over the session")]
+    #[error("another client with the same client_id took over the session")]
     TakenOver,
-    #[error("no answer within {}", humantime::format_duration(*.0))]
+    #[error("no response within {}", humantime::format_duration(*.0))]
     Silent(Duration),
-    #[error("TLS has failed: {0}")]
+    #[error("TLS failed: {0}")]
     Tls(String),
     #[error("{0}")]
     Other(String),
@@ -122,7 +122,7 @@ impl From<EncodeError> for Failure {
 impl From<Disconnect<'_>> for Failure {
     fn from(it: Disconnect<'_>) -> Self {
         let cause = format!(
-            "the broker has disconnected: {}",
+            "the broker disconnected: {}",
             describe(it.reason, it.reason_string, it.server_reference)
         );
         match it.reason {
@@ -145,7 +145,7 @@ impl From<Disconnect<'_>> for Failure {
 /// A Reason Code with its Reason String and Server Reference.
 pub(super) fn describe(code: ReasonCode, text: Option<&str>, reference: Option<&str>) -> String {
     let text = text.map(|text| format!(" ({text})")).unwrap_or_default();
-    let reference = reference.map(|server| format!("; it refers to {server}")).unwrap_or_default();
+    let reference = reference.map(|server| format!("; it redirects to {server}")).unwrap_or_default();
     format!("{}{text}{reference}", code.name())
 }
 

@@ -66,9 +66,8 @@ async fn check_targets(
             Packet::SubAck(it) => Some(it.codes.first().copied()),
             _ => None,
         });
-        let code = answer
-            .await
-            .map_err(|failure| format!("at the subscription to {}, {failure}", mapping.source))?;
+        let code =
+            answer.await.map_err(|failure| format!("while subscribing to {}, {failure}", mapping.source))?;
         check_granted(mapping, code)?;
     }
     let encoded =

@@ -223,7 +223,7 @@ impl<'a> Relay<'a> {
             Packet::Disconnect(disconnect) => return Err(disconnect.into()),
             other => {
                 return Err(Failure::Other(format!(
-                    "the broker has sent an unexpected {:?}",
+                    "the broker sent an unexpected {:?}",
                     other.packet_type()
                 )));
             }

@@ -186,17 +186,15 @@ pub(super) fn check_available(mapping: &Mapping, terms: &Terms) -> Result<(), St
         _ if !terms.has_shared_subscriptions && is_shared(mapping) => "shared subscriptions",
         _ => return Ok(()),
     };
-    Err(format!("the other broker has no {lacking}, which {} needs", mapping.source))
+    Err(format!("the other broker does not support {lacking}, which {} needs", mapping.source))
 }
 
 /// Checks a subscription's code in the SUBACK.
 pub(super) fn check_granted(mapping: &Mapping, code: Option<ReasonCode>) -> Result<(), String> {
     match code.unwrap_or(ReasonCode::ProtocolError) {
-        code if code.is_error() => Err(format!(
-            "the other broker has refused the subscription to {}: {}",
-            mapping.source,
-            code.name()
-        )),
+        code if code.is_error() => {
+            Err(format!("the other broker refused the subscription to {}: {}", mapping.source, code.name()))
+        }
         _ => Ok(()),
     }
 }

@@ -54,7 +54,7 @@ impl Partition {
     async fn check(&mut self, timeout: Duration) -> Result<(), String> {
         if self.heard_at + CHECK_INTERVAL <= clock::now() {
             let asked = tokio::time::timeout(timeout, self.consumer.get_last_message_id()).await;
-            let silent = |_| format!("the consumer of {} gets no answer", self.name);
+            let silent = |_| format!("the consumer of {} gets no response", self.name);
             asked.map_err(silent)?.map_err(|error| unusable(&self.name, &error))?;
             self.heard_at = clock::now();
         }
@@ -125,7 +125,7 @@ impl PulsarSource {
             while batch.len() < count_max
                 && let Poll::Ready(next) = partition.consumer.poll_next_unpin(context)
             {
-                let next = next.ok_or_else(|| format!("the connection for {} has ended", partition.name))?;
+                let next = next.ok_or_else(|| format!("the connection for {} was closed", partition.name))?;
                 let message = next.map_err(|error| unusable(&partition.name, &error))?;
                 let id = message.message_id();
                 if ends_entry(id.batch_index, message.metadata().num_messages_in_batch) {
@@ -149,7 +149,7 @@ impl Source for PulsarSource {
         if self.next_check <= clock::now() {
             for (source, count) in &self.partition_counts {
                 if self.client.partitions(source).await?.len() != *count {
-                    return Err(format!("{source} has new partitions, so the worker subscribes again"));
+                    return Err(format!("{source} has new partitions, so the worker resubscribes"));
                 }
             }
             self.next_check = clock::now() + CHECK_INTERVAL;

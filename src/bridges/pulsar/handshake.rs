@@ -19,7 +19,7 @@ const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// Pulsar's default, for a server that names no limit.
 const MESSAGE_BYTES_MAX: usize = 5 << 20;
 const NOT_PULSAR: &str =
-    "the login got no answer; check that this port is Pulsar's, and whether it needs pulsar+ssl://";
+    "no response to the login; check that this port is Pulsar's, and whether it needs pulsar+ssl://";
 
 /// Returns the size of the largest message that the server takes.
 pub(super) async fn run(context: &BridgeContext, server: &Server) -> Result<usize, String> {
@@ -28,8 +28,7 @@ pub(super) async fn run(context: &BridgeContext, server: &Server) -> Result<usiz
     let stream = transport.tcp().await.map_err(|failure| cannot_connect(failure).cause)?;
     let stream = transport.tunnel(stream).await.map_err(|failure| failure.cause)?;
     let stream = transport.tls(stream).await;
-    exchange(stream.map_err(|failure| format!("the TLS handshake has failed: {}", failure.cause))?, login)
-        .await
+    exchange(stream.map_err(|failure| format!("the TLS handshake failed: {}", failure.cause))?, login).await
 }
 
 async fn exchange(
@@ -54,7 +53,7 @@ async fn exchange(
     while buffer.len() < ANSWER_BYTES_MAX && 0 < stream.read_buf(&mut buffer).await.map_err(broken)? {
         let Some(answer) = Codec.decode(&mut buffer).map_err(|_| NOT_PULSAR)? else { continue };
         if let Some(refusal) = answer.command.error {
-            return Err(format!("Pulsar has refused the login: {}", refusal.message));
+            return Err(format!("Pulsar refused the login: {}", refusal.message));
         }
         let limit = answer.command.connected.ok_or(NOT_PULSAR)?.max_message_size;
         return Ok(limit

@@ -98,7 +98,7 @@ impl PulsarSink {
             match producers.get_mut(&record.target).expect("each topic of the batch has been opened") {
                 Err(refusal) => rejected.push((index, refusal.clone())),
                 Ok(_) if limit < size_max(record, self.compresses(record)) => {
-                    rejected.push((index, Rejection::new(format!("Pulsar takes at most {limit} bytes"))));
+                    rejected.push((index, Rejection::new(format!("Pulsar accepts at most {limit} bytes"))));
                 }
                 Ok(producer) => receipts.push((index, producer.send_non_blocking(encode(record)).await?)),
             }

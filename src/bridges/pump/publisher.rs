@@ -53,10 +53,8 @@ impl<'a> Publisher<'a> {
                     refused.push(index);
                     refusal = Some(code);
                 } else if code.is_error() {
-                    rejected.push((
-                        index,
-                        Rejection::new(format!("this broker has refused it: {}", code.name())),
-                    ));
+                    rejected
+                        .push((index, Rejection::new(format!("this broker refused it: {}", code.name()))));
                 }
             }
             open.splice(..0, refused);

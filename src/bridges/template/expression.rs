@@ -41,7 +41,7 @@ impl Expression {
     pub fn parse(source: &str) -> Result<Self, String> {
         let source = source.trim().to_owned();
         if SOURCE_BYTES_MAX < source.len() {
-            return Err(format!("an expression has at most {SOURCE_BYTES_MAX} bytes"));
+            return Err(format!("an expression can have at most {SOURCE_BYTES_MAX} bytes"));
         }
         let code: String = outside_strings(&source).map(|(_, c)| c).collect();
         if code.contains("${") {
@@ -64,7 +64,7 @@ impl Expression {
             VARIABLES.iter().filter(|(name, _)| names.remove(*name)).copied().collect();
         if let Some(unknown) = names.iter().min() {
             let known: Vec<&str> = VARIABLES.iter().map(|(name, _)| *name).collect();
-            return Err(format!("unknown variable {unknown}: there are {}", known.join(", ")));
+            return Err(format!("unknown variable {unknown}; the variables are {}", known.join(", ")));
         }
         if code.contains("payload.") && !code.contains(".payload.") {
             return Err("payload is text: the fields of a JSON payload are json.NAME".to_owned());
@@ -89,7 +89,7 @@ impl Expression {
         match self.evaluate(scope, None) {
             Ok(value) if !value.is_undefined() => Ok(self.with_all_digits(scope, value)),
             Err(error) if error.kind() != ErrorKind::UndefinedError => Err(self
-                .rejection(&format!("has failed: {}", error.kind()))
+                .rejection(&format!("failed: {}", error.kind()))
                 .with_detail(error.detail().unwrap_or_default())),
             _ => Err(self.rejection("has no value")),
         }

@@ -82,7 +82,7 @@ impl Serialize for Exact {
         match self.0.kind() {
             ValueKind::Map => serializer.collect_map(members(&self.0).map(|(name, it)| (name, Self(it)))),
             ValueKind::Seq | ValueKind::Iterable => serializer.collect_seq(items(&self.0).map(Self)),
-            ValueKind::Invalid => Err(S::Error::custom("an item has failed")),
+            ValueKind::Invalid => Err(S::Error::custom("an item failed")),
             _ => self.0.serialize(serializer),
         }
     }

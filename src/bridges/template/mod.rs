@@ -55,7 +55,7 @@ impl Template {
         }
         let template = Self { parts, tail: text.to_owned() };
         if template.outline(|_| "").split_once("{%").is_some_and(|(_, rest)| rest.contains("%}")) {
-            return Err("a template has no {% %} blocks: write ${a if condition else b}".to_owned());
+            return Err("templates do not support {% %} blocks: write ${a if condition else b}".to_owned());
         }
         Ok(template)
     }
@@ -124,7 +124,7 @@ impl fmt::Debug for Template {
     }
 }
 
-const TOO_LONG: &str = "makes more than 64 MiB of text";
+const TOO_LONG: &str = "produces more than 64 MiB of text";
 const NOT_TEXT: &str = "is not UTF-8: use the filter base64";
 
 /// A string as it is, and any other value as JSON.

@@ -32,12 +32,12 @@ impl Template {
         let host = text.find("://").map_or(0, |at| at + 3);
         let (origin, rest) = text.split_at(text[host..].find(['/', '?']).map_or(text.len(), |at| host + at));
         if origin.contains("${") {
-            return Err("${…} may stand only in the path and the query of a URL".to_owned());
+            return Err("${…} is allowed only in the path and the query of a URL".to_owned());
         }
         let template = Self::parse(&format!("/{}", rest.strip_prefix('/').unwrap_or(rest)))?;
         let outline = template.outline(|_| "x");
         if outline.contains('#') || !outline.is_ascii() || outline.parse::<PathAndQuery>().is_err() {
-            return Err("special characters in a URL have to be percent-encoded".to_owned());
+            return Err("special characters in a URL must be percent-encoded".to_owned());
         }
         if has_dot_segment(&outline) {
             return Err("the path of the URL has a segment . or ..".to_owned());
@@ -52,17 +52,17 @@ impl Template {
     pub fn parse_header(text: &str) -> Result<Self, String> {
         let template = Self::parse(text)?;
         let is_plain = !template.outline(|_| "").contains(char::is_control);
-        is_plain.then_some(template).ok_or_else(|| "a header cannot have a control character".to_owned())
+        is_plain.then_some(template).ok_or_else(|| "a header cannot contain a control character".to_owned())
     }
 
     pub(crate) fn topic(&self, scope: &Scope<'_>) -> Result<String, Rejection> {
         let topic = self.fill(scope, |text, may_span_levels| match text {
-            _ if text.contains(['+', '#']) => Err("has a + or #, which a topic cannot have"),
-            _ if !may_span_levels && text.contains('/') => Err("has a /, which needs the filter safe"),
+            _ if text.contains(['+', '#']) => Err("contains + or #, which a topic cannot contain"),
+            _ if !may_span_levels && text.contains('/') => Err("contains /, which needs the filter safe"),
             _ => Ok(text.into()),
         })?;
         TopicRef::parse(&topic)
-            .map_err(|error| Rejection::new(format!("the target is not a topic: {error}")))?;
+            .map_err(|error| Rejection::new(format!("the target is not a valid topic: {error}")))?;
         // Such topics command a broker, so only the configuration may lead a message there.
         let is_inserted_dollar = topic.starts_with('$') && !self.prefix().starts_with('$');
         if is_inserted_dollar
@@ -87,7 +87,7 @@ impl Template {
 
     pub(crate) fn header(&self, scope: &Scope<'_>) -> Result<String, Rejection> {
         let value = self.fill(scope, |text, _| match text.contains(char::is_control) {
-            true => Err("has a control character, which a header cannot have"),
+            true => Err("contains a control character, which a header cannot contain"),
             false => Ok(text.into()),
         })?;
         let fits = value.len() <= HEADER_BYTES_MAX;

@@ -165,7 +165,7 @@ fn field_value(value: &Value) -> Result<String, &'static str> {
         ValueKind::Number if text == "null" => Err("is not a finite number"),
         ValueKind::Number | ValueKind::Bool => Ok(text.into_owned()),
         _ if LongNumber::of(value).is_some() => Ok(text.into_owned()),
-        _ if text.contains('\n') => Err("has a line break"),
+        _ if text.contains('\n') => Err("contains a line break"),
         _ => Ok(format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))),
     }
 }
@@ -180,7 +180,7 @@ fn integer_value(value: &Value) -> Result<String, &'static str> {
         }
         _ => None,
     };
-    integer.map(|integer| format!("{integer}i")).ok_or("is not an integer of 64 bits")
+    integer.map(|integer| format!("{integer}i")).ok_or("is not a 64-bit integer")
 }
 
 /// The protocol has no escape for a backslash outside quotes, so one that would escape a separator is refused.
@@ -189,7 +189,7 @@ fn escape(text: &str, special: &[char]) -> Result<String, &'static str> {
         return Err("is empty");
     }
     if text.contains(char::is_control) {
-        return Err("has a line break or another control character");
+        return Err("contains a line break or another control character");
     }
     if text.split(SPECIAL_IN_NAME).any(|part| part.ends_with('\\')) {
         return Err("has a backslash at its end or before a separator");

@@ -32,7 +32,7 @@ impl SqlTemplate {
             if ends_in_quotes(&literal) {
                 let source = expression.source();
                 return Err(format!(
-                    "${{{source}}} is a parameter, so it cannot stand in quotes or in a comment"
+                    "${{{source}}} is a parameter, so it cannot be in quotes or in a comment"
                 ));
             }
             parameters.push(expression);

@@ -23,17 +23,17 @@ pub(super) async fn open(connection: &mut Connection, proxy: &Proxy, server: &Se
     };
     let hint = match status.as_u16() {
         200..300 => return Ok(()),
-        401 | 407 => "; check the user and the password in proxy",
-        403 | 405 => "; it has to allow CONNECT to this host and port",
-        500.. => "; it may not reach the server",
+        401 | 407 => "; check the user and password in proxy",
+        403 | 405 => "; it must allow CONNECT to this host and port",
+        500.. => "; it may be unable to reach the server",
         _ => "",
     };
-    Err(format!("has refused a tunnel to {server} with HTTP {status}{hint}"))
+    Err(format!("refused a tunnel to {server} with HTTP {status}{hint}"))
 }
 
 /// Reads the head of a response byte by byte, because what follows belongs to the tunnel.
 async fn read_status(connection: &mut Connection) -> Result<StatusCode, String> {
-    let (mut head, not_http) = (Vec::new(), || "does not answer in HTTP".to_owned());
+    let (mut head, not_http) = (Vec::new(), || "does not respond with HTTP".to_owned());
     while !(head.ends_with(b"\n\r\n") || head.ends_with(b"\n\n")) {
         head.push(connection.read_u8().await.map_err(broken)?);
         if HEAD_BYTES_MAX < head.len() || head.iter().zip(b"HTTP/1.").any(|(found, wanted)| found != wanted) {
@@ -46,8 +46,8 @@ async fn read_status(connection: &mut Connection) -> Result<StatusCode, String> 
 
 fn broken(error: io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::UnexpectedEof => "has closed the connection without an answer".to_owned(),
-        _ => format!("has not answered: {error}"),
+        io::ErrorKind::UnexpectedEof => "closed the connection without a response".to_owned(),
+        _ => format!("did not respond: {error}"),
     }
 }
 
@@ -67,8 +67,8 @@ mod tests {
             ("HTTP/1.1 407 X\r\n\r\n", "407 Proxy Authentication Required; check the user"),
             ("HTTP/1.1 502 X\r\n\r\n", "to [::1]:1883 with HTTP 502 Bad Gateway"),
             ("HTTP/1.1 200 OK\r\n", "closed the connection"),
-            ("SSH-2.0", "does not answer in HTTP"),
-            (&endless, "does not answer in HTTP"),
+            ("SSH-2.0", "does not respond with HTTP"),
+            (&endless, "does not respond with HTTP"),
         ] {
             let (near, mut far) = tokio::io::duplex(2 * HEAD_BYTES_MAX);
             far.write_all(answer.as_bytes()).await.unwrap();

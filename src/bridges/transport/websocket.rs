@@ -36,9 +36,8 @@ pub(super) async fn upgrade(connection: Connection, server: &Server) -> Result<W
     // Signed URLs and virtual hosts expect `Host` as a browser sends it.
     let host = address.strip_suffix(usual_port).unwrap_or(&address);
     let url = format!("{scheme}://{host}{}", server.resource.expose()).parse();
-    let url = url.map_err(|_| {
-        ProbeStep::WebSocket.failure("special characters in a URL have to be percent-encoded")
-    })?;
+    let url =
+        url.map_err(|_| ProbeStep::WebSocket.failure("special characters in a URL must be percent-encoded"))?;
     let config = WebSocketConfig::default()
         .write_buffer_size(0)
         // This bounds the pongs for a server that pings and does not read.
@@ -84,7 +83,7 @@ fn refusal(error: Error, server: &Server) -> ProbeFailure {
         error if server.is_tls => format!("{error}; the port may need mqtts://"),
         error => format!("{error}; the port may need wss:// or mqtt://"),
     };
-    ProbeStep::WebSocket.failure(format!("the upgrade to WebSocket has failed: {cause}"))
+    ProbeStep::WebSocket.failure(format!("the WebSocket upgrade failed: {cause}"))
 }
 
 impl WebSocket {
@@ -123,7 +122,7 @@ impl AsyncRead for WebSocket {
                 Message::Close(_) => return Poll::Ready(Ok(())),
                 // [MQTT5-6.0.0-1]
                 Message::Text(_) => {
-                    return Poll::Ready(Err(io::Error::other("the server has sent a text frame")));
+                    return Poll::Ready(Err(io::Error::other("the server sent a text frame")));
                 }
                 // The next read answers a ping.
                 Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => {}
@@ -218,7 +217,7 @@ mod tests {
         server.socket.get_mut().connection.write_all(frames).await.unwrap();
         let mut read = Vec::new();
         let error = client.read_to_end(&mut read).await.unwrap_err();
-        assert_eq!((&read[..], &*error.to_string()), (&b"abcd"[..], "the server has sent a text frame"));
+        assert_eq!((&read[..], &*error.to_string()), (&b"abcd"[..], "the server sent a text frame"));
         assert_eq!(server.socket.read().unwrap(), Message::Pong("p".into()));
     }
 

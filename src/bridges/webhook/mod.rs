@@ -42,7 +42,7 @@ const ENCODED_IN_TOPIC: &AsciiSet = &CONTROLS.add(b'%');
 pub fn check_header_name(name: &str) -> Result<(), String> {
     match name.parse::<HeaderName>() {
         Ok(name) if name == CONTENT_LENGTH || name == TRANSFER_ENCODING => {
-            Err(format!("{name} follows from the body, and cannot be set"))
+            Err(format!("{name} is derived from the body, and cannot be set"))
         }
         Ok(_) => Ok(()),
         Err(_) => Err("a header's name is invalid".to_owned()),
@@ -55,7 +55,7 @@ pub(crate) fn open(context: Arc<BridgeContext>) -> Result<Box<dyn Driver>, Bridg
         return Ok(Box::new(Pumps(file::LineFile::new(path.clone()))));
     }
     let server =
-        context.settings.servers.first().cloned().ok_or_else(|| BridgeError::new("url", "has to be set"))?;
+        context.settings.servers.first().cloned().ok_or_else(|| BridgeError::new("url", "must be set"))?;
     let key =
         own.secret.as_ref().map(signing_key).transpose().map_err(|it| BridgeError::new("secret_file", it))?;
     Ok(Box::new(Pumps(Webhook {

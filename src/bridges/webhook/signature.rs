@@ -13,10 +13,8 @@ pub fn signing_key(secret: &Secret) -> Result<Key, String> {
     let text = secret.expose();
     match STANDARD_NO_PAD.decode(text.strip_prefix("whsec_").unwrap_or(text).trim_end_matches('=')) {
         Ok(bytes) if !bytes.is_empty() => Ok(Key::new(HMAC_SHA256, &bytes)),
-        _ => {
-            Err("expected a secret in Base64: make one with `echo whsec_$(openssl rand -base64 32)`"
-                .to_owned())
-        }
+        _ => Err("expected a secret in Base64: generate one with `echo whsec_$(openssl rand -base64 32)`"
+            .to_owned()),
     }
 }
 

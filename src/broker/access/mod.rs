@@ -144,7 +144,7 @@ impl Access {
 
     fn count_refused(&self, client: &Client, subscription: &Subscription, code: ReasonCode) {
         let reason = if code == UNANSWERED { "auth_unavailable" } else { "not_authorized" };
-        debug!(client = %client.id(), filter = %subscription.filter, reason, "a subscription is refused");
+        debug!(client = %client.id(), filter = %subscription.filter, reason, "subscription refused");
         self.context.counters.filters_refused.get_or_create(&ReasonLabel { reason }).inc();
     }
 
@@ -164,7 +164,11 @@ impl Access {
         let user = client.and_then(|client| client.with_state(|state| state.session.user().cloned()));
         let client_id = ClientId::parse(client_id, usize::MAX).ok()?;
         let rights = self.authorizer.load().rights(&client_id, user.as_ref(), None)?;
-        Some((Arc::new(rights), " (it has not connected here: its user name and address may change that)"))
+        Some((
+            Arc::new(rights),
+            " (it has not connected to this node; the result may depend on its user name and \
+             address)",
+        ))
     }
 
     /// Removes the subscriptions and messages that an admitted client may not have from a session that is
@@ -174,7 +178,7 @@ impl Access {
         if lacks_answers(&rights, || arrived.subscriptions.clone()) {
             // Nothing can wait for a source here. The next CONNECT asks it, and until then the session keeps everything.
             let (generation, detail) =
-                (client.generation(), "subscriptions have arrived that its source must judge");
+                (client.generation(), "its session gained subscriptions that its auth source must authorize");
             client.close_because(generation, ReasonCode::ServerBusy, &detail);
             if client.with_state(|state| !state.is_staying() && state.rights.take().is_some()) {
                 return;

@@ -16,7 +16,7 @@ use crate::clients::{Attached, Burst, Client, ClientState, Clients};
 use crate::grants::Grants;
 
 /// The cause for closing a client of a source whose name has become a local user's.
-const NAME_TAKEN: &str = "a password file or the API has a user of its name now";
+const NAME_TAKEN: &str = "its user name now belongs to a built-in user or a password file";
 
 /// Applies new credentials and rules to connected clients.
 pub struct AccessReload {
@@ -133,8 +133,8 @@ impl AccessReload {
         let detail = match &*user {
             user if is_from_source && all.is_local(user) => NAME_TAKEN,
             user if is_from_source || !authenticator.is_managed(user) => return,
-            user if !authenticator.knows(Some(user)) => "its user has been removed",
-            user if changed.contains(user) => "its user has another password now",
+            user if !authenticator.knows(Some(user)) => "its user was removed",
+            user if changed.contains(user) => "its user's password was changed",
             _ => return,
         };
         client.close_because(generation, ReasonCode::NotAuthorized, &detail);
@@ -150,7 +150,7 @@ impl AccessReload {
                 client.close_because(
                     generation,
                     ReasonCode::AdministrativeAction,
-                    &"its listener has been removed",
+                    &"its listener was removed",
                 );
             }
         }
@@ -207,9 +207,9 @@ impl AccessReload {
         let obstacle = match user.as_deref() {
             user if is_from_source => user.filter(|user| all.is_local(user)).map(|_| NAME_TAKEN),
             user if !authenticator.knows(user) => {
-                Some("its user is not known any more, or it is anonymous and may not be so any more")
+                Some("its user no longer exists, or anonymous access was turned off")
             }
-            Some(user) if changed.contains(user) => Some("its user has another password now"),
+            Some(user) if changed.contains(user) => Some("its user's password was changed"),
             _ => None,
         };
         if let Some(detail) = obstacle {

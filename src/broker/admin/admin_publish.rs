@@ -51,7 +51,7 @@ pub enum AnnouncementError {
     #[error("topic: {0}")]
     Topic(NameError),
     /// The QoS is not 0, 1 or 2.
-    #[error("qos: a QoS is 0, 1 or 2")]
+    #[error("qos: must be 0, 1 or 2")]
     Qos,
     /// The Response Topic is not a valid Topic Name.
     #[error("response_topic: {0}")]
@@ -72,7 +72,7 @@ pub enum Refused {
     Topic(String),
     /// A limit of `[retained]`, `[delayed]`, a bridge, a spool or a queue that never drops is reached.
     #[error(
-        "there is no room for it: see the limits under [retained] and [delayed], `flockmq bridges` and `flockmq alarms`"
+        "a limit is reached: see the limits under [retained] and [delayed], `flockmq bridges` and `flockmq alarms`"
     )]
     Full,
     /// The message must be persisted, but the store cannot accept it.
@@ -275,7 +275,7 @@ impl AdminPublisher {
             Refusal::Full(_) => Refused::Full,
             Refusal::Disk => {
                 let obstacle = self.context.store.as_ref().and_then(|store| store.obstacle());
-                Refused::Storage(obstacle.unwrap_or_else(|| "it does not keep up".to_owned()))
+                Refused::Storage(obstacle.unwrap_or_else(|| "it cannot keep up".to_owned()))
             }
             _ => Refused::Topic(self.admission.describe(refusal, publication.topic)),
         }

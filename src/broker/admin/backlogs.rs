@@ -135,7 +135,7 @@ impl Backlogs {
         let (backlog, address) = (survey.overview.backlog, survey.arrival.map(|arrival| arrival.address));
         let who = Who { client: client.id().as_str(), user: survey.user.as_deref(), address };
         let detail = format!(
-            "{} messages queued, {} unacknowledged, {} bytes wait for its socket",
+            "{} messages queued, {} in flight, {} bytes in its send buffer",
             backlog.queued, backlog.unacknowledged, backlog.outbox_bytes
         );
         self.context.metrics.incidents.tell(Kind::Slow, who, "slow_subscriber", &detail);

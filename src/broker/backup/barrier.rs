@@ -20,7 +20,7 @@ pub(super) enum Barrier {
 impl Barrier {
     /// Advances the wait, and returns its cause. After `None` the next call begins a new wait.
     pub(super) fn obstacle(&mut self, cluster: &Cluster, registry: &AccessRegistry) -> Option<&'static str> {
-        const UNFLUSHED: &str = "messages of other nodes are still on their way to it";
+        const UNFLUSHED: &str = "messages from other nodes are still in transit to it";
         match self {
             Self::Idle => {
                 let outcome = Arc::new(OnceLock::new());
@@ -59,14 +59,14 @@ impl Barrier {
 pub(super) fn check_members(cluster: &Cluster, members: &[u128]) -> Result<BackupReply, String> {
     for NodeStatus { id, name, state, .. } in peers(cluster) {
         if !members.contains(&id.as_u128()) {
-            return Err(format!("it knows {name}, which is {state} and takes no part: try again"));
+            return Err(format!("it knows {name}, which is {state} and is not participating: try again"));
         }
         if state != PeerState::Live.as_str() {
             return Ok(BackupReply::Waiting(format!("it sees {name} as {state}")));
         }
     }
     let lacks_members = peers(cluster).count() + 1 < members.len();
-    let unmet = || lacks_members.then(|| "it has not met all other nodes".to_owned());
+    let unmet = || lacks_members.then(|| "it has not reached all other nodes".to_owned());
     Ok(BackupReply::unless(
         cluster.obstacle().or_else(unmet).or_else(|| cluster.standby().sessions_out_of_reach()),
     ))

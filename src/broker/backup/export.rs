@@ -59,7 +59,7 @@ impl Export {
         self.source = match step {
             // A scheduled backup would replace the file that is about to be restored.
             ExportStep::Begin if watch.awaits_restore() => {
-                return Err("it waits for a restore, and has nothing to back up".to_owned());
+                return Err("it is waiting for a restore, and has nothing to back up".to_owned());
             }
             ExportStep::Begin => return Ok(self.begin(parts)),
             ExportStep::Cut(cuts) => {
@@ -100,7 +100,7 @@ impl Export {
         let notes = parts.context.backup_watch.with_notes(std::mem::take);
         if REDISPATCHED_BYTES_MAX < notes.redispatched_bytes {
             return Err(format!(
-                "more than {} MiB have moved between the members of shared subscriptions meanwhile: try again",
+                "more than {} MiB moved between the members of shared subscriptions during the backup: try again",
                 REDISPATCHED_BYTES_MAX >> 20
             ));
         }
@@ -132,7 +132,7 @@ impl Export {
             match effort {
                 Effort::Memory => {}
                 Effort::Store => reads += 1,
-                Effort::Stalled => return Ok(BackupReply::Waiting("its store does not answer".to_owned())),
+                Effort::Stalled => return Ok(BackupReply::Waiting("its store does not respond".to_owned())),
                 Effort::Finished => self.source = None,
             }
         }

@@ -17,7 +17,7 @@ use super::step::{BackupReply, ImportStep, LeftOut};
 use super::survey::{capacity, check_empty, survey};
 use crate::clients::Burst;
 
-const UNSTORED: &str = "its store or its standbys have not taken everything yet";
+const UNSTORED: &str = "its store or its standbys have not confirmed everything yet";
 
 /// A restore in progress.
 pub(super) struct Import {
@@ -184,8 +184,7 @@ impl Import {
         }
         let copies = parts.context.cluster.as_ref().map(|cluster| cluster.standby().status());
         if copies.is_some_and(|copies| copies.present < copies.wanted.min(nodes)) {
-            let reason =
-                "its sessions lack a copy; the other nodes may need a higher sessions.max_copy_bytes";
+            let reason = "its sessions are under-replicated; the other nodes may need a higher sessions.max_copy_bytes";
             return BackupReply::Waiting(reason.to_owned());
         }
         self.is_finished = true;

@@ -109,11 +109,11 @@ impl Backups {
         Some(if watch.is_restoring() {
             "this node is restoring a backup"
         } else if RestoreMark::Begun.is_set(registry) {
-            "this node waits for a restore that has begun and not ended: if the command has failed, stop all nodes, \
-             empty their data, and restore again"
+            "this node is waiting for an unfinished restore: if the command failed, stop all nodes, empty their data \
+             directories, and restore again"
         } else {
-            "this node waits for a restore: run `flockmq backup restore FILE`; if the cluster has its data already, \
-             start the node without node.wait_for_restore"
+            "this node is waiting for a restore: run `flockmq backup restore FILE`; if the cluster already has its \
+             data, start the node without node.wait_for_restore"
         })
     }
 
@@ -206,9 +206,10 @@ impl Backups {
     fn end_if(&self, job: &mut Option<Job>, is_over: impl FnOnce(&mut Job) -> bool) {
         let Some(job) = job.take_if(is_over) else { return };
         match job.work {
-            Work::Import(import) if import.is_finished => info!("a backup is restored"),
+            Work::Import(import) if import.is_finished => info!("a backup was restored"),
             Work::Import(import) if import.has_written => warn!(
-                "a restore was interrupted, and the flock has only a part of the backup: empty all nodes and restore again"
+                "a restore was interrupted, and the cluster has only part of the backup: empty all nodes and restore \
+                 again"
             ),
             Work::Import(_) | Work::Export(_) => {}
         }
@@ -219,6 +220,6 @@ impl Backups {
 
 fn find<'a>(job: &'a mut Option<Job>, id: &str) -> Result<&'a mut Job, String> {
     job.as_mut().filter(|job| job.id == id).ok_or_else(|| {
-        format!("it has restarted, or has heard nothing of the command for {} s", SILENCE_MAX.as_secs())
+        format!("it has restarted, or has not heard from the command for {} s", SILENCE_MAX.as_secs())
     })
 }

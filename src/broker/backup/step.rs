@@ -199,7 +199,7 @@ impl BackupStep {
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         match bytes.split_first() {
             Some((&STEP_VERSION, step)) => decode(step, "step"),
-            _ => Err("the command is of another release: use the program that the nodes run".to_owned()),
+            _ => Err("the command is from a different release: use the same binary as the nodes".to_owned()),
         }
     }
 }

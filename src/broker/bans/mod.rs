@@ -101,7 +101,7 @@ impl Bans {
         }
         // A tombstone replaces the ban.
         let is_set = self.set_ban(who.clone(), BanEntry::lifted(now, self.stamp_of_ban())).is_ok();
-        info!(%who, "not banned any more");
+        info!(%who, "no longer banned");
         self.tell_bans();
         is_set
     }
@@ -139,7 +139,7 @@ impl Bans {
         let by_name = names.into_iter().flatten().find(|who| bans.get(who).is_some());
         match by_name.or_else(|| bans.find_address(address?).cloned()) {
             Some(who) => {
-                debug!(client = client_id, ban = %who, "a client is banned");
+                debug!(client = client_id, ban = %who, "client banned");
                 Err(ReasonCode::Banned)
             }
             None => Ok(()),
@@ -165,7 +165,7 @@ impl Bans {
         // Skip a client whose identifier is too long for a ban.
         let Ok(who) = who.to_string().parse() else { return };
         if let Err(error) = self.ban(now, who, Some(settings.ban_time), &reason) {
-            warn!(%client, %error, "a client connects again and again, and cannot be banned");
+            warn!(%client, %error, "a client is flapping, but cannot be banned");
         }
     }
 
@@ -296,7 +296,7 @@ impl cluster::Bans for Bans {
                 continue;
             }
             if let Err(error) = self.set_ban(who.clone(), entry) {
-                warn!(%who, %error, "a ban from another node is not stored");
+                warn!(%who, %error, "a ban from another node could not be stored");
                 continue;
             }
             has_news = true;

@@ -18,7 +18,7 @@ const LIFTED_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
 /// The ban table is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the limit of {BANS_MAX} bans is reached: ban a network, or lift some")]
+#[error("the limit of {BANS_MAX} bans is reached: ban a network, or remove some bans")]
 pub struct TooManyBans;
 
 /// The latest entry for a target: a ban or its tombstone.

@@ -74,6 +74,6 @@ impl Grants {
         };
         let reply = chain.ask(grant.login(), &grant.current(), &question).await?;
         grant.on_reply(clock::now(), question, &reply);
-        Ok(reply.decision.map(|(_, source)| format!("the answer of source {source}")))
+        Ok(reply.decision.map(|(_, source)| format!("the response from source {source}")))
     }
 }

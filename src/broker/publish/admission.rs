@@ -194,7 +194,7 @@ impl PublishAdmission {
     #[cold]
     pub(crate) fn report(&self, now: Instant, publication: &Publication<'_>, refusal: &Refusal) {
         let (client, topic) = (publication.publisher.unwrap_or_default(), publication.topic);
-        debug!(client, %topic, cause = self.describe(refusal, topic), "a message is refused");
+        debug!(client, %topic, cause = self.describe(refusal, topic), "message refused");
         if let Refusal::Full(DropReason::RetainedFull) = refusal {
             self.capacity.retained.tell_full(now, publication);
         }
@@ -206,10 +206,10 @@ impl PublishAdmission {
         let full = |cause: &str| format!("the publish would be refused: {cause}");
         match refusal {
             Refusal::TooLarge => "the payload exceeds `mqtt.max_payload_size`".to_owned(),
-            Refusal::Rewrite(cause) => format!("a rewrite rule applies and makes no topic: {cause}"),
+            Refusal::Rewrite(cause) => format!("a rewrite rule produces an invalid topic: {cause}"),
             Refusal::Closed | Refusal::BadDelay => self.topics.refusal(refusal.code(), topic),
-            Refusal::Forbidden(verdict) => format!("the rules do not allow it, by {verdict}"),
-            Refusal::Disk => full("it must be stored, and the data directory accepts no writes"),
+            Refusal::Forbidden(verdict) => format!("the ACL denies it, because of {verdict}"),
+            Refusal::Disk => full("it must be stored, and the data directory is not writable"),
             Refusal::Full(DropReason::SpoolFull) => full("the spool for a peer is full"),
             Refusal::Full(DropReason::RetainedFull) => full("the limits under [retained] are reached"),
             Refusal::Full(DropReason::PacketTooLarge) => full("it is too large for a bridge or a stream"),

@@ -457,7 +457,7 @@ impl DelayedMessages {
             if is_kept { 0 } else { left }
         });
         if lost > 0 {
-            warn!(messages = lost, "delayed messages are lost because the node stops");
+            warn!(messages = lost, "delayed messages are lost because the node is stopping");
             self.context.metrics.dropped(DropReason::NodeStopped).inc_by(lost as u64);
         }
     }

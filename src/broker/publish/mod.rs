@@ -178,9 +178,9 @@ impl PublishHandler {
         };
         // In MQTT 3 any acknowledgement means success.
         let passing_cause = match refusal {
-            Refusal::Disk => Some("the data directory accepts no writes"),
-            Refusal::Full(_) => Some("a queue has no room"),
-            _ => (code == UNANSWERED).then_some("the source of its permissions gives no answer"),
+            Refusal::Disk => Some("the data directory is not writable"),
+            Refusal::Full(_) => Some("a queue is full"),
+            _ => (code == UNANSWERED).then_some("its auth source does not respond"),
         };
         let version = client.with_connection(generation, |session, _| session.version()).flatten();
         if let Some(cause) =

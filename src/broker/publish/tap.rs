@@ -69,7 +69,7 @@ pub struct Tapped {
 
 /// The node has as many watches as it takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{WATCHES_MAX} watchers look at this node's messages already")]
+#[error("the limit of {WATCHES_MAX} live viewers on this node is reached")]
 pub struct TooManyWatches;
 
 impl TapQuery {

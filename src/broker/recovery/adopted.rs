@@ -81,7 +81,8 @@ impl Recovery {
         }
         info!(
             sessions,
-            delayed, "another node has adopted the sessions of the data directory: they are dropped here"
+            delayed,
+            "the sessions in the data directory have failed over to another node: discarding them here"
         );
     }
 }

@@ -236,8 +236,8 @@ impl Retained {
                 bytes,
                 messages_max,
                 bytes_max,
-                "the data directory has more retained messages than the limits of [retained] allow: all are kept, and further \
-                 ones are refused"
+                "the data directory has more retained messages than the limits of [retained] allow: all are kept, \
+                 and new ones are refused"
             );
         }
     }
@@ -256,7 +256,7 @@ impl Retained {
             true => "retained.max_payload",
             false => "retained.max_bytes or retained.max_messages",
         };
-        warn!(topic, payload_bytes, limit, "a message is not retained: there is no room for it");
+        warn!(topic, payload_bytes, limit, "a message was not retained: a limit is reached");
     }
 
     /// Whether the publication's payload differs from the retained one, or none is retained.

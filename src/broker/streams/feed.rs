@@ -131,7 +131,8 @@ impl Feed {
         let (now, mut warned_at) = (clock::now(), self.warned_at.lock());
         if warned_at.is_none_or(|at| at + WARNING_PAUSE <= now) {
             *warned_at = Some(now);
-            warn!(stream = self.stream.name, client = %client.id(), messages, "a reader has missed messages that ended before it reached them");
+            warn!(stream = self.stream.name, client = %client.id(), messages, "a reader missed messages that were \
+                 removed before it reached them");
         }
     }
 }

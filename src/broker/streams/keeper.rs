@@ -227,7 +227,7 @@ impl<'a> Keeper<'a> {
                 max_bytes, "a stream cannot grow to its limit on this node: raise sessions.max_queued_bytes"
             );
         } else if retention != own {
-            info!(stream, max_bytes, "a stream keeps higher limits than this node's configuration gives it");
+            info!(stream, max_bytes, "a stream keeps higher limits than this node's configuration sets");
         }
         Some(())
     }

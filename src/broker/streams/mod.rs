@@ -124,7 +124,7 @@ impl Streams {
             return Some(known);
         }
         let Some(feed) = self.table.feed(&name) else {
-            error!(stream = name, "a stream cannot run: its name is not one level of a topic");
+            error!(stream = name, "a stream cannot run: its name is not a single topic level");
             return None;
         };
         Some(Arc::new(ConfiguredStream::new(settings, retention, feed)))

@@ -90,7 +90,7 @@ impl StreamSubscriber {
         let parse = |text: Option<&str>| {
             let parsed = text.map(StreamOffset::parse).transpose();
             parsed.map_err(|error| {
-                (ReasonCode::ImplementationSpecificError, format!("bad stream-offset: {error}"))
+                (ReasonCode::ImplementationSpecificError, format!("invalid stream-offset: {error}"))
             })
         };
         self.topics

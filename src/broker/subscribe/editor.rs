@@ -35,19 +35,19 @@ pub enum SubscriptionEditError {
     #[error("{0}")]
     Filter(flockmq_mqtt::topic::FilterError),
     /// The QoS is above 2.
-    #[error("a QoS is 0, 1 or 2")]
+    #[error("the QoS must be 0, 1 or 2")]
     Qos,
     /// The rights and the mountpoint of a client are certain only while it is connected.
     #[error("the client is not connected")]
     Away,
     /// A reader needs a position, which only a SUBSCRIBE gives.
-    #[error("only the client itself can subscribe to a stream, and none to the queue of a bridge")]
+    #[error("only the client itself can subscribe to a stream, and no client to a bridge's queue")]
     Reserved,
     /// The session is moving, or the node cannot record the change.
     #[error("the session cannot be changed now: it is moving, or its node is not ready")]
     Busy,
     /// A SUBSCRIBE of the client would be refused with this code.
-    #[error("the client's rights or limits refuse this subscription: {}", .0.name())]
+    #[error("the client's permissions or limits do not allow this subscription: {}", .0.name())]
     Refused(ReasonCode),
 }
 

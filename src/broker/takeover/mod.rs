@@ -80,7 +80,8 @@ impl Sessions for Takeover {
             })
         };
         if known.as_ref().is_some_and(is_anothers) {
-            debug!(client = %request.client, to = %request.id.to.short(), "the session belongs to another user or tenant: it stays");
+            debug!(client = %request.client, to = %request.id.to.short(), "the session belongs to another user or \
+                 tenant, and is not moved");
             // The nodes that hold the Will's replicas may have taken the claim for the client's return.
             self.wills.replicate(now, &request.client);
             return TakeoverReply::NotTheirs;

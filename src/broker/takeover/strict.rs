@@ -29,7 +29,7 @@ impl RaftHost for StrictClients {
             client.close_because(
                 client.generation(),
                 ReasonCode::SessionTakenOver,
-                &"another node has its claim",
+                &"another node has claimed its session",
             );
         }
     }

@@ -137,7 +137,7 @@ fn explain_reports_authorization_failures_without_counting_them() {
         let question = client.map_or(question.clone(), |client| question.for_client(client).unwrap());
         node.broker.admin().explainer.explain(node.clock.now(), &question).verdict
     };
-    let by = |rule: &str| format!("nobody would get it: reader may not publish to it, by {rule}");
+    let by = |rule: &str| format!("no client would receive it: reader may not publish to it, by {rule}");
     assert_eq!(verdict("secret/a", "reader", None), by("auth.rule.0"));
     assert_eq!(verdict("open/a", "reader", None), by("auth.no_match"));
     assert_eq!(verdict("$delayed/5/open/a", "reader", None), by("auth.no_match"));
@@ -145,7 +145,7 @@ fn explain_reports_authorization_failures_without_counting_them() {
     assert!(unknown.ends_with(
         "by auth.no_match (it has not connected here: its user name and address may change that)"
     ));
-    let refused = "reader would not get it: none of its subscriptions matches; it may not subscribe to writer, by auth.no_match";
+    let refused = "reader would not receive it: none of its subscriptions matches; it may not subscribe to writer, because of auth.no_match";
     let _writer = node.client("writer");
     assert_eq!(verdict("writer", "writer", Some("reader")), refused);
     assert_eq!(node.dropped(DropReason::NotAuthorized), 0);
@@ -225,7 +225,7 @@ fn wide_subscription_delivers_only_authorized_messages() {
     assert_eq!(reader.received(), ["PUBLISH news/1:new q0"]);
     let explained =
         node.broker.admin().explainer.explain(node.clock.now(), &Question::new("secret/1").unwrap());
-    assert!(format!("{explained:?}").contains("wider than they allow"), "{explained:?}");
+    assert!(format!("{explained:?}").contains("wider than the rules allow"), "{explained:?}");
 }
 
 #[test]

@@ -49,8 +49,11 @@ fn explain_reports_connected_subscribers_at_the_lower_qos() {
     check(&node, question("a/c"), &["fin Sent matched q0 a/+"]);
     check(&node, question("b"), &[]);
     assert_eq!(node.ask(question("a/b")).verdict, "2 clients here would get it");
-    assert_eq!(node.ask(question("a/c")).verdict, "1 client here would get it");
-    assert_eq!(node.ask(question("b")).verdict, "nobody here would get it: no subscription matches");
+    assert_eq!(node.ask(question("a/c")).verdict, "1 client on this node would receive it");
+    assert_eq!(
+        node.ask(question("b")).verdict,
+        "no client on this node would receive it: no subscription matches"
+    );
 }
 
 #[test]
@@ -83,7 +86,7 @@ fn no_local_keeps_a_publishers_own_message_away() {
     check(&node, by("fin"), &["fin Own no_local q1 a"]);
     check(&node, by("gus"), &["fin Sent matched q1 a"]);
     check(&node, question("a"), &["fin Sent matched q1 a"]);
-    assert_eq!(node.ask(by("fin")).verdict, "nobody here would get it; 1 would not: no_local");
+    assert_eq!(node.ask(by("fin")).verdict, "no client on this node would receive it; 1 would not: no_local");
     fin.subscribe("#", Qos::AtMostOnce);
     check(&node, by("fin"), &["fin Sent matched q0 #", "fin Own no_local q1 a"]);
 }
@@ -98,7 +101,10 @@ fn explain_reports_queueing_or_dropping_for_an_offline_client() {
     check(&node, question("a"), &["fin Dropped offline q0 a/#"]);
     check(&node, question("b"), &["fin Kept away q1 b/#"]);
     check(&node, at_qos("b", 0), &["fin Dropped offline q0 b/#"]);
-    assert_eq!(node.ask(question("a")).verdict, "nobody here would get it; 1 would not: offline");
+    assert_eq!(
+        node.ask(question("a")).verdict,
+        "no client on this node would receive it; 1 would not: offline"
+    );
     node.advance(secs(3_601));
     check(&node, question("b"), &[]);
     let gone = node.ask(question("b").for_client("fin").unwrap());
@@ -118,13 +124,10 @@ fn explain_reports_expired_messages_in_a_queue() {
     publish.properties.message_expiry = Some(10);
     node.client("gus").publish_with(publish);
     let verdict = || node.ask(question("a").for_client("fin").unwrap()).verdict;
-    let kept = "fin would get it: away; kept until it is back (1 of 100000 in its queue)";
+    let kept = "fin would receive it: offline; queued until it reconnects (1 of 100000 in its queue)";
     assert_eq!(verdict(), kept);
     node.advance(secs(10));
-    assert_eq!(
-        verdict(),
-        format!("{kept}; earlier messages of this topic that have expired in its queue: 1")
-    );
+    assert_eq!(verdict(), format!("{kept}; earlier messages on this topic that expired in its queue: 1"));
 }
 
 #[test]
@@ -139,7 +142,7 @@ fn a_full_queue_drops_the_new_or_the_oldest_message() {
         let copy = node.ask(question("a")).copies.remove(0);
         let found = (copy.reason, copy.why.as_str());
         let expected = if queue_drops_oldest {
-            let why = "away; kept until it is back (1 of 1 in its queue); the queue is full, so 1 older would be dropped for it";
+            let why = "offline; queued until it reconnects (1 of 1 in its queue); the queue is full, so 1 older would be dropped for it";
             ("away", why)
         } else {
             ("queue_full", found.1)
@@ -167,7 +170,7 @@ fn explain_reports_a_full_in_flight_window_or_outbox() {
     gus.publish("a", "2", Qos::AtMostOnce);
     check(&node, at_qos("a", 0), &["fin Sent matched q0 a"]);
     let why = node.ask(at_qos("a", 0)).copies.remove(0).why;
-    assert!(why.starts_with("sent, behind ") && why.ends_with(" bytes that wait for its socket"), "{why}");
+    assert!(why.starts_with("sent, after ") && why.ends_with(" bytes that wait for its socket"), "{why}");
     gus.publish("a", &"x".repeat(100), Qos::AtMostOnce);
     check(&node, at_qos("a", 0), &["fin Dropped outbox_full q0 a"]);
     check(&node, question("a"), &["fin Waits outbox_full q1 a"]);
@@ -201,13 +204,13 @@ fn explain_does_not_advance_a_shared_subscriptions_round_robin() {
     members[0].lose_connection();
     let copies = node.ask(question("a")).copies;
     assert_eq!(copies[0].why, "away; round_robin_per_group gives it to gus");
-    assert_eq!(copies[1].why, "sent at once; chosen of 3 members by round_robin_per_group");
-    assert_eq!(copies[2].why, "could take it; round_robin_per_group gives it to gus");
-    assert_eq!(node.ask(question("a")).verdict, "1 client here would get it");
+    assert_eq!(copies[1].why, "sent immediately; chosen from 3 members by round_robin_per_group");
+    assert_eq!(copies[2].why, "could receive it; round_robin_per_group gives it to gus");
+    assert_eq!(node.ask(question("a")).verdict, "1 client on this node would receive it");
     // A query about one member lists that member and the one chosen instead.
     let hal = question("a").for_client("hal").unwrap();
     let verdict = node.ask(hal.clone()).verdict;
-    assert_eq!(verdict, "hal would not get it: could take it; round_robin_per_group gives it to gus");
+    assert_eq!(verdict, "hal would not receive it: could receive it; round_robin_per_group gives it to gus");
     check(&node, hal, &["gus Sent matched q1 $share/g/a", "hal PassedOver passed_over q1 $share/g/a"]);
     for member in &members[1..] {
         member.lose_connection();
@@ -239,12 +242,12 @@ fn explain_reports_why_each_subscription_does_not_match() {
     assert_eq!(
         parting,
         [
-            ("a/b/c/#", r#"the topic ends before level 3, which is to be "c""#),
+            ("a/b/c/#", r#"the topic ends before level 3, which must be "c""#),
             ("x/+", r#"level 1 is "a", not "x""#),
             ("$share/g/a/c", r#"level 2 is "b", not "c""#),
         ]
     );
-    assert_eq!(explanation.verdict, "fin would get it: sent at once");
+    assert_eq!(explanation.verdict, "fin would receive it: sent immediately");
     let copies = explanation.copies;
     assert_eq!(copies.len(), 1, "others are not asked about");
     assert_eq!(
@@ -271,21 +274,21 @@ fn explain_applies_rewrites_and_reserved_topics_without_counting() {
         assert!(found.verdict.contains(words), "{words:?} is not in {:?}", found.verdict);
         found
     };
-    assert!(check(question("old/a"), Some("new/a"), "1 client here").rewritten);
-    assert!(!check(question("old/a").forwarded(), Some("old/a"), "1 client here").rewritten);
-    check(question("mine/a").by_publisher("fin").unwrap(), Some("of/fin/a"), "1 client here");
+    assert!(check(question("old/a"), Some("new/a"), "1 client on this node").rewritten);
+    assert!(!check(question("old/a").forwarded(), Some("old/a"), "1 client on this node").rewritten);
+    check(question("mine/a").by_publisher("fin").unwrap(), Some("of/fin/a"), "1 client on this node");
     check(
         question("mine/a"),
         None,
-        "nobody would get it: a rewrite rule applies and makes no topic: the rule needs the publisher's identity",
+        "no client would receive it: a rewrite rule produces an invalid topic: the rule needs the publisher's identity",
     );
-    check(question("mine/a").by_publisher("f/n").unwrap(), None, "cannot be a level of a topic");
-    let later = check(question("$delayed/5/a"), Some("a"), "in 5 s, not now; 1 client here");
+    check(question("mine/a").by_publisher("f/n").unwrap(), None, "cannot be used as a topic");
+    let later = check(question("$delayed/5/a"), Some("a"), "in 5 s, not now; 1 client on this node");
     assert_eq!((later.delay_seconds, later.rewritten), (Some(5), false));
     check(question("$delayed/x/a"), None, "$delayed/SECONDS/TOPIC");
     check(question("$delayed/1/$a"), None, "$delayed/SECONDS/TOPIC");
     check(question("$other"), None, "clients may not publish to topics that begin with $");
-    let sys = check(question("$SYS/broker/version"), None, "only the node itself publishes");
+    let sys = check(question("$SYS/broker/version"), None, "only the node itself may publish");
     assert_eq!(sys.copies.len(), 1, "who gets what the node publishes");
     assert_eq!(node.dropped_in_all(), dropped);
 }
@@ -323,8 +326,8 @@ fn explain_refuses_an_invalid_query() {
         assert!(error.contains(words), "{words:?} is not in {error:?}");
     };
     check("", "at least one character");
-    check("a/+", "ask about one topic");
-    check("#", "ask about one topic");
+    check("a/+", "give one topic");
+    check("#", "give one topic");
     check("a\0", "U+0000");
     check(&"x".repeat(65_536), "at most 65535 bytes");
     assert!(question("a").at_qos(3).is_err());

@@ -134,14 +134,15 @@ impl TopicRules {
         if reason == ReasonCode::TopicNameInvalid {
             let seconds_max = self.delay_limits.load().seconds_max;
             return format!(
-                "a delayed message goes to $delayed/SECONDS/TOPIC, with at most {seconds_max} seconds and a topic that does not begin with $"
+                "a delayed message needs the topic $delayed/SECONDS/TOPIC, with at most {seconds_max} seconds and a \
+                 TOPIC that does not begin with $"
             );
         }
         if topic.as_str().starts_with("$SYS/brokers/") {
-            return "only the nodes publish the presence topics".to_owned();
+            return "only nodes may publish to the presence topics".to_owned();
         }
         if topic.as_str().starts_with(SYS_PREFIX) {
-            return "only the node itself publishes below $SYS/, to its own clients".to_owned();
+            return "only the node itself may publish below $SYS/".to_owned();
         }
         "clients may not publish to topics that begin with $".to_owned()
     }

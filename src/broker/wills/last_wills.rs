@@ -107,7 +107,7 @@ impl Wills {
     /// under that epoch, or has published the Will.
     pub(crate) fn void_last_will_before(&self, now: Instant, client: &ClientId, epoch: Stamp) {
         if let Some(will) = self.last_wills.take(client, |own| own <= epoch) {
-            debug!(%client, "the client was elsewhere since, or its Will was published there");
+            debug!(%client, "the client has since connected to another node, or its Will was published there");
             self.forget_last_will(&will);
             self.on_session_gone(now, client, will.epoch);
         }
@@ -206,7 +206,8 @@ impl Wills {
         }
         let stamp = match self.retained.set_late(now, &publication, cluster.identity().id, epoch) {
             LateWill::Void => {
-                debug!(%client, "a Will is not published: its client was elsewhere since, or it was published there");
+                debug!(%client, "Will not published: its client has since connected to another node, or it was \
+                     published there");
                 return;
             }
             LateWill::Set(stamp) => Some(stamp),

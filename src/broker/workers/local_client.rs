@@ -201,7 +201,7 @@ fn negotiate(client_id: &str, limits: &Arc<Settings>) -> Result<Negotiated, Reas
     };
     let mut negotiated = Negotiated::new(&connect, limits, rand::random())?;
     let grant = Grant {
-        source: Some("the embedding program".into()),
+        source: Some("the embedding application".into()),
         is_superuser: true,
         is_complete: true,
         ..Grant::default()

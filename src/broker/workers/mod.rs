@@ -138,7 +138,7 @@ impl Workers {
             if made.is_none() {
                 error!(
                     bridge = bridge.settings().name,
-                    "a bridge cannot run: its name is not one level of a topic"
+                    "a bridge cannot run: its name is not a single topic level"
                 );
             }
             made

@@ -14,7 +14,7 @@ use super::flock::FlockView;
 use crate::capture::{ConfiguredBridge, WorkerAddress, bridge_of, envelope};
 use crate::clients::Client;
 
-/// One bridge or web-hook.
+/// One bridge or webhook.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct BridgeReport {
     /// The bridge's name.
@@ -71,7 +71,7 @@ pub struct WorkerReport {
 pub enum WorkerState {
     /// The other system answers.
     Connected,
-    /// The worker is starting, or the other system does not answer.
+    /// The worker is starting, or the other system does not respond.
     Retrying,
     /// An operator has paused it, or its node's configuration lacks it.
     Paused,

@@ -33,19 +33,19 @@ pub(in crate::cli) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create a key for the HTTP API of all nodes, and print its token this once
+    /// Create a key for the HTTP API of all nodes, and print its token once
     #[command(after_help = "Examples:
   flockmq keys create grafana --role viewer > grafana.token
   flockmq keys create deploy --role operator --for 30d > deploy.token
 
-Commands take the token with --token-file, and other programs send it as `Authorization: Bearer TOKEN`.")]
+Pass the token to commands with --token-file. Other applications send it as `Authorization: Bearer TOKEN`.")]
     Create {
         /// A name for listings and the audit log
         name: String,
         /// A viewer reads everything except payloads; an operator may do everything
         #[arg(long, value_name = "viewer|operator")]
         role: Role,
-        /// Life of the key: seconds, or a duration such as 12h or 30d; unlimited if omitted
+        /// Lifetime of the key: seconds, or a duration such as 12h or 30d; unlimited if omitted
         #[arg(long = "for", value_name = "TIME", value_parser = parse_seconds)]
         time: Option<Duration>,
     },
@@ -98,7 +98,7 @@ pub(in crate::cli) fn run(arguments: &Arguments) -> Result<(), Failure> {
 fn show_token(address: &str, name: &str, answer: Value) -> Result<(), Failure> {
     let token: String = parse(address, answer["token"].clone())?;
     let spread: Spread = parse(address, answer)?;
-    complain(&format!("{}; the token is shown only this once", spread.line(&format!("{name}: created"))));
+    complain(&format!("{}; the token is shown only once", spread.line(&format!("{name}: created"))));
     spread.complain();
     say(visible(&token))
 }

@@ -24,15 +24,15 @@ const PAGE_ROWS: usize = 2_000;
   flockmq rules add deny --topic 'keys/#' --priority 10
   flockmq rules remove 5d1f09ab
 
-The first matching rule decides. These rules are checked in the listed order, and before those of the files. \
-`flockmq users import` adds the rules of many users or clients at once.")]
+The first matching rule decides. These rules are checked in the listed order, and before those in the \
+configuration files. `flockmq users import` adds the rules of many users or clients at once.")]
 pub(in crate::cli) struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
     /// List only the rules for this one user, and the general rules
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// List only the rules for this one Client Identifier, and the general rules
+    /// List only the rules for this one client ID, and the general rules
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
     /// List only the general rules, which are not for one user or one client
@@ -56,8 +56,8 @@ enum Command {
   flockmq rules add allow --user admin --priority 10
   flockmq rules add deny --priority 1000 --comment 'everything else'
 
-A rule matches if all its conditions do. A condition that is given several times needs one match. \
-The command names the earlier rules that shadow the new one.")]
+A rule matches if all its conditions do. A condition that is given several times needs one match. The command \
+lists the earlier rules that shadow the new one.")]
     Add(Box<Rule>),
     /// Remove a rule from all nodes
     #[command(after_help = "Examples:
@@ -82,16 +82,16 @@ struct Rule {
     /// An authenticated user name; * matches any text
     #[arg(long, value_name = "NAME")]
     user: Vec<String>,
-    /// A Client Identifier; * matches any text
+    /// A client ID; * matches any text
     #[arg(long, value_name = "ID")]
     client_id: Vec<String>,
     /// An address or a network of clients
     #[arg(long, value_name = "NETWORK")]
     address: Vec<String>,
-    /// A Topic Filter, with %u for the user name and %c for the Client Identifier
+    /// A topic filter, with %u for the user name and %c for the client ID
     #[arg(long, value_name = "FILTER")]
     topic: Vec<String>,
-    /// A Topic Filter that is compared as text
+    /// A topic filter that is compared as text
     #[arg(long, value_name = "FILTER")]
     topic_eq: Vec<String>,
     /// A QoS level
@@ -100,7 +100,7 @@ struct Rule {
     /// The RETAIN flag of a publish
     #[arg(long, value_name = "true|false")]
     retain: Option<bool>,
-    /// The place among the rules: lower numbers are checked first, and of equal ones the older rule
+    /// The rule's position: lower numbers are checked first, and among equal ones the older rule
     #[arg(long, value_name = "N", default_value = "100")]
     priority: u16,
     /// A note for other operators
@@ -172,10 +172,10 @@ fn show(answer: &Value) -> Result<(), Failure> {
     };
     let rows = answer["rules"].as_array().into_iter().flatten().map(row).collect();
     let header = ["id", "priority", "permission", "action", "conditions", "comment"];
-    say_list(&header, rows, "there are no rules of the API")?;
+    say_list(&header, rows, "there are no built-in rules")?;
     if answer["next"].is_string() {
         complain(&format!(
-            "there are {} rules in all; --user, --client-id and --general select some, and --limit N lists up to N",
+            "there are {} rules in total; --user, --client-id and --general filter them, and --limit N lists up to N",
             answer["total"]
         ));
     }

@@ -23,7 +23,7 @@ const PAGE_ROWS: usize = 5_000;
   flockmq users add fin
   flockmq users remove fin
 
-The list includes the password files of the asked node; `flockmq passwd` changes those.")]
+The list includes the password files of the queried node, which `flockmq passwd` changes.")]
 pub(in crate::cli) struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
@@ -42,7 +42,7 @@ pub(in crate::cli) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Add a user on all nodes; the password is asked for, or read from stdin
+    /// Add a user on all nodes; prompts for the password, or reads it from stdin
     #[command(after_help = "Examples:
   flockmq users add fin
   pwgen 20 1 | tee fin.txt | flockmq users add fin")]
@@ -74,7 +74,7 @@ enum Command {
 Users have the columns username or user_id, password or password_hash, and optionally salt and is_superuser. \
 Rules have username or clientid, permission, action, topic, and optionally qos and retain.
 
-Nothing changes if a row is bad. An import that was interrupted can be repeated.")]
+Nothing changes if a row is invalid. An interrupted import can be run again.")]
     Import(import::Arguments),
 }
 
@@ -90,8 +90,11 @@ struct User {
 
 impl User {
     fn row(self) -> Vec<String> {
-        let file =
-            if self.created_ms.is_some() { "auth.password_file wins" } else { "in auth.password_file" };
+        let file = if self.created_ms.is_some() {
+            "auth.password_file takes precedence"
+        } else {
+            "in auth.password_file"
+        };
         let listeners = self.listeners.iter().map(|name| format!("in the file of listener {name}"));
         let notes: Vec<String> = self.in_file.then(|| file.to_owned()).into_iter().chain(listeners).collect();
         let [added, changed] = [self.created_ms, self.changed_ms].map(|ms| ms.map(date).unwrap_or_default());
@@ -155,9 +158,9 @@ async fn list(address: &str, arguments: &Arguments) -> Result<(), Failure> {
         return say_json(&answer);
     }
     let rows = parse::<Vec<User>>(address, rows.into())?.into_iter().map(User::row).collect();
-    say_list(&["user", "added", "password set", "note"], rows, "there are no such users")?;
+    say_list(&["user", "added", "password set", "note"], rows, "no matching users")?;
     if after.is_some() {
-        complain("there are more users than these; --limit N lists up to N");
+        complain("there are more users; --limit N lists up to N");
     }
     if let Some(count) = answer["file_users"].as_u64().filter(|count| 0 < *count && !has_files) {
         complain(&format!("auth.password_file has {count} users, which this node's release cannot list"));

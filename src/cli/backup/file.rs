@@ -155,7 +155,7 @@ fn check_replaceable(path: &Path) -> io::Result<()> {
     if head.is_empty() || head.starts_with(MAGIC) {
         return Ok(());
     }
-    Err(io::Error::other("it exists and is not a backup: give another name, or remove it"))
+    Err(io::Error::other("it exists and is not a backup: choose another name, or remove it"))
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> String {
@@ -201,7 +201,7 @@ impl<F: Read + Seek> BackupReader<F> {
         self.file.rewind().map_err(|error| self.unreadable(&error))?;
         (self.cursor, self.records) = (Cursor::default(), RecordStream::new(self.memory));
         if self.read_array()? != *MAGIC {
-            return Err(format!("{} is damaged, or is no backup of FlockMQ", self.name));
+            return Err(format!("{} is damaged, or is not a FlockMQ backup", self.name));
         }
         let format = u16::from_be_bytes(self.read_array()?);
         if format != FORMAT {
@@ -227,7 +227,7 @@ impl<F: Read + Seek> BackupReader<F> {
             let packed = self.read_block()?;
             if packed.is_empty() {
                 let is_whole = self.records.is_empty() && self.cursor.offset == self.size;
-                return if is_whole { Ok(None) } else { Err(self.damaged("bytes are left over")) };
+                return if is_whole { Ok(None) } else { Err(self.damaged("there are trailing bytes")) };
             }
             let block =
                 zstd::bulk::decompress(&packed, BLOCK_BYTES).map_err(|it| self.damaged(&it.to_string()))?;
@@ -275,7 +275,7 @@ impl<F: Read + Seek> BackupReader<F> {
     fn unreadable(&self, error: &io::Error) -> String {
         match error.kind() {
             io::ErrorKind::UnexpectedEof => {
-                format!("{} is damaged or cut short: its end is missing", self.name)
+                format!("{} is damaged or truncated: its end is missing", self.name)
             }
             _ => format!("cannot read {}: {error}", self.name),
         }

@@ -54,18 +54,18 @@ impl HeadStart {
         }
         let ran = |(name, received)| match received {
             0 => format!(
-                "the bridge {name} ran before the restore; if it brought messages in before a node's last start, the \
+                "the bridge {name} ran before the restore; if it received messages before a node's last start, the \
                  restored sessions and queues lack them"
             ),
             _ => format!(
                 "the bridge {name} ran before the restore, and the restored sessions and queues lack the messages \
-                 that it brought in: {received}"
+                 that it received: {received}"
             ),
         };
         let mut warnings: Vec<String> = bridges.into_iter().map(ran).collect();
         if 0 < self.superseded {
             warnings.push(format!(
-                "retained messages that bridges have published stay in place of those in the backup: {}",
+                "retained messages that bridges have published are kept instead of those in the backup: {}",
                 self.superseded
             ));
         }

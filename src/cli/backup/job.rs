@@ -28,7 +28,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The error for a reply that does not belong to its step.
-pub(super) const UNEXPECTED: &str = "a node gives a reply that is not known here";
+pub(super) const UNEXPECTED: &str = "a node sent an unknown reply";
 
 /// An open job. Nodes are named by their index.
 pub(super) struct Job {
@@ -92,7 +92,7 @@ impl Job {
                     progress.show(&format!("waiting: {}", error()))
                 }
                 StatusCode::NOT_FOUND => {
-                    return Err(format!("{address} runs an earlier release, or is no node"));
+                    return Err(format!("{address} runs an earlier release, or is not a FlockMQ node"));
                 }
                 _ => return Err(error()),
             }
@@ -115,7 +115,7 @@ impl Job {
     /// One warning for each node that has left.
     pub(super) fn warnings(&self) -> Vec<String> {
         let warning = |node: &Member| {
-            format!("{} has left the flock: data that only it has was not looked at", node.name)
+            format!("{} has left the cluster: data that exists only there is not included", node.name)
         };
         self.opened.left.iter().map(warning).collect()
     }

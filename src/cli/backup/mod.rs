@@ -31,7 +31,7 @@ pub(super) struct Arguments {
     /// Print the result as JSON
     #[arg(long, global = true)]
     json: bool,
-    /// Longest wait for a node that makes no progress: seconds, or a duration such as 5m
+    /// Maximum wait for a node that makes no progress: seconds, or a duration such as 5m
     #[arg(long, global = true, value_name = "TIME", default_value = "60", value_parser = parse_seconds)]
     timeout: Duration,
     #[command(flatten)]
@@ -40,24 +40,25 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Write the sessions, messages, users, rules, keys and bans of all nodes to a file, while they serve
+    /// Write the sessions, messages, users, rules, keys and bans of all nodes to a file, while they keep serving
     #[command(after_help = "Examples:
   flockmq backup create flock.backup
   flockmq backup create flock.backup --node node1:8080 --token-file token
 
-The file has everything that was acknowledged before the command began. It holds payloads and password hashes.")]
+The file contains everything that was acknowledged before the command began. It includes payloads and password \
+hashes.")]
     Create {
         /// The file to write; an earlier backup there is replaced once the new one is complete
         file: PathBuf,
     },
-    /// Restore a backup into a running, empty flock of any size
+    /// Restore a backup into a running, empty cluster of any size
     #[command(after_help = "Examples:
   flockmq backup restore flock.backup --node node1:8080
 
 Start the nodes with --wait-for-restore, so that no client and no bridge runs before the restore. The whole file and \
 the limits of the nodes are checked first.")]
     Restore {
-        /// A file that flockmq backup create has written
+        /// A file written by flockmq backup create
         file: PathBuf,
     },
 }
@@ -65,9 +66,7 @@ the limits of the nodes are checked first.")]
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let (Command::Create { file } | Command::Restore { file }) = &arguments.command;
     if file.as_os_str() == "-" {
-        return Err(Failure::new(
-            "a backup cannot go through stdin or stdout: give the name of a file instead of -",
-        ));
+        return Err(Failure::new("a backup cannot use stdin or stdout: give a file name instead of -"));
     }
     let (address, runtime) = (arguments.target.address()?, runtime()?);
     let (verb, summary) = match &arguments.command {
@@ -113,7 +112,7 @@ fn show(summary: &Summary, file: &Path, verb: &str, as_json: bool) -> Result<(),
     summary.warnings.iter().for_each(|warning| complain(warning));
     say(visible(&format!("{verb} {}: {}", summary.nodes.join(", "), summary.contents)))?;
     if let Some(expired) = summary.expired.filter(|expired| !expired.is_empty()) {
-        say(format_args!("expired since the backup, and left out: {expired}"))?;
+        say(format_args!("expired since the backup, and skipped: {expired}"))?;
     }
-    say(visible(&format!("{file}: {} bytes, the state of {created}", summary.bytes)))
+    say(visible(&format!("{file}: {} bytes, as of {created}", summary.bytes)))
 }

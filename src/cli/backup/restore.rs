@@ -21,10 +21,9 @@ const BATCH_BYTES: usize = STEP_BYTES_MAX / 2;
 const BATCH_RECORDS: usize = 2_000;
 
 const UNCHANGED: &str = "nothing was changed";
-const PARTIAL: &str =
-    "the flock may have only a part of the backup: stop all nodes, empty their data, and restore again";
-const UNANNOUNCED: &str = "the whole backup is restored: if nodes go on waiting for it, start them without \
-                           node.wait_for_restore";
+const PARTIAL: &str = "the cluster may have only part of the backup: stop all nodes, empty their data directories, and restore again";
+const UNANNOUNCED: &str = "the whole backup was restored: if nodes keep waiting for it, start them without \
+     node.wait_for_restore";
 const DISORDER: &str = "a record is out of order";
 
 pub(super) async fn run(address: &str, path: &Path, patience: Duration) -> Result<Summary, String> {
@@ -49,7 +48,8 @@ pub(super) async fn run(address: &str, path: &Path, patience: Duration) -> Resul
         }
         if 0 < orphaned {
             warnings.push(format!(
-                "messages for bridges or workers that no node is configured for stay queued: {orphaned}; see flockmq bridges"
+                "messages for bridges or workers that are not configured on any node stay queued: {orphaned}; see \
+                 flockmq bridges"
             ));
         }
         warnings.extend(head_start.warnings(&job.names()));
@@ -94,7 +94,11 @@ pub(super) fn check_next(
     placement: &mut Placement<'_>,
 ) -> Result<Option<BackupRecord>, String> {
     let Some(record) = file.next_record()? else {
-        return if placement.is_in_session() { Err(file.damaged("a session has no end")) } else { Ok(None) };
+        return if placement.is_in_session() {
+            Err(file.damaged("a session is incomplete"))
+        } else {
+            Ok(None)
+        };
     };
     let (now, unix_ms) = clock::both();
     let charge = record.check(Moment { now, unix_ms }).map_err(|problem| file.damaged(&problem))?;
@@ -165,7 +169,7 @@ async fn finish(job: &mut Job, capacities: &[NodeCapacity]) -> Result<(Contents,
         expired.delayed += left_out.delayed;
         expired.retained = left_out.retained + if is_spread { expired.retained } else { 0 };
         expired.bans = left_out.bans;
-        let kept = |name| format!("the flock keeps its own key {name:?} in place of the one in the backup");
+        let kept = |name| format!("the cluster keeps its own key {name:?} instead of the one in the backup");
         warnings.extend(left_out.keys.into_iter().map(kept));
     }
     if capacities.iter().all(|node| !node.has_disk) {

@@ -47,7 +47,7 @@ pub(super) async fn reached(
         let Some(missing) = missing(&statuses, routes_min) else { return Ok(at) };
         if deadline <= at {
             let waited = humantime::format_duration(timeout);
-            return Err(Failure::new(format!("the nodes do not agree after {waited}: {missing}")));
+            return Err(Failure::new(format!("the nodes are not in sync after {waited}: {missing}")));
         }
         progress.show(&missing);
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -70,7 +70,7 @@ fn missing(statuses: &[Status], routes_min: u64) -> Option<String> {
             }
         }
     }
-    (owned < routes_min).then(|| format!("{owned} of {routes_min} routes are there"))
+    (owned < routes_min).then(|| format!("{owned} of {routes_min} routes have arrived"))
 }
 
 #[cfg(test)]

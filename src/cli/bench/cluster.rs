@@ -28,14 +28,15 @@ const CLIENTS_MAX: u64 = 10_000;
   flockmq bench cluster --nodes 10.0.0.5:1883,10.0.0.6:1883 --http 10.0.0.5:8080,10.0.0.6:8080 \\
       --routes 1000000 --rate 1000 --duration 30 --json
 
-Each filter is a route of its own; half of them have a wildcard. The time of a SUBACK is that of the routes to every \
-live peer, unless the nodes have cluster.suback = \"local\". The subscriptions end with the command.")]
+Each filter is a separate route, and half of them have a wildcard. The SUBACK latency includes replicating the \
+route to every live peer, unless the nodes have cluster.suback = \"local\". The subscriptions end with the \
+command.")]
 pub(super) struct Arguments {
     /// MQTT addresses of the nodes that clients connect to, in turn
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]
     #[arg(value_parser = parse_plain)]
     nodes: Vec<String>,
-    /// HTTP addresses of the nodes that have to know the routes
+    /// HTTP addresses of the nodes that must receive the routes
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]
     http: Vec<String>,
     /// Topic filters to subscribe to
@@ -59,10 +60,10 @@ pub(super) struct Arguments {
     /// Keep the subscriptions this long after printing the results, or until Ctrl-C
     #[arg(long, value_name = "S", default_value = "0", value_parser = parse_seconds)]
     hold: Duration,
-    /// The longest wait for each answer, and for the nodes to agree
+    /// Timeout for each response, and for the nodes to get in sync
     #[arg(long, value_name = "S", default_value = "60", value_parser = parse_seconds)]
     timeout: Duration,
-    /// Prefix of the filters and Client Identifiers; use a different one for each concurrent benchmark
+    /// Prefix of the filters and client IDs; use a different one for each concurrent benchmark
     #[arg(long, value_name = "TEXT", default_value = "bench")]
     name: String,
     /// Print JSON instead of a table
@@ -223,7 +224,8 @@ fn print(arguments: &Arguments, connections: usize, phases: &[Phase]) -> Result<
             &json!({ "routes": arguments.routes, "connections": connections, "phases": phases }),
         );
     }
-    let header = ["phase", "changes", "acknowledged", "per second", "SUBACK p50", "p99", "max", "all agree"];
+    let header =
+        ["phase", "changes", "acknowledged", "per second", "SUBACK p50", "p99", "max", "all in sync"];
     let rows = phases.iter().map(|phase| {
         let Summary { p50_ms, p99_ms, max_ms, .. } = phase.subacks;
         vec![

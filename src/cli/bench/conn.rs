@@ -18,7 +18,7 @@ use crate::cli::console::{Failure, Progress, say_json, say_table};
   flockmq bench conn --clients 10000 --rate 2000
   flockmq bench conn --clients 15000 --hold 60 --pid $(pidof flockmq)
 
-Each connection takes a descriptor here and one at the broker: `ulimit -n` has to allow them.")]
+Each connection needs a file descriptor here and one in the broker, so check `ulimit -n`.")]
 pub(super) struct Arguments {
     /// Number of clients
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
@@ -29,10 +29,10 @@ pub(super) struct Arguments {
     /// Keep the connections idle this long, and report the broker's resource use meanwhile
     #[arg(long, value_name = "S", default_value = "0", value_parser = parse_seconds)]
     hold: Duration,
-    /// Subscribe each client to a topic of its own
+    /// Subscribe each client to its own topic
     #[arg(long)]
     subscribe: bool,
-    /// Give the clients persistent sessions, which are ended after the run
+    /// Give the clients persistent sessions, which are deleted after the run
     #[arg(long)]
     persistent: bool,
     #[command(flatten)]

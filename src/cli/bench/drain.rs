@@ -15,8 +15,8 @@ use crate::cli::publish::parse_qos;
   flockmq bench drain --clients 1000 --queued 100 --pid $(pidof flockmq)
   flockmq bench drain --clients 1 --queued 50000 -q 2
 
-Each client subscribes and leaves; then the messages are published, and then all clients come back to the nodes where they \
-were. Messages may be lost if they exceed the broker's queue limit for a session.")]
+Each client subscribes and disconnects. Then the messages are published, and all clients reconnect to the same \
+nodes. Messages may be lost if they exceed the broker's queue limit for a session.")]
 pub(super) struct Arguments {
     /// Number of clients
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=20_000))]
@@ -41,7 +41,7 @@ const MQTT3_WINDOW: u64 = 20;
 
 fn parse_waiting_qos(text: &str) -> Result<Qos, String> {
     match parse_qos(text)? {
-        Qos::AtMostOnce => Err("at QoS 0 no message waits: 1 and 2 are possible".to_owned()),
+        Qos::AtMostOnce => Err("QoS 0 messages are not queued: use 1 or 2".to_owned()),
         qos => Ok(qos),
     }
 }

@@ -43,14 +43,14 @@ pub(super) struct Traffic {
     /// Messages per second across all publishers, each at a random phase; by default as fast as the window allows
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     rate: Option<u64>,
-    /// Most messages in flight per publisher: unacknowledged or not yet delivered. At QoS 2 with MQTT 3, some
-    /// brokers drop messages beyond 20
+    /// Maximum number of messages in flight per publisher: unacknowledged or not yet delivered. At QoS 2 with MQTT 3,
+    /// some brokers drop messages beyond 20
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     window: u64,
     /// MQTT addresses for the subscribers, to measure forwarding between nodes; defaults to --nodes
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     subscribers_at: Vec<String>,
-    /// Give publishers and subscribers persistent sessions, which are ended after the run
+    /// Give publishers and subscribers persistent sessions, which are deleted after the run
     #[arg(long = "persistent")]
     is_persistent: bool,
     /// Set by `p2p --topics`.
@@ -65,7 +65,7 @@ pub(super) struct Traffic {
 
 Nobody subscribes: this measures how fast the broker accepts messages.")]
 pub(super) struct PubArguments {
-    /// Publishers, each with a topic of its own
+    /// Publishers, each with its own topic
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=CLIENTS_MAX as i64))]
     publishers: u32,
     #[command(flatten)]
@@ -80,10 +80,10 @@ pub(super) struct PubArguments {
   flockmq bench p2p --pairs 50 -q 1 --persistent               # through the disk and the standbys
   flockmq bench p2p --nodes 127.0.0.1:1883 --subscribers-at 127.0.0.1:1884     # from node to node")]
 pub(super) struct PairArguments {
-    /// Pairs of a publisher and a subscriber, each with a topic of its own
+    /// Pairs of a publisher and a subscriber, each with its own topic
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=CLIENTS_MAX as i64))]
     pairs: u32,
-    /// Let each publisher use so many topics in turn, for which its subscriber has one filter with `+`
+    /// Let each publisher use this many topics in turn, for which its subscriber has one filter with `+`
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     topics: Option<u64>,
     #[command(flatten)]
@@ -95,7 +95,7 @@ pub(super) struct PairArguments {
   flockmq bench fanout --publishers 5 --subscribers 1000 --rate 25 -q 1
   flockmq bench fanout --subscribers 500 --pid $(pidof flockmq)")]
 pub(super) struct FanOutArguments {
-    /// Publishers, each with a topic of its own
+    /// Publishers, each with its own topic
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
     publishers: u32,
     /// Subscribers that all get each message

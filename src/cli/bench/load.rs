@@ -30,25 +30,25 @@ pub(super) struct Load {
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "127.0.0.1:1883")]
     #[arg(value_parser = parse_plain)]
     pub(super) nodes: Vec<String>,
-    /// Version of the protocol
+    /// MQTT protocol version
     #[arg(short = 'V', long, value_name = "3.1|3.1.1|5", default_value = "5", value_parser = parse_version)]
     pub(super) mqtt_version: ProtocolVersion,
-    /// User Name of all clients
+    /// User name of all clients
     #[arg(short = 'u', long, value_name = "NAME")]
     username: Option<String>,
     /// Password of all clients; the environment variable keeps it hidden from other users of the machine
     #[arg(short = 'P', long, value_name = "PASSWORD", env = "FLOCKMQ_PASSWORD", hide_env_values = true)]
     password: Option<String>,
-    /// Use TLS, and trust only the authorities in this file
+    /// Use TLS, and trust only the CAs in this file
     #[arg(long = "cafile", value_name = "FILE", value_parser = read_authorities)]
     tls: Option<Arc<ClientConfig>>,
     /// Process ids of the broker on this machine, to report their CPU and memory use
     #[arg(long, value_name = "PID,...", value_delimiter = ',')]
     pid: Vec<u32>,
-    /// The longest wait for each response of the broker, and for missing messages: seconds, or a duration such as 500ms
+    /// Timeout for each response from the broker, and for missing messages: seconds, or a duration such as 500ms
     #[arg(long, value_name = "S", default_value = "30", value_parser = parse_seconds)]
     pub(super) timeout: Duration,
-    /// Prefix of all topics and Client Identifiers; use a different one for each concurrent benchmark
+    /// Prefix of all topics and client IDs; use a different one for each concurrent benchmark
     #[arg(long, value_name = "TEXT", default_value = "bench")]
     pub(super) name: String,
     /// Print JSON instead of a table

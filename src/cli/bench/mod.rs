@@ -33,7 +33,7 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Connect many clients, and see what they cost while they are idle
+    /// Connect many clients, and measure their cost while they are idle
     Conn(conn::Arguments),
     /// Publish to topics without subscribers
     Pub(flow::PubArguments),
@@ -53,7 +53,7 @@ enum Command {
     Retain(retain::Arguments),
     /// Queue messages for offline sessions, then reconnect the clients to receive them
     Drain(drain::Arguments),
-    /// Move sessions from node to node, and see how long their clients wait
+    /// Move sessions from node to node, and measure how long their clients wait
     Takeover(takeover::Arguments),
     /// Subscribe to many topic filters, change some, and measure how fast the routes reach every node
     Cluster(cluster::Arguments),

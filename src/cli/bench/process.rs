@@ -17,7 +17,7 @@ impl Usage {
         let mut sum = Self::default();
         for process in processes {
             let usage = read(&process.to_string()).ok_or_else(|| {
-                Failure::new(format!("/proc says nothing about process {process}; --pid names running ones"))
+                Failure::new(format!("process {process} is not in /proc; --pid needs running processes"))
             })?;
             sum.cpu += usage.cpu;
             sum.rss_bytes += usage.rss_bytes;

@@ -37,8 +37,9 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
   flockmq bench storm --nodes 127.0.0.1:1883,127.0.0.1:1884,127.0.0.1:1885 \\
       --http 127.0.0.1:8081,127.0.0.1:8082 --clients 10000 --kill $(pidof -s flockmq)
 
-All clients are at the first node, with sessions that outlive their connections. As soon as its process is killed each \
-connects to the others in turn: at once, and again after a refusal that asks for a retry. It ends when all are back.")]
+All clients connect to the first node, with persistent sessions. When its process is killed, each client \
+immediately reconnects to the other nodes in turn, and retries after a transient refusal. The run ends when \
+all have reconnected.")]
 pub(super) struct Arguments {
     /// MQTT addresses: of the node that is killed, then of those that survive
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]
@@ -53,7 +54,7 @@ pub(super) struct Arguments {
     /// Process id of the first node, which is killed
     #[arg(long, value_name = "PID")]
     kill: u32,
-    /// The longest wait for each answer, and for all clients to be back
+    /// Timeout for each response, and for all clients to reconnect
     #[arg(long, value_name = "S", default_value = "60", value_parser = parse_seconds)]
     timeout: Duration,
     /// Print JSON instead of a table
@@ -63,7 +64,7 @@ pub(super) struct Arguments {
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     if arguments.nodes.len() < 2 {
-        return Err(Failure::new("--nodes names the node that is killed and at least one that survives"));
+        return Err(Failure::new("--nodes must list the node to kill and at least one that survives"));
     }
     runtime()?.block_on(async {
         tokio::select! {

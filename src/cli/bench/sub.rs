@@ -18,12 +18,12 @@ use crate::cli::publish::parse_qos;
 #[command(after_help = "Example:
   flockmq bench sub --clients 100 --filter 'sensors/#' --duration 60
 
-Numbered messages of `flockmq bench pub` on another machine are checked for repetitions and order.")]
+Numbered messages of `flockmq bench pub` on another machine are checked for duplicates and order.")]
 pub(super) struct Arguments {
     /// Number of subscribers
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     clients: u32,
-    /// Topic Filter of every subscriber; by default all topics under --name
+    /// Topic filter of every subscriber; by default all topics under --name
     #[arg(long, value_name = "FILTER")]
     filter: Option<String>,
     /// Quality of Service of the subscriptions
@@ -55,7 +55,7 @@ async fn measure(arguments: &Arguments) -> Result<(), Failure> {
         tokio::time::sleep(*duration).await;
         audience.stop.cancel();
     };
-    let taking = run_all(jobs.collect(), &mut progress, || "taking messages".to_owned());
+    let taking = run_all(jobs.collect(), &mut progress, || "receiving messages".to_owned());
     let (received, ()) = tokio::join!(taking, timer);
     let received = received?;
     drop(progress);

@@ -19,8 +19,8 @@ use crate::cli::console::{Failure, Progress, say_json, say_table};
   flockmq bench takeover --nodes 127.0.0.1:1883,127.0.0.1:1884 --clients 20 --queued 10000 \\
       --http 127.0.0.1:8080,127.0.0.1:8081
 
-One client after the other leaves a session with its queue at the first node, comes back to the same node, and then goes to \
-each of the others. MQTT 5 only.")]
+Each client in turn creates a session with a queue on the first node, reconnects to the same node, and then \
+moves to each of the others. MQTT 5 only.")]
 pub(super) struct Arguments {
     /// Number of clients
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
@@ -54,7 +54,7 @@ struct Visits {
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     if arguments.load.mqtt_version != ProtocolVersion::V5 {
-        return Err(Failure::new("sessions are only moved with MQTT 5: leave out -V"));
+        return Err(Failure::new("this benchmark needs MQTT 5: omit -V"));
     }
     let unfinished = Cell::new(None);
     arguments.load.run_and_clean_up(measure(arguments, &unfinished), async {
@@ -103,7 +103,7 @@ async fn measure(arguments: &Arguments, unfinished: &Cell<Option<u32>>) -> Resul
         return say_json(&json!({ "queued": arguments.queued, "connects": visits }));
     }
     let header =
-        ["session at", "queued", "CONNECTs", "CONNACK p50", "p99", "max", "sessions lost", "frames each"];
+        ["session on", "queued", "CONNECTs", "CONNACK p50", "p99", "max", "sessions lost", "frames each"];
     say_table(&header, visits.map(|it| it.row(arguments.queued, has_frames)))
 }
 

@@ -24,16 +24,16 @@ const FILTERS_PER_PACKET: usize = 500;
 #[command(after_help = "Example:
   flockmq bench wildcard --subscriptions 1000000 --hold 20 --pid $(pidof flockmq)
 
-The subscriptions belong to idle clients and match nothing that the pairs send each other, so the extra cost per \
-message over `bench p2p` is the cost of searching them.")]
+The subscriptions belong to idle clients and match nothing that the pairs send each other, so the extra cost \
+per message over `bench p2p` is the cost of matching them.")]
 pub(super) struct Arguments {
-    /// Subscriptions, each with a filter of its own that has a wildcard
+    /// Subscriptions, each with its own wildcard filter
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=16_777_216))]
     subscriptions: u64,
     /// Wait this long before measuring memory, since brokers return freed memory to the system late
     #[arg(long, value_name = "S", default_value = "0", value_parser = parse_seconds)]
     hold: Duration,
-    /// Pairs of a publisher and a subscriber, each with a topic of its own
+    /// Pairs of a publisher and a subscriber, each with its own topic
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     pairs: u32,
     #[command(flatten)]
@@ -68,7 +68,7 @@ async fn measure(arguments: &Arguments, flow: &Flow) -> Result<(), Failure> {
     }
     let outcome = traffic.measure(flow).await?;
     if gone.load(Ordering::Relaxed) > 0 {
-        return Err(Failure::new("the broker did not keep the clients that have the subscriptions"));
+        return Err(Failure::new("the broker disconnected the clients that hold the subscriptions"));
     }
 
     let per_second = *subscriptions as f64 / crowd.cost.wall.as_secs_f64().max(f64::MIN_POSITIVE);

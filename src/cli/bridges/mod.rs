@@ -17,14 +17,14 @@ const PATH: &str = "/api/v1/bridges";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  flockmq bridges                       the workers of all bridges and web-hooks
+  flockmq bridges                       the workers of all bridges and webhooks
   flockmq bridges cloud --json
-  flockmq bridges failed cloud          the messages that it has set aside, with their errors
+  flockmq bridges failed cloud          its dead letters, with their errors
   flockmq bridges pause cloud")]
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Show only this bridge or web-hook
+    /// Show only this bridge or webhook
     name: Option<String>,
     /// Print JSON instead of a table
     #[arg(long, global = true)]
@@ -35,15 +35,15 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Try a bridge step by step, without sending a message
+    /// Test a bridge step by step, without sending a message
     Test(probe::Arguments),
-    /// Stop a bridge's workers until it is resumed; their queues go on filling
+    /// Stop a bridge's workers until it is resumed; their queues keep filling
     #[command(after_help = "Examples:\n  flockmq bridges pause cloud")]
     Pause(Named),
     /// Start the workers of a paused bridge
     #[command(after_help = "Examples:\n  flockmq bridges resume cloud")]
     Resume(Named),
-    /// Drop the messages that wait for a bridge, also for one that has been removed
+    /// Drop the messages that are queued for a bridge, even for one that has been removed
     #[command(
         after_help = "Examples:\n  flockmq bridges purge cloud\n  flockmq bridges purge cloud --failed"
     )]
@@ -57,7 +57,7 @@ enum Command {
         #[arg(long, requires = "failed")]
         id: Option<String>,
     },
-    /// List the messages that a bridge has set aside, with their errors
+    /// List a bridge's dead letters, with their errors
     #[command(
         after_help = "Examples:\n  flockmq bridges failed cloud\n  flockmq bridges failed cloud --limit 1000 --json"
     )]
@@ -68,16 +68,16 @@ enum Command {
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1_000))]
         limit: u16,
     },
-    /// Send the messages again that a bridge has set aside
+    /// Retry a bridge's dead letters
     #[command(after_help = "Examples:\n  flockmq bridges retry cloud")]
     Retry {
         #[command(flatten)]
         bridge: Named,
-        /// Send only the message with this id
+        /// Retry only the message with this id
         #[arg(long)]
         id: Option<String>,
     },
-    /// Set aside the messages that are failing now, so that those behind them are sent
+    /// Dead-letter the messages that are failing now, so that those behind them are sent
     #[command(after_help = "Examples:\n  flockmq bridges skip cloud")]
     Skip(Named),
     /// Move a bridge's workers and their queues to another node
@@ -85,18 +85,18 @@ enum Command {
     Move {
         #[command(flatten)]
         bridge: Named,
-        /// The name or id of the node that is to run the workers
+        /// The name or id of the node that should run the workers
         #[arg(value_name = "NODE")]
         to: String,
     },
-    /// Let workers that were moved by hand spread over the nodes again
+    /// Let workers that were moved by hand be rebalanced again
     #[command(after_help = "Examples:\n  flockmq bridges unpin cloud")]
     Unpin(Named),
 }
 
 #[derive(Debug, clap::Args)]
 struct Named {
-    /// The name of the bridge or web-hook
+    /// The name of the bridge or webhook
     name: String,
 }
 
@@ -160,14 +160,14 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             let detail = id.as_deref().map(|id| ("id", id));
             order(arguments, bridge, "retry", detail, |count| format!("retries {count} of its dead letters"))
         }
-        Some(Command::Skip(bridge)) => {
-            order(arguments, bridge, "skip", None, |_| "sets aside the messages that are failing".to_owned())
-        }
+        Some(Command::Skip(bridge)) => order(arguments, bridge, "skip", None, |_| {
+            "dead-letters the messages that are failing".to_owned()
+        }),
         Some(Command::Unpin(bridge)) => {
-            order(arguments, bridge, "unpin", None, |_| "spreads by itself".to_owned())
+            order(arguments, bridge, "unpin", None, |_| "is rebalanced automatically".to_owned())
         }
         Some(Command::Move { bridge, to }) => {
-            order(arguments, bridge, "move", Some(("node", to)), |_| format!("is at {to}"))
+            order(arguments, bridge, "move", Some(("node", to)), |_| format!("is on {to}"))
         }
     }
 }
@@ -186,10 +186,10 @@ fn list(arguments: &Arguments) -> Result<(), Failure> {
     let header = ["bridge", "type", "worker", "node", "state", "queued", "oldest", "last error"];
     say_list(&header, bridges.iter().flat_map(rows).collect(), "there are no bridges")?;
     for Bridge { name, differs, .. } in bridges.iter().filter(|it| !it.differs.is_empty()) {
-        say(visible(&format!("{name} is missing or configured otherwise at {}", differs.join(", "))))?;
+        say(visible(&format!("{name} is missing or configured differently on {}", differs.join(", "))))?;
     }
     for Bridge { name, failed, .. } in bridges.iter().filter(|it| 0 < it.failed) {
-        say(visible(&format!("{name} has set aside {failed}: see flockmq bridges failed {name}")))?;
+        say(visible(&format!("{name} has dead letters ({failed}): see flockmq bridges failed {name}")))?;
     }
     unreachable.iter().try_for_each(|it| say(no_answer(it)))
 }
@@ -240,11 +240,11 @@ fn order(
         let cause = match action {
             _ if !causes.is_empty() => causes.join("; "),
             "retry" => format!(
-                "{retried} are retried, but a queue is nearly full, between two nodes, or not configured"
+                "{retried} are retried, but a queue is nearly full, is moving between nodes, or is not configured"
             ),
-            _ => "a queue is still between two nodes".to_owned(),
+            _ => "a queue is still moving between nodes".to_owned(),
         };
-        return Err(Failure::new(format!("the order is not complete: {cause}; see flockmq bridges")));
+        return Err(Failure::new(format!("the command did not complete: {cause}; see flockmq bridges")));
     }
     if let Some(("id", id)) = detail.filter(|_| purged + retried == 0) {
         return Err(Failure::new(visible(&format!(
@@ -256,5 +256,5 @@ fn order(
 }
 
 pub(super) fn no_answer(node: &Unreachable) -> String {
-    visible(&format!("no answer from {} ({})", node.name, node.reason))
+    visible(&format!("no response from {} ({})", node.name, node.reason))
 }

@@ -16,10 +16,10 @@ use crate::node;
   flockmq bridges test cloud --config node.toml
   flockmq bridges test alarm --config node.toml --topic sensors/kitchen --payload '{\"temp\":31.5}'
 
-A bridge in the file of --config is tried from this machine, and one of the cluster configuration from the node. The \
- exit code is 0 when every step passes for every server.")]
+A bridge in the file of --config is tested from this machine, and one in the cluster-wide configuration from \
+the node. The exit code is 0 when every step passes for every server.")]
 pub(super) struct Arguments {
-    /// The name of the bridge or web-hook
+    /// The name of the bridge or webhook
     name: String,
     /// Also print the record for a message with this topic, without sending it
     #[arg(long)]
@@ -66,7 +66,7 @@ pub(super) fn run(arguments: &Arguments, target: &Target, as_json: bool) -> Resu
     };
     let failure = report.steps.iter().find_map(|it| {
         let place = it.server.as_ref().map(|server| format!(" at {server}")).unwrap_or_default();
-        Some(format!("the step {} has failed{place}: {}", it.step, it.error.as_ref()?))
+        Some(format!("the step {} failed{place}: {}", it.step, it.error.as_ref()?))
     });
     if as_json {
         let record: Value = report.record.into_iter().collect();
@@ -113,9 +113,9 @@ fn find<'a>(config: &'a Config, name: &str) -> Result<&'a ConfiguredBridge, Fail
     config.bridges.iter().find(|bridge| bridge.settings.name == name).ok_or_else(|| {
         let names: Vec<&str> = config.bridges.iter().map(|bridge| bridge.settings.name.as_str()).collect();
         let remedy = match names.is_empty() {
-            true => "name the file that has it with --config".to_owned(),
+            true => "pass the file that defines it with --config".to_owned(),
             false => format!("it has {}", names.join(", ")),
         };
-        Failure::new(format!("the configuration has no bridge or web-hook {name:?}: {remedy}"))
+        Failure::new(format!("the configuration has no bridge or webhook {name:?}: {remedy}"))
     })
 }

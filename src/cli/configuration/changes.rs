@@ -12,14 +12,14 @@ use crate::config;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Set the bridges, webhooks, streams, identity sources, rewrites and limits of a file on all nodes
+    /// Set the bridges, webhooks, streams, auth sources, rewrites and limits of a file on all nodes
     #[command(after_help = "Examples:
   flockmq config apply kafka.toml --dry-run
   flockmq config apply kafka.toml
   flockmq config apply everything.toml --prune
 
-The file has the syntax of a node's configuration. Every running node validates the change before any applies it. A \
-named section replaces the one of the same name.")]
+The file has the syntax of a node's configuration. Every running node validates the change before any applies \
+it. A named section replaces the one with the same name.")]
     Apply {
         /// The file, or /dev/stdin
         file: PathBuf,
@@ -53,17 +53,17 @@ named section replaces the one of the same name.")]
         #[command(flatten)]
         dry_run: DryRun,
     },
-    /// Print the cluster configuration as a file
+    /// Print the cluster-wide configuration as a file
     #[command(after_help = "Examples:
   flockmq config export > cluster.toml
 
 Secrets are hidden. `flockmq config apply` keeps a hidden value, unless the entry's address changes.")]
     Export,
-    /// List the latest changes of the cluster configuration
+    /// List the latest changes of the cluster-wide configuration
     #[command(after_help = "Examples:
   flockmq config history")]
     History,
-    /// Return to an earlier revision of the cluster configuration
+    /// Return to an earlier revision of the cluster-wide configuration
     #[command(after_help = "Examples:
   flockmq config rollback
   flockmq config rollback 7 --dry-run
@@ -79,7 +79,7 @@ A rollback is a new revision, so a second one without a number undoes the first.
 
 #[derive(Debug, clap::Args)]
 pub(super) struct DryRun {
-    /// Print the differences and have the nodes validate them, but change nothing
+    /// Print the diff and have the nodes validate it, but change nothing
     #[arg(long)]
     dry_run: bool,
 }
@@ -187,7 +187,7 @@ async fn export(address: &str, json: bool) -> Result<(), Failure> {
         return say_json(&answer);
     }
     let toml: String = parse(address, answer["toml"].clone())?;
-    say(format!("# Revision {} of the cluster configuration.\n{toml}", answer["revision"]).trim_end())
+    say(format!("# Revision {} of the cluster-wide configuration.\n{toml}", answer["revision"]).trim_end())
 }
 
 async fn history(address: &str, json: bool) -> Result<(), Failure> {
@@ -197,7 +197,7 @@ async fn history(address: &str, json: bool) -> Result<(), Failure> {
     }
     let revisions: Vec<Revision> = parse(address, answer["revisions"].clone())?;
     if revisions.is_empty() {
-        return say("the cluster configuration has never been changed");
+        return say("the cluster-wide configuration has never been changed");
     }
     for Revision { revision, at_ms, node, user, action, changes } in revisions {
         // The formatter cannot write a year after 9999.

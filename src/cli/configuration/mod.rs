@@ -25,19 +25,19 @@ pub(super) struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Print every key that a running node has in force, with its source
+    /// Print the effective configuration of a running node, with the source of each value
     #[command(after_help = "Examples:
   flockmq config show
   flockmq config show --node node2:8080 | grep -v default
 
-Values that may hold a secret are hidden. Changes that the last reload could not apply are named on stderr.")]
+Values that may contain a secret are hidden. Changes that the last reload could not apply are listed on stderr.")]
     Show,
     /// Print the keys in which the nodes of a cluster differ
     #[command(after_help = "Examples:
   flockmq config diff --cluster
   flockmq config diff --cluster --all --json
 
-The exit code is 0 when every node has answered and no key differs.")]
+The exit code is 0 when every node has responded and no key differs.")]
     Diff {
         /// Compare all nodes of the cluster
         #[arg(long, required = true)]

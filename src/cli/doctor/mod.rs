@@ -16,11 +16,11 @@ use crate::node::doctor::{Diagnosis, Finding, Severity, examine_without_node};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  flockmq doctor                          check all nodes of the flock
-  flockmq doctor --config flockmq.toml    if that node does not answer, check its file and machine
+  flockmq doctor                          check all nodes of the cluster
+  flockmq doctor --config flockmq.toml    if that node does not respond, check its file and machine
   flockmq doctor --bundle report.tar.gz   also write an archive for a bug report
 
-The exit code is 0 when every node has answered and no finding is critical or a warning.")]
+The exit code is 0 when every node has responded and no finding is critical or a warning.")]
 pub(super) struct Arguments {
     /// Also write an archive without secrets or payloads; FILE defaults to flockmq-doctor-TIME.tar.gz
     #[arg(long, value_name = "FILE")]
@@ -41,7 +41,10 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
         let path = arguments.bundle.clone().flatten().unwrap_or_else(by_time);
         let failed = |error| Failure::new(format!("cannot write {}: {error}", path.display()));
         bundle.write(&diagnosis, &path).map_err(failed)?;
-        complain(&format!("note: wrote {}; it has names, addresses and paths of the nodes", path.display()));
+        complain(&format!(
+            "note: wrote {}; it contains the names, addresses and paths of the nodes",
+            path.display()
+        ));
     }
     match diagnosis.findings.iter().filter(|it| it.severity <= Severity::Warning).count() {
         0 => shown,
@@ -100,7 +103,7 @@ fn show(diagnosis: &Diagnosis) -> Result<(), Failure> {
     for Finding { check, severity, node, text, remedy, .. } in
         diagnosis.passed.iter().chain(&diagnosis.findings)
     {
-        let place = if node.is_empty() { String::new() } else { format!(" at {node}") };
+        let place = if node.is_empty() { String::new() } else { format!(" on {node}") };
         let head = visible(&format!("{}: {check}{place}", json!(severity).as_str().unwrap_or_default()));
         match severity {
             Severity::Ok => say(format_args!("{head}: {}", visible(text)))?,

@@ -56,7 +56,7 @@ fn verdict_counts_receivers_and_lists_drop_reasons() {
         None,
         "1 client on 1 node would get it; 3 would not: no local, offline, queue full",
     );
-    check(plain(&[]), vec![], None, "nobody on any node would get it: no subscription matches");
+    check(plain(&[]), vec![], None, "no client on any node would receive it: no subscription matches");
     check(plain(&mixed[1..2]), vec![], None, "nobody on any node would get it; 1 would not: queue full");
     let cut = answer("n1", &got, json!({ "unlisted": 5 }));
     check(
@@ -82,8 +82,7 @@ fn nodes_that_do_not_answer_are_named() {
     check(first(), silent(&[]), None, "1 client on 1 node would get it; not known: n2 (no answer)");
     let expected = "1 client on 1 node would get it; not known: n2 (no answer; a subscription there matches)";
     check(first(), silent(&["a"]), None, expected);
-    let expected =
-        "nobody on the nodes that answer would get it: no subscription matches; not known: n2 (no answer)";
+    let expected = "no client on the nodes that respond would receive it: no subscription matches; not known: n2 (no answer)";
     check(answer("n1", &[], json!({})), silent(&[]), None, expected);
 }
 
@@ -92,7 +91,7 @@ fn verdict_for_a_single_client() {
     let with = |session: Value, copies: &[Value]| {
         answer("n1", copies, json!({ "client": { "session": session, "notes": [] } }))
     };
-    let expected = "c1 would not get it: no node that answers has a session of that name";
+    let expected = "c1 would not receive it: no responding node has a session with that client ID";
     check(with(Value::Null, &[]), vec![], Some("c1"), expected);
     let expected = "c1 would not get it: none of its subscriptions matches";
     check(with(json!({}), &[]), vec![], Some("c1"), expected);
@@ -109,14 +108,14 @@ fn verdict_appends_notes_about_the_client() {
     let note =
         |why: &str| json!({ "client": { "session": null, "notes": [{ "reason": "expired", "why": why }] } });
     let there = Ok(answer("n2", &[], note("it was so")));
-    let expected = "c1 would not get it: no node that answers has a session of that name; at n1: it is so; at n2: it was so";
+    let expected = "c1 would not receive it: no responding node has a session with that client ID; at n1: it is so; at n2: it was so";
     check(answer("n1", &[], note("it is so")), vec![other("n2", false, &[], there)], Some("c1"), expected);
 }
 
 #[test]
 fn verdict_leads_with_refusal_or_delay() {
     let refused = answer("n1", &[copy("c1", "sent", "matched")], json!({ "refused": "it is the node's" }));
-    check(refused, vec![], None, "nobody on any node would get it: it is the node's");
+    check(refused, vec![], None, "no client on any node would receive it: it is the node's");
     let later = answer("n1", &[copy("c1", "sent", "matched")], json!({ "delay_seconds": 5 }));
     check(later, vec![], None, "in 5 s: 1 client on 1 node would get it");
 }

@@ -16,12 +16,12 @@ use flockmq_import::comqtt::Dump;
   flockmq import comqtt redis://127.0.0.1:6379/0 --to /var/lib/flockmq
   flockmq import comqtt rediss://redis.example.org --password-file secret --to data
 
-Stop comqtt first. Redis is only read. Everything that is not taken is counted on stderr.")]
+Stop comqtt first. Redis is only read. Everything that is skipped is counted on stderr.")]
 pub(super) struct Arguments {
-    /// The Redis of comqtt, as redis://HOST:PORT/DATABASE, or with rediss:// for TLS
+    /// comqtt's Redis server, as redis://HOST:PORT/DATABASE, or with rediss:// for TLS
     #[arg(value_name = "URL")]
     url: String,
-    /// The value of redis.prefix in the configuration of comqtt
+    /// The value of redis.prefix in comqtt's configuration
     #[arg(long, default_value = "comqtt")]
     prefix: String,
     /// Write flockmq.toml and the data directory `data` to this directory
@@ -30,7 +30,7 @@ pub(super) struct Arguments {
     /// A file with the password for Redis
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// The authorities to trust; if omitted, those of the system
+    /// The CA certificates to trust; if omitted, the system's CAs
     #[arg(long, value_name = "FILE")]
     cafile: Option<PathBuf>,
     /// A client certificate for Redis
@@ -49,11 +49,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let dump = Dump::read(&server, prefix).map_err(|error| Failure::new(format!("{server}: {error}")))?;
     let dump = dump.ok_or_else(|| {
         Failure::new(format!(
-            "{server} has no data of comqtt with the prefix {prefix:?}: check --prefix and the database"
+            "{server} has no comqtt data with the prefix {prefix:?}: check --prefix and the database"
         ))
     })?;
     for (kind, (count, example)) in &dump.left_out {
-        complain(&format!("not taken: {count} {kind}; the first is {}", visible(example)));
+        complain(&format!("skipped: {count} {kind}; the first is {}", visible(example)));
     }
     let (contents, mut made) = (dump.contents(), Made::default());
     drop(dump);

@@ -14,11 +14,12 @@ use crate::config;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  flockmq import emqx /etc/emqx/emqx.conf --archive emqx-export.tar.gz --to /var/lib/flockmq
-  flockmq import emqx conf-show.hocon --env-file emqx.env --to flock
+  flockmq import emqx /etc/emqx/emqx.conf --archive emqx-export.tar.gz --to /var/lib/flockmq/imported
+  flockmq import emqx conf-show.hocon --env-file emqx.env --to imported
 
-base.hocon, cluster.hocon, acl.conf, bootstrap files and certificates are found from CONFIG, and the EMQX_* variables of \
-this command apply. Whatever clients would notice is listed on stderr as `missing`. The files of EMQX are never changed.")]
+base.hocon, cluster.hocon, acl.conf, bootstrap files and certificates are found from CONFIG, and the EMQX_* \
+variables of this command apply. Whatever clients would notice is listed on stderr as `missing`. EMQX's files \
+are never changed.")]
 pub(super) struct Arguments {
     /// emqx.conf, or the output of `emqx ctl conf show`
     #[arg(value_name = "CONFIG")]

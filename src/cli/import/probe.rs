@@ -48,9 +48,9 @@ const ANONYMOUS: Probe = Probe {
 
 pub(super) const PROBES: &[Probe] = &[
     ANONYMOUS,
-    Probe { name: "an anonymous client of MQTT 3.1", version: ProtocolVersion::V31, ..ANONYMOUS },
-    Probe { name: "an anonymous client of MQTT 5", version: ProtocolVersion::V5, ..ANONYMOUS },
-    Probe { name: "a client without an identifier", has_client_id: false, ..ANONYMOUS },
+    Probe { name: "an anonymous MQTT 3.1 client", version: ProtocolVersion::V31, ..ANONYMOUS },
+    Probe { name: "an anonymous MQTT 5 client", version: ProtocolVersion::V5, ..ANONYMOUS },
+    Probe { name: "a client without a client ID", has_client_id: false, ..ANONYMOUS },
     Probe { name: "an unknown user", has_user: true, ..ANONYMOUS },
 ];
 
@@ -70,7 +70,7 @@ impl fmt::Display for Outcome {
         let Self::Answered { is_admitted, certificates } = *self else {
             return f.write_str("finds no listener");
         };
-        f.write_str(if is_admitted { "is admitted" } else { "is refused" })?;
+        f.write_str(if is_admitted { "is accepted" } else { "is refused" })?;
         if certificates == 0 { Ok(()) } else { write!(f, " after a certificate chain of {certificates}") }
     }
 }

@@ -39,7 +39,9 @@ pub(super) fn run(
         // mosquitto has stopped, so the node must start even if nobody reads the output.
         Ok(Some((tally, true))) => _ = say(format_args!("imported {tally}")),
         Ok(Some(_)) => {
-            return Err(baseline.go_back(&program, Failure::new("mosquitto did not save as it stopped")));
+            return Err(
+                baseline.go_back(&program, Failure::new("mosquitto did not save its data when it stopped"))
+            );
         }
         Err(failure) => return Err(baseline.go_back(&program, failure)),
     }
@@ -53,7 +55,7 @@ pub(super) fn run(
         _ = say(format_args!("running: flockmq serve --config {}", shown(config_file)));
         Ok(())
     });
-    let kept = format!("anything that the node has stored stays beside {}", shown(config_file));
+    let kept = format!("anything that the node has stored is kept next to {}", shown(config_file));
     served.map_err(
         |failure| if has_passed { failure } else { baseline.go_back(&program, adding(failure, &kept)) },
     )
@@ -65,7 +67,7 @@ fn check_ports(config: &Config, running: &Running) -> Result<(), Failure> {
     let is_in_use =
         |bind| TcpListener::bind(bind).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse);
     match binds.find(|bind| is_in_use(*bind) && !running.may_listen_on(bind.port())) {
-        Some(bind) => Err(Failure::new(format!("another program than mosquitto listens on {bind}"))),
+        Some(bind) => Err(Failure::new(format!("a process other than mosquitto listens on {bind}"))),
         None => Ok(()),
     }
 }
@@ -114,7 +116,7 @@ impl Baseline {
                 let after = new.probe(probe);
                 if after != *before {
                     complain(&format!(
-                        "missing: {old}: {} {before} at mosquitto, and {after} at the node",
+                        "missing: {old}: {} {before} by mosquitto, but {after} by FlockMQ",
                         probe.name
                     ));
                     is_same = false;
@@ -124,16 +126,16 @@ impl Baseline {
         if is_same || self.is_forced {
             return Ok(());
         }
-        Err(Failure::new("clients would notice the differences above, which --force accepts"))
+        Err(Failure::new("clients would notice the differences above; use --force to accept them"))
     }
 
     /// Starts mosquitto again, and adds the result to the failure.
     fn go_back(&self, program: &Program, failure: Failure) -> Failure {
         let is_serving = || self.endpoints.iter().any(|it| it.probe(&PROBES[0]) != Outcome::Unreachable);
         match program.start(is_serving) {
-            Ok(()) => adding(failure, "mosquitto runs again, but outside its service manager"),
+            Ok(()) => adding(failure, "mosquitto is running again, but outside its service manager"),
             Err(error) => {
-                adding(failure, &format!("start mosquitto yourself, since that failed here: {error}"))
+                adding(failure, &format!("mosquitto could not be restarted, so start it yourself: {error}"))
             }
         }
     }

@@ -18,7 +18,7 @@ pub(super) const BUCKETS: usize = 256;
 
 /// The table has no room for another key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("there are {ENTRIES_MAX} users, rules and keys already, counting the removed ones")]
+#[error("the limit of {ENTRIES_MAX} users, rules and keys is reached, including removed ones")]
 pub struct TableFull;
 
 /// The entries of one node.

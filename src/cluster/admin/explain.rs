@@ -169,24 +169,21 @@ fn why(node: &NodeStatus, matches: &Matches, chances: Chances) -> String {
             true => ("refused", "cluster.max_spool_bytes and cluster.max_spool_disk_bytes are"),
             false => ("dropped", "cluster.max_spool_bytes is"),
         };
-        format!("{outcome} (spool_full): {unacked} for it wait here, and {limit} reached")
+        format!("{outcome} (spool_full): {unacked} are spooled for it, and {limit} reached")
     } else if is_kept && !matches.is_live {
         format!(
-            "peer {state}, spooled: kept here for its persistent sessions until it is back, behind {unacked}"
+            "peer {state}, spooled: stored here for its persistent sessions until it returns, behind {unacked}"
         )
     } else if state == PeerState::Left.as_str() {
-        "it has left, with its clients told to go elsewhere".to_owned()
+        "it has left, and its clients were told to reconnect elsewhere".to_owned()
     } else if matches.routes.is_empty() {
-        "no subscription of its clients matches, as far as is known here".to_owned()
+        "no matching subscription is known there".to_owned()
     } else if !matches.is_live {
-        let lost = if matches.is_durable() {
-            ", and at QoS 0 the message is not kept for its persistent sessions"
-        } else {
-            ""
-        };
+        let lost =
+            if matches.is_durable() { ", and QoS 0 is not spooled for its persistent sessions" } else { "" };
         format!("a subscription there matches, but the node is {state} and its routes are not used{lost}")
     } else if matches.routes.iter().all(|route| route.share.is_some()) {
-        "members of shared subscriptions only, and another node is chosen".to_owned()
+        "it has only members of shared subscriptions, and another node is chosen".to_owned()
     } else if is_full {
         format!("dropped (link_full): {unacked} not acknowledged by it, and cluster.link_buffer is full")
     } else if node.link == "up" && node.unacked == 0 {
@@ -194,10 +191,10 @@ fn why(node: &NodeStatus, matches: &Matches, chances: Chances) -> String {
     } else if node.link == "up" {
         format!("forwarded, behind {unacked} that it has not acknowledged")
     } else if is_kept {
-        format!("kept for it until its link is back, behind {unacked}")
+        format!("buffered until its link recovers, behind {unacked}")
     } else {
         format!(
-            "kept for it until its link is back, behind {unacked}, or dropped (peer_down) when it is down"
+            "buffered until its link recovers, behind {unacked}, or dropped (peer_down) if it is declared down"
         )
     };
     if 0 < lag {
@@ -263,7 +260,7 @@ mod tests {
             matches(true, &[true]),
             false,
             true,
-            &["kept for it until its link"],
+            &["buffered until its link"],
         );
         check(node("live", "up", 0, 9), matches(true, &[false]), true, false, &["link_full", "9 messages"]);
         check(
@@ -274,13 +271,7 @@ mod tests {
             &["the node is down", "not used"],
         );
         check(node("down", "down", 0, 0), matches(false, &[true]), false, false, &["at QoS 0", "not kept"]);
-        check(
-            node("live", "up", 0, 0),
-            matches(true, &[]),
-            false,
-            false,
-            &["no subscription of its clients"],
-        );
+        check(node("live", "up", 0, 0), matches(true, &[]), false, false, &["no matching subscription"]);
         let lagging = "3 changes of its routes have not arrived";
         check(node("live", "up", 3, 0), matches(true, &[]), false, false, &["no subscription", lagging]);
         let one = "1 change of its routes has not arrived";
@@ -306,7 +297,7 @@ mod tests {
         check("down", "down", false, false, false, true, "peer down, spooled");
         check("left", "down", false, false, false, true, "peer left, spooled");
         check("down", "down", false, true, false, false, "spool_full");
-        check("suspect", "down", true, false, true, false, "until its link is back, behind 3 messages");
+        check("suspect", "down", true, false, true, false, "until its link recovers, behind 3 messages");
         check("live", "up", true, false, true, false, "forwarded, behind 3 messages");
     }
 

@@ -36,7 +36,8 @@ impl PortProbe<'_> {
     /// The reason why the connection or the handshake has failed.
     pub async fn identify(&self, address: &str) -> Result<NodeId, PortProblem> {
         let asked = timeout(PROBE_MAX, self.context.endpoint.ask(address)).await;
-        let hello = asked.map_err(|_| PortProblem::Unreachable(format!("no answer within {PROBE_MAX:?}")))?;
+        let hello =
+            asked.map_err(|_| PortProblem::Unreachable(format!("no response within {PROBE_MAX:?}")))?;
         hello.map(|hello| hello.node).map_err(|error| match &error {
             DialError::Handshake(cause) if !matches!(cause, HandshakeError::Io(_)) => {
                 PortProblem::Handshake(error.to_string())

@@ -22,17 +22,17 @@ use crate::settings::{SECRET_BYTES_ENOUGH, Secret};
 use crate::standby::CopiesStatus;
 
 /// Operator advice for a peer in Raft mode that has no link to this node in gossip mode.
-const RAFT_PEER_ADVICE: &str = "runs in Raft mode, in which nodes in gossip mode are refused: set this node's \
-cluster.consistency to \"raft\", or run flockmq cluster raft disable";
+const RAFT_PEER_ADVICE: &str = "runs in Raft mode, which refuses nodes in gossip mode: set this node's \
+     cluster.consistency to \"raft\", or run flockmq cluster raft disable";
 
 /// The state that this node reports once the cluster has forgotten it.
 const FORGOTTEN: &str = "forgotten";
 /// Operator advice for a forgotten node. A node with a data directory restarts by itself.
-pub const FORGOTTEN_ADVICE: &str = "the cluster has forgotten this node: restart it, and it comes back as a new one, without the \
-                                    sessions that are only in its memory";
+pub const FORGOTTEN_ADVICE: &str = "the cluster has forgotten this node: restart it to rejoin as a new node, which \
+     loses the sessions that are only in its memory";
 /// Operator advice for a peer whose id another process also uses.
 pub(crate) const TWIN_OF_PEER_ADVICE: &str =
-    "another process has the identity of this node and is not let in: is it a copy of its data directory?";
+    "another process has the identity of this node and is refused: does it use a copy of the data directory?";
 
 /// The cluster as this node sees it.
 #[derive(Clone, Debug, Serialize, ToSchema)]
@@ -68,7 +68,7 @@ pub struct NodeStatus {
     pub address: String,
     /// `host:port` of its HTTP interface, as it says itself; empty when that is not known.
     pub http: String,
-    /// Whether it is the node that answers.
+    /// Whether it is the node that responds.
     #[serde(rename = "self")]
     pub is_self: bool,
     /// The node's incarnation.
@@ -223,7 +223,7 @@ impl Admin {
         }
         let fault = |secret: Option<Secret>| match secret? {
             secret if secret.is_example() => {
-                Some("is the one of the example files, which everybody knows".to_owned())
+                Some("is from the example files, and is publicly known".to_owned())
             }
             secret if secret.is_short() => {
                 Some(format!("has fewer than {SECRET_BYTES_ENOUGH} bytes and can be guessed"))
@@ -233,9 +233,7 @@ impl Admin {
         let secrets = self.context.endpoint.keyring.secrets();
         if let Some(fault) = fault(secrets.own) {
             let random: u128 = rand::random();
-            return format!(
-                "cluster.secret {fault}: give all nodes the same other one, such as {random:032x}"
-            );
+            return format!("cluster.secret {fault}: give all nodes the same new one, such as {random:032x}");
         }
         let advice = |fault| format!("cluster.accepted_secret {fault}: remove it once no node sends with it");
         fault(secrets.accepted).map(advice).unwrap_or_default()
@@ -273,7 +271,7 @@ fn peer_status(id: NodeId, peer: &Peer, routes: &Routes) -> NodeStatus {
         },
         reason: match state {
             PeerState::Live => String::new(),
-            PeerState::Joining if peer.link_up => "routes are not in step yet".to_owned(),
+            PeerState::Joining if peer.link_up => "routes are not in sync yet".to_owned(),
             PeerState::Down if peer.is_address_taken => {
                 format!(
                     "another node has its address: if its disk is lost, run `flockmq cluster forget {}`",
@@ -281,7 +279,7 @@ fn peer_status(id: NodeId, peer: &Peer, routes: &Routes) -> NodeStatus {
                 )
             }
             PeerState::Down => "silent".to_owned(),
-            PeerState::Left => "said goodbye".to_owned(),
+            PeerState::Left => "shut down gracefully".to_owned(),
             PeerState::Joining | PeerState::Suspect => {
                 format!("link: {}", peer.link_error.as_deref().unwrap_or("not up yet"))
             }

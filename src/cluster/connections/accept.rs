@@ -42,7 +42,7 @@ pub(crate) async fn run_listener(connections: Arc<Connections>, listener: TcpLis
         let (stream, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                warn!(%error, "cannot accept mesh connections");
+                warn!(%error, "cannot accept cluster connections");
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -120,7 +120,7 @@ async fn run(connections: &Connections, stream: TcpStream, from: SocketAddr, str
             let (context, Connection { opened, socket, .. }) = (&connections.context, connection);
             if let Err(error) = context.endpoint.invitations.serve(opened, socket, from, &context.tasks).await
             {
-                debug!(%from, %error, "an invited node has not got its settings");
+                debug!(%from, %error, "an invited node did not receive its settings");
             }
         }
     }
@@ -165,7 +165,7 @@ async fn run_stream(connections: &Connections, kind: StreamKind, connection: Con
         error = lease.hold_accepted(&connections.context, &connections.proofs) => error,
     };
     let error = dial::report(connections, &error);
-    debug!(peer = connections.context.name_of(link.peer), ?kind, %error, "accepted link ended");
+    debug!(peer = connections.context.name_of(link.peer), ?kind, %error, "inbound link closed");
 }
 
 /// Runs the handshake. On failure returns `None`; the reason is counted and logged, but not sent to the other
@@ -178,9 +178,9 @@ async fn prove(connections: &Connections, stream: TcpStream, from: SocketAddr) -
         Ok(Err(error)) => {
             // Errors that an operator can fix get a rate-limited warning.
             if error.is_mendable() && connections.context.may_warn() {
-                warn!(%from, %error, "mesh connection refused");
+                warn!(%from, %error, "cluster connection refused");
             } else {
-                debug!(%from, %error, "mesh connection refused");
+                debug!(%from, %error, "cluster connection refused");
             }
             if let Some(reason) = error.reason() {
                 connections.context.count_rejected(reason);
@@ -188,7 +188,7 @@ async fn prove(connections: &Connections, stream: TcpStream, from: SocketAddr) -
             None
         }
         Err(_) => {
-            debug!(%from, "mesh connection too slow");
+            debug!(%from, "cluster connection too slow");
             connections.context.count_rejected("mesh_timeout");
             None
         }

@@ -60,7 +60,7 @@ async fn keep_up(connections: &Connections, link: &Arc<Link>, kind: StreamKind) 
                     StreamKind::Control => control_lost_at = Some(now()),
                     StreamKind::Data => link.queue.with(|queue| queue.on_closed()),
                 }
-                debug!(peer = connections.context.name_of(link.peer), ?kind, %error, "link ended");
+                debug!(peer = connections.context.name_of(link.peer), ?kind, %error, "link closed");
                 if SUCCESS_MIN <= now().saturating_duration_since(began) {
                     backoff.reset();
                     last_error.clear();
@@ -118,7 +118,10 @@ async fn connect(
     if !connections.on_hello(&connection.opened.peer) {
         let Hello { node, incarnation, .. } = connection.opened.peer;
         if connections.membership.with_peers(|peers| peers.is_sealed(node, incarnation)) {
-            return Err(DialError::Objection("the peer was adopted, and has not settled with its adopter"));
+            return Err(DialError::Objection(
+                "the peer's sessions have failed over, and it has not reconciled with \
+                 their new owner",
+            ));
         }
         return Err(DialError::OlderLife);
     }

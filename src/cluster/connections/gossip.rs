@@ -68,7 +68,7 @@ async fn keep_dialing(context: &Context, address: &str, mut waiting: mpsc::Recei
                     Err(error) = send(&mut socket, first, &mut waiting, patience) => error.to_string(),
                     error = lease.hold_dialed(context, address) => error.to_string(),
                 };
-                debug!(address, error, "gossip connection ended");
+                debug!(address, error, "gossip connection closed");
                 PAUSE
             }
             Err(DialError::Handshake(error)) if !matches!(error, HandshakeError::Io(_)) => {
@@ -135,7 +135,7 @@ pub(super) async fn run_accepted(connections: &Connections, from: SocketAddr, co
         Err(error) = receive(context, &mut socket, from, tunnel) => error.to_string(),
         error = lease.hold_accepted(context, proofs) => error.to_string(),
     };
-    debug!(%from, error, "accepted gossip connection ended");
+    debug!(%from, error, "inbound gossip connection closed");
 }
 
 async fn receive(

@@ -89,7 +89,7 @@ impl Connections {
             warn!(
                 peer = self.context.name_of(link.peer),
                 messages = dropped,
-                "unacknowledged messages given up"
+                "unacknowledged messages dropped"
             );
             self.context.metrics.dropped(DropReason::PeerDown).inc_by(dropped as u64);
         }

@@ -76,7 +76,7 @@ impl Lease {
             sleep(GRACE).await;
             if self.validity(context) == Validity::Retired {
                 if context.may_warn() {
-                    warn!(peer = context.name_of(self.peer), error = %LinkError::Retired, "mesh connection closed");
+                    warn!(peer = context.name_of(self.peer), error = %LinkError::Retired, "cluster connection closed");
                 }
                 return LinkError::Retired;
             }
@@ -95,7 +95,7 @@ impl Lease {
                 let renewed = timeout(limit, self.renew(context, address)).await;
                 match renewed.unwrap_or(Err(DialError::Timeout(limit))) {
                     Ok(Some(proof)) => {
-                        debug!(peer = context.name_of(self.peer), "mesh connection renewed");
+                        debug!(peer = context.name_of(self.peer), "cluster connection renewed");
                         *self.proof.lock() = proof;
                     }
                     Ok(None) => {
@@ -105,7 +105,7 @@ impl Lease {
                         )
                     }
                     Err(error) => {
-                        debug!(peer = context.name_of(self.peer), %error, "mesh connection not renewed")
+                        debug!(peer = context.name_of(self.peer), %error, "cluster connection not renewed")
                     }
                 }
                 sleep(backoff.next_pause()).await;

@@ -105,7 +105,7 @@ pub enum FrameError {
     #[error("frame length {0} is out of bounds")]
     Length(usize),
     /// The slice is not exactly one frame.
-    #[error("the frame is cut off or followed by something")]
+    #[error("the frame is truncated or has trailing bytes")]
     Incomplete,
     /// Made by a version of the protocol that this node does not speak.
     #[error("frame version {0} is unknown")]

@@ -200,13 +200,13 @@ impl<'a> BodyReader<'a> {
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], FrameError> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or(FrameError::Body("cut off"))?;
+        let (taken, rest) = self.0.split_at_checked(len).ok_or(FrameError::Body("truncated"))?;
         self.0 = rest;
         Ok(taken)
     }
 
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], FrameError> {
-        let (taken, rest) = self.0.split_first_chunk::<N>().ok_or(FrameError::Body("cut off"))?;
+        let (taken, rest) = self.0.split_first_chunk::<N>().ok_or(FrameError::Body("truncated"))?;
         self.0 = rest;
         Ok(*taken)
     }

@@ -26,7 +26,7 @@ const AES_INFO: &[u8] = b"flockmq link AES-256-GCM";
 
 /// A record failed authentication at this position in the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a record does not open: it was damaged, replayed or forged")]
+#[error("a record cannot be decrypted: it was corrupted, replayed or forged")]
 pub(crate) struct RecordError;
 
 /// The cipher of a connection's records.

@@ -86,9 +86,9 @@ pub(crate) enum DialError {
     Connect(#[from] io::Error),
     #[error(transparent)]
     Handshake(#[from] HandshakeError),
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     Timeout(Duration),
-    #[error("an older incarnation of the node answers there")]
+    #[error("an older incarnation of the node responds at that address")]
     OlderLife,
     #[error("{0}")]
     Objection(&'static str),

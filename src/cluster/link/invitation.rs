@@ -32,7 +32,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(10);
 const EXCHANGE_MAX: Duration = Duration::from_secs(120);
 
 const NOT_OPEN: &str = "the invitation is used, expired or mistyped, or the inviting node has restarted since: \
-                        `flockmq invite` makes a new one";
+     `flockmq invite` creates a new one";
 
 /// The public id and the secret of one invitation.
 #[derive(Clone, Copy)]
@@ -191,10 +191,11 @@ impl Redemption {
         let (mut exchange, own, inviter) = connected.map_err(|error| match error {
             HandshakeError::Refused | HandshakeError::ProofRefused => NOT_OPEN.to_owned(),
             HandshakeError::Io(error) => format!(
-                "cannot reach the inviting node at {address}: {error}; it must run, with that port open for TCP and UDP"
+                "cannot reach the inviting node at {address}: {error}; it must be running, with that port open for \
+                 TCP and UDP"
             ),
             HandshakeError::Version { .. } => error.to_string(),
-            _ => format!("the program at {address} is not the node that made the invitation"),
+            _ => format!("the process at {address} is not the node that created the invitation"),
         })?;
         let outline = exchange.receive(MESSAGE_BYTES_MAX).await?;
         Ok(Self { exchange, own, inviter, outline })
@@ -265,5 +266,5 @@ async fn before(
     step: impl Future<Output = Result<(), StreamError>>,
 ) -> Result<(), String> {
     let outcome = tokio::time::timeout_at(deadline.into(), step).await;
-    outcome.map_err(|_| "the other node does not answer in time")?.map_err(|error| error.to_string())
+    outcome.map_err(|_| "the other node did not respond in time")?.map_err(|error| error.to_string())
 }

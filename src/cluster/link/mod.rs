@@ -46,23 +46,23 @@ pub(super) enum LinkError {
     Snapshot(#[from] AssemblyError),
     #[error("{0}")]
     Ack(#[from] NeverSent),
-    #[error("a frame of kind {0} has no place here")]
+    #[error("a frame of kind {0} is unexpected here")]
     Misplaced(&'static str),
-    #[error("nothing came from the peer for too long")]
+    #[error("the peer was silent for too long")]
     Silent,
-    #[error("the control connection to the peer had to be made anew")]
+    #[error("the control connection to the peer was reopened")]
     Outdated,
-    #[error("buffered messages were given up")]
+    #[error("buffered messages were dropped")]
     Cut,
-    #[error("the disk has room again for messages that had to wait at the peer")]
+    #[error("the disk has room again for the messages that the peer has spooled")]
     Refused,
     #[error(
-        "the peer has proven only a secret or certificate that this node no longer accepts: finish its rotation"
+        "the peer authenticated with a secret or certificate that this node no longer accepts: finish its rotation"
     )]
     Retired,
     #[error("this node was paused")]
     Paused,
-    #[error("the peer was adopted, and has not settled with its adopter")]
+    #[error("the peer's sessions have failed over, and it has not reconciled with their new owner")]
     Sealed,
 }
 

@@ -20,7 +20,7 @@ const TURN_BYTES: usize = 16 << 10;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StreamError {
     /// The connection broke or was closed.
-    #[error("the connection broke: {0}")]
+    #[error("the connection was lost: {0}")]
     Io(#[from] io::Error),
     /// The peer closed it.
     #[error("the peer closed the connection")]

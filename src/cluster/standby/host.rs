@@ -172,10 +172,10 @@ pub enum RestartReason {
     #[error("a move, a delayed message or a QoS 2 message for a group is unconfirmed")]
     UnrepeatableWork,
     /// The node has spooled by old routes, or has an open claim.
-    #[error("the clock has hidden the pause")]
+    #[error("the clock did not show the pause")]
     HiddenPause,
     /// No node can name the sessions that have moved.
-    #[error("the adopter is gone")]
+    #[error("the new owner is gone")]
     AdopterGone,
 }
 

@@ -308,7 +308,7 @@ async fn a_node_that_cannot_join_says_why() {
         joiner.kill();
     };
     check(Setup { secret: "fur", ..Setup::default() }, "another secret").await;
-    check(Setup { name: "herd", ..Setup::default() }, "another cluster name").await;
+    check(Setup { name: "herd", ..Setup::default() }, "the cluster name").await;
 
     let own = node.cluster.membership().join(&node.address()).await.unwrap_err().to_string();
     assert!(own.contains("leads back to this node"), "{own}");
@@ -324,7 +324,7 @@ async fn a_node_that_cannot_join_says_why() {
         .await
         .unwrap_err()
         .to_string();
-    assert!(error.contains("no answer within 3s"), "{error}");
+    assert!(error.contains("no response within 3s"), "{error}");
 
     // TCP gets there, UDP does not.
     let other = Node::start(3, &Setup::default()).await;

@@ -302,7 +302,7 @@ impl WillDriver {
                 self.session_registry.note_session(&client, epoch);
                 self.context.with_sessions(|sessions| match purpose {
                     Purpose::Will => {
-                        info!(%client, "publishing the Will of a client whose node is gone");
+                        info!(%client, "publishing the Will of a client whose node has failed");
                         sessions.publish_held_will(now(), &client, &bytes);
                     }
                     Purpose::Presence => sessions.publish_presence(now(), &client, &bytes),

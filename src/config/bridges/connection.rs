@@ -32,7 +32,7 @@ pub(super) fn read_servers(
     let place = section.place_of("servers");
     let has_tls_keys = TLS_KEYS.iter().any(|key| section.has(key));
     let server = |text: &str| match text.contains("${") {
-        true => Err("a server is not a template, so it cannot have ${…}".to_owned()),
+        true => Err("a server is not a template, so it cannot contain ${…}".to_owned()),
         false => (syntax.server)(syntax.kind, text, has_tls_keys),
     };
     let entries = needed(section, "servers", one_or_list(parsed(server)))?;
@@ -40,10 +40,10 @@ pub(super) fn read_servers(
         return Err(place.error(format!("expected 1 to {SERVERS_MAX} servers")));
     };
     if entries.iter().any(|(_, other)| other != login) {
-        return Err(place.error("all servers have one account: set user and password_file"));
+        return Err(place.error("all servers must use one account: set user and password_file"));
     }
     if syntax.has_one_security && entries.iter().any(|(other, _)| other.is_tls != first.is_tls) {
-        return Err(place.error("either all servers have TLS, or none"));
+        return Err(place.error("either all servers must use TLS, or none"));
     }
     section.refuse(|key| syntax.lacks.0.contains(&key), syntax.lacks.1)?;
     settings.login = login.clone();
@@ -67,7 +67,7 @@ fn merge_postgres_files(
     urls.iter_mut().for_each(|url| url.set_files(cafile.as_deref(), key_pair.as_ref()));
     let Some(first) = urls.first() else { return Ok(()) };
     if urls.iter().any(|url| (&url.cafile, &url.key_pair) != (&first.cafile, &first.key_pair)) {
-        return Err(place.error("all servers have the same files for TLS: set cafile, cert and key"));
+        return Err(place.error("all servers must use the same TLS files: set cafile, cert and key"));
     }
     (*cafile, *key_pair) = (first.cafile.clone(), first.key_pair.clone());
     urls.iter().for_each(|url| warn_of_skipped_name(section, place, url));
@@ -81,7 +81,7 @@ pub(super) fn read_url(section: &mut Section, settings: &mut BridgeSettings) -> 
     let mut target = Template::default();
     if let (Some(file), TypeSettings::Webhook(own)) = (url.trim().strip_prefix("file:"), &mut settings.own) {
         own.file = Some(file_path(file).map_err(wrong)?);
-        section.refuse(|key| HTTP_KEYS.contains(&key), "has no meaning for a file")?;
+        section.refuse(|key| HTTP_KEYS.contains(&key), "has no effect for a file")?;
     } else {
         let (origin, rest) = Template::parse_url(url.trim()).map_err(wrong)?;
         let (server, login) = Server::parse(BridgeKind::Webhook, origin, false).map_err(wrong)?;
@@ -142,7 +142,7 @@ fn read_login(section: &mut Section, settings: &mut BridgeSettings) -> Result<()
         login.password = Some(Secret::new(password.value.visible()));
     }
     if login.password.is_some() {
-        section.refuse(|key| key == "token_file", "a password is set too: set one of the two")?;
+        section.refuse(|key| key == "token_file", "a password is also set: set only one of the two")?;
     }
     settings.token_file = optional(section, "token_file", |node| token(node).and_then(|_| path(node)))?;
     Ok(())

@@ -89,7 +89,7 @@ impl Draft {
         let workers = section.set("workers", &mut it.workers)?;
         if it.form() == Form::Mqtt && it.workers != 1 {
             return Err(
-                workers.error("an MQTT bridge has one session at the other broker, and so one worker")
+                workers.error("an MQTT bridge has one session on the other broker, and therefore one worker")
             );
         }
         section.set("timeout", &mut it.timeout)?;
@@ -110,11 +110,13 @@ impl Draft {
         let is_plain = name.starts_with(char::is_alphanumeric)
             && name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c));
         let problem = if !is_plain || 64 < name.len() {
-            format!("{name:?} is not a name: 1 to 64 bytes of letters and digits, with - _ . between them")
+            format!(
+                "{name:?} is not a valid name: use 1 to 64 bytes of letters and digits, with - _ . between them"
+            )
         } else if self.bridges.iter().any(|other| other.settings.name == name) {
-            format!("another bridge or web-hook is named {name:?} too")
+            format!("another bridge or webhook is also named {name:?}")
         } else if self.bridges.len() == BRIDGES_MAX {
-            format!("there are {BRIDGES_MAX} bridges and web-hooks already")
+            format!("the limit of {BRIDGES_MAX} bridges and webhooks is reached")
         } else {
             return Ok(name);
         };
@@ -140,8 +142,8 @@ impl ConfiguredBridge {
     pub(crate) fn dead_letter_warning(&self) -> Option<String> {
         let topic = self.settings.dead_letter.as_ref().filter(|_| self.settings.is_enabled)?;
         Some(format!(
-            "whoever may subscribe to {topic:?} can read the failed messages of {}, whatever the ACL says about their \
-             original topics",
+            "anyone who may subscribe to {topic:?} can read the failed messages of {}, regardless of the ACL for \
+             their original topics",
             self.settings.name
         ))
     }
@@ -209,7 +211,7 @@ fn built_in_type(node: &Node) -> Fit<&'static Syntax> {
     match syntax.kind.is_built_in() {
         true => Ok(syntax),
         false => {
-            Err(format!("this program was built without the feature {name}: build it with --features {name}")
+            Err(format!("this binary was built without the feature {name}: build it with --features {name}")
                 .into())
         }
     }

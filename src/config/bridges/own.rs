@@ -48,7 +48,7 @@ pub(super) fn read_pulsar(section: &mut Section, settings: &mut BridgeSettings) 
     let (place, own) = (section.place_of("compression"), read_stream(section)?);
     if own.compression == StreamCompression::Snappy {
         return Err(
-            place.error("other clients of Pulsar cannot read this client's Snappy: use lz4, zlib or zstd")
+            place.error("other Pulsar clients cannot read this client's Snappy: use lz4, zlib or zstd")
         );
     }
     settings.own = TypeSettings::Pulsar(own);
@@ -100,7 +100,9 @@ pub(super) fn read_mqtt(section: &mut Section, settings: &mut BridgeSettings) ->
     own.state_topic = optional(section, "state_topic", local_topic)?;
     let has_password = settings.token_file.is_some() || settings.login.password.is_some();
     if own.version != ProtocolVersion::V5 && settings.login.user.is_none() && has_password {
-        return Err(section.place("user").error("has to be set, because MQTT 3 has no password without it"));
+        return Err(section
+            .place("user")
+            .error("must be set, because MQTT 3 does not allow a password without it"));
     }
     settings.own = TypeSettings::Mqtt(own);
     Ok(())
@@ -119,7 +121,7 @@ fn read_will(mut section: Section) -> Result<WillSettings, ConfigError> {
     };
     let payload = section.fill("payload", text, &mut will.payload)?;
     if u16::try_from(will.payload.len()).is_err() {
-        return Err(payload.error("a Will has at most 65535 bytes"));
+        return Err(payload.error("a Will can have at most 65535 bytes"));
     }
     section.fill("qos", qos, &mut will.qos)?;
     section.set("retain", &mut will.retain)?;
@@ -137,7 +139,7 @@ fn read_sasl(section: &mut Section, login: &Login, has_token: bool) -> Result<Op
     let place = section.place_of("sasl");
     match optional(section, "sasl", word(MECHANISMS))? {
         None if has_token || *login != Login::default() => {
-            Err(place.error("has to be set for a user or a token"))
+            Err(place.error("must be set for a user or a token"))
         }
         Some(Sasl::OAuthBearer) if !has_token => Err(place.error("needs token_file")),
         Some(Sasl::Plain | Sasl::ScramSha256 | Sasl::ScramSha512)

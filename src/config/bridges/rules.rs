@@ -48,13 +48,11 @@ pub(super) fn read(
         let (has_target, target) = (section.has("target"), (syntax.target)(&mut section)?);
         let lacks_target = !has_target && !matches!(target, Target::Sql(_));
         if lacks_target && kind == BridgeKind::Local {
-            return Err(section.place("target").error("has to be set for a local bridge"));
+            return Err(section.place("target").error("must be set for a local bridge"));
         }
         let rule = read_out(&mut section, settings.form(), target)?;
         if let Some(event) = rule.events.iter().find(|event| lacks_target && !has_message(**event)) {
-            return Err(section
-                .place("target")
-                .error(format!("has to be set for the event {}", event.name())));
+            return Err(section.place("target").error(format!("must be set for the event {}", event.name())));
         }
         settings.outgoing.push(rule);
     }
@@ -66,7 +64,7 @@ pub(super) fn read(
         super::refuse_foreign(&section, kind)?;
         let rules = read_in(&mut section, check_source)?;
         if settings.own.stream().is_some_and(|own| own.group.is_none()) {
-            return Err(bridge.place("group").error("has to be set for [[bridge.in]]"));
+            return Err(bridge.place("group").error("must be set for [[bridge.in]]"));
         }
         let has_echo =
             settings.own.mqtt().is_some_and(|own| own.version != ProtocolVersion::V5 && !own.try_private);
@@ -101,7 +99,7 @@ pub(super) fn read_out(section: &mut Section, form: Form, target: Target) -> Res
         return Err(events.error("the list is empty"));
     }
     if rule.mapping.body.is_some() {
-        section.refuse(|key| key == "format", "body is set too: set one of the two")?;
+        section.refuse(|key| key == "format", "body is also set: set only one of the two")?;
     }
     rule.format = optional(section, "format", word(FORMATS))?;
     // A webhook's section declares neither this key nor `retain`.
@@ -156,7 +154,7 @@ fn read_mapping(section: &mut Section, sources: &[String]) -> Result<Mapping, Co
         !each.filter().ends_with('#') && each.filter().split('/').count() <= mapping.skip_levels
     };
     if sources.iter().any(is_too_short) {
-        return Err(skip.error("leaves no level of the source"));
+        return Err(skip.error("skips all levels of the source"));
     }
     mapping.body = optional(section, "body", body)?;
     section.fill("qos", qos, &mut mapping.qos)?;
@@ -196,7 +194,7 @@ pub(super) fn target_template(
 fn local_filter(node: &Node) -> Fit<String> {
     match parsed(parse_filter)(node)? {
         filter if filter.starts_with("$share/") || filter.starts_with("$queue/") => {
-            Err("a bridge runs once in a flock, so it needs no shared subscription".to_owned().into())
+            Err("a bridge runs once per cluster, so it needs no shared subscription".to_owned().into())
         }
         filter => Ok(filter),
     }
@@ -210,7 +208,7 @@ fn event(node: &Node) -> Fit<EventKind> {
     let found = text(node)?;
     EventKind::ALL.iter().copied().find(|kind| kind.name() == found).ok_or_else(|| {
         let all: Vec<&str> = EventKind::ALL.iter().map(|kind| kind.name()).collect();
-        format!("unknown event {found:?}: there are {}", all.join(", ")).into()
+        format!("unknown event {found:?}; the events are {}", all.join(", ")).into()
     })
 }
 
@@ -221,7 +219,7 @@ fn headers(node: &Node, form: Form) -> Fit<Vec<(String, Template)>> {
             return Err("a header's name is invalid".to_owned().into());
         }
         if name.to_ascii_lowercase().starts_with("flockmq-") {
-            return Err(format!("{name}: the names with flockmq- are set by the bridge").into());
+            return Err(format!("{name}: names that begin with flockmq- are set by the bridge").into());
         }
         if form == Form::Request {
             check_header_name(name)?;

@@ -56,7 +56,7 @@ pub(super) static TYPES: [Syntax; 6] = [
         kind: BridgeKind::Pulsar,
         own: own::read_pulsar,
         source: Some(one_topic),
-        lacks: (&["cert", "key", "alpn"], "the client of Pulsar has neither client certificates nor ALPN"),
+        lacks: (&["cert", "key", "alpn"], "the Pulsar client supports neither client certificates nor ALPN"),
         ..MQTT
     },
     Syntax {

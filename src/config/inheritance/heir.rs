@@ -59,7 +59,7 @@ impl Heir<'_> {
             && !self.own.is_loopback()
         {
             return Err(format!(
-                "--cluster-listen: the flock cannot reach loopback: use the address {}",
+                "--cluster-listen: other nodes cannot reach loopback: use the address {}",
                 self.own
             ));
         }

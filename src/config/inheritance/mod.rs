@@ -59,7 +59,8 @@ impl Inheritance {
             .filter(|key| keys::find(key).is_some_and(|it| it.scope() == Scope::Node))
             .collect();
         if !own.is_empty() {
-            this.notes.push(format!("these keys describe this node and are left out: {}", own.join(", ")));
+            this.notes
+                .push(format!("these keys are specific to this node and are omitted: {}", own.join(", ")));
         }
         for key in keys::all().filter(|it| it.scope() == Scope::Node) {
             remove(&mut this.settings, &key.dotted());
@@ -94,8 +95,8 @@ impl Inheritance {
 
     fn take_cluster(&mut self, config: &Config, members: Vec<String>) -> Result<(), String> {
         let cluster = config.cluster.as_ref().filter(|it| it.tls.is_none()).ok_or(
-            "this flock admits nodes by [cluster.tls], and private keys do not travel: issue a certificate for the \
-             new node, and start it with a copy of this node's configuration file",
+            "this cluster authenticates nodes with [cluster.tls], and private keys are not copied: issue a \
+             certificate for the new node, and start it with a copy of this node's configuration file",
         )?;
         // The secrets in force count, whatever their files have by now.
         for (key, secret) in [("secret", &cluster.secret), ("accepted_secret", &cluster.accepted_secret)] {
@@ -117,8 +118,8 @@ impl Inheritance {
         set(&mut self.settings, "cluster.node_address", seeds.into());
         set(&mut self.settings, "cluster.listen", cluster.listen.to_string().into());
         if cluster.listen.ip().is_loopback() {
-            let note = "cluster.listen is on loopback, so the line works only on this machine: add --listen, \
-                        --cluster-listen and --http with free ports";
+            let note = "cluster.listen is on loopback, so the invitation works only on this machine: add --listen, \
+                 --cluster-listen and --http with free ports";
             self.notes.push(note.to_owned());
         }
         Ok(())
@@ -131,7 +132,7 @@ impl Inheritance {
             if listener.tls.is_some() || listener.carrier != Carrier::Tcp {
                 let part = if listener.tls.is_some() { "TLS key" } else { "socket file" };
                 let name = &listener.name;
-                self.notes.push(format!("the listener {name} is left out: its {part} does not travel"));
+                self.notes.push(format!("the listener {name} is omitted: its {part} is not copied"));
                 continue;
             }
             let mut table =
@@ -142,8 +143,8 @@ impl Inheritance {
         }
         if !has_tcp {
             return Err(
-                "this node has no plain TCP listener, and TLS keys do not travel: start the new node with a \
-                        copy of this node's configuration file and certificates of its own"
+                "this node has no plain TCP listener, and TLS keys are not copied: start the new node with a copy of \
+                 this node's configuration file and its own certificates"
                     .to_owned(),
             );
         }
@@ -156,7 +157,7 @@ impl Inheritance {
         if remove(&mut self.settings, "http.tls").is_some() {
             bind = SocketAddr::from((Ipv4Addr::LOCALHOST, bind.port()));
             let note =
-                "[http.tls] is left out, since its key does not travel: the new node serves HTTP on loopback";
+                "[http.tls] is omitted, because its key is not copied: the new node serves HTTP on loopback";
             self.notes.push(note.to_owned());
         }
         set(&mut self.settings, "http.bind", bind.to_string().into());
@@ -173,11 +174,12 @@ impl Inheritance {
                 .iter()
                 .any(|lead| ["127.0.0.1", "localhost"].iter().any(|it| text.contains(&format!("{lead}{it}"))))
             {
-                self.notes
-                    .push(format!("{key} names a server on loopback, which another machine does not reach"));
+                self.notes.push(format!(
+                    "{key} refers to a server on loopback, which another machine cannot reach"
+                ));
             }
             if key == "node.files_dir" {
-                self.notes.push(format!("the files of {key} do not travel: the new machine needs {text}"));
+                self.notes.push(format!("the files of {key} are not copied: the new machine needs {text}"));
                 continue;
             }
             // Only the listeners that were left out have a path as their address.
@@ -186,9 +188,9 @@ impl Inheritance {
             }
             let written = Node { value: Value::String(text.clone()), origin: Origin::Default };
             let path = kind::path(&written).map_err(|it| format!("{key}: {}", it.problem))?;
-            let failed = |error: std::io::Error| format!("{key}: cannot pass on {}: {error}", path.display());
+            let failed = |error: std::io::Error| format!("{key}: cannot copy {}: {error}", path.display());
             if !std::fs::metadata(&path).map_err(failed)?.is_file() {
-                return Err(failed(std::io::Error::other("it is no regular file")));
+                return Err(failed(std::io::Error::other("it is not a regular file")));
             }
             let bytes = text_file::read_bytes(&path, room).map_err(failed)?;
             // The file is encoded, serialised and encrypted.
@@ -198,7 +200,7 @@ impl Inheritance {
                 let path = std::path::absolute(&path).map_err(failed)?;
                 *text = path.display().to_string();
                 self.notes.push(format!(
-                    "{key} is part of a key pair and does not travel: the new machine needs {text}"
+                    "{key} is part of a key pair and is not copied: the new machine needs {text}"
                 ));
                 self.needed.insert(key, path);
             } else {
@@ -208,8 +210,9 @@ impl Inheritance {
         }
         if !self.files.is_empty() {
             let keys = self.files.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-            self.notes
-                .push(format!("the new node gets copies, which later edits here do not reach, of: {keys}"));
+            self.notes.push(format!(
+                "the new node gets copies of these files, which later edits here do not change: {keys}"
+            ));
         }
         Ok(())
     }

@@ -12,11 +12,11 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// Accept clients without a user name. It must be set explicitly unless all listeners are on loopback.
         allow_anonymous: Boolean, default("true");
         /// Users and passwords, managed with `flockmq passwd FILE USER`, and read at startup and by `flockmq reload`.
-        /// Only its owner may have write access. Clients that give a user name must then authenticate, by password or
+        /// It must be writable by its owner only. Clients that send a user name must then authenticate, by password or
         /// SCRAM-SHA-256. `flockmq users add` needs no such file.
         password_file: Path, example(r#""/etc/flockmq/passwords""#);
         /// Bind each session to its authenticated user. If false, any client that may connect can take over or end a
-        /// session by using its client identifier.
+        /// session by using its client ID.
         bind_sessions: Boolean, default("true");
         /// The decision if no [[auth.rule]] matches: "allow" or "deny". If unset: "deny" if there are rules, else
         /// "allow".
@@ -39,15 +39,15 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// "ignore": refuse a PUBLISH or SUBSCRIBE that the rules deny, and keep the connection. "disconnect": close it
         /// with 0x87.
         deny_action: Word(&["ignore", "disconnect"]), default(r#""ignore""#);
-        /// An acl_file of mosquitto, read at startup and by `flockmq reload`. Its lines count as rules behind all
+        /// A mosquitto ACL file, read at startup and by `flockmq reload`. Its lines are checked after all
         /// [[auth.rule]].
         acl_file: Path, example(r#""/etc/flockmq/acl""#);
     }
 
-    /// An access rule. Repeat the section for more; the first match decides. Only `permission` is required, and an
-    /// omitted condition always matches. An allow rule must cover a subscription's whole filter; a deny rule need only
-    /// overlap it. Rules see topics after [[rewrite]], and without $share/name/, $queue/, $exclusive/ and
-    /// $delayed/seconds/. Use the same rules on all nodes.
+    /// An ACL rule. Repeat the section for more; the first match decides. Only `permission` is required, and an omitted
+    /// condition always matches. An allow rule must cover a subscription's whole filter; a deny rule need only overlap
+    /// it. Rules see topics after [[rewrite]], and without $share/name/, $queue/, $exclusive/ and $delayed/seconds/.
+    /// Use the same rules on all nodes.
     "auth.rule": form(Repeated).reloadable() {
         /// "allow" or "deny".
         permission: Word(&["allow", "deny"]), example(r#""allow""#);
@@ -57,12 +57,12 @@ pub(super) const SECTIONS: &[Section] = sections! {
         user: List, example(r#"["fin", "line-*"]"#);
         /// Groups that an [[auth.source]] has given the user. * matches any text.
         group: List, example(r#"["ops"]"#);
-        /// Client identifiers. * matches any text. Clients choose their own, so this proves nothing without `user`.
+        /// Client IDs. * matches any text. Clients choose their own, so this proves nothing without `user`.
         client_id: List, example(r#"["sensor-*"]"#);
         /// Client addresses or networks. Behind a load balancer, the address is taken from the PROXY header.
         address: List, example(r#"["10.0.0.0/8", "::1"]"#);
-        /// Topic filters. %c or ${clientid} is the client identifier, and %u or ${username} the user name. A name that
-        /// contains +, # or / is granted nothing through them.
+        /// Topic filters. %c or ${clientid} is the client ID, and %u or ${username} the user name. A name that contains
+        /// +, # or / gains nothing from these placeholders.
         topic: List, example(r#"["devices/%c/#", "lines/%u"]"#);
         /// Topic filters compared literally: "#" matches only a subscription to #.
         topic_eq: List, example(r#"["news"]"#);
@@ -70,67 +70,65 @@ pub(super) const SECTIONS: &[Section] = sections! {
         qos: List, example("[0, 1]");
         /// The message's RETAIN flag; for "publish" only.
         retain: Boolean, example("false");
-        /// Whether the rule decides only if no identity source does; false if not set. Such rules come last.
+        /// Whether the rule applies only if no auth source decides; false if not set. Such rules must come last.
         fallback: Boolean, example("true");
     }
 
-    /// A system that is asked about users and permissions; docs/identity.md has an example of each type. Repeat the
-    /// section for more. They are asked in their order, after password_file and the users of the API.
+    /// An external system that authenticates and authorizes clients; docs/identity.md has an example of each type.
+    /// Repeat the section for more. Sources are queried in order, after password_file and the built-in users.
     "auth.source": form(Repeated).reloadable().managed() {
         /// "http", "jwt", "postgres", "mysql", "redis", "ldap" or "file".
         type: Word(&["http", "jwt", "postgres", "mysql", "redis", "ldap", "file"]), example(r#""http""#);
         /// The name in logs, metrics and [listener.auth]. If not set, the type, and then "http-2" and so on.
         name: Text, example(r#""http""#);
-        /// The broker that the service or the data was made for: "emqx", which holds if not set, "rmqtt", "go-auth" or
-        /// "comqtt".
+        /// The broker that the service or the schema was built for: "emqx" (default), "rmqtt", "go-auth" or "comqtt".
         layout: Word(&["emqx", "rmqtt", "go-auth", "comqtt", "dynsec"]),
             example(r#""emqx""#).only(&["http", "postgres", "mysql", "redis", "file"]);
-        /// The field that names the user: "username", which holds if not set, or "clientid".
+        /// The field that names the user: "username" (default) or "clientid".
         identity: Word(&["username", "clientid"]), example(r#""username""#);
-        /// The clients that the source's rules bind: "own", which holds if not set, for those that it has let in, or
-        /// "all".
+        /// The clients that the source's rules apply to: "own" (default) for those that it has authenticated, or "all".
         applies_to: Word(&["own", "all"]), example(r#""all""#);
-        /// Time limit of one request; 3s if not set.
+        /// Timeout of one request; 3s if not set.
         timeout: Duration(ms(1), secs(600)), example(r#""3s""#);
-        /// Requests that may wait for the source; 1024 if not set. Further clients are told that the server is busy.
+        /// Maximum number of pending requests; 1024 if not set. Additional clients are told that the server is busy.
         max_pending: Integer(1, 1_000_000), example("1024");
-        /// Time for which an answer is used; 1m if not set, and "0s" for none. A refusal is used for 5s at most.
+        /// How long a response is cached; 1m if not set, and "0s" for no cache. A refusal is cached for 5s at most.
         cache: Duration(secs(0), hours(7 * 24)), example(r#""1m""#);
-        /// Further time for which a cached login is accepted while the source fails; none if not set.
+        /// How much longer a cached login is accepted while the source is failing; not at all if not set.
         stale: Duration(secs(0), hours(7 * 24)), example(r#""0s""#);
-        /// A login for which the source fails: "deny", which holds if not set, refuses it, and "ignore" asks the next
+        /// What happens to a login when the source fails: "deny" (default) refuses it, and "ignore" tries the next
         /// source.
         on_error: Word(&["deny", "ignore"]), example(r#""deny""#);
-        /// The authorities of the source's certificate. If not set, those of the system.
+        /// The CA certificates for verifying the source. If not set, the system's CAs.
         cafile: Path, example(r#""/etc/flockmq/certs/ca.crt""#);
-        /// The certificate that the node shows to the source.
+        /// The client certificate that the node presents to the source.
         cert: Path, example(r#""/etc/flockmq/certs/client.crt""#);
-        /// Its private key.
+        /// The private key of `cert`.
         key: Path, example(r#""/etc/flockmq/certs/client.key""#).secrecy(Credential);
-        /// The server. For http, the URL that decides on logins.
+        /// The server. For http, the URL that authenticates clients.
         url: Text,
             example(r#""https://auth.example.org/login""#).secrecy(Url).only(&["http", "postgres", "mysql", "redis", "ldap"]);
-        /// http: the URL that decides on publishing and subscribing. Without `url` it is asked for every client.
+        /// http: the URL that authorizes publishing and subscribing. Without `url`, it is queried for every client.
         acl_url: Text, example(r#""https://auth.example.org/acl""#).secrecy(Url).only(&["http"]);
-        /// http: the URL that says whether a user may do everything.
+        /// http: the URL that says whether a user is a superuser.
         superuser_url: Text, example(r#""https://auth.example.org/superuser""#).secrecy(Url).only(&["http"]);
-        /// http: "post", which holds if not set, "get" or "put".
+        /// http: "post" (default), "get" or "put".
         method: Word(&["post", "get", "put"]), example(r#""post""#).only(&["http"]);
         /// http: the body, "json" or "form". If not set, as in the layout.
         encoding: Word(&["json", "form"]), example(r#""json""#).only(&["http"]);
-        /// http: further headers.
+        /// http: additional headers.
         headers: Table, example(r#"{ x-tenant = "north" }"#).secrecy(Secret).only(&["http"]);
-        /// http: a file with further headers, for those that are secret: one `Name: value` on each line.
+        /// http: a file with additional headers, for those that are secret: one `Name: value` per line.
         headers_file: Path, example(r#""/run/secrets/headers""#).secrecy(Credential).compared().only(&["http"]);
-        /// http: the parameters for `url`, in place of the layout's.
+        /// http: the parameters for `url`, instead of the layout's.
         params: Table, example(r#"{ user = "${username}", pass = "${password}" }"#).secrecy(Secret).only(&["http"]);
-        /// http: the parameters for `acl_url`, in place of the layout's.
+        /// http: the parameters for `acl_url`, instead of the layout's.
         acl_params: Table,
             example(r#"{ user = "${username}", topic = "${topic}", action = "${action}" }"#).secrecy(Secret).only(&["http"]);
-        /// http with the layout go-auth: the form of a yes, "status", which holds if not set, "json" or "text".
+        /// http with the layout go-auth: how the service signals success: "status" (default), "json" or "text".
         response: Word(&["status", "json", "text"]), example(r#""status""#).only(&["http"]);
-        /// http: whether `url` also decides on clients without a name or a password, where those are not allowed
-        /// otherwise; false if not set.
+        /// http: whether `url` also authenticates clients without a name or a password, where those are not otherwise
+        /// allowed; false if not set.
         ask_anonymous: Boolean, example("true").only(&["http"]);
         /// jwt: the shared secret. Set one of secret, secret_file, public_key_file and jwks_url.
         secret: Text, example(r#""...""#).secrecy(Secret).only(&["jwt"]);
@@ -142,66 +140,65 @@ pub(super) const SECTIONS: &[Section] = sections! {
         public_key_file: Path, example(r#""/etc/flockmq/jwt.pem""#).compared().only(&["jwt"]);
         /// jwt: the URL of a JSON Web Key Set.
         jwks_url: Text, example(r#""https://id.example.org/keys""#).secrecy(Url).only(&["jwt"]);
-        /// jwt: the age at which that set is fetched again; 5m if not set.
+        /// jwt: how often that key set is fetched again; 5m if not set.
         jwks_refresh: Duration(ms(100), hours(7 * 24)), example(r#""5m""#).only(&["jwt"]);
-        /// jwt: the field with the token: "password", which holds if not set, or "username".
+        /// jwt: the field with the token: "password" (default) or "username".
         token_from: Word(&["password", "username"]), example(r#""password""#).only(&["jwt"]);
         /// jwt: the claim that must name the user. If not set, "sub" or else "username", where a token has one.
         /// "${username}" accepts the name that the client sends, without a check.
         user_claim: Text, example(r#""sub""#).only(&["jwt"]);
         /// jwt: the claim with the rules; "acl" if not set.
         acl_claim: Text, example(r#""acl""#).only(&["jwt"]);
-        /// jwt: rules for every token, behind its own. A topic may have ${claims.NAME}.
+        /// jwt: rules for every token, after its own. A topic may contain ${claims.NAME}.
         acl: List,
             example(r#"[{ permission = "allow", action = "all", topic = "tenants/${claims.tenant}/#" }]"#).secrecy(Private).only(&["jwt"]);
         /// jwt: whether a token without `exp` is refused; true if not set.
         require_exp: Boolean, example("true").only(&["jwt"]);
         /// jwt: the claim with the groups; "groups" if not set.
         groups_claim: Text, example(r#""groups""#).only(&["jwt"]);
-        /// jwt: the claim that makes a superuser. If not set, no token does.
+        /// jwt: the claim that marks a superuser. If not set, no token does.
         superuser_claim: Text, example(r#""is_superuser""#).only(&["jwt"]);
-        /// jwt: the tolerated difference between the issuer's clock and the node's; 30s if not set.
+        /// jwt: the tolerated clock skew between the issuer and the node; 30s if not set.
         leeway: Duration(secs(0), hours(24)), example(r#""30s""#).only(&["jwt"]);
         /// jwt: the accepted values of `iss`. If not set, any.
         issuer: List, example(r#"["https://id.example.org"]"#).only(&["jwt"]);
         /// jwt: the accepted values of `aud`. If not set, any.
         audience: List, example(r#"["mqtt"]"#).only(&["jwt"]);
-        /// jwt: further claims with the values that they must have.
+        /// jwt: additional claims, with the values that they must have.
         claims: Table, example(r#"{ device = "${clientid}" }"#).secrecy(Secret).only(&["jwt"]);
-        /// Databases and ldap: the node's own password at the server.
+        /// Databases and ldap: the password with which the node logs in to the server.
         password: Text, example(r#""...""#).secrecy(Secret).only(&["postgres", "mysql", "redis", "ldap"]);
         /// Databases and ldap: a file with that password.
         password_file: Path,
             example(r#""/run/secrets/db""#).secrecy(Credential).compared().only(&["postgres", "mysql", "redis", "ldap"]);
-        /// redis with a URL redis+sentinel://: the user at the sentinels.
+        /// redis with a redis+sentinel:// URL: the user for the sentinels.
         sentinel_user: Text, example(r#""flockmq""#).only(&["redis"]);
-        /// redis: the password at the sentinels. If not set, a sentinel that demands one gets the account for Redis.
+        /// redis: the password for the sentinels. If not set, a sentinel that requires one gets the Redis account.
         sentinel_password: Text, example(r#""...""#).secrecy(Secret).only(&["redis"]);
         /// redis: a file with that password.
         sentinel_password_file: Path,
             example(r#""/run/secrets/sentinel""#).secrecy(Credential).compared().only(&["redis"]);
-        /// Databases and ldap: most connections from one node; 8 if not set.
+        /// Databases and ldap: the size of the connection pool on each node; 8 if not set.
         connections: Integer(1, 1_024), example("8").only(&["postgres", "mysql", "redis", "ldap"]);
-        /// postgres, mysql: finds a user's hash.
+        /// postgres, mysql: the query for a user's password hash.
         query: Text,
             example(r#""SELECT password_hash, username FROM mqtt_user WHERE username = ${username}""#).secrecy(Statement).only(&["postgres", "mysql"]);
-        /// postgres, mysql: finds a client's rules. Without `query` it runs for every client.
+        /// postgres, mysql: the query for a client's ACL rules. Without `query`, it runs for every client.
         acl_query: Text,
             example(r#""SELECT permission, action, topic FROM mqtt_acl WHERE username = ${username}""#).secrecy(Statement).only(&["postgres", "mysql"]);
-        /// postgres, mysql: gives a number above 0 for a superuser.
+        /// postgres, mysql: a query that returns a number above 0 for a superuser.
         superuser_query: Text,
             example(r#""SELECT COUNT(*) FROM admins WHERE username = ${username}""#).secrecy(Statement).only(&["postgres", "mysql"]);
-        /// redis: finds a user's hash. If neither command is set, both are those of the layout.
+        /// redis: the command for a user's password hash. If neither command is set, the layout provides both.
         command: Text,
             example(r#""HMGET mqtt_user:${username} password_hash salt is_superuser""#).secrecy(Private).only(&["redis"]);
-        /// redis: finds a client's rules. Without `command` it runs for every client.
+        /// redis: the command for a client's ACL rules. Without `command`, it runs for every client.
         acl_command: Text, example(r#""HGETALL mqtt_acl:${username}""#).secrecy(Private).only(&["redis"]);
-        /// Databases and file: the stored hashes. "auto", which holds if not set, takes those that name their
-        /// algorithm. Others: "plain", "md5", "sha1", "sha256", "sha512", "hmac-sha1", "hmac-sha256", "hmac-sha512" and
-        /// "pbkdf2".
+        /// Databases and file: the hash algorithm. "auto" (default) accepts hashes that name their algorithm. Others:
+        /// "plain", "md5", "sha1", "sha256", "sha512", "hmac-sha1", "hmac-sha256", "hmac-sha512" and "pbkdf2".
         hash: Word(&["auto", "plain", "md5", "sha1", "sha256", "sha512", "hmac-sha1", "hmac-sha256", "hmac-sha512", "pbkdf2"]),
             example(r#""auto""#).only(&["postgres", "mysql", "redis", "file"]);
-        /// The place of a stored salt: "suffix", which holds if not set, "prefix" or "disable".
+        /// The position of a stored salt: "suffix" (default), "prefix" or "disable".
         salt_position: Word(&["suffix", "prefix", "disable"]),
             example(r#""suffix""#).only(&["postgres", "mysql", "redis", "file"]);
         /// The key of an HMAC.
@@ -209,24 +206,24 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// A file with that key.
         hash_key_file: Path,
             example(r#""/run/secrets/hash""#).secrecy(Credential).compared().only(&["postgres", "mysql", "redis", "file"]);
-        /// The digest of "pbkdf2": "sha256", which holds if not set, "sha1", "sha384" or "sha512".
+        /// The digest of "pbkdf2": "sha256" (default), "sha1", "sha384" or "sha512".
         hash_mac: Text, example(r#""sha256""#).only(&["postgres", "mysql", "redis", "file"]);
         /// The iterations of "pbkdf2".
         hash_iterations: Integer(1, ITERATIONS_MAX as i64),
             example("4096").only(&["postgres", "mysql", "redis", "file"]);
-        /// ldap: whether a connection to ldap:// changes to TLS; off if not set.
+        /// ldap: whether a connection to ldap:// is upgraded with StartTLS; off if not set.
         starttls: Boolean, example("true").only(&["ldap"]);
-        /// ldap: the account that searches. If not set, the search is anonymous.
+        /// ldap: the account for the search. If not set, the search is anonymous.
         bind_dn: Text, example(r#""cn=flockmq,dc=example,dc=org""#).only(&["ldap"]);
         /// ldap: the subtree with the users.
         base_dn: Text, example(r#""dc=example,dc=org""#).only(&["ldap"]);
-        /// ldap: finds one user; by uid if not set.
+        /// ldap: the search filter for one user; by uid if not set.
         filter: Text, example(r#""(uid=${username})""#).secrecy(Private).only(&["ldap"]);
         /// ldap: the attribute with the user's name. If not set, uid, or else the one in the filter.
         user_attribute: Text, example(r#""uid""#).only(&["ldap"]);
         /// ldap: the attribute with the user's groups; memberOf if not set.
         groups_attribute: Text, example(r#""memberOf""#).only(&["ldap"]);
-        /// file: a password file, or with layout = "dynsec" the dynamic security of mosquitto.
+        /// file: a password file or, with layout = "dynsec", mosquitto's dynamic security file.
         path: Path, example(r#""/etc/flockmq/devices""#).only(&["file"]);
     }
 };

@@ -12,30 +12,30 @@ pub(super) const SECTIONS: &[Section] = sections! {
         type: Word(&["mqtt", "kafka", "pulsar", "postgres", "influxdb", "local"]), example(r#""mqtt""#);
         /// Whether a message goes to the "first" [[bridge.out]] that matches, which is the default, or to "all".
         match: Word(&["first", "all"]), example(r#""first""#);
-        /// The servers, which are tried in their order. MQTT also takes ws:// and wss:// with a path.
+        /// The servers, which are tried in order. MQTT also accepts ws:// and wss:// with a path.
         servers: List, example(r#"["mqtts://hub.example.org:8883"]"#).secrecy(Url);
-        /// mqtt: the Client Identifier at the other broker.
+        /// mqtt: the client ID on the other broker.
         client_id: Text, example(r#""site7""#).only(&["mqtt"]);
-        /// mqtt: "5", which holds if not set, "3.1.1" or "3.1".
+        /// mqtt: "5" (default), "3.1.1" or "3.1".
         version: Word(&["5", "3.1.1", "3.1"]), example(r#""5""#).only(&["mqtt"]);
-        /// mqtt: whether each connection begins a new remote session; false if not set. The local queue stays.
+        /// mqtt: whether each connection starts a new remote session; false if not set. The local queue is kept.
         clean_start: Boolean, example("false").only(&["mqtt"]);
-        /// mqtt: the time for which the other broker keeps the session, or "never"; 7d if not set.
+        /// mqtt: how long the other broker keeps the session, or "never"; 7d if not set.
         session_expiry: Text, example(r#""7d""#).only(&["mqtt"]);
         /// mqtt: the Keep Alive; 60s if not set.
         keep_alive: Duration(secs(1), secs(65_535)), example(r#""60s""#).only(&["mqtt"]);
-        /// mqtt: whether a connection of MQTT 3 announces itself as a bridge, which prevents loops; true if not set.
+        /// mqtt: whether an MQTT 3 connection announces itself as a bridge, which prevents loops; true if not set.
         try_private: Boolean, example("true").only(&["mqtt"]);
         /// mqtt: the largest packet that is sent.
         max_packet_size: Size(20, 268_435_460), example(r#""128KiB""#).only(&["mqtt"]);
-        /// mqtt: the Will at the other broker.
+        /// mqtt: the Will message on the other broker.
         will: Table,
             example(r#"{ topic = "site7/up", payload = "0", qos = 1, retain = true }"#).secrecy(Private).only(&["mqtt"]);
-        /// mqtt: a topic with a retained 1 or 0 on both brokers.
+        /// mqtt: a topic that gets a retained 1 or 0 on both brokers, for the connection state.
         state_topic: Text, example(r#""site7/state""#).only(&["mqtt"]);
         /// kafka, pulsar: the consumer group or subscription of [[bridge.in]].
         group: Text, example(r#""flock""#).only(&["kafka", "pulsar"]);
-        /// kafka, pulsar: "none", which holds if not set, "gzip" (or "zlib"), "lz4", "zstd" or, for kafka, "snappy".
+        /// kafka, pulsar: "none" (default), "gzip" (or "zlib"), "lz4", "zstd" or, for kafka, "snappy".
         compression: Word(&["none", "gzip", "zlib", "snappy", "lz4", "zstd"]),
             example(r#""none""#).only(&["kafka", "pulsar"]);
         /// kafka: "plain", "scram-sha-256", "scram-sha-512" or "oauthbearer".
@@ -49,7 +49,7 @@ pub(super) const SECTIONS: &[Section] = sections! {
         target: Text, example(r#""site7/${topic}""#).only(&["mqtt", "kafka", "pulsar", "influxdb", "local"]);
         /// mqtt, local: the Retain flag; as published if not set.
         retain: Boolean, example("false").only(&["mqtt", "local"]);
-        /// kafka, pulsar: the record's key; the Client Identifier if not set.
+        /// kafka, pulsar: the record's key; the client ID if not set.
         partition_key: Text, example(r#""${clientid}""#).secrecy(Private).only(&["kafka", "pulsar"]);
         /// postgres: the statement, in which each ${…} is a parameter.
         sql: Text, example(r#""INSERT INTO log VALUES (${id}, ${payload})""#).secrecy(Statement).only(&["postgres"]);
@@ -63,33 +63,33 @@ pub(super) const SECTIONS: &[Section] = sections! {
         time: Text, example(r#""${json.ts}""#).secrecy(Private).only(&["influxdb"]);
     }
 
-    /// A rule for the messages that the bridge above takes in. The first rule that matches decides.
+    /// A rule for the messages that the bridge above receives. The first rule that matches decides.
     "bridge.in": form(Repeated).reloadable() {
-        /// The remote Topic Filter, or a topic of Kafka or Pulsar; or a list of them.
+        /// The remote topic filter, or a topic of Kafka or Pulsar; or a list of them.
         source: List, example(r#""site7/commands/#""#).only(&["mqtt", "kafka", "pulsar"]);
-        /// A further condition.
+        /// An additional condition.
         when: Text, example(r#""json.temp > 30""#).secrecy(Statement).only(&["mqtt", "kafka", "pulsar"]);
-        /// Leading levels that ${topic} lacks; 0 if not set.
+        /// The number of leading levels to strip from ${topic}; 0 if not set.
         skip_levels: Integer(0, 127), example("0").only(&["mqtt", "kafka", "pulsar"]);
-        /// Another payload: a template, or a table that is sent as JSON.
+        /// A different payload: a template, or a table that is sent as JSON.
         body: Template, example(r#"{ celsius = "${json.temp}" }"#).secrecy(Private).only(&["mqtt", "kafka", "pulsar"]);
-        /// The highest QoS at an MQTT broker; 1 if not set.
+        /// The highest QoS on an MQTT broker; 1 if not set.
         qos: Integer(0, 2), example("1").only(&["mqtt", "kafka", "pulsar"]);
         /// The local topic; "${topic}" if not set.
         target: Text, example(r#""${topic}""#).only(&["mqtt", "kafka", "pulsar"]);
         /// The Retain flag; as published if not set.
         retain: Boolean, example("false").only(&["mqtt", "kafka", "pulsar"]);
-        /// kafka, pulsar: a new group begins at the "latest" record, which holds if not set, or the "earliest".
+        /// kafka, pulsar: whether a new group starts at the "latest" record (default) or the "earliest".
         start: Word(&["latest", "earliest"]), example(r#""latest""#).only(&["kafka", "pulsar"]);
     }
 
-    /// A bridge to an HTTP service, with its one rule. Repeat the section for each one. See docs/bridges.md.
+    /// A bridge to an HTTP service, with a single rule. Repeat the section for each one. See docs/bridges.md.
     "webhook": form(Repeated).reloadable().managed().sharing(&[CONNECTION, RULE]) {
         /// The URL that gets the requests, or a file: URL that gets JSON lines.
         url: Text, example(r#""https://app.example.org/hot/${clientid}""#).secrecy(Url);
-        /// "POST", which holds if not set, "PUT" or "PATCH".
+        /// "POST" (default), "PUT" or "PATCH".
         method: Word(&["POST", "PUT", "PATCH"]), example(r#""POST""#);
-        /// Most events in a request; 1 if not set. With more, every body is a JSON array.
+        /// Maximum number of events per request; 1 if not set. With more, every body is a JSON array.
         batch: Integer(1, 10_000), example("1");
         /// A file with the secret for signatures as in Standard Webhooks.
         secret_file: Path, example(r#""/run/secrets/webhook""#).secrecy(Credential).compared();
@@ -112,64 +112,64 @@ pub(super) const SECTIONS: &[Section] = sections! {
 const CONNECTION: &[Key] = keys! {
     /// The name in commands, logs and metrics. The queue belongs to the name.
     name: Text, example(r#""cloud""#);
-    /// Whether it runs; true if not set. A disabled one keeps its queue and adds nothing to it.
+    /// Whether it runs; true if not set. A disabled one keeps its queue, and adds nothing to it.
     enabled: Boolean, example("true");
-    /// Queues, each with its own connections and a share of the clients; 1 if not set.
+    /// The number of workers, each with its own queue, connections and share of the clients; 1 if not set.
     workers: Integer(1, 256), example("1");
-    /// The user at the other system.
+    /// The user name for the other system.
     user: Text, example(r#""flock""#).secrecy(Private);
     /// That user's password.
     password: Text, example(r#""...""#).secrecy(Secret);
     /// A file with the password.
     password_file: Path, example(r#""/run/secrets/password""#).secrecy(Credential).compared();
-    /// A file with a token in place of a password. It is read again after each failure.
+    /// A file with a token instead of a password. It is read again after each failure.
     token_file: Path, example(r#""/run/secrets/token""#).secrecy(Credential);
-    /// The authorities of the server's certificate. If not set, those of the system.
+    /// The CA certificates for verifying the server. If not set, the system's CAs.
     cafile: Path, example(r#""/etc/flockmq/certs/ca.crt""#);
-    /// The certificate that the node shows.
+    /// The client certificate that the node presents.
     cert: Path, example(r#""/etc/flockmq/certs/client.crt""#);
-    /// Its private key.
+    /// The private key of `cert`.
     key: Path, example(r#""/etc/flockmq/certs/client.key""#).secrecy(Credential);
-    /// The protocols that the TLS handshake offers.
+    /// The ALPN protocols that the TLS handshake offers.
     alpn: List, example(r#"["mqtt"]"#);
     /// The HTTP proxy, with user:password@ if it needs a login, or "env" for http_proxy, https_proxy and no_proxy.
     proxy: Text, example(r#""http://proxy.example.org:3128""#).secrecy(Url);
-    /// Time for which an attempt may show no progress; 10s if not set.
+    /// How long an attempt may make no progress; 10s if not set.
     timeout: Duration(ms(1), hours(24)), example(r#""10s""#);
-    /// Longest pause between attempts; 30s if not set.
+    /// Maximum backoff between attempts; 30s if not set.
     max_retry_delay: Duration(ms(1), hours(24)), example(r#""30s""#);
-    /// Most unacknowledged messages of a worker in each direction. If not set, 1000 for a bridge and 32 for a webhook.
+    /// Maximum number of unacknowledged messages per worker in each direction. If not set, 1000 for a bridge and 32 for
+    /// a webhook.
     max_inflight: Integer(1, 65_535), example("32");
-    /// Most messages per second in each direction; 0, which holds if not set, is no limit.
+    /// Maximum number of messages per second in each direction; 0 (default) is unlimited.
     max_message_rate: Integer(0, 100_000_000), example("0");
-    /// Most messages in a worker's queue; "auto" if not set.
+    /// Maximum number of messages in a worker's queue; "auto" if not set.
     max_queue: Auto(&Integer(1, i64::MAX)), example(r#""auto""#);
-    /// Most bytes in a worker's queue; "auto" if not set.
+    /// Maximum number of bytes in a worker's queue; "auto" if not set.
     max_queue_bytes: Auto(&Size(1, u64::MAX)), example(r#""auto""#);
-    /// A full queue drops the "newest" message, which holds if not set, or the "oldest". With "never", publishers are
-    /// refused.
+    /// Whether a full queue drops the "newest" message (default) or the "oldest". With "never", publishers are refused.
     queue_drop: Word(&["newest", "oldest", "never"]), example(r#""newest""#);
-    /// Whether messages of QoS 0 are kept while the target is away; true if not set.
+    /// Whether QoS 0 messages are queued while the target is unreachable; true if not set.
     queue_qos0: Boolean, example("true");
-    /// The topic for messages that are set aside. The bridge keeps those that no persistent subscriber takes there.
-    /// Whoever may subscribe to it reads them, whatever the ACL says about their original topics.
+    /// The topic for messages that cannot be delivered. The bridge keeps those that no persistent subscriber receives
+    /// there. Anyone who may subscribe to it can read them, regardless of the ACL for their original topics.
     dead_letter: Text, example(r#""rejected/cloud""#);
-    /// Time from the node's start until [[bridge.in]] takes messages; 5s if not set.
+    /// How long after the node's start [[bridge.in]] begins to receive messages; 5s if not set.
     start_delay: Duration(secs(0), hours(24)), example(r#""5s""#);
 };
 
 /// The keys that a webhook shares with an outgoing rule.
 const RULE: &[Key] = keys! {
-    /// The local Topic Filter, or a list of them.
+    /// The local topic filter, or a list of them.
     source: List, example(r#""sensors/#""#);
-    /// A further condition.
+    /// An additional condition.
     when: Text, example(r#""json.temp > 30""#).secrecy(Statement);
-    /// Leading levels that ${topic} lacks; 0 if not set.
+    /// The number of leading levels to strip from ${topic}; 0 if not set.
     skip_levels: Integer(0, 127), example("0");
-    /// Another payload: a template, or a table that is sent as JSON.
+    /// A different payload: a template, or a table that is sent as JSON.
     body: Template,
         example(r#"{ celsius = "${json.temp}" }"#).secrecy(Private).only(&["mqtt", "kafka", "pulsar", "webhook", "local"]);
-    /// The highest QoS at an MQTT broker; 1 if not set. For a local bridge, the QoS of the new message.
+    /// The highest QoS on an MQTT broker; 1 if not set. For a local bridge, the QoS of the new message.
     qos: Integer(0, 2), example("1");
     /// The events that are sent; published messages if not set.
     events: List, example(r#"["message_publish"]"#);
@@ -177,7 +177,7 @@ const RULE: &[Key] = keys! {
     /// "flockmq".
     format: Word(&["raw", "flockmq", "rmqtt", "emqx", "comqtt"]),
         example(r#""flockmq""#).only(&["mqtt", "kafka", "pulsar", "webhook", "local"]);
-    /// Further headers or User Properties.
+    /// Additional headers or User Properties.
     headers: Table,
         example(r#"{ x-device = "${clientid}" }"#).secrecy(Secret).only(&["mqtt", "kafka", "pulsar", "webhook", "local"]);
 };

@@ -12,14 +12,14 @@ use super::{Key, Section, hours, ms, secs};
 pub(super) const SECTIONS: &[Section] = sections! {
     /// This section, or any FLOCKMQ__CLUSTER__… variable, makes the node a cluster member. Otherwise it is standalone.
     "cluster": form(Optional) {
-        /// The cluster's name. Nodes with another name are rejected.
+        /// The cluster's name. Nodes with a different name are rejected.
         name: Text, default(r#""flock""#);
         /// Address for peers: a TCP port for links and the same UDP port for gossip. Anything but loopback needs a
         /// secret or [cluster.tls].
         listen: Text, default(r#""127.0.0.1:7946""#).scope(InheritedNode);
         /// host:port at which peers reach this node, if it differs from `listen`: behind NAT, in a container, or when
-        /// `listen` is 0.0.0.0 or [::]. Without a port, that of `listen`. "auto" is this machine's address towards the
-        /// first seed.
+        /// `listen` is 0.0.0.0 or [::]. Without a port, that of `listen`. "auto" is this machine's address on the route
+        /// to the first seed.
         advertise: Text, example(r#""10.0.0.5:7946""#).scope(Node);
         /// host:port at which MQTT clients reach this node. A draining peer gives it to its MQTT 5 clients as the
         /// Server Reference.
@@ -34,18 +34,18 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// A file with the secret, instead of `secret`. Trailing line breaks are ignored.
         secret_file: Path, example(r#""/run/secrets/flockmq""#).reload(IfSet);
         /// A second secret that peers may use, while `secret` is being rotated. This node never sends with it. A reload
-        /// applies both secrets; docs/operations.md has the steps.
+        /// applies both secrets; docs/encryption.md has the steps.
         accepted_secret: Text, example(r#""plumes""#).reload(IfSet).secrecy(Secret);
         /// A file with that secret, instead of `accepted_secret`.
         accepted_secret_file: Path, example(r#""/run/secrets/flockmq-next""#).reload(IfSet);
         /// Time between gossip rounds.
         gossip_interval: Duration(ms(10), secs(60)), default(r#""200ms""#);
-        /// A peer that is silent for this long is down, and its routes are masked until it returns. At least twice
-        /// gossip_interval and twice heartbeat_interval.
+        /// A peer that is silent for this long is declared down, and its routes are ignored until it returns. Must be
+        /// at least twice gossip_interval and twice heartbeat_interval.
         dead_after: Duration(ms(100), hours(1)), default(r#""2500ms""#);
-        /// Time for which a node that hears no majority of the cluster closes its clients and acknowledges nothing, or
-        /// "forever". Afterwards it serves alone. "60s" suits three or more nodes. With "0s" both sides of a partition
-        /// serve at once, and can lose or duplicate messages. Use the same value on all nodes.
+        /// How long a node without a majority disconnects its clients and acknowledges nothing, or "forever".
+        /// Afterwards it serves alone. Use "60s" for three or more nodes, to prevent split brain. With "0s", both sides
+        /// of a partition keep serving, and can lose or duplicate messages. Use the same value on all nodes.
         minority_wait: Forever(&Duration(ms(0), hours(10_000))), default(r#""0s""#);
         /// Time between heartbeats on a link. The handshake of a link may take six times as long, and at least 3 s.
         heartbeat_interval: Duration(ms(10), secs(60)), default(r#""500ms""#);
@@ -55,17 +55,18 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// "local": SUBACK does not wait. If this key or suback_timeout is set, persistent sessions wait no longer than
         /// others.
         suback: Word(&["reachable", "local"]), default(r#""reachable""#);
-        /// Longest time that a clean session's SUBACK waits for peers. A persistent session waits until they are down.
+        /// Maximum time that a clean session's SUBACK waits for peers. A persistent session waits until they are down.
         suback_timeout: Duration(ms(1), secs(60)), default(r#""500ms""#);
         /// Move a session to the node where its client connects. If false, each node has its own sessions.
         sessions: Boolean, default("true");
-        /// Longest wait for a peer's next reply during a session takeover. With sessions.copies = 1 the client is then
-        /// accepted without that peer's state. Otherwise it waits on, or is refused, while a node may have its session.
+        /// Maximum wait for a peer's next reply during a session takeover. With sessions.copies = 1 the client is then
+        /// accepted without that peer's state. Otherwise it keeps waiting, or is refused, while a node may have its
+        /// session.
         session_timeout: Duration(ms(10), secs(60)), default(r#""2s""#);
-        /// Cluster size from which a CONNECT asks two nodes for its session instead of all. Use the same value on all
-        /// nodes.
+        /// Cluster size from which a CONNECT queries two nodes for its session instead of all. Use the same value on
+        /// all nodes.
         directory_min_nodes: Integer(2, 1_024), default("8");
-        /// Memory for replicas of other nodes' Wills, which are published if their node dies. Replicas that do not fit
+        /// Memory for replicas of other nodes' Wills, which are published if their node fails. Replicas that do not fit
         /// are refused and counted.
         max_held_will_bytes: Auto(&Size(0, 1 << 40)), default(r#""auto""#);
         /// Bytes of unsent and unacknowledged messages per peer; a single message may be larger. Above half, clients
@@ -73,36 +74,36 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// any. It also sets how far a standby or a peer's store may lag before publishers wait. A standby that falls
         /// 16 times this far behind is replaced.
         link_buffer: Auto(&Size(64 << 10, 16 << 30)), default(r#""auto""#);
-        /// Longest time that a QoS 1 or 2 acknowledgement waits for peers with persistent subscribers to store the
+        /// Maximum time that a QoS 1 or 2 acknowledgement waits for peers with persistent subscribers to store the
         /// message. This node then stores it instead. A standby that is silent for this long is replaced by the next
         /// node. It also bounds the wait for a peer to receive a message for a shared subscription with clean members.
         forward_timeout: Duration(ms(10), secs(60)), default(r#""500ms""#);
-        /// Memory per peer for messages that wait for its persistent sessions while it is unavailable. With a data_dir
-        /// they are also on disk. Any size fits while less than half is in use. For a peer that is gone, further ones
-        /// are dropped and counted.
+        /// Memory per peer for the messages that are spooled for its persistent sessions while it is unavailable. With
+        /// a data_dir they are also on disk. A message of any size fits while less than half is in use. For a peer that
+        /// is down, additional messages are dropped and counted.
         max_spool_bytes: Auto(&Size(0, 1 << 40)), default(r#""auto""#);
         /// Disk space for the messages beyond max_spool_bytes, for all peers that are alive or whose failover is
         /// pending. When it is full, their publishers are refused.
         max_spool_disk_bytes: Auto(&Size(0, 1 << 50)), default(r#""auto""#);
-        /// Longest time that a spooled message waits before it is dropped and counted.
+        /// Maximum time that a spooled message waits before it is dropped and counted.
         max_spool_age: Duration(secs(1), hours(10_000)), default(r#""24h""#);
-        /// Own route changes kept, so that a lagging peer can catch up without a full snapshot. About twice as many are
-        /// kept for all peers together, but up to 4096 for each in any case.
+        /// How many of its own route changes the node keeps, so that a lagging peer can catch up without a full
+        /// snapshot. About twice as many are kept for all peers together, but up to 4096 for each in any case.
         route_log: Integer(16, 1 << 30), default("65536");
         /// Remove a peer and its routes after it has been down or gone for this long, or "never". The peer may still
         /// rejoin.
         autoclean: Never(&Duration(secs(1), hours(10_000))), default(r#""24h""#);
         /// Clients disconnected per second by `flockmq cluster drain`.
         drain_rate: Integer(1, 1_000_000), default("500");
-        /// Longest time for which SIGTERM and SIGINT drain the node, moving its clients, sessions and delayed messages
-        /// to peers. With "0s" it stops without a drain, and a standby adopts its persistent sessions. If it has no
-        /// standby, they stay in the data_dir, or are lost without one.
+        /// Maximum time for which SIGTERM and SIGINT drain the node, moving its clients, sessions and delayed messages
+        /// to peers. With "0s" it stops without a drain, and its persistent sessions fail over to a standby. If it has
+        /// no standby, they stay in the data_dir, or are lost without one.
         drain_timeout: Duration(secs(0), hours(24)), default(r#""0s""#);
-        /// Longest time that a starting node waits for silent seeds before it reports ready.
+        /// Maximum time that a starting node waits for silent seeds before it reports ready.
         join_grace: Duration(secs(0), hours(1)), default(r#""2s""#);
-        /// Whether a starting node is not ready, and takes no clients, until it has met a peer or its seeds list only
-        /// itself. After a stop of all nodes, it then waits up to 30 s for the peers of its last run even with
-        /// sessions.copies = 1.
+        /// Whether a starting node stays not ready, and accepts no clients, until it has reached a peer or its seeds
+        /// list only itself. After a stop of all nodes, it then waits up to 30 s for the peers from its last run, even
+        /// with sessions.copies = 1.
         join_required: Boolean, default("false");
         /// "gossip": every node serves, whatever it can reach. "raft": a client has one owner, and a node without a
         /// quorum refuses clients and subscriptions. See docs/raft.md before you change it on a running cluster.
@@ -111,14 +112,14 @@ pub(super) const SECTIONS: &[Section] = sections! {
 
     /// For srv: seeds.
     "cluster.dns": form(Optional) {
-        /// The name servers, each IP or IP:port. If empty, those of the system.
+        /// The name servers, each as IP or IP:port. If empty, the system's.
         servers: List, default("[]");
     }
 
     /// For etcd: seeds. Each node keeps its address in the key PREFIX/CLUSTER_NAME/nodes/NODE_ID.
     "cluster.etcd": form(Optional) {
-        /// Time for which the key outlives a node that has died: 1s to 24h. It is renewed at a third, and removed at a
-        /// stop.
+        /// How long the key outlives a failed node: 1s to 24h. It is renewed after a third of that, and removed at
+        /// shutdown.
         ttl: Duration(secs(1), hours(24)), default(r#""1m""#);
         /// A user who may read and write the keys below the prefix.
         user: Text, example(r#""flockmq""#);
@@ -126,9 +127,9 @@ pub(super) const SECTIONS: &[Section] = sections! {
         password: Text, example(r#""change-me""#).secrecy(Secret);
         /// A file with the password, instead of `password`.
         password_file: Path, example(r#""/etc/flockmq/etcd-password""#).compared();
-        /// For https: the authorities of the server's certificate. If unset, those of the system.
+        /// For https: the CA certificates for verifying the server. If unset, the system's CAs.
         cafile: Path, example(r#""/etc/flockmq/etcd-ca.crt""#);
-        /// For https: the certificate that the node shows.
+        /// For https: the client certificate that the node presents.
         cert: Path, example(r#""/etc/flockmq/etcd-client.crt""#);
         /// The certificate's private key.
         key: Path, example(r#""/etc/flockmq/etcd-client.key""#);
@@ -140,41 +141,42 @@ pub(super) const SECTIONS: &[Section] = sections! {
         server: Text, example(r#""https://127.0.0.1:6443""#).secrecy(Url);
         /// The bearer token, which is read for each request. If unset, for https: that of the pod's service account.
         token_file: Path, example(r#""/etc/flockmq/k8s-token""#);
-        /// For https: the authorities of the server's certificate. If unset, those of the pod's service account.
+        /// For https: the CA certificates for verifying the server. If unset, those of the pod's service account.
         cafile: Path, example(r#""/etc/flockmq/k8s-ca.crt""#);
         /// The name of the cluster port in the Service. Without such a port, that of cluster.listen is used.
         port_name: Text, default(r#""cluster""#);
-        /// "ip" dials a pod's address, "dns" its name HOSTNAME.SERVICE.NAMESPACE.SUFFIX.
+        /// "ip" connects to a pod's address, and "dns" to its name HOSTNAME.SERVICE.NAMESPACE.SUFFIX.
         address_type: Word(&["ip", "dns"]), default(r#""ip""#);
-        /// The end of those names.
+        /// The SUFFIX of those names.
         suffix: Text, default(r#""svc.cluster.local""#);
     }
 
     /// For mcast: seeds. Each node announces the cluster's name and its own address every second.
     "cluster.mcast": form(Optional) {
-        /// The address at which announcements are heard. If unset: the seed's port on all interfaces.
+        /// The address on which announcements are received. If unset: the seed's port on all interfaces.
         listen: Text, example(r#""0.0.0.0:7947""#).scope(Node);
         /// The address of the interface for an IPv4 group. With 0.0.0.0 the system chooses.
         interface: Text, default(r#""0.0.0.0""#).scope(Node);
         /// The hop limit of announcements: 1 keeps them in the local network.
         ttl: Integer(0, 255), default("1");
-        /// Whether other nodes on this machine hear them.
+        /// Whether other nodes on this machine receive the announcements.
         loop: Boolean, default("true");
     }
 
     /// Raft mode. Give all nodes the same values.
     "cluster.raft": form(Optional) {
-        /// The names of the voters. If empty, the nodes at the seeds found the group, and the leader keeps 1, 3 or 5
-        /// voters.
+        /// The names of the voters. If empty, the nodes at the seeds bootstrap the group, and the leader keeps 1, 3 or
+        /// 5 voters.
         voters: List, default("[]");
-        /// Instead of `voters`: the names of the nodes that found the group, for seeds that do not name each node. The
-        /// leader then chooses the voters among all nodes. The key has no effect once the group exists.
+        /// Instead of `voters`: the names of the nodes that bootstrap the group, for seeds that do not name each node.
+        /// The leader then chooses the voters among all nodes. The key has no effect once the group exists.
         founders: List, default("[]").scope(InheritedNode);
-        /// Connected clients of a node without a lease: "serve" lets them carry on, "close" disconnects them.
+        /// What happens to the connected clients of a node without a lease: "serve" keeps them, and "close" disconnects
+        /// them.
         isolated: Word(&["serve", "close"]), default(r#""serve""#);
-        /// Longest wait of a SUBACK for all nodes, and of a `flockmq cluster raft` command.
+        /// Timeout of a SUBACK's wait for all nodes, and of a `flockmq cluster raft` command.
         timeout: Duration(ms(100), secs(60)), default(r#""5s""#);
-        /// Longest wait of a CONNECT for its claim.
+        /// Timeout of a CONNECT's wait for its claim.
         try_lock_timeout: Duration(ms(100), secs(60)), default(r#""8s""#);
         /// The length of one tick.
         heartbeat: Duration(ms(1), secs(60)), default(r#""50ms""#);
@@ -187,7 +189,7 @@ pub(super) const SECTIONS: &[Section] = sections! {
         min_election_tick: Integer(0, 10_000), default("0");
         /// Ticks of the longest election timeout; 0 is twice the shortest.
         max_election_tick: Integer(0, 10_000), default("0");
-        /// Longest time between two snapshots. One is also taken when the log has grown by 4 MiB and by the size of the
+        /// Maximum time between two snapshots. One is also taken when the log has grown by 4 MiB and by the size of the
         /// table.
         snapshot_interval: Duration(secs(1), hours(24)), default(r#""10m""#);
         /// Compression of snapshots: "lz4", "zstd", "zlib", "snappy" or "none".
@@ -200,20 +202,20 @@ pub(super) const SECTIONS: &[Section] = sections! {
         pre_vote: Boolean, default("true");
         /// A leader grants leases only while most voters confirm it. Only true is accepted.
         check_quorum: Boolean, default("true");
-        /// Reads ask a quorum. Only "Safe" is accepted.
+        /// Reads use a quorum. Only "Safe" is accepted.
         read_only_option: Text, default(r#""Safe""#);
     }
 
-    /// Ends a node that stays unavailable, so that its supervisor can act. In Raft mode a node is unavailable without a
-    /// lease, and in gossip mode if it has lost most members at once and their ports do not refuse connections.
+    /// Stops a node that stays unavailable, so that its supervisor can act. In Raft mode a node is unavailable without
+    /// a lease, and in gossip mode if it has lost most members at once and their ports do not refuse connections.
     "cluster.health": form(Optional) {
-        /// Whether the process ends. Checks count only after the node has been available once.
+        /// Whether the process exits. Checks count only after the node has been available once.
         exit_on_node_unavailable: Boolean, default("false");
         /// The exit code.
         exit_code: Integer(-1, 255), default("1");
         /// The number of checks in a row that must fail.
         max_continuous_unavailable_count: Integer(1, 1_000_000), default("10");
-        /// Pause between two checks.
+        /// Time between two checks.
         unavailable_check_interval: Duration(ms(10), hours(1)), default(r#""2s""#);
     }
 
@@ -224,8 +226,8 @@ pub(super) const SECTIONS: &[Section] = sections! {
         cert: Path, example(r#""/etc/flockmq/node.crt""#).reload(IfSet);
         /// The certificate's private key.
         key: Path, example(r#""/etc/flockmq/node.key""#).reload(IfSet);
-        /// The authorities of the nodes. Any node with a certificate of one of them may join, so issue nothing else
-        /// with them.
+        /// The CA certificates of the nodes. Any node with a certificate from one of them may join, so issue nothing
+        /// else with them.
         ca: Path, example(r#""/etc/flockmq/nodes-ca.crt""#).reload(IfSet);
     }
 };

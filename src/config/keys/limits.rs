@@ -14,22 +14,23 @@ pub(super) const SECTIONS: &[Section] = sections! {
         max_inflight: Integer(1, 65_535), default("128");
         /// Unacknowledged bytes to a client. One message always fits.
         max_inflight_bytes: Auto(&Size(0, 1 << 40)), default(r#""auto""#);
-        /// Queued messages for an offline or slow client. Further ones are dropped and counted.
+        /// Maximum number of queued messages for an offline or slow client. Additional ones are dropped and counted.
         max_queue: Auto(&Integer(0, 10_000_000)), default(r#""auto""#);
-        /// Queued bytes for an offline or slow client.
+        /// Maximum number of queued bytes for an offline or slow client.
         max_queue_bytes: Auto(&Size(0, 1 << 40)), default(r#""auto""#);
         /// The message that a full queue drops: "newest" or "oldest". With "never", its publishers are refused on all
         /// nodes.
         queue_drop: Word(&["newest", "oldest", "never"]), default(r#""newest""#);
-        /// Longest time, from the start of its connection, for which a CONNECT waits for a failed identity source, a
-        /// Raft lease or an unreachable session. 0 refuses it at once.
+        /// How long a CONNECT waits for a failed auth source, a Raft lease or an unreachable session, counted from the
+        /// start of its connection. 0 refuses it immediately.
         max_connect_hold: Duration(secs(0), secs(600)), default(r#""6s""#);
-        /// The answer to a CONNECT that fails for a transient reason. "refuse" sends a CONNACK. "close" closes the
+        /// The response to a CONNECT that fails for a transient reason. "refuse" sends a CONNACK. "close" closes the
         /// connection without one, after which every common client library retries.
         when_unavailable: Word(&["refuse", "close"]), default(r#""refuse""#);
-        /// Bytes waiting for a client's socket. Beyond it QoS 0 is dropped, and QoS 1 and 2 wait in the queue.
+        /// Size of a client's send buffer. Beyond it QoS 0 is dropped, and QoS 1 and 2 wait in the queue.
         max_outbox_bytes: Size(4 << 10, 1 << 40), default(r#""4MiB""#);
-        /// Longest time that a session outlives its connection: a duration or "never" for no limit.
+        /// Maximum session expiry interval, which is how long a session outlives its connection: a duration, or "never"
+        /// for no limit.
         session_expiry_max: Never(&Duration(secs(0), secs(u32::MAX as u64 - 1))), default(r#""never""#);
         /// Shortest Keep Alive in seconds. MQTT 5 clients that ask for less are assigned this value.
         min_keep_alive: Integer(0, 65_535), default("0");
@@ -38,8 +39,9 @@ pub(super) const SECTIONS: &[Section] = sections! {
         max_keep_alive: Integer(1, 65_535), default("65535");
         /// Refuse MQTT 3 clients that ask for more than max_keep_alive, or for none. They cannot be assigned a value.
         refuse_longer_keep_alive: Boolean, default("false");
-        /// Largest packet from a client (announced as Maximum Packet Size). "auto" limits adapt to it, so this is the
-        /// only key to raise for larger messages. "256MiB" means the protocol's maximum, and is not announced.
+        /// Maximum message size: the largest packet from a client (announced as Maximum Packet Size). "auto" limits
+        /// adapt to it, so this is the only key to raise for larger messages. "256MiB" means the protocol's maximum,
+        /// and is not announced.
         max_packet_size: Size(128, PACKET_BYTES_MAX), default(r#""16MiB""#).reload(Restart);
         /// Largest payload from a client; 0 leaves it to max_packet_size. A larger message is dropped, and its client
         /// stays connected. A client with a larger Will is refused.
@@ -48,33 +50,33 @@ pub(super) const SECTIONS: &[Section] = sections! {
         topic_alias_maximum: Integer(0, 65_535), default("16");
         /// Topic aliases that the node sets towards a client. The client's Topic Alias Maximum lowers it.
         max_topic_aliases_made: Integer(0, 65_535), default("16");
-        /// Response Information for MQTT 5 clients that request it; %c is the client identifier. Empty for none.
+        /// Response Information for MQTT 5 clients that request it; %c is the client ID. Empty for none.
         response_information: Text, default(r#""""#);
         /// Refuse a payload that is marked as UTF-8 but is not.
         payload_format_check: Boolean, default("false");
-        /// Subscriptions of one client.
+        /// Maximum number of subscriptions per client.
         max_subscriptions_per_client: Integer(1, 10_000_000), default("10000");
-        /// Levels of a topic name or topic filter.
+        /// Maximum number of levels in a topic name or topic filter.
         max_topic_levels: Integer(1, 65_535), default("128");
         /// Refuse topics with control characters. Some clients fail on them: mosquitto_sub reconnects forever.
         refuse_control_characters: Boolean, default("false");
-        /// Bytes of a topic name or topic filter. 65535 is what the protocol allows.
+        /// Maximum length of a topic name or topic filter in bytes. The protocol allows 65535.
         max_topic_len: Integer(1, 65_535), default("65535");
-        /// Bytes of a client identifier.
+        /// Maximum length of a client ID in bytes.
         max_client_id_len: Integer(23, 65_535), default("256");
-        /// Refuse clients whose identifier does not begin with this text.
+        /// Refuse clients whose client ID does not begin with this text.
         client_id_prefix: Text, default(r#""""#);
-        /// Take clients without an identifier, and give them one.
+        /// Accept clients without a client ID, and assign them one.
         allow_zero_length_clientid: Boolean, default("true");
-        /// The beginning of the identifiers that the node gives.
+        /// The prefix of the client IDs that the node assigns.
         assigned_id_prefix: Text, default(r#""auto-""#);
-        /// Replace a client's identifier by its user name, so that each user has one session. Clients without one are
+        /// Replace a client's ID with its user name, so that each user has one session. Clients without a user name are
         /// refused.
         use_username_as_clientid: Boolean, default("false");
-        /// Give each mountpoint client identifiers of its own, so that tenants can use the same ones. Commands then
-        /// name a client as tenant:MOUNTPOINT+ID. After a change, the clients of mountpoints begin new sessions.
+        /// Give each mountpoint its own client IDs, so that tenants can use the same ones. Commands then name a client
+        /// as tenant:MOUNTPOINT+ID. After a change, the clients of mountpoints start new sessions.
         mount_client_ids: Boolean, default("false");
-        /// The versions of MQTT that clients may speak.
+        /// The MQTT versions that clients may use.
         versions: List, default(r#"["3.1", "3.1.1", "5"]"#);
         /// PUBLISH packets per second from a client, with a burst of one second; 0 is unlimited. The node pauses
         /// reading from a faster client, so nothing is lost unless it closes meanwhile.
@@ -101,21 +103,21 @@ pub(super) const SECTIONS: &[Section] = sections! {
 
     /// Limits of all sessions together.
     "sessions": form(Plain).managed() {
-        /// Sessions, online or offline. A client that needs a further one is refused.
+        /// Maximum number of sessions, online or offline. A client that needs a new one is refused.
         max_sessions: Auto(&Integer(1, U32_MAX)), default(r#""auto""#).reload(Always);
-        /// Connections of all listeners of this node together; 0 is unlimited.
+        /// Maximum number of connections on all listeners of this node together; 0 is unlimited.
         max_connections: Integer(0, U32_MAX), default("0").reload(Always);
         /// Memory for Wills that wait for their delay. Beyond it, clients with a delayed Will are refused.
         max_will_bytes: Auto(&Size(0, 1 << 40)), default(r#""auto""#).reload(Always);
-        /// Messages in all queues, in memory or on disk. Further ones are dropped and counted. From 75 % on, each queue
-        /// may grow only to a sixteenth of its own limits.
+        /// Maximum number of messages in all queues, in memory or on disk. Additional ones are dropped and counted.
+        /// From 75 % on, each queue may grow only to a sixteenth of its own limits.
         max_queued: Auto(&Integer(0, U32_MAX)), default(r#""auto""#).reload(Always);
         /// Bytes in all queues, enforced like max_queued.
         max_queued_bytes: Auto(&Size(0, 1 << 50)), default(r#""auto""#).reload(Always);
         /// Disk space for the parts of queues beyond an automatic mqtt.max_queue or mqtt.max_queue_bytes, including
         /// replicas.
         max_overflow_bytes: Auto(&Size(0, 1 << 50)), default(r#""auto""#).reload(Always);
-        /// Bytes waiting for the sockets of all slow clients. Beyond it each is treated as if it had reached
+        /// Memory for the send buffers of all slow clients. Beyond it each is treated as if it had reached
         /// max_outbox_bytes.
         max_outbox_memory: Auto(&Size(0, 1 << 40)), default(r#""auto""#).reload(Always);
         /// Memory for the queues of persistent sessions. With a data_dir the rest is on disk only, and still counts
@@ -124,13 +126,13 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// Time from a restart after a crash until the stored Wills of connected clients are published. Reconnecting
         /// before then cancels the Will. Needs a data_dir.
         will_after_restart: Duration(secs(0), hours(1)), default(r#""10s""#);
-        /// In a cluster, the number of nodes that have each persistent session and delayed message: 1 to 3. With more
-        /// than 1, another node adopts them when their node dies, and acknowledgements wait for the other copies.
-        /// Without a cluster the default is 1. See docs/copies.md.
+        /// The replication factor in a cluster, which is the number of nodes that have each persistent session and
+        /// delayed message: 1 to 3. With more than 1, they fail over when their node fails, and acknowledgements wait
+        /// for the replicas. Without a cluster the default is 1. See docs/guarantees.md.
         copies: Integer(1, 3), default("2");
-        /// Memory for the copies that this node keeps for other nodes. Beyond it the longest queues go to the data
-        /// directory, or lose their copies if there is none. A longer session that moves to this node arrives on the
-        /// disk too.
+        /// Memory for the replicas that this node keeps for other nodes. Beyond it the longest queues spill to the data
+        /// directory, or lose their replicas if there is none. A longer session that moves to this node is also written
+        /// straight to disk.
         max_copy_bytes: Auto(&Size(0, 1 << 40)), default(r#""auto""#);
     }
 
@@ -140,9 +142,9 @@ pub(super) const SECTIONS: &[Section] = sections! {
         client_events: Boolean, default("false");
         /// Serve the common part of EMQX's REST API below /api/v5 on http.bind.
         api: Boolean, default("false");
-        /// Decide on access as EMQX does, which is less strict. An anonymous client keeps the user name that it sends, a
-        /// certificate does not replace a login, the rights from a login precede the node's own rules, and a rule sees a
-        /// subscription's filter as a topic.
+        /// Make access decisions as EMQX does, which is less strict. An anonymous client keeps the user name that it
+        /// sends, a certificate does not replace a login, the permissions from a login precede the node's own rules,
+        /// and a rule treats a subscription's filter as a topic.
         access: Boolean, default("false").reload(super::Reload::Always);
     }
 
@@ -150,25 +152,25 @@ pub(super) const SECTIONS: &[Section] = sections! {
     "sys": form(Plain) {
         /// Time between updates of changed values; "0s" turns them off.
         interval: Duration(secs(0), hours(24)), default(r#""10s""#);
-        /// Let clients publish to $SYS/broker/connection/+/state, where bridges of mosquitto report, and to the $
-        /// topics that mean nothing to a node, such as $aws/things/lamp. Access rules apply. Use the same value on all
-        /// nodes.
+        /// Let clients publish to $SYS/broker/connection/+/state, where mosquitto bridges report their state, and to
+        /// the $ topics that mean nothing to a node, such as $aws/things/lamp. ACL rules apply. Use the same value on
+        /// all nodes.
         client_topics: Boolean, default("false");
     }
 
     "subscriptions": form(Plain) {
-        /// Copies for a client with several matching subscriptions. Each shared subscription always yields its own
-        /// copy.
+        /// Delivery to a client with several matching subscriptions. Each shared subscription always gets its own
+        /// delivery.
         ///
-        /// "once": one copy, with the highest QoS and all Subscription Identifiers.
+        /// "once": one delivery, with the highest QoS and all Subscription Identifiers.
         ///
-        /// "each": one copy per subscription.
+        /// "each": one delivery per subscription.
         overlapping: Word(&["once", "each"]), default(r#""once""#);
     }
 
     "shared": form(Plain) {
-        /// The choice among a shared subscription's members, on all nodes. Offline and busy members come last. Use the
-        /// same strategy on all nodes.
+        /// How messages are load-balanced over a shared subscription's members, on all nodes. Offline and busy members
+        /// come last. Use the same strategy on all nodes.
         ///
         /// "random": any member.
         ///
@@ -198,8 +200,8 @@ pub(super) const SECTIONS: &[Section] = sections! {
         mode: Word(&["replicate", "fetch"]), default(r#""replicate""#);
         /// With "fetch", the longest wait for the peers' messages, counted from the query.
         window: Duration(ms(1), secs(60)), default(r#""2s""#);
-        /// Retained messages. Beyond this or the next two limits, an MQTT 5 message at QoS 1 or 2 is refused; any other
-        /// is delivered but not retained.
+        /// Maximum number of retained messages. Beyond this or the next two limits, an MQTT 5 message at QoS 1 or 2 is
+        /// refused; any other is delivered but not retained.
         max_messages: Auto(&Integer(0, U32_MAX)), default(r#""auto""#).reload(Always);
         /// Payload bytes of one retained message.
         max_payload: Auto(&Size(0, PACKET_BYTES_MAX)), default(r#""auto""#).reload(Always);
@@ -211,7 +213,7 @@ pub(super) const SECTIONS: &[Section] = sections! {
 
     /// Limits of delayed messages ($delayed/seconds/topic). They are held in memory, and also stored in the data_dir.
     "delayed": form(Plain).reloadable().managed() {
-        /// Pending messages; 0 disables delayed messages.
+        /// Maximum number of pending messages; 0 disables delayed messages.
         max_messages: Integer(0, U32_MAX), default("100000");
         /// Memory for pending messages.
         max_bytes: Auto(&Size(0, 1 << 40)), default(r#""auto""#);
@@ -219,8 +221,8 @@ pub(super) const SECTIONS: &[Section] = sections! {
         max_seconds: Integer(0, U32_MAX), default("4294967");
     }
 
-    /// Temporary cluster-wide bans for clients that keep reconnecting, such as two devices with one client identifier.
-    /// See `flockmq bans`.
+    /// Temporary cluster-wide bans for clients that keep reconnecting, such as two devices with one client ID. See
+    /// `flockmq bans`.
     "flapping": form(Plain).reloadable().managed() {
         /// Ban a client with more CONNECTs than this on one node within `window`; 0 disables it.
         max_connects: Integer(0, U32_MAX), default("0");

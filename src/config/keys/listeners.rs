@@ -17,48 +17,49 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// Address and port, or the path of a Unix socket. For anything but loopback, allow_anonymous must be set
         /// explicitly. The default port follows the type: 1883, 8883 (tls), 8083 (ws), 8084 (wss), 14567 (quic).
         bind: Text, default(r#""127.0.0.1:1883""#).scope(InheritedNode);
-        /// A network interface. Its first IPv4 or IPv6 address at the start takes the place of 0.0.0.0 or [::] in
-        /// `bind`.
+        /// A network interface. Its first IPv4 or IPv6 address at startup replaces 0.0.0.0 or [::] in `bind`.
         interface: Text, example(r#""lo""#);
-        /// Whether [::] leaves out the clients of IPv4.
+        /// Whether [::] excludes IPv4 clients.
         ipv6_only: Boolean, default("false");
-        /// Prefix that all topics of this listener's clients get on the way in, and lose on the way out.
+        /// Prefix that is added to all topics from this listener's clients, and stripped from the topics that they
+        /// receive.
         mountpoint: Text, example(r#""tenant1/""#);
         /// For ws and wss: the path of the request, or "*" for all. "/mqtt" if not set.
         path: Text, example(r#""/mqtt""#);
-        /// For ws and wss: the web pages that may connect. All if not set. A client that sends no Origin always may.
+        /// For ws and wss: the origins of the web pages that may connect; all if not set. A client that sends no Origin
+        /// may always connect.
         allowed_origins: List, example(r#"["https://app.example.org"]"#);
         /// For ws and wss: the networks of the HTTP proxies whose X-Forwarded-For or Forwarded header names the client.
         forwarded_from: List, default("[]");
-        /// The one of these two headers that the proxies set. If not set, both are read and must agree.
+        /// Which of these two headers the proxies set. If not set, both are read and must agree.
         forwarded_header: Word(&["X-Forwarded-For", "Forwarded"]), example(r#""X-Forwarded-For""#);
-        /// For tls and wss: most bytes in one TLS record to a client, from 256 to 16384. For devices with a small
-        /// buffer that do not ask for small records themselves.
+        /// For tls and wss: the maximum size of a TLS record to a client, from 256 to 16384 bytes. For devices with a
+        /// small buffer that do not request small records themselves.
         max_record_size: Size(256, 16_384), example("1024");
         /// For unix: the permissions of the socket. "660" if not set.
         mode: Text, example(r#""660""#);
-        /// Concurrent connections. Further ones are closed at once, unless they can evict a handshake (see
-        /// max_handshakes).
+        /// Maximum number of concurrent connections. Additional ones are closed immediately, unless they can evict a
+        /// handshake (see max_handshakes).
         max_connections: Integer(1, 10_000_000), default("100000");
         /// Listeners with the same group count their connections together for max_connections.
         connection_group: Text, example(r#""devices""#);
         /// Concurrent connections without an accepted CONNECT. At this limit or max_connections, a new connection
         /// evicts the longest-waiting handshake if that has waited for a second, and is closed otherwise.
         max_handshakes: Integer(1, 10_000_000), default("10000");
-        /// New connections per second, with a burst of one second; 0 is unlimited. Further connections wait.
+        /// New connections per second, with a burst of one second; 0 is unlimited. Additional connections wait.
         max_connect_rate: Integer(0, 10_000_000), default("5000");
-        /// Longest wait caused by max_connect_rate. Beyond it clients are refused as "server busy", in MQTT 5 with a
+        /// Maximum wait caused by max_connect_rate. Beyond it clients are refused as "server busy", in MQTT 5 with a
         /// retry time.
         connect_wait: Duration(secs(0), secs(60)), default(r#""2s""#);
-        /// Longest time from opening a connection to its CONNACK. A client that still waits for its session is refused
+        /// Maximum time from opening a connection to its CONNACK. A client that still waits for its session is refused
         /// with 0x88.
         connect_timeout: Duration(ms(100), hours(1)), default(r#""10s""#);
         /// Networks of the load balancers, such as ["10.0.0.0/24"]. If set, every connection must come from one of them
         /// and begin with a PROXY protocol header (version 1 or 2).
         proxy_protocol_from: List, default("[]");
-        /// Takes the Common Name of a certificate that the load balancer has verified as the client's user name.
+        /// Use the Common Name of a certificate that the load balancer has verified as the client's user name.
         proxy_user_name: Word(&["cn"]), example(r#""cn""#);
-        /// Refuses a client unless the load balancer reports "tls" for it, or a verified "certificate".
+        /// Refuse a client unless the load balancer reports "tls" for it, or a verified "certificate".
         proxy_require: Word(&["tls", "certificate"]), example(r#""tls""#);
         /// Overrides of any [mqtt] keys for this listener. Write them as [listener.mqtt] after the [[listener]], or as
         /// variables such as FLOCKMQ__LISTENER__0__MQTT__MAX_PACKET_SIZE. A resumed session takes the limits of its new
@@ -66,15 +67,15 @@ pub(super) const SECTIONS: &[Section] = sections! {
         mqtt: Table, default("{}");
     }
 
-    /// Authentication of the listener above, where it differs from [auth]. The rules of [auth] hold for all listeners.
+    /// Authentication of the listener above, where it differs from [auth]. The rules of [auth] apply to all listeners.
     "listener.auth": form(Optional).reloadable() {
         /// Whether clients without credentials may connect through this listener.
         allow_anonymous: Boolean, example("false");
-        /// The users of this listener, in place of those of auth.password_file.
+        /// The users of this listener, instead of those of auth.password_file.
         password_file: Path, example(r#""/etc/flockmq/passwords-of-devices""#);
-        /// The ACL file for the clients of this listener, in place of auth.acl_file.
+        /// The ACL file for the clients of this listener, instead of auth.acl_file.
         acl_file: Path, example(r#""/etc/flockmq/acl-of-devices""#);
-        /// The names of the [[auth.source]] that this listener asks, in this order. If not set, it asks all.
+        /// The names of the [[auth.source]] that this listener queries, in this order. If not set, it queries all.
         sources: List, example("[]");
     }
 
@@ -83,32 +84,33 @@ pub(super) const SECTIONS: &[Section] = sections! {
     "listener.tls": form(Optional).reloadable() {
         /// The certificate chain, with the node's own certificate first.
         cert: Path, example(r#""/etc/flockmq/certs/server.crt""#);
-        /// Its private key.
+        /// The private key of `cert`.
         key: Path, example(r#""/etc/flockmq/certs/server.key""#);
-        /// Further certificates. If `cert` has only the node's own, its issuers from this file are sent with it.
+        /// Intermediate certificates. If `cert` has only the node's own certificate, its issuers from this file are
+        /// sent with it.
         chain: Path, example(r#""/etc/flockmq/certs/chain.pem""#);
-        /// The oldest version that is accepted: "1.2", which holds if not set, or "1.3".
+        /// The oldest version that is accepted: "1.2" (default) or "1.3".
         min_version: Word(&["1.2", "1.3"]), example(r#""1.2""#);
-        /// The authorities of the clients' certificates. Turns on mutual TLS.
+        /// The CA certificates for verifying clients. Turns on mutual TLS.
         client_ca: Path, example(r#""/etc/flockmq/certs/ca.crt""#);
-        /// "required", which holds if not set, or "optional": clients without a certificate then authenticate as usual.
+        /// "required" (default) or "optional": clients without a certificate then authenticate as usual.
         client_cert: Word(&["required", "optional"]), example(r#""required""#);
-        /// Judges clients' certificates as OpenSSL and mosquitto do, which admits X.509 version 1, RSA-PSS, critical
+        /// Verify client certificates as OpenSSL and mosquitto do, which accepts X.509 version 1, RSA-PSS, critical
         /// policies, and any self-signed certificate that is itself in client_ca. Off if not set.
         legacy_certificates: Boolean, example("true");
-        /// Revocation lists. Each authority that issues clients' certificates needs one in this file; its newest
-        /// counts.
+        /// Certificate revocation lists. Each CA that issues client certificates needs one in this file, and its newest
+        /// is used.
         crl: Path, example(r#""/etc/flockmq/certs/revoked.pem""#);
         /// The field of a client's certificate that is its user name: "cn", "dn" or "san". No password is needed then.
         user_name: Word(&["cn", "dn", "san"]), example(r#""cn""#);
     }
 
-    /// A further certificate of the listener above, for clients that ask for one of its names. Repeat the section for
-    /// more.
+    /// An additional certificate of the listener above, for clients that request one of its names (SNI). Repeat the
+    /// section for more.
     "listener.tls.sni": form(Repeated).reloadable() {
         /// The certificate chain.
         cert: Path, example(r#""/etc/flockmq/certs/other.crt""#);
-        /// Its private key.
+        /// The private key of `cert`.
         key: Path, example(r#""/etc/flockmq/certs/other.key""#);
     }
 };

@@ -21,14 +21,14 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// file every request except the health checks and the login page needs a login. Use the same file on all
         /// nodes.
         users_file: Path, example(r#""/etc/flockmq/api-users""#).reload(Always);
-        /// Further host names to accept in requests, besides IP addresses, names without a dot, the node's own names
+        /// Additional host names to accept in requests, besides IP addresses, names without a dot, the node's own names
         /// and those in `[cluster]`. Others are refused, to prevent DNS rebinding.
         host_names: List, example(r#"["flock.example.org"]"#);
     }
 
     /// This section turns the HTTP port into an HTTPS port. Changed files are picked up without a restart.
     "http.tls": form(Optional) {
-        /// The certificate chain, as PEM. `flockmq cert demo` makes one for trying.
+        /// The certificate chain, as PEM. `flockmq cert demo` creates one for testing.
         cert: Path, example(r#""/etc/flockmq/http.crt""#).reload(IfSet);
         /// The certificate's private key.
         key: Path, example(r#""/etc/flockmq/http.key""#).reload(IfSet);
@@ -36,40 +36,40 @@ pub(super) const SECTIONS: &[Section] = sections! {
 
     /// Defaults for commands that get this file with --config. A node does not use them.
     "cli": form(Plain).scope(Node) {
-        /// The node to ask, as for --node. If unset: http.bind.
+        /// The node to query, as for --node. If unset: http.bind.
         node: Text, example(r#""https://flock.example.org:8080""#);
         /// The user of http.users_file to log in as.
         user: Text, example(r#""ann""#);
-        /// A file with that user's password. If unset: FLOCKMQ_HTTP_PASSWORD, or the command asks.
+        /// A file with that user's password. If unset: FLOCKMQ_HTTP_PASSWORD, or the command prompts for it.
         password_file: Path, example(r#""~/.flockmq/password""#);
         /// A file with a token, which is sent if there is no user. If unset: http.token_file.
         token_file: Path, example(r#""~/.flockmq/token""#);
-        /// The authorities that the node's certificate is checked against. If unset: those of the system.
+        /// The CA certificates for verifying the node. If unset: the system's CAs.
         cafile: Path, example(r#""~/.flockmq/ca.crt""#);
     }
 
     "black_box": form(Plain).reloadable().managed() {
         /// Record every step of the last messages in memory, for `flockmq why` and the dashboard.
         enabled: Boolean, default("true");
-        /// Messages that are kept.
+        /// The number of recent messages to record.
         messages: Integer(1, 1_000_000_000), default("1000000");
         /// Memory for the records. Messages with many subscribers reach this limit first.
         max_bytes: Auto(&Size(1 << 20, u64::MAX)), default(r#""auto""#);
-        /// Leading bytes that are kept of each payload, to find a message by them. Only operators see them; 0 keeps
-        /// none.
+        /// How many leading bytes of each payload to record, so that a message can be found by them. Only operators see
+        /// them; 0 records none.
         payload_bytes: Size(0, 1_024), default("32");
     }
 
     "log": form(Plain).managed() {
         /// "error", "warn", "info", "debug" or "trace", or per module: "info,flockmq::cluster=debug".
         level: Text, default(r#""info""#).reload(Always);
-        /// "text" for people, "json" for one JSON object on each line.
+        /// "text" for people, or "json" for one JSON object per line.
         format: Word(&["text", "json"]), default(r#""text""#);
         /// Log every connect and disconnect. Refused and forcibly disconnected clients are always logged.
         connections: Boolean, default("false").reload(Always);
         /// Write the log to this file instead of stdout. Its directory must exist.
         file: Path, example(r#""/var/log/flockmq/flockmq.log""#).scope(Node);
-        /// Begin a new file at this size, "daily" (at midnight UTC), or "never" (another program moves the file).
+        /// Rotate the file at this size, "daily" (at midnight UTC), or "never" (for example with logrotate).
         rotation: Text, default(r#""100MiB""#);
         /// Older files to keep, as flockmq.log.1 (the newest), flockmq.log.2 and so on.
         keep: Integer(1, 1_000), default("7");
@@ -79,7 +79,7 @@ pub(super) const SECTIONS: &[Section] = sections! {
     "opentelemetry": form(Plain) {
         /// The collector's URL for OTLP over HTTP. Without a path, /v1/traces is added.
         endpoint: Text, example(r#""http://127.0.0.1:4318""#).secrecy(Url);
-        /// The authorities of an https endpoint; those of the system if not set.
+        /// The CA certificates for an https endpoint; the system's CAs if not set.
         cafile: Path, example(r#""/etc/flockmq/collector-ca.crt""#);
         /// The service.name of the spans.
         service_name: Text, default(r#""flockmq""#);

@@ -12,7 +12,7 @@ pub(super) const SECTIONS: &[Section] = sections! {
         action: Word(&["publish", "subscribe", "all"]), example(r#""all""#);
         /// A topic filter that selects the topics. A client's filter is matched as text, without its share prefix.
         source: Text, example(r#""y/+/z/#""#);
-        /// A regular expression (syntax of the Rust crate regex) for the whole topic: ^ and $ may be left out.
+        /// A regular expression (syntax of the Rust crate regex) for the whole topic: ^ and $ are optional.
         pattern: Text, example(r#""^y/(.+)/z/(?<rest>.+)$""#);
         /// The new topic. $1, ${1} and ${name} are capture groups; ${clientid} and ${username} identify the client. $$
         /// is $, and any other $ is literal. The operation is refused if an inserted name contains +, # or /.
@@ -34,14 +34,14 @@ pub(super) const SECTIONS: &[Section] = sections! {
         retain_handling: Integer(0, 2), example("0");
     }
 
-    /// Other rates for one client or user, in place of those of [mqtt]. Repeat the section for more. The entry for a
-    /// client wins over the one for its user. `name` and one of `client_id` and `user` are required.
+    /// Rate limits for one client or user, instead of those of [mqtt]. Repeat the section for more. The entry for a
+    /// client takes precedence over the one for its user. `name` and one of `client_id` and `user` are required.
     "rate_limit": form(Repeated).reloadable().managed() {
         /// The name by which `flockmq config` addresses the entry.
         name: Text, example(r#""noisy""#);
-        /// The client identifier.
+        /// The client ID.
         client_id: Text, example(r#""sensor-7""#);
-        /// The authenticated user. Each of its connections has the rates to itself.
+        /// The authenticated user. The limits apply to each of its connections separately.
         user: Text, example(r#""line-3""#);
         /// PUBLISH packets per second; 0 is unlimited. If not set, mqtt.max_message_rate applies.
         max_message_rate: Integer(0, U32_MAX), example("10");
@@ -49,14 +49,14 @@ pub(super) const SECTIONS: &[Section] = sections! {
         max_byte_rate: Size(0, 1 << 40), example(r#""64KiB""#);
     }
 
-    /// A stream keeps messages for subscribers that come later. Repeat the section for more. See docs/streams.md.
+    /// A stream stores messages, so that subscribers can replay them. Repeat the section for more. See docs/streams.md.
     /// `name` and `source` are required.
     "stream": form(Repeated).reloadable().managed() {
         /// Clients read the stream as $stream/NAME. The stored messages belong to the name.
         name: Text, example(r#""climate""#);
         /// A topic filter that selects the messages. It sees each topic with its mountpoint.
         source: Text, example(r#""sensors/#""#);
-        /// The time for which a message is kept, or "never" for no limit. A message's own expiry also ends it.
+        /// The retention time of a message, or "never" for no limit. A message's own expiry also removes it.
         max_age: Never(&Duration(secs(1), secs(100 * 31_557_600))), example(r#""24h""#);
         // A stream drops up to 64 KiB at a time, which must be a small part of it.
         /// The size beyond which the oldest messages are dropped; at least "1MiB". Lower limits apply once all nodes

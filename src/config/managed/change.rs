@@ -27,7 +27,7 @@ pub(crate) fn apply(
     let mut names: Vec<String> = Vec::new();
     for (name, value) in found {
         if names.contains(&name) {
-            return Err(format!("{file}: {name} is there twice"));
+            return Err(format!("{file}: {name} appears twice"));
         }
         put(&mut entries, current, &name, value)?;
         names.push(name);
@@ -66,7 +66,8 @@ pub(crate) fn set(current: &Entries, key: &str, text: &str) -> Result<Entries, S
         }
         (true, Some(_), _) => {
             return Err(format!(
-                "the cluster configuration has no entry for {key}: check the name, or give a whole entry as a table in braces"
+                "the cluster-wide configuration has no entry for {key}: check the name, or give a whole entry as a \
+                 table in braces"
             ));
         }
         (true, None, new) => new,
@@ -81,7 +82,7 @@ pub(crate) fn set(current: &Entries, key: &str, text: &str) -> Result<Entries, S
 pub(crate) fn unset(current: &Entries, key: &str) -> Result<Entries, String> {
     let ((name, path), mut entries) = (locate(current, key)?, current.clone());
     if path.is_empty() {
-        entries.remove(name).ok_or_else(|| format!("the cluster configuration does not set {key}"))?;
+        entries.remove(name).ok_or_else(|| format!("the cluster-wide configuration does not set {key}"))?;
     } else {
         put(&mut entries, current, name, edit(current, name, &path, None)?)?;
     }
@@ -118,10 +119,10 @@ fn split(prefix: &str, table: Table, found: &mut Vec<(String, Value)>) -> Result
 /// Says why the cluster configuration cannot have a key.
 fn refusal(key: &str) -> String {
     let reason = match keys::find(key) {
-        Some(it) if it.scope() != Scope::Cluster => "it describes one node",
-        Some(it) if it.reload() == Reload::Restart => "it takes effect only at a start",
+        Some(it) if it.scope() != Scope::Cluster => "it is specific to one node",
+        Some(it) if it.reload() == Reload::Restart => "it takes effect only at startup",
         _ if keys::section(key).is_some_and(|it| it.is_managed) => {
-            return format!("{key} is a section: name a part of it");
+            return format!("{key} is a section: give one of its keys");
         }
         None if keys::section(key).is_none() => {
             let distance = |other: &String| strsim::damerau_levenshtein(other, key);
@@ -132,7 +133,7 @@ fn refusal(key: &str) -> String {
                 nearest.map(|it| format!(", did you mean {it:?}?")).unwrap_or_default()
             );
         }
-        Some(_) | None => "it decides who may reach a node",
+        Some(_) | None => "it controls access to a node",
     };
     format!("{key} cannot be set for the cluster, because {reason}: set it in each node's file")
 }
@@ -149,7 +150,7 @@ fn locate<'a>(current: &Entries, key: &'a str) -> Result<(&'a str, Vec<&'a str>)
 
 /// The value of an entry with one part replaced or removed. Its other secrets are hidden, as if they had been exported.
 fn edit(current: &Entries, name: &str, path: &[&str], new: Option<Value>) -> Result<Value, String> {
-    let missing = || format!("the cluster configuration does not set {name}.{}", path.join("."));
+    let missing = || format!("the cluster-wide configuration does not set {name}.{}", path.join("."));
     let mut value = secrets::hidden(key_of(name), &current.get(name).ok_or_else(missing)?.value());
     let (last, parents) = path.split_last().ok_or_else(missing)?;
     let mut parent = &mut value;
@@ -197,9 +198,9 @@ pub(super) fn sources(entries: &Entries) -> Vec<String> {
 fn checked(entries: Entries) -> Result<Entries, String> {
     match entries.iter().map(|(name, it)| name.len() + it.text.len()).sum() {
         0..=BYTES_MAX => Ok(entries),
-        bytes => {
-            Err(format!("the cluster configuration would have {bytes} bytes, and the limit is {BYTES_MAX}"))
-        }
+        bytes => Err(format!(
+            "the cluster-wide configuration would have {bytes} bytes, and the limit is {BYTES_MAX}"
+        )),
     }
 }
 

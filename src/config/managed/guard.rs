@@ -47,20 +47,21 @@ fn texts(node: &Node) -> Vec<String> {
 }
 
 fn resolve(name: &Path, files_dir: Option<&Path>) -> Result<PathBuf, String> {
-    let directory = files_dir.ok_or("names a file, and this node has no node.files_dir")?;
+    let directory = files_dir.ok_or("refers to a file, and this node has no node.files_dir")?;
     let name = name.strip_prefix(directory).unwrap_or(name);
     match name.components().all(|it| matches!(it, Component::Normal(_))) && name.file_name().is_some() {
         true => Ok(directory.join(name)),
-        false => {
-            Err(format!("only files in node.files_dir can be named, which here is {}", directory.display()))
-        }
+        false => Err(format!(
+            "only files in node.files_dir can be used, which on this node is {}",
+            directory.display()
+        )),
     }
 }
 
 fn check_hosts(secret: &Path, hosts: &[String]) -> Result<(), String> {
     let list = secret.with_added_extension("hosts");
     let text = text_file::read(&list, HOSTS_BYTES_MAX).map_err(|error| {
-        format!("{} has to list the servers that may get this secret: {error}", list.display())
+        format!("{} must list the servers that may receive this secret: {error}", list.display())
     })?;
     let text = text.trim_start_matches('\u{feff}').to_lowercase();
     let lines = text.lines().filter_map(|line| line.split('#').next());
@@ -96,7 +97,7 @@ impl<'a> UrlParts<'a> {
         let kinds = [ServerKind::Postgres, ServerKind::MySql, ServerKind::Redis, ServerKind::Ldap];
         let mut databases = kinds.into_iter().filter_map(|kind| ServerSettings::parse(kind, url).ok());
         if databases.any(|it| it.socket.is_some() || it.cafile.is_some() || it.key_pair.is_some()) {
-            return Err("the URL cannot name a socket or a file here: use the keys cafile, cert and key");
+            return Err("the URL cannot refer to a socket or a file here: use the keys cafile, cert and key");
         }
         let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
         let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));

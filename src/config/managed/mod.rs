@@ -125,7 +125,9 @@ pub(super) fn overlay(root: &mut Table, entries: &Entries) -> Result<Vec<Overrid
         let origin = Origin::Cluster(name.as_str().into());
         let wrong = |problem: String| ConfigError::new(&origin, "", problem);
         if !is_managed(name) {
-            return Err(wrong("this release cannot take it from the cluster configuration".to_owned()));
+            return Err(wrong(
+                "this release does not accept it in the cluster-wide configuration".to_owned(),
+            ));
         }
         let mut new =
             Node { value: parse_value(&entry.text, &origin).map_err(wrong)?, origin: origin.clone() };

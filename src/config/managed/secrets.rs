@@ -107,7 +107,7 @@ pub(super) fn restore(name: &str, new: &mut Value, old: Option<&Value>) -> Resul
         return Ok(());
     }
     let kept: Vec<String> = kept.iter().map(|it| shown(it)).collect();
-    Err(format!("{name} gets a new address, so its secrets have to be entered again: {}", kept.join(", ")))
+    Err(format!("{name} has a new address, so its secrets must be entered again: {}", kept.join(", ")))
 }
 
 /// Fails with the key of a hidden value that `old` does not have.

@@ -66,11 +66,11 @@ fn a_secret_never_follows_its_entry_to_a_new_address() {
 #[test]
 fn only_the_keys_of_the_whole_cluster_can_be_set() {
     for (key, words) in [
-        ("node.name", "describes one node"),
-        ("mqtt.max_packet_size", "only at a start"),
-        ("auth.allow_anonymous", "who may reach"),
-        ("listener.0.max_connections", "who may reach"),
-        ("log.file", "describes one node"),
+        ("node.name", "is specific to one node"),
+        ("mqtt.max_packet_size", "only at startup"),
+        ("auth.allow_anonymous", "access to"),
+        ("listener.0.max_connections", "access to"),
+        ("log.file", "is specific to one node"),
         ("mqtt.max_qso", "did you mean \"mqtt.max_qos\""),
         ("bridge.none.timeout", "a table in braces"),
     ] {

@@ -44,7 +44,7 @@ async function useLogin(authorization) {
 /** @param {string} token The empty string ends this tab's login. */
 export async function useToken(token) {
   if (!token) return sessionStorage.removeItem(LOGIN_KEY);
-  if (!/^[!-~]+$/.test(token)) throw new Failure(400, "a token has only letters, digits and signs");
+  if (!/^[!-~]+$/.test(token)) throw new Failure(400, "a token may contain only letters, digits and punctuation");
   await useLogin(`Bearer ${token}`);
 }
 
@@ -66,7 +66,7 @@ export const forgetBrowserLogin = () =>
  * @param {string} name
  */
 export function segment(name) {
-  if (/^\.\.?$/.test(name)) throw new Failure(400, "a browser cannot ask for this name: use the command `flockmq`");
+  if (/^\.\.?$/.test(name)) throw new Failure(400, "a browser cannot request this name: use the `flockmq` command");
   return encodeURIComponent(name);
 }
 
@@ -89,13 +89,13 @@ async function send(path, query, options) {
     location.origin + location.pathname,
   );
   const response = await fetch(url, { ...options, headers }).catch(() => {
-    throw new Failure(0, "the node does not answer");
+    throw new Failure(0, "the node does not respond");
   });
   if (response.ok) return response;
   // Repeating a revoked token each second would lock this address out.
   if (response.status === 401 && headers.Authorization === login) sessionStorage.removeItem(LOGIN_KEY);
   const body = await response.json().catch(() => null);
-  throw new Failure(response.status, body?.error ?? `the node answered with status ${response.status}`);
+  throw new Failure(response.status, body?.error ?? `the node responded with status ${response.status}`);
 }
 
 /**

@@ -26,7 +26,7 @@ export const flock = {
   /** @type {{alarms: Alarm[], unreachable: Unreachable[]} | null} */
   alarms: null,
   /** @type {{user: string | null, logged_in?: boolean, may_change: boolean, reason: string | null}} */
-  rights: { user: null, may_change: false, reason: "the node has not answered yet" },
+  rights: { user: null, may_change: false, reason: "the node has not responded yet" },
   /** The milliseconds by which the reader's clock is ahead of the node's. */
   skewMs: 0,
 };

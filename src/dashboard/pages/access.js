@@ -43,7 +43,7 @@ const users = (answer, done) => ({
       "Users",
       [["User"], ["Password set", "w3 wide-only"], ["Change", "w3 right"], ["Remove", "w2 right"]],
       answer.users.map((user) => [
-        [name(user.name), user.in_file && h("span", { class: "ink2" }, " is also in the password file, which wins")],
+        [name(user.name), user.in_file && h("span", { class: "ink2" }, " is also in the password file, which takes precedence")],
         clock(local(user.changed_ms)),
         action("Set password…", () => setPassword(user.name, done), "small"),
         action("Remove…", () => removeEntry("users", user.name, done), "small danger"),
@@ -74,8 +74,8 @@ function conditions(rule) {
 
 /** @type {(answer: {rules: Rule[], next: string | null, total: number, file_rules: number, no_match: string}, done: Done) => View} */
 const rules = (answer, done) => ({
-  said: `${count(answer.total, "access rule is", "access rules are")} managed here.`,
-  about: `They are checked in this order, before ${count(answer.file_rules, "rule")} of the files. If none matches: ${answer.no_match}.`,
+  said: `${count(answer.total, "ACL rule is", "ACL rules are")} managed here.`,
+  about: `They are checked in this order, before ${count(answer.file_rules, "rule")} in the configuration files. If none matches: ${answer.no_match}.`,
   add: action("Add a rule…", () => addRule(done), "main"),
   rows: [
     (answer.next || parameter("after") || parameter("general")) &&
@@ -87,7 +87,7 @@ const rules = (answer, done) => ({
       "Rules",
       [
         ["Priority", "w1 right wide-only"],
-        ["Verdict", "w3"],
+        ["Permission", "w3"],
         ["Applies to", "wrap"],
         ["Remove", "w2 right"],
       ],
@@ -110,7 +110,7 @@ const keys = (answer, done) => ({
   add: action("Create a key…", () => addKey(done), "main"),
   rows: table(
     "API keys",
-    [["Key"], ["Role", "w2"], ["Ends", "w3 wide-only"], ["Remove", "w2 right"]],
+    [["Key"], ["Role", "w2"], ["Expires", "w3 wide-only"], ["Remove", "w2 right"]],
     answer.keys.map((key) => [
       name(key.name),
       key.role,
@@ -123,12 +123,12 @@ const keys = (answer, done) => ({
 
 /** @type {(answer: {bans: {who: string, seconds_left: number | null, reason: string}[]}, done: Done) => View} */
 const bans = (answer, done) => ({
-  said: answer.bans.length ? `${count(answer.bans.length, "ban is", "bans are")} in force.` : "Nobody is banned.",
-  about: "A ban refuses a client, a user or an address at every node.",
+  said: answer.bans.length ? `${count(answer.bans.length, "ban is", "bans are")} in effect.` : "There are no bans.",
+  about: "A ban refuses a client, a user or an address on every node.",
   add: action("Ban…", () => ban("", done), "main"),
   rows: table(
     "Bans",
-    [["Target"], ["Ends in", "w2"], ["Reason", "wide-only"], ["Lift", "w2 right"]],
+    [["Target"], ["Expires in", "w2"], ["Reason", "wide-only"], ["Lift", "w2 right"]],
     answer.bans
       .filter(({ who }) => who.includes(parameter("find")))
       .slice(0, 500)
@@ -157,7 +157,7 @@ function query(tab) {
 /** @type {import("../main.js").Page["mount"]} */
 export function mount(root, signal) {
   const [top, choices, list] = [h("div", { class: "sky stack" }), h("div"), h("div")];
-  const search = field(signal, "find", { placeholder: "A part of a name", "aria-label": "Find a name" }, ["after"]);
+  const search = field(signal, "find", { placeholder: "Part of a name", "aria-label": "Find a name" }, ["after"]);
   const load = async () => {
     const tab = currentTab();
     if (tab === "sources") return { tab, answer: { ...(await get("auth/status")), keys: await entryKeys() } };
@@ -188,7 +188,7 @@ export function mount(root, signal) {
       ]),
     );
     search.hidden = !["users", "rules", "bans"].includes(currentTab());
-    search.placeholder = currentTab() === "rules" ? "A whole user name or client id" : "A part of a name";
+    search.placeholder = currentTab() === "rules" ? "Exact user name or client ID" : "Part of a name";
     show(list, view?.rows);
   }
 

@@ -19,7 +19,7 @@ import { hint, name, note } from "../parts/text.js";
  */
 function report({ applied, pending, warnings }, done, extra) {
   done();
-  const outcome = `The change is in force at ${count(applied.length, "node")}.`;
+  const outcome = `The change is in effect on ${count(applied.length, "node")}.`;
   if (!extra && pending.length + warnings.length === 0) return outcome;
   const lacking = pending.map((node) => note("warn", name(node.name), `: ${node.reason}.`));
   tell(
@@ -68,7 +68,7 @@ const confirmImport = ({ users, rules, warnings, batches }, done) =>
         progress(`Importing part ${index + 1} of ${batches.length}…`);
         const answer = await post("users/import", batch).catch((error) => {
           throw new Error(
-            `${failureOf(error).message}; ${index} of ${batches.length} parts are imported, and the import can be repeated`,
+            `${failureOf(error).message}; ${index} of ${batches.length} parts are imported, and you can run the import again`,
           );
         });
         spread = { ...answer, warnings: [...new Set([...spread.warnings, ...answer.warnings])] };
@@ -88,7 +88,7 @@ export function importUsers(done) {
     fields: [
       { name: "file", label: "File", type: "file", required: true },
       { name: "hash", label: "Algorithm", options: options(["plain", "md5", "sha1", "sha256", "sha512"]), folded },
-      { name: "salt", label: "Place of the salt", options: options(["prefix", "suffix", "disable"]), folded },
+      { name: "salt", label: "Salt position", options: options(["prefix", "suffix", "disable"]), folded },
     ],
     verb: "Check the file",
     async run({ hash, salt }, _, form) {
@@ -114,7 +114,7 @@ export const setPassword = (user, done) =>
 /** @param {Done} done */
 export const addRule = (done) =>
   ask({
-    title: "Add an access rule",
+    title: "Add an ACL rule",
     text: "An empty field matches everything. The first rule that matches decides.",
     fields: [
       {
@@ -142,7 +142,7 @@ export const addRule = (done) =>
     ],
     verb: "Add rule",
     async run({ permission, action, priority, ...conditions }) {
-      if (!/^\d+$/.test(priority)) throw new Error("the priority is a whole number");
+      if (!/^\d+$/.test(priority)) throw new Error("the priority must be a whole number");
       const lists = Object.entries(conditions).map(([key, value]) => [key, value ? [value] : []]);
       return report(
         await post("rules", { permission, action, priority: Number(priority), ...Object.fromEntries(lists) }),
@@ -193,11 +193,11 @@ export const addKey = (done) =>
  */
 export function removeEntry(kind, subject, done) {
   const [noun, text] = {
-    users: ["user", "The user can no longer log in at any node."],
+    users: ["user", "The user can no longer log in on any node."],
     rules: subject.includes(":")
-      ? ["imported rules of", "They are removed together. The rules after them decide instead, at all nodes."]
-      : ["rule", "The rules after it decide instead, at all nodes."],
-    keys: ["key", "Its token stops working at all nodes."],
+      ? ["imported rules of", "They are removed together. The rules after them decide instead, on all nodes."]
+      : ["rule", "The rules after it decide instead, on all nodes."],
+    keys: ["key", "Its token stops working on all nodes."],
   }[kind];
   ask({
     title: [`Remove the ${noun} `, name(subject), "?"],

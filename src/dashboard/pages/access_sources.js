@@ -28,7 +28,7 @@ const showOutcome = ({ login, source, cause, user, groups, superuser, seconds_le
     cause && note("warn", `Reason: ${cause}`),
     user && h("p", superuser ? "Superuser: " : "User: ", name(user)),
     groups.length > 0 && h("p", "Groups: ", names(groups)),
-    left !== null && h("p", `It ends in ${duration(left)}.`),
+    left !== null && h("p", `It expires in ${duration(left)}.`),
     access && [
       h(
         "p",
@@ -44,8 +44,8 @@ const showOutcome = ({ login, source, cause, user, groups, superuser, seconds_le
 /** @param {() => unknown} done */
 const tryLogin = (done) =>
   ask({
-    title: "Try a login",
-    text: "This node decides as for a real client, and opens no session.",
+    title: "Test a login",
+    text: "This node checks the login as for a real client, but opens no session.",
     fields: [
       { name: "user", label: "User" },
       { name: "password", label: "Password or token", type: "password" },
@@ -60,7 +60,7 @@ const tryLogin = (done) =>
         ],
       },
     ],
-    verb: "Try",
+    verb: "Test",
     async run(values) {
       showOutcome(await post("auth/try", Object.fromEntries(Object.entries(values).filter(([, value]) => value))));
       done();
@@ -71,18 +71,18 @@ const tryLogin = (done) =>
 const refresh = (done) =>
   ask({
     title: "Refresh the sources",
-    text: "All nodes empty their caches, and fetch the rights of connected clients again.",
+    text: "All nodes clear their caches, and fetch the permissions of connected clients again.",
     fields: [{ name: "user", label: "User", example: "all users" }],
     verb: "Refresh",
     async run({ user }) {
       /** @type {{nodes: {failed: number | null}[], unreachable: Unreachable[]}} */
       const { nodes, unreachable } = await post("auth/refresh", user ? { user } : {});
       done();
-      const outcome = `The caches of ${count(nodes.length, "node")} are emptied.`;
+      const outcome = `The caches of ${count(nodes.length, "node")} are cleared.`;
       const failed = sum(nodes.map((node) => node.failed ?? 0));
       const notes = [
-        failed > 0 && note("warn", `${count(failed, "client keeps", "clients keep")} earlier rights: a source fails.`),
-        nodes.some((node) => node.failed === null) && note("warn", "Some rights are still being fetched."),
+        failed > 0 && note("warn", `${count(failed, "client keeps", "clients keep")} previous permissions: a source is failing.`),
+        nodes.some((node) => node.failed === null) && note("warn", "Some permissions are still being fetched."),
         ...unreachable.map((node) => note("warn", name(node.name), `: ${node.reason}.`)),
       ].filter(Boolean);
       if (notes.length === 0) return outcome;
@@ -98,20 +98,20 @@ export const sources = ({ nodes, unreachable, keys }, done) => {
   const failing = distinct(rows.filter(({ state }) => state === "down" || state === "failing"));
   return {
     said: failing
-      ? `${count(failing, "identity source fails", "identity sources fail")}.`
-      : `${count(distinct(rows), "identity source is", "identity sources are")} configured.`,
-    about: prose("Each node asks its `[[auth.source]]` in this order, after its own users."),
+      ? `${count(failing, "auth source is failing", "auth sources are failing")}.`
+      : `${count(distinct(rows), "auth source is", "auth sources are")} configured.`,
+    about: prose("Each node queries its `[[auth.source]]` in this order, after the built-in users."),
     add: h(
       "div",
       { class: "actions" },
       action("Refresh…", () => refresh(done)),
       action("Add a source…", () => addEntry("auth.source", done)),
-      action("Try a login…", () => tryLogin(done), "main"),
+      action("Test a login…", () => tryLogin(done), "main"),
     ),
     rows: [
       missing(unreachable, "sources"),
       table(
-        "Identity sources",
+        "Auth sources",
         [
           ["Source", "wrap"],
           ["Node", "w2"],

@@ -55,11 +55,11 @@ function alarmItem(alarm) {
 
 /** @param {Alarm[]} alarms */
 function verdict(alarms) {
-  if (alarms.length === 0) return "No alarms. All is well.";
+  if (alarms.length === 0) return "No alarms. The cluster is healthy.";
   const critical = alarms.filter(({ severity }) => severity === "critical").length;
   const warnings = alarms.length - critical;
   const parts = [critical && count(critical, "critical alarm"), warnings && count(warnings, "warning")];
-  return `${parts.filter(Boolean).join(" and ")} ${alarms.length === 1 ? "needs" : "need"} a look.`;
+  return `${parts.filter(Boolean).join(" and ")} ${alarms.length === 1 ? "needs" : "need"} attention.`;
 }
 
 /** @type {import("../main.js").Page["mount"]} */
@@ -75,7 +75,7 @@ export function mount(root, signal) {
       prose(text),
     ]);
     const about = hint(
-      "Each node checks its peers, disk, certificates, limits and losses. An alarm ends by itself when its cause does.",
+      "Each node checks its peers, disk, certificates, limits and drops. An alarm clears automatically when its cause is resolved.",
     );
     show(
       root,

@@ -78,7 +78,7 @@ function verdict(bridges) {
   for (const [state, one, many] of TROUBLES) {
     const found = bridges.filter((bridge) => statesOf(bridge).includes(state));
     if (found.length === 0) continue;
-    const waiting = count(sum(found.map(backlog)), "message waits", "messages wait");
+    const waiting = count(sum(found.map(backlog)), "message is queued", "messages are queued");
     return [
       names(found.map((bridge) => bridge.name)),
       ` ${found.length === 1 ? one : many}.`,
@@ -86,7 +86,7 @@ function verdict(bridges) {
     ];
   }
   const failed = sum(bridges.map((bridge) => bridge.failed ?? 0));
-  const aside = failed > 0 ? ` ${count(failed, "message is", "messages are")} set aside.` : "";
+  const aside = failed > 0 ? ` ${count(failed, "message is", "messages are")} dead-lettered.` : "";
   return `${count(bridges.length, "bridge is", "bridges are")} connected.${aside}`;
 }
 
@@ -104,7 +104,7 @@ function orderButtons(bridge, refresh) {
       const queued = retried > 0 ? ` ${count(retried, "message is", "messages are")} queued again.` : "";
       if (!done)
         throw new Error(
-          `The order is not complete: a node does not answer, or a queue is full or between two nodes.${dropped}${queued}`,
+          `The action is not complete: a node does not respond, or a queue is full or is moving between nodes.${dropped}${queued}`,
         );
       return h("span", name(bridge.name), ` ${result}.${dropped}${queued}`);
     };
@@ -128,18 +128,18 @@ function orders(bridge, refresh) {
   return [
     (states.includes("connected") || states.includes("retrying")) &&
       order("Pause", "is paused", {
-        text: "Nothing passes until it is resumed. Its queue goes on filling, up to its limit.",
+        text: "Nothing is sent or received until it is resumed. Its queue keeps filling, up to its limit.",
       }),
-    states.includes("paused") && order("Resume", "is resumed", { text: "It connects again, and sends its backlog." }),
+    states.includes("paused") && order("Resume", "is resumed", { text: "It reconnects and sends its backlog." }),
     states.includes("retrying") &&
-      order("Skip", "sets its failing messages aside", {
+      order("Skip", "dead-letters its failing messages", {
         title: ["Skip the failing messages of ", name(bridge.name), "?"],
         text: "They become dead letters, and those behind them are sent.",
       }),
     options.length > 0 &&
       order("Move", "is moved", {
-        text: "Its workers take their queues along. Messages in flight may be sent twice. They stay there, and are no longer spread out.",
-        fields: [{ name: "node", label: "To the node", options }],
+        text: "Its workers take their queues along. Messages in flight may be sent twice. They stay there, and are no longer rebalanced.",
+        fields: [{ name: "node", label: "Target node", options }],
       }),
     order("Purge", "is purged", {
       text: `Its whole backlog, now ${count(backlog(bridge), "message")}, is dropped. This cannot be undone.`,
@@ -230,7 +230,7 @@ function section(bridge, keys, refresh) {
       ]),
     table(`Workers of ${bridge.name}`, COLUMNS, rows),
     errors(bridge.workers),
-    bridge.differs.length > 0 && note("warn", "It is missing or configured otherwise at ", names(bridge.differs), "."),
+    bridge.differs.length > 0 && note("warn", "It is missing or configured differently on ", names(bridge.differs), "."),
     bridge.type === "removed" && hint("No node runs this bridge. Configure it again to send its backlog, or purge it."),
     deadLetters(bridge, refresh),
   );
@@ -247,7 +247,7 @@ const firstSteps = () =>
     ),
     hint(
       prose(
-        "Either one is set up for all nodes at once, here or with `flockmq config apply`. `docs/bridges.md` has examples.",
+        "Either one is set up for all nodes at once, here or with `flockmq config apply`. The manual has examples.",
       ),
     ),
   );
@@ -260,7 +260,7 @@ export function mount(root, signal) {
   function render() {
     const bridges = listed.value?.bridges;
     const about = hint(
-      "Bridges and webhooks connect other systems. A message waits until its target has acknowledged it.",
+      "Bridges and webhooks connect other systems. A message stays queued until its target has acknowledged it.",
     );
     const add = h(
       "div",

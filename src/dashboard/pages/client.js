@@ -70,32 +70,32 @@ async function load(client) {
 function verdict({ sessions: [session], history }) {
   if (!session) {
     const last = history.events.at(-1);
-    if (!last) return [" is not known.", "No node that answers has a session of this name, or remembers one."];
+    if (!last) return [" is not known.", "No responding node has a session with this client ID, or remembers one."];
     const when = `${duration((history.now_ms - last.at_ms) / 1000)} ago`;
     return [
       last.kind === "refused" ? ` was refused ${when}.` : ` was last seen ${when}.`,
-      "No node that answers has a session for it.",
+      "No responding node has a session for it.",
     ];
   }
   const { queued, queued_max: queuedMax, in_flight: inFlight, slow_seconds: slowSeconds } = session;
-  const waiting = `${count(queued, "message waits", "messages wait")} for it.`;
+  const waiting = `${count(queued, "message is queued", "messages are queued")} for it.`;
   const full = queued >= queuedMax && prose("Its queue is full, so messages are dropped: see `mqtt.max_queue`.");
   if (!session.connected) {
     const expiry =
-      session.expires_in_seconds === null ? "does not expire" : `ends in ${duration(session.expires_in_seconds)}`;
+      session.expires_in_seconds === null ? "does not expire" : `expires in ${duration(session.expires_in_seconds)}`;
     return [
-      ` has been away for ${duration(session.away_seconds ?? 0)}.`,
+      ` has been offline for ${duration(session.away_seconds ?? 0)}.`,
       [queued > 0 && waiting, ` Its session ${expiry}. `, full],
     ];
   }
   if (typeof slowSeconds === "number") {
-    const behind = `It has been behind for ${duration(slowSeconds)}, with ${count(inFlight, "message")} not acknowledged. `;
+    const behind = `It has been behind for ${duration(slowSeconds)}, with ${count(inFlight, "message")} in flight. `;
     return [
       queued ? ` is slow: ${waiting}` : " is slow.",
-      [behind, full || "The next ones are sent as soon as it takes more."],
+      [behind, full || "The next ones are sent as soon as it acknowledges or reads more."],
     ];
   }
-  return [[" is connected at ", name(session.node), "."], full || (queued ? waiting : "No message waits for it.")];
+  return [[" is connected to ", name(session.node), "."], full || (queued ? waiting : "No messages are queued for it.")];
 }
 
 /** @param {Session} session */
@@ -116,9 +116,9 @@ function factsOf({
     ["Address", connection?.address && name(connection.address)],
     ["User", user && name(user)],
     ["MQTT", connection?.version],
-    ["On the way", connection && `${number(inFlight)} of ${number(connection.in_flight_max)}`],
+    ["In flight", connection && `${number(inFlight)} of ${number(connection.in_flight_max)}`],
     ["Queue", !connection && `${number(queued)} of ${number(queuedMax)}`],
-    ["Session kept", expiry === null ? "for ever" : expiry ? duration(expiry) : "no"],
+    ["Session expiry", expiry === null ? "never" : expiry ? duration(expiry) : "at disconnect"],
   ];
   return facts(pairs.filter(([, value]) => value));
 }
@@ -204,23 +204,23 @@ function traffic({ client, sessions, subscriptions, received, sent, history: { n
       ),
       h(
         "section",
-        heading("Sends"),
+        heading("Publishes"),
         table(
-          "Topics that it sends",
+          "Topics that it publishes to",
           [["Topic"], ["Per min", "w1 right"]],
           sends,
-          "The black box has no message from it.",
+          "No message from it is recorded.",
         ),
       ),
     ),
     h(
       "section",
-      heading("The last messages for it"),
+      heading("Recent messages to it"),
       table(
         "Last messages",
         [["Time", "w2"], ["Topic"], ["State", "w2"], ["Why", "ink2 wide-only"]],
         messages,
-        "The black box has no message for it.",
+        "No message for it is recorded.",
       ),
     ),
   ];
@@ -239,7 +239,7 @@ function top(loaded, changed) {
     "div",
     { class: "actions" },
     action("Trace for 5 min", trace),
-    session && action(session.connected ? "Disconnect…" : "End session…", () => kick(session, changed)),
+    session && action(session.connected ? "Disconnect…" : "Delete session…", () => kick(session, changed)),
     banned
       ? action("Lift ban…", () => liftBan(banned.who, changed))
       : action("Ban…", () => ban(`client:${client}`, changed), "danger"),
@@ -251,7 +251,7 @@ function top(loaded, changed) {
     sessions.length > 1 &&
       note(
         "warn",
-        "It has sessions at ",
+        "It has sessions on ",
         names(sessions.map(({ node }) => node)),
         ". They merge when those nodes reach each other.",
       ),

@@ -31,10 +31,10 @@ export function detailsOf({ node, received, received_bytes: receivedBytes, deliv
     h(
       "section",
       { class: "counters" },
-      heading("Messages", ["since its session came to ", name(node)]),
+      heading("Messages", ["since its session arrived on ", name(node)]),
       facts([
-        ["From it", [number(received), h("small", ` (${bytes(receivedBytes)})`)]],
-        ["To it", number(delivered)],
+        ["Received", [number(received), h("small", ` (${bytes(receivedBytes)})`)]],
+        ["Sent", number(delivered)],
         ["Dropped", number(sum(Object.values(dropped)))],
       ]),
       reasons.length > 0 && note("down", `Dropped: ${reasons.join(", ")}.`),

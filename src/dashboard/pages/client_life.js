@@ -23,13 +23,13 @@ const LETTER_WIDTH = 6.6;
 function endOf({ node, reason }) {
   /** @type {Record<string, string[]>} */
   const known = {
-    node_down: ["down", `${node} went silent`],
+    node_down: ["down", `${node} stopped responding`],
     ServerMoved: ["draining", `${node} drained`],
     UseAnotherServer: ["draining", `${node} drained`],
     ServerShuttingDown: ["left", `${node} stopped`],
-    disconnect: ["away", "said goodbye"],
-    KeepAliveTimeout: ["away", "keep alive ran out"],
-    SessionTakenOver: ["arrow", "connected again"],
+    disconnect: ["away", "disconnected normally"],
+    KeepAliveTimeout: ["away", "keep alive timeout"],
+    SessionTakenOver: ["arrow", "reconnected"],
     AdministrativeAction: ["down", "disconnected by an operator"],
   };
   return known[reason ?? ""] ?? ["away", words(reason ?? "")];
@@ -95,7 +95,7 @@ export function life(signal) {
     "section",
     title,
     strip,
-    hint("Messages that wait: the most of each 5 min"),
+    hint("Queue depth (5-minute maximum)"),
     queue.element,
     asTable,
   );
@@ -115,7 +115,7 @@ export function life(signal) {
       .filter((stay) => stay.to > startMs)
       .map((stay) => ({ ...stay, from: Math.max(stay.from, startMs) }));
     const connected = duration(sum(stays.map((stay) => stay.to - stay.from)) / 1000);
-    const summary = `connected ${connected}, at ${count(new Set(stays.map((stay) => stay.node)).size, "node")}`;
+    const summary = `connected ${connected}, on ${count(new Set(stays.map((stay) => stay.node)).size, "node")}`;
     show(title, heading(`Its last ${seconds === 86_400 ? "24 hours" : duration(seconds)}`, summary));
     strip.setAttribute("aria-label", `The client was ${summary}.`);
     const width = strip.clientWidth;
@@ -131,7 +131,7 @@ export function life(signal) {
       history.queue.findLast(({ at_ms: atMs }) => atMs <= ms && ms < atMs + QUEUE_SLOT_MS)?.longest ?? 0;
     const values = [...times.map(valueAt), session?.queued ?? 0];
     queue.update({
-      summary: `At most ${number(Math.max(...values))} messages waited.`,
+      summary: `At most ${number(Math.max(...values))} messages were queued.`,
       times: [...times, nowMs].map((ms) => local(ms) / 1000),
       series: [{ shape: "steps", tone: "warn", values }],
       span: [local(startMs) / 1000, local(nowMs) / 1000],
@@ -142,7 +142,7 @@ export function life(signal) {
       clock(local(stay.from)),
       stay.reason === null ? "–" : `${clock(local(stay.to))}, ${endOf(stay)[1]}`,
     ]);
-    show(asTable, table("Stays at nodes", [["Node"], ["From"], ["Until"]], rows));
+    show(asTable, table("Connections by node", [["Node"], ["From"], ["Until"]], rows));
   }
 
   return { element, update };

@@ -14,7 +14,7 @@ import { busiestView } from "./clients_busiest.js";
 /** @typedef {{client: string, user?: string | null, address?: string | null, node: string, state: string, queued: number, queued_max: number, reason: string | null}} Row */
 /** @typedef {{total: number, counts: Record<string, number>, clients: Row[], next: string | null, unreachable: import("../core/types.js").Unreachable[]}} Found */
 
-const STATES = ["Connected", "Away", "Slow", "Refused"];
+const STATES = ["Connected", "Offline", "Slow", "Refused"];
 
 /** @returns {Promise<Found>} */
 const search = () =>
@@ -54,7 +54,7 @@ function rowOf({ client, user, address, node, state, queued, queued_max: queuedM
       mark(state),
       identity({ client, user, address }),
       h("span", { class: "sr" }, state),
-      h("code", { class: classes("at-node cut", state === "away" && "ink2") }, state === "away" ? "away" : node),
+      h("code", { class: classes("at-node cut", state === "away" && "ink2") }, state === "away" ? "offline" : node),
       reason
         ? h("span", { class: "waiting", title: reason }, h("span", { class: "cut ink2" }, words(reason)))
         : h("span", { class: "waiting" }, figure(queued), queued > 0 && meter(fill, fill >= 1 ? "down" : "warn")),
@@ -73,13 +73,13 @@ function summary(found) {
     const command = `flockmq sub -h ${location.hostname}:1883 -t 'hello/#'`;
     return [
       sentence("No client is connected yet."),
-      hint("Connect a first one:"),
+      hint("Connect one:"),
       h("pre", { class: "command" }, command),
     ];
   }
   const which = parameter("find") && [" with ", name(parameter("find"))];
   return [
-    sentence(count(connected, "client"), which, ` ${connected === 1 ? "is" : "are"} connected, ${number(away)} away.`),
+    sentence(count(connected, "client"), which, ` ${connected === 1 ? "is" : "are"} connected, ${number(away)} offline.`),
     hint(
       slow ? `${count(slow, "is", "are")} slow. ` : "None is slow. ",
       refused
@@ -111,7 +111,7 @@ export function mount(root, signal) {
     { class: "row head", "aria-hidden": true },
     h("span", { class: "grow" }, "Client, user and address"),
     h("span", { class: "at-node" }, "Node"),
-    h("span", { class: "waiting" }, "Waiting"),
+    h("span", { class: "waiting" }, "Queued"),
   );
   const side = h("div", { class: "side", "data-list": true }, top, head, rows);
   const split = h(

@@ -56,8 +56,8 @@ const nodeTable = (nodes) =>
       ["Link"],
       ["Clients", "right"],
       ["Received", "right"],
-      ["Routes behind", "right"],
-      ["Kept for it", "right"],
+      ["Route lag", "right"],
+      ["Spooled", "right"],
     ],
     nodes.map((node) => {
       const { link, lag, unacked } = node.status;
@@ -82,7 +82,7 @@ export function mount(root, signal) {
 
   function render() {
     const { status } = flock;
-    if (!status) return show(text, sentence("The node has not answered yet."));
+    if (!status) return show(text, sentence("The node has not responded yet."));
     const nodes = summaries().filter((node) => node.state !== "left" || node.status.state_for_ms < LEFT_SHOWN_MS);
     const cuts = [status, ...(views.value ?? [])].flatMap((view) =>
       view.nodes.filter((node) => node.link === "down").map((node) => [view.id, node.id].sort().join()),

@@ -29,10 +29,10 @@ export function whoIsBack(nodes, silent) {
   const had = sum(silent.map((node) => node.clients));
   const back = Math.min(had, movedFrom(nodes, silent));
   if (had === 0) return "";
-  if (back === had) return had === 1 ? "Its client is back." : `All ${number(had)} clients are back.`;
-  if (back === 0) return `${count(had, "client is", "clients are")} not back yet.`;
-  if (back > 0.9 * had) return `All but ${count(had - back, "client")} are back.`;
-  return `${number(back)} of ${number(had)} clients are back.`;
+  if (back === had) return had === 1 ? "Its client has reconnected." : `All ${number(had)} clients have reconnected.`;
+  if (back === 0) return `${count(had, "client has", "clients have")} not reconnected yet.`;
+  if (back > 0.9 * had) return `All but ${count(had - back, "client")} have reconnected.`;
+  return `${number(back)} of ${number(had)} clients have reconnected.`;
 }
 
 /**
@@ -68,14 +68,14 @@ function lossStory(nodes, silent, facts) {
           `${members.filter(isServing).length} of ${members.length} nodes live. `,
           h("span", whoIsBack(nodes, silent)),
         )
-      : sentence("Partition suspected: ", who, isOne ? " is" : " are", " out of reach."),
+      : sentence("Partition suspected: ", who, isOne ? " is" : " are", " unreachable."),
     facts,
     note(
       isDown ? "down" : "warn",
-      isDown && h("strong", who, isOne ? " has" : " have", ` been silent for ${silence}. `),
-      isOne ? "It has stopped, or the network to it is cut. " : "They have stopped, or the network is partitioned. ",
-      mayServe && "No client has come over, so they may still be served on the other side. ",
-      kept > 0 && `${count(kept, "message waits", "messages wait")} for ${isOne ? "it" : "them"}. `,
+      isDown && h("strong", who, isOne ? " has" : " have", ` been unresponsive for ${silence}. `),
+      isOne ? "It has stopped, or the network to it is down. " : "They have stopped, or the network is partitioned. ",
+      mayServe && "No client has failed over, so they may still be served on the other side. ",
+      kept > 0 && `${count(kept, "message is queued", "messages are queued")} for ${isOne ? "it" : "them"}. `,
       isDown && (isOne ? "Restart it; if it will not return, forget it." : "Check the network first."),
     ),
     h("div", { class: "actions" }, showNode(first), isOne && isDown && action("Forget it…", () => forget(first))),
@@ -101,7 +101,7 @@ export function story(status, nodes) {
   const serving = nodes.filter(isServing);
   const clients = `${count(sum(serving.map((node) => node.clients)), "client")} connected. `;
   const agreement = status.converged
-    ? "All live nodes agree on who wants what."
+    ? "Routes are in sync."
     : "The nodes are still exchanging routes.";
   const facts = hint(flock.history && clients, serving.length > 1 && agreement);
   const silent = nodes.filter(isSilent);
@@ -109,12 +109,12 @@ export function story(status, nodes) {
     nodes.find((node) => node.state === state),
   );
 
-  if (forgotten) return [sentence("The flock has forgotten ", name(forgotten.name), "."), alarmNote()];
+  if (forgotten) return [sentence("The cluster has forgotten ", name(forgotten.name), "."), alarmNote()];
   if (silent.length) return lossStory(nodes, silent, facts);
   if (draining) {
     return [
       sentence(name(draining.name), " drains: ", drainProgress(draining)),
-      hint("New clients go elsewhere. It stops by itself when nothing is left."),
+      hint("New clients go to other nodes. It stops automatically when it is empty."),
       h("div", { class: "actions" }, showNode(draining)),
     ];
   }
@@ -149,13 +149,13 @@ export function story(status, nodes) {
           "To add a second one, give both a `[cluster]` section with the same `secret`, and this one's address in `cluster.node_address`.",
         );
     return [
-      sentence(`One node, alone and ${status.ready ? "ready" : "not ready"}.`),
+      sentence(`One standalone node, ${status.ready ? "ready" : "not ready"}.`),
       hint(advice),
       alarmNote(),
       joinButton,
     ];
   }
   const alarms = flock.alarms?.alarms.length;
-  const verdict = alarms ? `${count(alarms, "alarm needs", "alarms need")} a look.` : alarms === 0 && "All is well.";
+  const verdict = alarms ? `${count(alarms, "alarm needs", "alarms need")} attention.` : alarms === 0 && "The cluster is healthy.";
   return [sentence(`All ${members.length} nodes live. `, h("span", verdict)), facts, alarmNote() ?? joinButton];
 }

@@ -28,7 +28,7 @@ function verdict(node, nodes) {
   if (state === "draining") return ` drains: ${drainProgress(node)}`;
   if (state === "live") return ` is live, with ${count(node.clients ?? 0, "client")}.`;
   if (state === "down")
-    return ` has been silent for ${duration(status.seen_ms_ago / 1000)}. ${whoIsBack(nodes, [node])}`;
+    return ` has been unresponsive for ${duration(status.seen_ms_ago / 1000)}. ${whoIsBack(nodes, [node])}`;
   if (state === "left") return ` left ${duration(status.state_for_ms / 1000)} ago.`;
   return ` has been ${state} for ${duration(status.state_for_ms / 1000)}.`;
 }
@@ -91,8 +91,8 @@ function describe(node, nodes) {
       ["HTTP", name(status.http || "–")],
       ["Link", status.self ? "this node" : status.link],
       ["Routes", `${number(status.routes)}${status.digest_agrees || isSilent(node) ? "" : ", differ"}`],
-      ["Routes behind", figure(status.lag)],
-      ["Not acknowledged", figure(status.unacked)],
+      ["Route lag", figure(status.lag)],
+      ["Unacknowledged", figure(status.unacked)],
     ]),
   ];
 }
@@ -108,7 +108,7 @@ export function mount(root, signal) {
     show(
       top,
       h("a", { class: "back", href: to("nodes") }, "‹ Nodes"),
-      node ? describe(node, nodes) : sentence("The flock has no node ", name(parameter("node")), "."),
+      node ? describe(node, nodes) : sentence("The cluster has no node ", name(parameter("node")), "."),
       own && h("div", { class: "vitals" }, facts(vitalFacts(own)), listenerTable([own])),
     );
   };

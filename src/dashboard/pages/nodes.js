@@ -25,7 +25,7 @@ async function download(kind, extension, progress) {
   let archive = await post("archives", { kind });
   while (archive.bytes === null) {
     if (archive.error) throw new Failure(409, archive.error);
-    progress("The node writes the file…");
+    progress("The node is writing the file…");
     await sleep(300);
     archive = await get(`archives/${archive.id}`);
   }
@@ -50,7 +50,7 @@ const backUp = () =>
   ask({
     title: "Download a backup",
     text: prose(
-      "The file has the sessions, messages, users, rules, keys and bans of all nodes, with payloads and password hashes. `flockmq backup restore` reads it.",
+      "The file contains the sessions, messages, users, rules, keys and bans of all nodes, with payloads and password hashes. `flockmq backup restore` reads it.",
     ),
     verb: "Download",
     run: (_values, progress) => download("backup", "backup", progress),
@@ -58,14 +58,14 @@ const backUp = () =>
 
 const bundle = () =>
   ask({
-    title: "Download the doctor's bundle",
-    text: "The archive is for a bug report. It has the names, addresses, paths and settings of the nodes, and no secrets or payloads.",
+    title: "Download a support bundle",
+    text: "The archive is for a bug report. It contains the names, addresses, paths and settings of the nodes, but no secrets or payloads.",
     verb: "Download",
     run: (_values, progress) => download("doctor", "tar.gz", progress),
   });
 
 function runDoctor() {
-  const result = h("div", { class: "stack", role: "status" }, hint("The nodes check themselves…"));
+  const result = h("div", { class: "stack", role: "status" }, hint("The nodes are running their checks…"));
   tell("The doctor's findings", result);
   /** @type {Record<string, string>} */
   const tones = { critical: "down", warning: "warn" };
@@ -108,7 +108,7 @@ export function mount(root, signal) {
     const { value, failure } = vitals;
     const actions = [
       button("Run the doctor", runDoctor),
-      action("Doctor's bundle…", bundle),
+      action("Support bundle…", bundle),
       action("Backup…", backUp),
     ];
     const said = h(

@@ -54,7 +54,7 @@ const settingRow = ({ key, values, sources, differs }) => [
   [...values].map(([value, nodes]) =>
     h("div", name(value), values.size > 1 && h("span", { class: "ink2" }, " at ", names(nodes))),
   ),
-  differs ? marked("warning", "differs") : values.size > 1 && h("span", { class: "ink2" }, "each its own"),
+  differs ? marked("warning", "differs") : values.size > 1 && h("span", { class: "ink2" }, "varies by node"),
   h("span", { title: sources.join(", ") }, [...new Set(sources.map((from) => from.replace(/^.*\//, "")))].join(", ")),
 ];
 
@@ -65,7 +65,7 @@ const settingRow = ({ key, values, sources, differs }) => [
 const setLevel = (modules, done) =>
   ask({
     title: "Change the log level",
-    text: "The level holds on all nodes until its time is over, or until a reset or a restart.",
+    text: "The level applies to all nodes until it expires, or until a reset or a restart.",
     fields: [
       { name: "level", label: "Level", value: "debug", options: LEVELS.map((level) => [level, level]) },
       { name: "module", label: "Module", options: ["", ...modules].map((module) => [module, module || "all modules"]) },
@@ -86,7 +86,7 @@ const setLevel = (modules, done) =>
       done();
       return [
         "The log level is set.",
-        unreachable.length > 0 && ` ${count(unreachable.length, "node")} did not answer.`,
+        unreachable.length > 0 && ` ${count(unreachable.length, "node")} did not respond.`,
       ];
     },
   });
@@ -148,7 +148,7 @@ function logSection(logs, done) {
       [
         ["Node", "w2"],
         ["Configured", "w2"],
-        ["For now", "wrap"],
+        ["Override", "wrap"],
         ["File", "wide-only"],
       ],
       rows,
@@ -174,7 +174,7 @@ export function mount(root, signal) {
     const nodes = value?.nodes.length ?? 0;
     const alike =
       nodes === 1
-        ? `${count(all.length, "setting is", "settings are")} in force.`
+        ? `${count(all.length, "setting is", "settings are")} in effect.`
         : `All ${nodes} nodes have the same settings.`;
     const said = differing.length
       ? [
@@ -192,7 +192,7 @@ export function mount(root, signal) {
         h(
           "div",
           sentence(value ? said : "Settings"),
-          hint("Names, addresses and directories are each node's own, and do not count. Secrets are not shown."),
+          hint("Names, addresses and directories differ by design, and are not compared. Secrets are not shown."),
         ),
         value && action("Reload…", () => reload(value.name, configuration.refresh)),
       ),
@@ -233,7 +233,7 @@ export function mount(root, signal) {
     );
   }
 
-  const search = field(signal, "find", { placeholder: "A part of a key", "aria-label": "Find a key" });
+  const search = field(signal, "find", { placeholder: "Part of a key", "aria-label": "Find a key" });
   root.append(
     top,
     h(
@@ -241,7 +241,7 @@ export function mount(root, signal) {
       { class: "paper stack" },
       cluster,
       log,
-      heading("Configuration in force"),
+      heading("Effective configuration"),
       h("div", { class: "filters" }, search, views),
       list,
     ),

@@ -66,11 +66,11 @@ export function managedSection(managed, done) {
     action("Add a rate limit…", () => addEntry("rate_limit", done)),
     action("Edit the limits…", () => editLimits(done)),
   );
-  if (!flock.rights.may_change) return [heading("Cluster configuration"), hint("Only operators see it.")];
+  if (!flock.rights.may_change) return [heading("Cluster-wide configuration"), hint("Only operators see it.")];
   return [
-    heading("Cluster configuration", actions),
+    heading("Cluster-wide configuration", actions),
     table(
-      "Cluster configuration",
+      "Cluster-wide configuration",
       [["Entry"], ["Value", "wide-only"], ["Change", "buttons-cell right"]],
       managed?.entries.map((entry) => entryRow(entry, done)),
       "Nothing is set for the whole cluster yet.",

@@ -26,7 +26,7 @@ function verdict(streams) {
   const unready = streams.filter((stream) => stream.source && !stream.ready).map((stream) => stream.name);
   if (unready.length > 0) return [names(unready), " cannot be read now."];
   const messages = count(sum(streams.map((stream) => stream.messages)), "message");
-  return `${count(streams.length, "stream keeps", "streams keep")} ${messages}.`;
+  return `${count(streams.length, "stream stores", "streams store")} ${messages}.`;
 }
 
 /** @type {(stream: Stream, done: () => unknown) => void} */
@@ -39,7 +39,7 @@ const purge = (stream, done) =>
     async run() {
       const outcome = await post(`streams/${segment(stream.name)}/purge`, {});
       done();
-      if (!outcome.done) throw new Error("the node with the stream has not answered");
+      if (!outcome.done) throw new Error("the node with the stream has not responded");
       return [name(stream.name), " is purged."];
     },
   });
@@ -64,7 +64,7 @@ function section(stream, keys, done) {
       ["Retention", !source ? "–" : ageMax < UNLIMITED_SECONDS ? duration(ageMax) : "unlimited"],
       ["Readers", number(stream.readers)],
     ]),
-    stream.differs.length > 0 && note("warn", "It is missing or configured otherwise at ", names(stream.differs), "."),
+    stream.differs.length > 0 && note("warn", "It is missing or configured differently on ", names(stream.differs), "."),
     !source && hint("No node has this stream any more. Add it again to read its messages, or purge it."),
   );
 }
@@ -76,7 +76,7 @@ export function mount(root, signal) {
   function render() {
     const { value, failure, refresh } = listed;
     const about = hint(
-      prose("A stream keeps messages for subscribers that come later. They read it as `$stream/NAME`."),
+      prose("A stream stores messages so that subscribers can replay them. They read it as `$stream/NAME`."),
     );
     const add = action("Add a stream…", () => addEntry("stream", refresh), "main");
     show(

@@ -69,7 +69,7 @@ function subscriptionRow({
 /** @param {Listed} listed */
 function tally({ subscriptions, next }) {
   const some = `${next || parameter("after") ? "More than " : ""}${count(subscriptions.length, "subscription")}`;
-  return `${some} ${FILTERS.some(([key]) => parameter(key)) ? "found" : "in the flock"}.`;
+  return `${some} ${FILTERS.some(([key]) => parameter(key)) ? "found" : "in the cluster"}.`;
 }
 
 /** @type {import("../main.js").Page["mount"]} */
@@ -87,7 +87,7 @@ export function mount(root, signal) {
     const advice = [
       "Clients that subscribe to ",
       name("$share/GROUP/FILTER"),
-      " form a group. Each message goes to one member, at whichever node.",
+      " form a group. Each message goes to one member, on any node.",
     ];
     show(
       top,
@@ -106,7 +106,7 @@ export function mount(root, signal) {
             heading("Groups"),
             table(
               "Groups",
-              [["Group", "w3"], ["Filter"], ["Members", "w2 right"], ["At nodes", "wide-only"]],
+              [["Group", "w3"], ["Filter"], ["Members", "w2 right"], ["Nodes", "wide-only"]],
               groups.slice(0, 100).map(groupRow),
             ),
           ]

@@ -197,7 +197,7 @@ export function topicTree(signal, changed) {
       h(
         "div",
         { class: "tree-head" },
-        h("span", total ?? "Asking the nodes…"),
+        h("span", total ?? "Loading…"),
         h("span", top && topicRate(top.total.per_second)),
       ),
       problem(branches.failure),
@@ -206,7 +206,7 @@ export function topicTree(signal, changed) {
         top.uncounted > 0 &&
         note(
           "warn",
-          `A node has no room for further live topics: ${count(top.uncounted, "message is", "messages are")} not counted.`,
+          `A node has no room for more live topics: ${count(top.uncounted, "message is", "messages are")} not counted.`,
         ),
     );
     show(

@@ -126,7 +126,7 @@ export function topicValue(signal) {
     show(
       value,
       heading(
-        held ? "Chosen value" : "Value",
+        held ? "Selected value" : "Value",
         maySee &&
           previous &&
           tabs("value", [
@@ -146,7 +146,7 @@ export function topicValue(signal) {
     const resume = held && button("Follow the latest", () => ((held = null), render()), "small");
     const source = history.stream
       ? ["Earlier messages come from the stream ", name(history.stream), "."]
-      : "The history begins when somebody opens Topics.";
+      : "The history begins when someone opens Topics.";
     show(
       list,
       heading("History", resume ?? count(messages.length, "message")),

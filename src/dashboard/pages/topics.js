@@ -24,7 +24,7 @@ import { topicValue } from "./topic_value.js";
 const removeRetained = (topic, done) =>
   ask({
     title: ["Remove ", name(topic), "?"],
-    text: "All nodes delete the retained message of this topic. Subscribers are not told.",
+    text: "All nodes delete the retained message of this topic. Subscribers are not notified.",
     verb: "Remove",
     danger: true,
     async run() {
@@ -51,7 +51,7 @@ async function removeBranch(topic, done) {
     text: [
       "All nodes delete the retained messages of ",
       name(`${topic}/#`),
-      `, with ${size}. Subscribers are not told. This cannot be undone.`,
+      `, with ${size}. Subscribers are not notified. This cannot be undone.`,
     ],
     verb: `Remove ${number(total)}`,
     danger: true,
@@ -69,7 +69,7 @@ async function removeBranch(topic, done) {
       const silent = step.unreachable.map((node) => node.name);
       return [
         `${count(removed, "retained message is", "retained messages are")} removed.`,
-        step.more && " New ones keep coming.",
+        step.more && " New ones keep arriving.",
         silent.length > 0 && [" Not confirmed by ", names(silent), "."],
       ];
     },
@@ -85,7 +85,7 @@ function topicTitle({ topic, state, messages }, below, changed) {
   const [last, latest, retained] = [topic.lastIndexOf("/") + 1, messages.at(-1), state?.retained];
   const about = state && [
     state.count > 0 && `${count(state.count, "message")} seen, ${topicRate(state.per_second)}. `,
-    latest && `The last came ${duration((state.now_ms - latest.at_ms) / 1000)} ago. `,
+    latest && `The last message arrived ${duration((state.now_ms - latest.at_ms) / 1000)} ago. `,
     retained ? "It has a retained message." : "This topic has no retained message.",
     below &&
       topicsIn(below) > 0 &&
@@ -103,14 +103,14 @@ function topicTitle({ topic, state, messages }, below, changed) {
       "div",
       { class: "actions" },
       action("Publish…", () => publish({ topic, payload: sample?.payload_truncated ? "" : sample?.payload }, changed)),
-      h("a", { class: "button", href: to("why", { topic }) }, "Who gets it?"),
+      h("a", { class: "button", href: to("why", { topic }) }, "Who receives it?"),
       retained &&
         h(
           "span",
           { "data-key": "one" },
           action("Remove…", () => removeRetained(topic, changed), "danger"),
         ),
-      below && below.retained > 0 && action("Remove branch…", prune, "danger"),
+      below && below.retained > 0 && action("Remove subtree…", prune, "danger"),
     ),
   ];
 }

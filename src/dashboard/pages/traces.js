@@ -43,7 +43,7 @@ const askForTrace = () =>
           ["topic", "a topic filter"],
         ],
       },
-      { name: "subject", label: "Its name", required: true },
+      { name: "subject", label: "Client ID or filter", required: true },
       {
         name: "seconds",
         label: "Duration",
@@ -148,9 +148,9 @@ function oneTrace(reading, changed) {
 function allTraces(traces) {
   const running = traces?.filter((trace) => trace.running).length;
   const said =
-    running === undefined ? "Traces" : running ? `${count(running, "trace runs", "traces run")}.` : "No trace runs.";
+    running === undefined ? "Traces" : running ? `${count(running, "trace is running", "traces are running")}.` : "No trace is running.";
   const about = flock.rights.may_change
-    ? "A trace follows one client or topic over all nodes. It can be read for an hour after its end."
+    ? "A trace follows one client or topic across all nodes. It can be read for an hour after its end."
     : prose(capital(flock.rights.reason ?? ""));
   const rows = traces?.map((trace) => [
     h("a", { href: to("traces", { trace: trace.id }) }, name(trace.client ?? trace.topic)),

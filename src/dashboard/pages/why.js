@@ -19,9 +19,9 @@ import { isGot, isLost, picture } from "./why_picture.js";
 /** @type {Record<string, string>} */
 const LOSSES = {
   queue_full: "its queue is full",
-  offline: "it is away",
-  outbox_full: "it does not read",
-  not_authorized: "a rule denies it",
+  offline: "it is offline",
+  outbox_full: "it is not reading",
+  not_authorized: "an ACL rule denies it",
 };
 
 /**
@@ -31,7 +31,7 @@ const LOSSES = {
  */
 function verdict({ journey: { refused, stops }, bridges, streams }) {
   const nobody = bridges.length + streams.length > 0 ? "No client" : "Nobody";
-  if (refused) return `Nobody gets it: ${refused}.`;
+  if (refused) return `Nobody receives it: ${refused}.`;
   const copies = stops
     .flatMap((stop) => stop.copies)
     .filter(({ outcome }) => outcome !== "passed_over" && outcome !== "own");
@@ -39,26 +39,26 @@ function verdict({ journey: { refused, stops }, bridges, streams }) {
     stops.filter((stop) => stop.way === way).map((stop) => stop.name),
   );
   const rest = [
-    kept.length > 0 && [" It is kept for ", names(kept), "."],
+    kept.length > 0 && [" It is queued for ", names(kept), "."],
     unknown.length > 0 && [" Not known: ", names(unknown), "."],
   ];
   if (copies.length === 0)
     return [
       kept.length + unknown.length
-        ? `${nobody} at the nodes that answer gets it.`
-        : `${nobody} gets it: no subscription matches.`,
+        ? `${nobody} on the responding nodes receives it.`
+        : `${nobody} receives it: no subscription matches.`,
       rest,
     ];
   const [now, lost] = [copies.filter(isGot).length, copies.filter(isLost)];
   const later = copies.length - now - lost.length;
   const unlisted = sum(stops.map((stop) => stop.unlisted));
-  const all = now === 1 ? [name(copies[0].client), " gets it now."] : `All ${number(now)} get it now.`;
+  const all = now === 1 ? [name(copies[0].client), " receives it now."] : `All ${number(now)} receive it now.`;
   const [first] = lost;
   const cause = first && (LOSSES[first.reason ?? ""] ?? words(first.reason ?? "dropped"));
   return [
     now === copies.length
       ? all
-      : `${number(now)} of ${number(copies.length)} ${now === 1 ? "gets" : "get"} it now${later ? `, ${number(later)} later` : ""}.`,
+      : `${number(now)} of ${number(copies.length)} ${now === 1 ? "receives" : "receive"} it now${later ? `, ${number(later)} later` : ""}.`,
     lost.length === 1
       ? [" ", name(first.client), ` does not: ${cause}.`]
       : lost.length > 1 && ` ${number(lost.length)} do not.`,
@@ -76,8 +76,8 @@ function elsewhere({ bridges, streams }) {
     all.map((it, index) => [index > 0 && ", ", h("a", { href: to(page) }, name(it))]);
   return [
     bridges.length > 0 &&
-      hint("Bridges that get it, unless their condition is false: ", links("bridges", bridges), "."),
-    streams.length > 0 && hint("Streams that keep it: ", links("streams", streams), "."),
+      hint("Bridges that receive it, unless their condition is false: ", links("bridges", bridges), "."),
+    streams.length > 0 && hint("Streams that store it: ", links("streams", streams), "."),
   ];
 }
 
@@ -119,7 +119,7 @@ function aboutClient({ journey: { topic }, about }) {
   const notes = about.flatMap((answer) => answer.client?.notes ?? []).map(({ why }) => ` ${capital(why)}`);
   const hasSession = about.some((answer) => answer.client?.session);
   const none = filters.length
-    ? "No subscription of it matches. The marked level is where each parts from the topic."
+    ? "None of its subscriptions matches. The marked level is where each differs from the topic."
     : "It has no subscriptions.";
   return [
     hint(
@@ -127,7 +127,7 @@ function aboutClient({ journey: { topic }, about }) {
         ? ["It subscribes with ", names(copy.filters), "."]
         : hasSession
           ? none
-          : "No node that answers has a session of that name.",
+          : "No responding node has a session with that client ID.",
       notes,
     ),
     !copy && filters.length > 0 && levels(topic, topic, h("span", { class: "ink2" }, "the topic")),
@@ -160,8 +160,8 @@ function suggestions(messages) {
     0,
     3,
   );
-  if (topics.length === 0) return hint("Type a topic above. The answer shows each subscriber at each node.");
-  return topics.map((topic) => h("h2", h("a", { href: to("why", { topic }) }, "Who gets ", name(topic), "?")));
+  if (topics.length === 0) return hint("Type a topic above. The result shows each subscriber on each node.");
+  return topics.map((topic) => h("h2", h("a", { href: to("why", { topic }) }, "Who receives ", name(topic), "?")));
 }
 
 /** @type {import("../main.js").Page["mount"]} */
@@ -203,8 +203,8 @@ export function mount(root, signal) {
     { class: "question" },
     h(
       "label",
-      "Who gets",
-      field(signal, "topic", { placeholder: "a topic", "aria-label": "Who gets the topic" }, ["message"]),
+      "Who receives",
+      field(signal, "topic", { placeholder: "a topic", "aria-label": "Who receives the topic" }, ["message"]),
     ),
     h("label", "from", field(signal, "from", { placeholder: "any client" }, ["message"])),
     h(
@@ -217,7 +217,7 @@ export function mount(root, signal) {
       ]),
     ),
     h("label", "published", when),
-    h("small", { class: "wide-only" }, "Nothing is published by asking."),
+    h("small", { class: "wide-only" }, "This check publishes nothing."),
   );
   const [answer, journey, about, history] = [
     h("div", { class: "stack" }),
@@ -259,9 +259,9 @@ export function mount(root, signal) {
         now && !failure
           ? verdict(now)
           : failure
-            ? "This question has no answer."
+            ? "The check failed."
             : topic() || parameter("message")
-              ? "Asking the nodes…"
+              ? "Loading…"
               : "Why did a message not arrive?";
       show(
         answer,
@@ -281,17 +281,17 @@ export function mount(root, signal) {
 
     below.hidden = !shown;
     const fate = message?.subscribers.find((subscriber) => subscriber.client === parameter("client"));
-    const pastFate = hint(fate ? capital(fate.text) : "The black box lists no copy of this message for it.");
+    const pastFate = hint(fate ? capital(fate.text) : "No delivery of this message to it is recorded.");
     show(
       about,
       parameter("client")
         ? now
           ? aboutClient(now)
           : pastFate
-        : hint("Name a client that is missing above, to see where its filters part from the topic."),
+        : hint("Enter a client that is missing above, to see where its filters differ from the topic."),
     );
     const isOff = past.value?.recorders.every(({ enabled }) => !enabled);
-    const empty = isOff ? prose("The black box is off: see `black_box.enabled`.") : "The black box has none.";
+    const empty = isOff ? prose("Message recording is off: see `black_box.enabled`.") : "None is recorded.";
     const rows = past.value && messages.map(pastRow);
     show(
       history,

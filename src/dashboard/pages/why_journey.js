@@ -59,7 +59,7 @@ async function nodeOf(publisher) {
 function asForwarded(first, hop, copy) {
   const group = first.groups.find(({ share }) => copy.filters.length === 1 && copy.filters[0] === share);
   if (group && group.node !== hop.id) {
-    return { ...copy, outcome: "passed_over", reason: null, why: `the group's turn is with a member at ${group.name}` };
+    return { ...copy, outcome: "passed_over", reason: null, why: `the group's next member is on ${group.name}` };
   }
   return hop.forwarded ? copy : { ...copy, outcome: "not_sent", reason: "not_forwarded", why: hop.why };
 }
@@ -82,7 +82,7 @@ export async function explain({ topic, qos, publisher, client }, progressed) {
 
   /** @type {(hop: Explanation["nodes"][0]) => Stop} */
   const stopOf = (hop) => {
-    const answer = answers.get(hop.id) ?? "it has not answered yet";
+    const answer = answers.get(hop.id) ?? "it has not responded yet";
     const stop = { id: hop.id, name: hop.name, why: hop.why, copies: [], unlisted: 0 };
     if (hop.spooled) return { ...stop, way: "kept" };
     if (typeof answer === "string") return { ...stop, way: "unknown", why: `not known: ${answer}` };

@@ -30,7 +30,7 @@ const ORDER = [
 const WAYS = {
   origin: ["live", "the message starts here"],
   reached: ["live", "forwarded"],
-  kept: ["move dashed", "kept for it"],
+  kept: ["move dashed", "spooled"],
   dropped: ["down dotted", "not reached"],
   skipped: ["ink2 dotted", "not forwarded"],
   unknown: ["ink2 dotted", "not known"],
@@ -63,7 +63,7 @@ function copyRow(copy) {
   const remedy =
     reason === "queue_full"
       ? h("a", { href: to("settings", { find: "mqtt.max_queue" }) }, "Raise mqtt.max_queue")
-      : (tone === "warn" || tone === "down") && h("a", { href: to("clients", { client }) }, "Look at the client");
+      : (tone === "warn" || tone === "down") && h("a", { href: to("clients", { client }) }, "Show the client");
   const link = clientLink(client);
   link.classList.add("cut");
   const text = h(
@@ -104,8 +104,8 @@ function rowsOf({ way, why, copies, unlisted }, wanted, onlyLacking) {
   const [got, lost] = [rest.filter(isGot).length, rest.filter(isLost).length];
   const others = rest.length - got - lost + unlisted;
   const parts = [
-    got && `${number(got)} that get it`,
-    lost && `${number(lost)} that lose it`,
+    got && `${number(got)} that receive it`,
+    lost && `${number(lost)} that miss it`,
     others && count(others, "other"),
   ];
   return [
@@ -222,7 +222,7 @@ export function picture({ publisher, refused, stops }, width, wanted) {
       ),
     );
   });
-  const label = `The way of the message over ${count(stops.length, "node")}. The list that follows has the same.`;
+  const label = `The path of the message across ${count(stops.length, "node")}. The following list shows the same.`;
   return [
     svg("svg", { width: endX, height: top, role: "img", "aria-label": label }, shapes),
     tags,

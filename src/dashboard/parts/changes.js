@@ -69,18 +69,18 @@ export const liftBan = (who, done) =>
  * @param {() => unknown} done
  */
 export function kick({ client, connected, subscriptions, queued }, done) {
-  const contents = `${count(subscriptions, "subscription")} and ${count(queued, "waiting message")}`;
+  const contents = `${count(subscriptions, "subscription")} and ${count(queued, "queued message")}`;
   ask({
-    title: [connected ? "Disconnect " : "End the session of ", name(client), "?"],
-    text: connected ? "Its Will is published. The client may reconnect at once." : `This deletes ${contents}.`,
-    fields: connected ? [{ name: "session", type: "checkbox", label: `End its session too, with ${contents}` }] : [],
-    verb: connected ? "Disconnect" : "End session",
+    title: [connected ? "Disconnect " : "Delete the session of ", name(client), "?"],
+    text: connected ? "Its Will is published. The client may reconnect immediately." : `This deletes ${contents}.`,
+    fields: connected ? [{ name: "session", type: "checkbox", label: `Delete its session too, with ${contents}` }] : [],
+    verb: connected ? "Disconnect" : "Delete session",
     danger: true,
     async run(values) {
       const endsSession = !connected || "session" in values;
       await remove(`clients/${segment(client)}`, { session: endsSession || null });
       done();
-      return [name(client), endsSession ? " has no session any more." : " was disconnected."];
+      return [name(client), endsSession ? " no longer has a session." : " was disconnected."];
     },
   });
 }
@@ -104,7 +104,7 @@ const QOS = { name: "qos", label: "QoS", value: "1", options: ["0", "1", "2"].ma
 export const subscribe = (client, done) =>
   ask({
     title: ["Subscribe ", name(client)],
-    text: "The client's own rights and limits apply. It is not told, and gets the retained messages that match.",
+    text: "The client's own permissions and limits apply. It is not notified, and gets the retained messages that match.",
     fields: [{ name: "filter", label: "Topic filter", example: "sensors/+/state", required: true }, QOS],
     verb: "Subscribe",
     async run({ filter, qos }) {
@@ -121,7 +121,7 @@ export const subscribe = (client, done) =>
 export const unsubscribe = ({ client, filter }, done) =>
   ask({
     title: ["Unsubscribe ", name(client), " from ", name(filter), "?"],
-    text: "The client is not told, and may subscribe again.",
+    text: "The client is not notified, and may subscribe again.",
     verb: "Unsubscribe",
     danger: true,
     async run() {
@@ -137,17 +137,17 @@ const PROPERTIES = [
   { name: "response_topic", label: "Response Topic" },
   { name: "correlation_data", label: "Correlation Data" },
   { name: "expiry", label: "Message Expiry, in seconds" },
-  { name: "user", label: "User Properties", type: "textarea", example: "name=value, one on each line" },
+  { name: "user", label: "User Properties", type: "textarea", example: "name=value, one per line" },
 ];
 
 /** @param {Record<string, string>} values The fields of `PROPERTIES`. */
 function propertiesOf({ expiry, user, ...texts }) {
-  if (!/^\d{0,9}$/.test(expiry)) throw new Error("the Message Expiry is a number of seconds, with at most nine digits");
+  if (!/^\d{0,9}$/.test(expiry)) throw new Error("the Message Expiry must be a number of seconds, with at most nine digits");
   const pairs = user
     .split(/\r?\n/)
     .filter(Boolean)
     .map((line) => /^(.*?)=(.*)$/s.exec(line)?.slice(1));
-  if (pairs.includes(undefined)) throw new Error("a User Property has the form `name=value`");
+  if (pairs.includes(undefined)) throw new Error("a User Property must have the form `name=value`");
   const given = Object.entries(texts).filter(([, text]) => text);
   return { ...Object.fromEntries(given), message_expiry: expiry ? Number(expiry) : null, user: pairs };
 }
@@ -184,7 +184,7 @@ export const publish = (preset, done) =>
 export const drain = (node) =>
   ask({
     title: ["Drain ", name(node.name), "?"],
-    text: `The node sends ${count(node.clients ?? 0, "client")} to the other nodes, hands over its sessions, and stops. A drain cannot be called off.`,
+    text: `The node sends ${count(node.clients ?? 0, "client")} to the other nodes, hands over its sessions, and stops. A drain cannot be cancelled.`,
     verb: "Drain",
     danger: true,
     async run() {
@@ -197,7 +197,7 @@ export const drain = (node) =>
 export const forget = (node) =>
   ask({
     title: ["Forget ", name(node.name), "?"],
-    text: "All nodes drop its routes and the messages that they keep for it. Forget only a node that will not return.",
+    text: "All nodes drop its routes and the messages that they have spooled for it. Forget only a node that will not return.",
     verb: "Forget",
     danger: true,
     async run() {

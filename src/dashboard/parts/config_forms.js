@@ -20,7 +20,7 @@ export const NOUNS = {
   bridge: "bridge",
   webhook: "webhook",
   stream: "stream",
-  "auth.source": "identity source",
+  "auth.source": "auth source",
   rate_limit: "rate limit",
 };
 const LIMIT_SECTIONS = ["mqtt", "sessions", "retained", "delayed", "flapping"];
@@ -40,7 +40,7 @@ export const entries = async () => (await get("config/export")).entries;
 function openForm(title, contents, tools, submit) {
   const outcome = h("div", { role: "status", class: "stack" });
   const attempt = async (/** @type {() => Promise<Child>} */ work) => {
-    show(outcome, hint("Asking the node…"));
+    show(outcome, hint("Loading…"));
     show(outcome, await work().catch((error) => problem(failureOf(error))));
     outcome.scrollIntoView({ block: "nearest" });
   };
@@ -125,7 +125,7 @@ async function entryForm(section, entry, preset, done) {
     const value = set.read();
     for (const list of lists) if (list.read().length > 0) value[list.key] = list.read();
     const key = `${section}.${entry ?? value.name ?? "new"}`;
-    if (entry === null && all.some((it) => it.key === key)) throw new Error(`\`${value.name}\` exists already`);
+    if (entry === null && all.some((it) => it.key === key)) throw new Error(`\`${value.name}\` already exists`);
     return { table: value, body: { key, value: toml(value) } };
   };
   const sample = ["bridge", "webhook"].includes(section) ? sampleFields() : null;
@@ -142,7 +142,7 @@ async function entryForm(section, entry, preset, done) {
       const report = await post("config/test", { ...body, ...message, connect: false });
       const failed = steps({ ...report, steps: report.steps.filter((step) => step.error) });
       const record = h("pre", { class: "payload", tabindex: 0 }, new Text(report.record.join("\n")));
-      return [failed, report.record.length > 0 && [hint("The target would get:"), record]];
+      return [failed, report.record.length > 0 && [hint("The target would receive:"), record]];
     };
   }
   const title =

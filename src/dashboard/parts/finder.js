@@ -25,8 +25,8 @@ async function search(text) {
     ...clients.map(({ client }) => ({ kind: "client", label: client, address: to("clients", { find: text, client }) })),
     ...(/^[0-9a-f]{10,}$/.test(text) ? [{ kind: "message", label: text, address: to("why", { message: text }) }] : []),
     { kind: "topic", label: text, address: to("topics", isFilter ? { find: text, live: text } : { topic: text }) },
-    ...(isFilter ? [] : [{ kind: "topics with this part", label: text, address: to("topics", { find: text }) }]),
-    ...(isFilter ? [] : [{ kind: "who gets it?", label: text, address: to("why", { topic: text }) }]),
+    ...(isFilter ? [] : [{ kind: "topics that contain this", label: text, address: to("topics", { find: text }) }]),
+    ...(isFilter ? [] : [{ kind: "who receives it?", label: text, address: to("why", { topic: text }) }]),
   ];
 }
 

@@ -16,10 +16,10 @@ import { hint, name, prose } from "./text.js";
 
 /** The pages of the menu with their titles. A phone shows the first four, and the others under "More". */
 export const MENU = [
-  ["flock", "Flock"],
+  ["flock", "Overview"],
   ["clients", "Clients"],
   ["topics", "Topics"],
-  ["why", "Why not?"],
+  ["why", "Delivery"],
   ["subscriptions", "Subscriptions"],
   ["nodes", "Nodes"],
   ["bridges", "Bridges"],
@@ -59,7 +59,7 @@ function openMenu() {
     "select",
     { onchange: () => (localStorage.setItem(THEME_KEY, theme.value), applyTheme()) },
     [
-      ["", "as the system"],
+      ["", "system setting"],
       ["light", "light"],
       ["dark", "dark"],
     ].map(([value, word]) => h("option", { value }, word)),
@@ -84,7 +84,7 @@ function openMenu() {
         ? button("Stop using the token", () => useToken("").then(() => location.reload()))
         : button("Use a token…", instead(askForToken)),
       button(flock.rights.logged_in ? "Log out" : "Log in…", logOut),
-      button("Keys", instead(listKeys)),
+      button("Shortcuts", instead(listKeys)),
     ),
   );
 }
@@ -107,13 +107,13 @@ function silence() {
   return h(
     "p",
     mark("critical"),
-    h("strong", asked ? name(asked.name) : "The node", failure.status ? " cannot be asked. " : " does not answer. "),
+    h("strong", asked ? name(asked.name) : "The node", failure.status ? " cannot be reached. " : " does not respond. "),
     failure.status > 0 && [prose(capital(failure.message)), " "],
     heardMs > 0 &&
-      h("span", { "aria-hidden": true }, `This picture is ${duration((Date.now() - heardMs) / 1000)} old. `),
+      h("span", { "aria-hidden": true }, `This view is ${duration((Date.now() - heardMs) / 1000)} old. `),
     others?.slice(0, 6).map((node) => {
       const href = failure.status ? to(currentPage(), { at: node.id }) : dashboardOf(node.http);
-      return h("a", { href }, "Ask ", name(node.name));
+      return h("a", { href }, "Try ", name(node.name));
     }),
   );
 }
@@ -171,5 +171,5 @@ export function header(signal) {
   onAddress(signal, [], render);
   prefersDark.addEventListener("change", applyTheme, { signal });
   applyTheme();
-  return [h("header", brand, nav, finder(), h("label", { class: "asked" }, "as ", asked, " sees it"), account), banner];
+  return [h("header", brand, nav, finder(), h("label", { class: "asked" }, "as seen by ", asked), account), banner];
 }

@@ -18,17 +18,17 @@ const PAGES = {
 
 const KEYS = [
   ["/", "Find a client, topic or node"],
-  ["g, then f c t w s n b a", "Go to Flock, Clients, Topics, Why not?, Subscriptions, Nodes, Bridges, Alarms"],
+  ["g, then f c t w s n b a", "Go to Overview, Clients, Topics, Delivery, Subscriptions, Nodes, Bridges, Alarms"],
   ["↑ ↓ ← →", "Move in lists, in the tree and along the time axis"],
   ["Enter", "Open"],
   ["Esc", "Go back"],
-  ["v", "Show pictures as tables too"],
-  ["?", "List the keys"],
+  ["v", "Also show diagrams as tables"],
+  ["?", "List the keyboard shortcuts"],
 ];
 
 export const listKeys = () =>
   tell(
-    "Keys",
+    "Keyboard shortcuts",
     h(
       "dl",
       { class: "keys" },

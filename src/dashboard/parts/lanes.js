@@ -180,14 +180,14 @@ function tables({ times, span, delivered, received, queued, connected, events, l
   const columns = ["Delivered/s", "Received/s", "In queues", "Clients"].map((title) => [title, "right"]);
   const told = events.toSorted((a, b) => a.begun - b.begun).map(({ begun, words }) => [clock(begun * 1000), words]);
   return [
-    heading("The lanes as tables"),
+    heading("The charts as tables"),
     table("Messages and clients", [["Time"], ...columns], rows),
     table("Events", [["Time", "w3"], ["Event"]], told, "No events."),
     table(
-      "Losses",
+      "Drops",
       [["Reason"], ["Messages", "right"]],
       lost.map(({ reason, all }) => [reason, number(all)]),
-      "No losses.",
+      "No drops.",
     ),
   ];
 }
@@ -229,7 +229,7 @@ export function lanes(signal, nodeId) {
       h("h2", "Messages"),
       reading("delivered", value(data.delivered, rate, lately(data.delivered)), "live"),
       reading("received", value(data.received, rate, lately(data.received)), "ink2"),
-      reading("wait in queues", value(data.queued, number)),
+      reading("queued", value(data.queued, number)),
     );
     show(
       readouts[2],
@@ -243,7 +243,7 @@ export function lanes(signal, nodeId) {
     );
     const loss = (/** @type {Prepared["lost"][0]} */ { reason, bars, all }) =>
       reading(reason, number(time === null ? all : (bars[losses.barOf(time)] ?? 0)), `thick ${lossTone(reason)}`);
-    show(readouts[3], h("h2", "Losses"), lost.length ? lost.slice(0, 3).map(loss) : h("div", "none"));
+    show(readouts[3], h("h2", "Drops"), lost.length ? lost.slice(0, 3).map(loss) : h("div", "none"));
   }
 
   function render() {
@@ -269,7 +269,7 @@ export function lanes(signal, nodeId) {
       series: clients.series.length ? clients.series : [{ shape: "line", tone: "live", values: data.connected }],
       annotate: (plot, context) => (bandNames(clients.bands, times)(plot, context), lines(plot, context)),
     });
-    const summary = `Losses: ${count(sum(data.lost.map(({ all }) => all)), "message")}.`;
+    const summary = `Drops: ${count(sum(data.lost.map(({ all }) => all)), "message")}.`;
     charts[2].update({
       ...common,
       summary,
@@ -320,7 +320,7 @@ export function lanes(signal, nodeId) {
       class: "plots",
       tabindex: 0,
       role: "group",
-      "aria-label": "Time lanes. Arrow keys move along the time axis.",
+      "aria-label": "Time charts. Arrow keys move along the time axis.",
       onkeydown,
       onblur: () => moveCursor(null),
     },

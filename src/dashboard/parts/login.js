@@ -28,7 +28,7 @@ export function askForLogin() {
     sentence("Log in"),
     h("label", h("span", "Name"), name),
     h("label", h("span", "Password, token or API key"), secret),
-    hint(prose("A user of `http.users_file` gives a name. A token or an API key needs none.")),
+    hint(prose("A user of `http.users_file` needs a name. A token or an API key needs none.")),
     outcome,
     h("button", { class: "button main" }, "Log in"),
     without,
@@ -36,7 +36,7 @@ export function askForLogin() {
   document.body.replaceChildren(h("main", { class: "login" }, form));
   name.focus();
   get("whoami", {}, { credentials: "omit" }).then(
-    () => show(without, h("a", { href: `./${location.hash}` }, "Go on without a login")),
+    () => show(without, h("a", { href: `./${location.hash}` }, "Continue without logging in")),
     () => without.remove(),
   );
   return new Promise((accepted) => {

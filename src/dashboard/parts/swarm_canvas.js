@@ -115,7 +115,7 @@ function paintLink(pen, { swarms, isCut }, a, b) {
   const isOwn = a.node.status.self;
   if (isServing(b.node) ? isCut(a.node.id, b.node.id) : state === "suspect" && isOwn) {
     pen.stroke("warn", path, { dash: [3, 6] });
-    pen.label(isOwn && status.unacked ? `${number(status.unacked)} kept` : "no link", along(0.5));
+    pen.label(isOwn && status.unacked ? `${number(status.unacked)} spooled` : "no link", along(0.5));
   } else if (isLinked && state === "draining") {
     pen.stroke("move", path);
   } else if (isLinked && state === "joining") {

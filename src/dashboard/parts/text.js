@@ -61,7 +61,7 @@ export const problem = (failure) => failure && note("down", prose(capital(failur
 export function missing(unreachable, things) {
   if (!unreachable?.length) return null;
   const reasons = [...new Set(unreachable.map((node) => node.reason))].join("; ");
-  const rest = ` did not answer, ${unreachable.length === 1 ? "its" : "their"} ${things} are missing `;
+  const rest = ` did not respond, ${unreachable.length === 1 ? "its" : "their"} ${things} are missing `;
   return note("warn", names(unreachable.map((node) => node.name)), rest, h("span", { class: "ink2" }, `(${reasons})`));
 }
 

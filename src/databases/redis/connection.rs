@@ -14,7 +14,7 @@ use crate::{Address, with_tls_hint};
 
 /// A blocking request gets one more second for this many bytes. With a fixed time, a large one could fail for ever.
 const BYTES_PER_SECOND_MIN: u64 = 256 << 10;
-pub(super) const SILENT: &str = "the server does not answer in time";
+pub(super) const SILENT: &str = "the server did not respond in time";
 
 /// A connection that has logged in. After any failure but [`RedisFailure::Refused`] it cannot be used.
 pub struct RedisConnection {
@@ -39,10 +39,10 @@ pub enum RedisFailure {
     #[error("{0}")]
     Login(String),
     /// The response has more than this many bytes.
-    #[error("the answer has more than {} MiB", .0 >> 20)]
+    #[error("the response has more than {} MiB", .0 >> 20)]
     TooLarge(u64),
     /// The server has answered with an error.
-    #[error("{}", explain(.code).unwrap_or_else(|| "the server refuses the command".to_owned()))]
+    #[error("{}", explain(.code).unwrap_or_else(|| "the server refused the command".to_owned()))]
     Refused {
         /// The first word of the error.
         code: String,
@@ -60,7 +60,7 @@ impl RedisConnection {
         let unavailable = |problem: &str| Err(RedisFailure::Unavailable(problem.to_owned()));
         // A former primary goes on answering until it hears of the failover, with data that is then discarded.
         if self.primary.as_ref().is_some_and(|(sentinels, own)| !sentinels.is_primary(own)) {
-            return unavailable("the sentinels name another primary");
+            return unavailable("the sentinels report a different primary");
         }
         let request = command.get_packed_command();
         if let Some((socket, timeout)) = &self.blocking {
@@ -75,8 +75,8 @@ impl RedisConnection {
             Ok(value) => Ok(value),
             Err(_) if response.limit() == 0 => Err(RedisFailure::TooLarge(self.response_bytes_max)),
             Err(error) if error.is_timeout() => unavailable(SILENT),
-            Err(error) if error.is_io_error() => unavailable(&format!("the connection is lost: {error}")),
-            Err(_) => unavailable("the answer is not in the protocol of Redis"),
+            Err(error) if error.is_io_error() => unavailable(&format!("the connection was lost: {error}")),
+            Err(_) => unavailable("the response is not in the Redis protocol"),
         }
     }
 }

@@ -89,7 +89,7 @@ impl RedisConnector {
         if let Some(database) = self.server.database.as_ref().filter(|it| *it != "0") {
             connection.ask(redis::cmd("SELECT").arg(database)).await.map_err(|failure| match failure {
                 _ if failure.is_unexplained() => {
-                    RedisFailure::Login(format!("the server refuses SELECT {database}"))
+                    RedisFailure::Login(format!("the server refused SELECT {database}"))
                 }
                 failure => failure,
             })?;
@@ -97,7 +97,7 @@ impl RedisConnector {
         if let Some(sentinels) = &self.sentinels {
             if !is_primary(&mut connection).await? {
                 return Err(RedisFailure::Unavailable(format!(
-                    "the sentinels name {address}, which is no primary"
+                    "the sentinels report {address}, which is not a primary"
                 )));
             }
             connection.primary = Some((Arc::clone(sentinels), address));
@@ -159,7 +159,7 @@ impl Account {
         // The text of a refusal may quote the password.
         outcome.map(drop).map_err(|failure| match failure {
             _ if failure.is_unexplained() => {
-                RedisFailure::Login("the server refuses the user or password".to_owned())
+                RedisFailure::Login("the server refused the user or password".to_owned())
             }
             failure => failure,
         })

@@ -116,12 +116,12 @@ impl Sentinels {
         let before = self.view.borrow().clone();
         let (after, name) = (before.after(answers), &self.settings.name);
         if let (None, Some(cause)) = (&before.failure, &after.failure) {
-            warn!(name, cause, "no sentinel names the primary of Redis");
+            warn!(name, cause, "no sentinel reports the Redis primary");
         }
         if let (Ok(old), Ok(new)) = (before.address(), after.address())
             && old != new
         {
-            info!(name, old = %old, new = %new, "the sentinels name another primary of Redis");
+            info!(name, old = %old, new = %new, "the sentinels report a different Redis primary");
         }
         self.view.send_replace(after);
     }
@@ -173,8 +173,8 @@ impl View {
     }
 
     fn address(&self) -> Result<Address, RedisFailure> {
-        let cause = || self.failure.as_deref().unwrap_or("they do not answer in time");
-        let unknown = || RedisFailure::Unavailable(format!("no sentinel names the primary: {}", cause()));
+        let cause = || self.failure.as_deref().unwrap_or("they did not respond in time");
+        let unknown = || RedisFailure::Unavailable(format!("no sentinel reports the primary: {}", cause()));
         self.primary.as_ref().map(|it| it.address.clone()).ok_or_else(unknown)
     }
 
@@ -203,7 +203,7 @@ mod tests {
         let named = |port, epoch| Ok(Primary { address: Address { host: "a".to_owned(), port }, epoch });
         let down = || Err("down".to_owned());
         let mut view = View::default().after(vec![down(), down()]);
-        assert_eq!(view.address().unwrap_err().to_string(), "no sentinel names the primary: down; down");
+        assert_eq!(view.address().unwrap_err().to_string(), "no sentinel reports the primary: down; down");
         for (answers, port) in [
             ([named(1, 0), down(), down()], 1),
             ([named(1, 0), named(2, 1), named(1, 0)], 2),

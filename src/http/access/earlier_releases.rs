@@ -17,7 +17,7 @@ pub(crate) fn consequence(state: &State, peer: &NodeStatus) -> Option<&'static s
         return Some("cannot enforce the rules of single users and clients, and denies every action instead");
     }
     let has_hashes = state.broker.admin().access_reload.has_foreign_hashes();
-    has_hashes.then_some("refuses the users whose hashes were imported from another program")
+    has_hashes.then_some("refuses the users whose hashes were imported from another broker")
 }
 
 /// Refuses the first use of `feature` while a member may run an earlier release.

@@ -125,7 +125,7 @@ async fn import(
     let imported = hashes.len();
     catch_up(&state).await?;
     if has_foreign && !access.has_foreign_hashes() {
-        require_upgrade(&state, "the hashes of other programs")?;
+        require_upgrade(&state, "the hashes of other brokers")?;
     }
     let upgraded = require_upgrade(&state, "imported rules and superusers");
     let written = change(&state, |edit| {
@@ -146,7 +146,7 @@ async fn import(
     spread.warn_if(configured.allows_anonymous, ANONYMOUS);
     spread.warn_if(
         is_in_file,
-        "auth.password_file has some of these names too, and wins as long as it has them",
+        "auth.password_file also has some of these names, and takes precedence for them",
     );
     let has_allowing = rules.any(|rule| rule.permission == RulePermission::Allow);
     spread.warn_if(has_allowing && configured.allows_unmatched, ALLOWS_UNMATCHED);
@@ -159,7 +159,7 @@ fn read_sets(given: &[RuleSet]) -> Result<Sets, Refusal> {
         let id = match (user, client_id) {
             (Some(user), None) => RuleSetId::new(RuleSetKind::User, user),
             (None, Some(client_id)) => RuleSetId::new(RuleSetKind::Client, client_id),
-            _ => Err("a rule set has either user or client_id".to_owned()),
+            _ => Err("a rule set must have either user or client_id".to_owned()),
         };
         let (id, known) = (id.map_err(Refusal::wrong)?, sets.len());
         add_set(&mut sets, &id, rules)?;

@@ -19,7 +19,7 @@ use crate::state::State;
 
 /// Longest life of a key with an end: 100 years.
 const SECONDS_MAX: u64 = 3_153_600_000;
-const NO_LOGIN: &str = "this node has no http.users_file, so it also answers requests without a key";
+const NO_LOGIN: &str = "this node has no http.users_file, so it also accepts requests without a key";
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, list, create, revoke);
@@ -112,7 +112,7 @@ async fn list(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result
 #[utoipa::path(post, path = "/api/v1/keys", request_body = NewKey,
     responses(
         (status = 200, description = "The key, with its token.", body = KeyCreated),
-        (status = 409, description = "A key has this name already."),
+        (status = 409, description = "A key with this name already exists."),
         (status = 507, description = "There are too many keys.")))]
 async fn create(
     Shared(state): Shared<State>,
@@ -123,13 +123,15 @@ async fn create(
     check_key_name(&name).map_err(Refusal::wrong)?;
     let parsed: Role = role.parse().map_err(Refusal::wrong)?;
     if seconds.is_some_and(|seconds| !(1..=SECONDS_MAX).contains(&seconds)) {
-        return Err(Refusal::wrong("seconds: a key lasts from a second to 100 years; without it, for ever"));
+        return Err(Refusal::wrong(
+            "seconds: must be from a second to 100 years; omit it for a key that never expires",
+        ));
     }
     let expires_ms = seconds.map(|seconds| clock::unix_ms() + seconds * 1_000);
     let ((token, stored), key) = (ApiKey::new(parsed, expires_ms, rand::random()), entry_key(KEY, &name));
     let created = change(&state, |edit| {
         if edit.has(&key) {
-            let error = format!("the key {name:?} exists already: revoke it, or take another name");
+            let error = format!("the key {name:?} already exists: revoke it, or choose another name");
             return Err(Refusal::new(StatusCode::CONFLICT, error));
         }
         check_room(edit, KEY, 1, API_KEYS_MAX)?;

@@ -45,7 +45,7 @@ pub(super) fn register(routes: &mut Routes) {
 /// The nodes that a change has reached.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub(crate) struct AccessSpread {
-    /// The nodes on which the change is in force, and stored if they have a data directory.
+    /// The nodes on which the change is in effect, and stored if they have a data directory.
     applied: Vec<AppliedNode>,
     /// The nodes that have not confirmed the change.
     pending: Vec<PendingNode>,
@@ -123,11 +123,12 @@ pub(crate) async fn change<T>(
     }
     spread.warn_if(
         state.broker.backups().obstacle().is_some(),
-        "this node waits for a restore, which is refused while there are users or rules",
+        "this node is waiting for a restore, which would be refused if users or rules exist",
     );
     spread.applied.sort_cold_by(|a, b| a.name.cmp(&b.name));
     spread.pending.sort_cold_by(|a, b| a.name.cmp(&b.name));
-    let warning = "this node has met no peer since its start: other nodes get the change when they meet it";
+    let warning =
+        "this node has not reached a peer since it started: other nodes get the change when they connect";
     spread.warn_if(state.cluster.is_some() && peers.is_empty(), warning);
     if !state.changes.has_data_dir {
         let warning = "this node has no data_dir: a restart loses the change, unless a peer still has it";
@@ -139,7 +140,7 @@ pub(crate) async fn change<T>(
 /// Waits for a starting node, which would take an existing name for a new one and does not know its peers.
 pub(crate) async fn catch_up(state: &State) -> Result<(), Refusal> {
     tokio::time::timeout(CATCH_UP_TIME_MAX, state.broker.caught_up()).await.map(drop).map_err(|_| {
-        let error = "this node has not caught up with its peers yet: try again, or ask another node";
+        let error = "this node has not caught up with its peers yet: try again, or use another node";
         Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error)
     })
 }
@@ -167,14 +168,13 @@ fn obstacle(peer: &NodeStatus, confirmation: Confirmation) -> Option<String> {
     Some(match (confirmation, peer.state) {
         (Confirmation::Given, _) => return None,
         (Confirmation::Unsupported, _) => {
-            "it runs an earlier release, which never gets users, rules or keys \
-                                           from the API: upgrade it"
+            "it runs an earlier release, which does not receive built-in users, rules or keys: upgrade it"
                 .to_owned()
         }
         (Confirmation::Awaited, "down") => "it is down, and gets the change when it returns".to_owned(),
         (Confirmation::Awaited, "left") => "it has left, and gets the change if it returns".to_owned(),
         (Confirmation::Awaited, _) => format!(
-            "it has not confirmed within {} s: it is slow, cut off or cannot write, and gets the change later",
+            "it did not confirm within {} s: it is slow, is unreachable or cannot write, and gets the change later",
             CONFIRMATION_TIME_MAX.as_secs()
         ),
     })
@@ -205,7 +205,10 @@ pub(crate) fn check_room(edit: &AccessEdit<'_>, kind: &str, more: usize, max: us
     if more == 0 || edit.count(kind) + more <= max {
         return Ok(());
     }
-    Err(Refusal::new(StatusCode::INSUFFICIENT_STORAGE, format!("the API keeps at most {max} {kind}s")))
+    Err(Refusal::new(
+        StatusCode::INSUFFICIENT_STORAGE,
+        format!("there can be at most {max} built-in {kind}s"),
+    ))
 }
 
 pub(crate) fn full(error: TableFull) -> Refusal {

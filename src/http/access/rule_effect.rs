@@ -73,14 +73,14 @@ impl RulePreview {
 
     /// The effect in sentences.
     pub(super) fn sentences(&self) -> Vec<String> {
-        let narrowed = "these subscriptions go on without the denied topics";
-        let again = "; a client that makes one again is refused, unless auth.subscribe is \"filter\"";
+        let narrowed = "these subscriptions continue without the denied topics";
+        let again = "; a client that subscribes to one again is refused, unless auth.subscribe is \"filter\"";
         let narrowed = list(&self.effect.narrowed).map(|list| format!("{narrowed}: {list}{again}"));
-        let ended = list(&self.effect.ended).map(|list| format!("these subscriptions end: {list}"));
+        let ended = list(&self.effect.ended).map(|list| format!("these subscriptions are removed: {list}"));
         let unknown = self
             .unreachable
             .iter()
-            .map(|it| format!("the subscribers at {} are not listed: {}", it.name, it.reason));
+            .map(|it| format!("the subscribers on {} are not listed: {}", it.name, it.reason));
         narrowed.into_iter().chain(ended).chain(unknown).collect()
     }
 }

@@ -25,8 +25,8 @@ use crate::state::State;
 /// Rows of a page without `limit`: more than earlier releases had rules, because their clients read only one page.
 const PAGE_ROWS_DEFAULT: usize = 2 * RULES_MAX;
 
-pub(super) const ALLOWS_UNMATCHED: &str = "this node also allows everything that no rule matches: auth.no_match = \"deny\" \
-                                           or a last rule, `flockmq rules add deny --priority 1000`, ends that";
+pub(super) const ALLOWS_UNMATCHED: &str = "this node also allows everything that no rule matches: to change that, \
+     set auth.no_match = \"deny\" or add a final rule with `flockmq rules add deny --priority 1000`";
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, list, add, remove);
@@ -51,7 +51,7 @@ struct RuleList {
     no_match: RulePermission,
 }
 
-/// An access rule of the API. An empty list matches everything.
+/// An access built-in rule. An empty list matches everything.
 #[derive(Serialize, ToSchema)]
 struct RuleRow {
     /// The id: 8 hexadecimal digits. The imported rules of a user or client share `user:NAME`, `client:ID` or
@@ -105,7 +105,8 @@ struct RuleChanged {
         ("user" = Option<String>, Query, description = "Only the rules for this one user, and the general ones."),
         ("client_id" = Option<String>, Query, description = "Only the rules for this one client, and the general ones."),
         ("general" = Option<bool>, Query, description = "Only the rules that are not for one user or one client."),
-        ("limit" = Option<usize>, Query, minimum = 1, maximum = 10_000, description = "Most rules of the page. Default 2,000."),
+        ("limit" = Option<usize>, Query, minimum = 1, maximum = 10_000, description = "The maximum number of rules \
+             per page. Default 2,000."),
         ("after" = Option<String>, Query, description = "The `next` of the previous page.")),
     responses((status = 200, description = "One page.", body = RuleList)))]
 async fn list(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result<Json<RuleList>, Refusal> {
@@ -114,7 +115,7 @@ async fn list(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result
     let after = query.get("after").map(str::parse::<RuleOrder>).transpose();
     let after = after.map_err(|error| Refusal::wrong(format!("after: {error}")))?;
     let is_general = query.get("general").map_or(Ok(false), str::parse);
-    let is_general = is_general.map_err(|_| Refusal::wrong("general is true or false"))?;
+    let is_general = is_general.map_err(|_| Refusal::wrong("general must be true or false"))?;
     let selection = match (query.get("user"), query.get("client_id")) {
         (None, None) if !is_general => RuleSelection::All,
         (user, client_id) => RuleSelection::Of(user, client_id),
@@ -212,7 +213,7 @@ async fn add(
         } else {
             "that are not for one user or client"
         };
-        let error = format!("the API keeps at most {RULES_MAX} rules {kind}");
+        let error = format!("there can be at most {RULES_MAX} built-in rules {kind}");
         return Err(Refusal::new(StatusCode::INSUFFICIENT_STORAGE, error));
     }
     let shadows = state.readers.read(move || table.shadows(&compiled)).await?;

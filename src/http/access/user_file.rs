@@ -57,7 +57,7 @@ pub struct UserFileContents {
     request_body(content = UserFile, description = "JSON with a file of at most 8 MiB."),
     responses(
         (status = 200, description = "The whole file is valid.", body = UserFileContents),
-        (status = 409, description = "This node is embedded in a program, and reads no such files.")))]
+        (status = 409, description = "This node is embedded in an application, and cannot read such files.")))]
 async fn read(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -65,7 +65,7 @@ async fn read(
 ) -> Result<Json<UserFileContents>, Refusal> {
     allow(&state, &headers)?;
     let lacking =
-        || Refusal::new(StatusCode::CONFLICT, "this node reads no such files: use `flockmq users import`");
+        || Refusal::new(StatusCode::CONFLICT, "this node cannot read such files: use `flockmq users import`");
     let reader = state.user_file_reader.ok_or_else(lacking)?;
     let busy = |_| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "too many files at once");
     let _place = state.examinations.try_acquire().map_err(busy)?;
@@ -73,7 +73,7 @@ async fn read(
     let read = move || {
         let file: UserFile =
             serde_json::from_slice(&body).map_err(|_| r#"expected {"name": "…", "base64": "…"}"#)?;
-        reader(&file, STANDARD.decode(&file.base64).map_err(|_| "base64 is not Base64")?)
+        reader(&file, STANDARD.decode(&file.base64).map_err(|_| "base64 is not valid Base64")?)
     };
     state.readers.read(read).await?.map(Json).map_err(Refusal::wrong)
 }

@@ -24,20 +24,20 @@ use crate::openapi::{Paging, Routes, serve};
 use crate::state::State;
 
 pub(super) const ANONYMOUS: &str =
-    "this node also accepts anonymous clients: auth.allow_anonymous = false ends that";
+    "this node also accepts anonymous clients: set auth.allow_anonymous = false to refuse them";
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, list, add, set_password, remove);
 }
 
-/// A page of the users of the API.
+/// A page of the built-in users.
 #[derive(Serialize, ToSchema)]
 struct UserPage {
     /// The users, sorted by name.
     users: Vec<UserRow>,
     /// The value of `after` for the next page; `null` on the last.
     next: Option<String>,
-    /// The number of all users of the API.
+    /// The number of all built-in users.
     total: usize,
     /// The number of users in the password file of the answering node; `null` without one.
     file_users: Option<usize>,
@@ -80,7 +80,7 @@ struct UserChanged {
     spread: AccessSpread,
 }
 
-/// List the MQTT users of the API.
+/// List the MQTT built-in users.
 #[utoipa::path(get, path = "/api/v1/users",
     params(Paging, ("name" = Option<String>, Query, description = "A part of the name, or a pattern with `*` and `?`."),
         ("files" = Option<bool>, Query, description = "Whether to list the users of this node's password files too.")),
@@ -88,7 +88,7 @@ struct UserChanged {
 async fn list(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result<Json<UserPage>, Refusal> {
     let query = parse_query(query.as_deref(), &["name", "files", "limit", "after"])?;
     let has_files = query.get("files").map_or(Ok(false), str::parse);
-    let has_files = has_files.map_err(|_| Refusal::wrong("files is true or false"))?;
+    let has_files = has_files.map_err(|_| Refusal::wrong("files must be true or false"))?;
     let pattern = query.get("name").map(Pattern::parse).transpose();
     let pattern = pattern.map_err(|error| Refusal::wrong(format!("name: {error}")))?;
     let (limit, after) = (page(&query)?.limit(), query.get("after").unwrap_or_default().to_owned());
@@ -133,7 +133,7 @@ async fn list(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result
 #[utoipa::path(post, path = "/api/v1/users", request_body = UserPassword,
     responses(
         (status = 200, description = "The user is added.", body = UserChanged),
-        (status = 409, description = "The user exists already, perhaps in the password file."),
+        (status = 409, description = "The user already exists, possibly in the password file."),
         (status = 507, description = "There are too many users.")))]
 async fn add(
     Shared(state): Shared<State>,
@@ -147,7 +147,8 @@ async fn add(
     let key = entry_key(USER, &user);
     let added = change(&state, |edit| {
         if edit.has(&key) {
-            let error = format!("the user {user:?} exists already: `flockmq users passwd` sets a password");
+            let error =
+                format!("the user {user:?} already exists: `flockmq users passwd` changes its password");
             return Err(Refusal::new(StatusCode::CONFLICT, error));
         }
         check_room(edit, USER, 1, MANAGED_USERS_MAX)?;
@@ -162,7 +163,7 @@ async fn add(
 #[utoipa::path(post, path = "/api/v1/users/password", request_body = UserPassword,
     responses(
         (status = 200, description = "The password is set.", body = UserChanged),
-        (status = 404, description = "The API has no such user.")))]
+        (status = 404, description = "There is no such built-in user.")))]
 async fn set_password(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -183,7 +184,7 @@ async fn set_password(
     params(("name" = String, Query, description = "The user name.")),
     responses(
         (status = 200, description = "The user is removed.", body = UserChanged),
-        (status = 404, description = "The API has no such user.")))]
+        (status = 404, description = "There is no such built-in user.")))]
 async fn remove(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -248,7 +249,7 @@ fn changed(state: &State, user: String, mut spread: AccessSpread) -> Json<UserCh
 }
 
 fn in_file(user: &str) -> Refusal {
-    Refusal::new(StatusCode::CONFLICT, format!("the user {user:?} exists already in auth.password_file"))
+    Refusal::new(StatusCode::CONFLICT, format!("the user {user:?} already exists in auth.password_file"))
 }
 
 /// The error for a name that the API does not have.

@@ -24,7 +24,7 @@ pub struct Finding {
     pub check: String,
     /// The weight.
     pub severity: Severity,
-    /// The name of the node that was checked, with its short id if the name is shared; empty for the flock as a whole.
+    /// The name of the node that was checked, with its short id if the name is shared; empty for the cluster as a whole.
     pub node: String,
     /// The peer, key, listener or alarm concerned; often empty.
     pub subject: String,

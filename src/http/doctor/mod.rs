@@ -31,7 +31,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Differences between two clocks that are a warning, and that are critical.
 const SKEW_WARNING_MS: u64 = 1_000;
 const SKEW_CRITICAL_MS: u64 = 60_000;
-const UPGRADE: &str = "Finish the upgrade: restart the older nodes with the new program, one at a time.";
+const UPGRADE: &str = "Finish the upgrade: restart the older nodes with the new binary, one at a time.";
 
 /// The checks that need the node's configuration.
 pub trait Examiner: Send + Sync + 'static {
@@ -91,7 +91,7 @@ pub(super) fn register(routes: &mut Routes) {
     serve!(routes, diagnose);
 }
 
-/// Check the limits, disks, certificates, ports, clocks, versions, settings, identity sources and bridges of all nodes.
+/// Check the limits, disks, certificates, ports, clocks, versions, settings, auth sources and bridges of all nodes.
 #[utoipa::path(get, path = "/api/v1/doctor", params(Scope),
     responses((status = 200, description = "The findings, each with a remedy.", body = Diagnosis)))]
 async fn diagnose(
@@ -163,7 +163,7 @@ async fn examine_peers(state: &State, audience: &Audience) -> (Vec<ExaminedNode>
         }
     }
     for Unreachable { id, name, reason, .. } in unreachable {
-        let text = format!("The node has not checked itself: {reason}.");
+        let text = format!("The node did not run its checks: {reason}.");
         let remedy = "Run `flockmq doctor --config FILE` on its machine.";
         findings.push(Finding::new("node", Severity::Critical, text, remedy).at(&labels.of(id, &name)));
     }
@@ -196,7 +196,7 @@ fn compare_clocks(own: &str, peer: &ExaminedNode, asked_ms: u64, answered_ms: u6
     let severity = if skew_ms < SKEW_CRITICAL_MS { Severity::Warning } else { Severity::Critical };
     let skew = humantime::format_duration(Duration::from_secs(skew_ms.saturating_add(500) / 1_000));
     let text = format!("The clock is {skew} {side} that of {own}, so the two disagree about expiry times.");
-    Finding::new("clock", severity, text, "Synchronize both machines by NTP: `timedatectl set-ntp true`.")
+    Finding::new("clock", severity, text, "Synchronize both machines with NTP: `timedatectl set-ntp true`.")
 }
 
 fn examine_minority_wait(state: &State) -> Option<Finding> {

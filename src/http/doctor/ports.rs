@@ -10,11 +10,11 @@ use crate::node_labels::NodeLabels;
 
 /// Most addresses of seeds that are tried besides those of the peers.
 const SEEDS_MAX: usize = 64;
-const OPEN_TCP: &str = "Start that node, or let TCP through to that port. It needs a `cluster.advertise` that its \
-                        peers reach.";
+const OPEN_TCP: &str = "Start that node, or allow TCP to that port. It needs a `cluster.advertise` that its peers \
+     can reach.";
 const MATCH_PROOF: &str = "Give both nodes the same secret and `cluster.name`, or certificates that the other trusts, \
                            and check that the address is a cluster port.";
-const OPEN_UDP: &str = "Let UDP through between the cluster ports, both ways.";
+const OPEN_UDP: &str = "Allow UDP between the cluster ports in both directions.";
 
 pub(super) async fn examine(cluster: Option<&Cluster>) -> Vec<Finding> {
     let Some(cluster) = cluster else { return Vec::new() };
@@ -29,8 +29,8 @@ pub(super) async fn examine(cluster: Option<&Cluster>) -> Vec<Finding> {
     );
     let mut findings: Vec<Finding> = of_peers.into_iter().chain(of_seeds).flatten().collect();
     if findings.is_empty() && !peers.is_empty() {
-        findings.push(Finding::passed("tcp", "Every peer takes a new connection.".to_owned()));
-        findings.push(Finding::passed("udp", "The gossip of every peer arrives.".to_owned()));
+        findings.push(Finding::passed("tcp", "Every peer accepts a new connection.".to_owned()));
+        findings.push(Finding::passed("udp", "Gossip arrives from every peer.".to_owned()));
     }
     findings
 }
@@ -40,18 +40,19 @@ async fn of_peer(cluster: &Cluster, peer: &NodeStatus, labels: &NodeLabels) -> O
     let problem = match ports.identify(address).await {
         Ok(id) if id == peer.id => {
             let seconds = ports.gossip_overdue(peer.id)?.as_secs();
-            let text = format!("{name} answers TCP at {address}, but has sent no gossip for {seconds} s.");
+            let text =
+                format!("{name} responds over TCP at {address}, but has sent no gossip for {seconds} s.");
             return Some(no_gossip(cluster, text).about(&name));
         }
-        Ok(_) => PortProblem::Unreachable("another node answers there".to_owned()),
+        Ok(_) => PortProblem::Unreachable("another node responds at that address".to_owned()),
         Err(problem) => problem,
     };
     let (text, remedy) = match problem {
         PortProblem::Unreachable(why) => {
-            (format!("{name} cannot be reached by TCP at {address}: {why}."), OPEN_TCP)
+            (format!("{name} cannot be reached over TCP at {address}: {why}."), OPEN_TCP)
         }
         PortProblem::Handshake(why) => {
-            (format!("{name} answers at {address}, but the handshake fails: {why}."), MATCH_PROOF)
+            (format!("{name} responds at {address}, but the handshake fails: {why}."), MATCH_PROOF)
         }
     };
     Some(Finding::new("tcp", Severity::Critical, text, remedy).about(&name))
@@ -60,17 +61,17 @@ async fn of_peer(cluster: &Cluster, peer: &NodeStatus, labels: &NodeLabels) -> O
 async fn of_seed(cluster: &Cluster, seed: &str, nodes: &[NodeStatus]) -> Option<Finding> {
     let finding = match cluster.ports().identify(seed).await {
         Ok(id) if nodes.iter().any(|node| node.id == id) => return None,
-        Ok(_) => no_gossip(cluster, format!("The seed {seed} answers TCP, but has sent no gossip.")),
+        Ok(_) => no_gossip(cluster, format!("The seed {seed} responds over TCP, but has sent no gossip.")),
         Err(problem) => {
             let has_joined = nodes.iter().any(|node| !node.is_self && node.state == "live");
             let severity = if has_joined { Severity::Warning } else { Severity::Critical };
             let (text, remedy) = match problem {
                 PortProblem::Unreachable(why) => (
-                    format!("The seed {seed} cannot be reached by TCP: {why}."),
-                    format!("{OPEN_TCP} If it is gone for good, remove it from `cluster.node_address`."),
+                    format!("The seed {seed} cannot be reached over TCP: {why}."),
+                    format!("{OPEN_TCP} If it is permanently gone, remove it from `cluster.node_address`."),
                 ),
                 PortProblem::Handshake(why) => (
-                    format!("The seed {seed} answers, but the handshake fails: {why}."),
+                    format!("The seed {seed} responds, but the handshake fails: {why}."),
                     MATCH_PROOF.to_owned(),
                 ),
             };
@@ -83,9 +84,7 @@ async fn of_seed(cluster: &Cluster, seed: &str, nodes: &[NodeStatus]) -> Option<
 fn no_gossip(cluster: &Cluster, text: String) -> Finding {
     match cluster.keyring().certificates() {
         // Gossip travels in TLS connections, which the other node dials.
-        Some(_) => {
-            Finding::new("tcp", Severity::Warning, text, "Let TCP through to this node's cluster port.")
-        }
+        Some(_) => Finding::new("tcp", Severity::Warning, text, "Allow TCP to this node's cluster port."),
         None => Finding::new("udp", Severity::Warning, text, OPEN_UDP),
     }
 }

@@ -47,10 +47,9 @@ impl Owners {
         match segment {
             "users" => Ok(Self(RuleSetKind::User, "username")),
             "clients" => Ok(Self(RuleSetKind::Client, "clientid")),
-            _ => Err(Refusal::new(
-                StatusCode::NOT_IMPLEMENTED,
-                "there are rules of users, of clients, and of all",
-            )),
+            _ => {
+                Err(Refusal::new(StatusCode::NOT_IMPLEMENTED, "rules exist only for users, clients and all"))
+            }
         }
     }
 
@@ -137,7 +136,7 @@ async fn store(state: &State, sets: Vec<Set>, are_new: bool) -> Answer {
     let stored = change(state, |edit| match sets.iter().find(|(key, _)| are_new && edit.has(key)) {
         Some((key, _)) => Err(Refusal::new(
             StatusCode::CONFLICT,
-            format!("{} has rules already", &key[RULE_SET.len() + 1..]),
+            format!("{} already has rules", &key[RULE_SET.len() + 1..]),
         )),
         None => write_set(edit, sets, upgraded),
     });
@@ -223,7 +222,7 @@ fn shared(registry: &AccessRegistry) -> Vec<(String, ManagedRule)> {
 }
 
 fn read_rules(given: &Value) -> Result<Vec<ImportedRule>, Refusal> {
-    let rules = given["rules"].as_array().ok_or_else(|| Refusal::wrong("rules is a list"))?;
+    let rules = given["rules"].as_array().ok_or_else(|| Refusal::wrong("rules must be a list"))?;
     let read = |(number, rule)| {
         ImportedRule::from_emqx(rule).map_err(|it| Refusal::wrong(format!("rule {number}: {it}")))
     };

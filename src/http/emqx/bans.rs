@@ -60,7 +60,7 @@ async fn add(Shared(state): Shared<State>, headers: HeaderMap, body: Body) -> An
     let seconds = seconds_until(&until)?;
     let ban = BanListing { who: who.to_string(), seconds_left: seconds, reason };
     if state.broker.bans().list(clock::now()).iter().any(|it| it.who == ban.who) {
-        let error = json!({ "code": "ALREADY_EXISTS", "message": format!("{who} is banned already") });
+        let error = json!({ "code": "ALREADY_EXISTS", "message": format!("{who} is already banned") });
         return Ok((StatusCode::BAD_REQUEST, Json(error)).into_response());
     }
     crate::bans::ban(&state, who, seconds, &ban.reason)?;
@@ -84,7 +84,7 @@ async fn lift(
 fn target(kind: &str, who: &str) -> Result<Banned, Refusal> {
     let unknown = || {
         Refusal::wrong(
-            "as is clientid, username, peerhost or peerhost_net; there are no bans by regular expression",
+            "as must be clientid, username, peerhost or peerhost_net; bans by regular expression are not supported",
         )
     };
     let (_, own) = KINDS.iter().find(|(name, _)| *name == kind).ok_or_else(unknown)?;
@@ -109,7 +109,7 @@ fn seconds_until(until: &Value) -> Result<Option<u64>, Refusal> {
         return Ok(None);
     }
     let end = until.as_u64().or_else(|| until.as_str().and_then(unix_seconds));
-    let end = end.ok_or_else(|| Refusal::wrong("until is RFC 3339, seconds since 1970, or infinity"))?;
+    let end = end.ok_or_else(|| Refusal::wrong("until must be RFC 3339, seconds since 1970, or infinity"))?;
     let left = end.checked_sub(clock::unix_ms() / 1_000).filter(|left| 0 < *left);
     left.map(Some).ok_or_else(|| Refusal::wrong("until is in the past"))
 }

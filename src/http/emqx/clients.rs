@@ -46,7 +46,7 @@ async fn list_clients(Shared(state): Shared<State>, RawQuery(query): RawQuery) -
         None => None,
         Some("connected") => Some("true"),
         Some("disconnected") => Some("false"),
-        Some(_) => return Err(Refusal::wrong("conn_state is connected or disconnected")),
+        Some(_) => return Err(Refusal::wrong("conn_state must be connected or disconnected")),
     };
     let narrowed = [
         ("client", pattern(wanted.only("clientid").or(wanted.only("like_clientid")))),
@@ -182,7 +182,7 @@ async fn complete(state: &State, response: Response) -> Result<Value, Refusal> {
         nodes().iter().any(|node| it["id"] == json!(node.id) && matches!(node.state, "down" | "left"))
     };
     if let Some(silent) = rows(&value, "unreachable").iter().find(|it| !is_gone(it)) {
-        let error = format!("the node {} does not answer: {}", silent["name"], silent["reason"]);
+        let error = format!("the node {} does not respond: {}", silent["name"], silent["reason"]);
         return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
     }
     match status {

@@ -36,7 +36,7 @@ pub(crate) const LOGIN: &str = "/api/v5/login";
 pub(crate) const STATUS: &str = "/status";
 
 pub(crate) const NEEDS_LOGIN: &str =
-    "send an API key and its secret by Basic authentication, or the token of /api/v5/login as Bearer";
+    "send an API key and its secret with Basic authentication, or the token of /api/v5/login as Bearer";
 
 /// Room for a bulk publish, or for one payload of 6 MiB in Base64.
 pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;
@@ -76,8 +76,8 @@ pub(crate) fn router() -> Router<State> {
 /// Not 404, which callers take for an object that is gone.
 async fn unsupported(method: Method, uri: Uri) -> Refusal {
     let error = format!(
-        "FlockMQ does not serve {method} /api/v5{}. It has login, status, publish, clients, subscriptions, banned, and the \
-         users and rules of built_in_database; for anything else use /api/v1",
+        "FlockMQ does not serve {method} /api/v5{}. It supports login, status, publish, clients, subscriptions, \
+         banned, and the users and rules of built_in_database; for anything else use /api/v1",
         uri.path()
     );
     Refusal::new(StatusCode::NOT_IMPLEMENTED, error)

@@ -37,7 +37,7 @@ impl Parameters {
         {
             let number = |max| {
                 let number = value.parse().ok().filter(|it| (1..=max).contains(it));
-                number.ok_or_else(|| Refusal::wrong(format!("{name} is a number from 1 to {max}")))
+                number.ok_or_else(|| Refusal::wrong(format!("{name} must be a number from 1 to {max}")))
             };
             match name.as_str() {
                 "page" => this.page = number(usize::MAX / LIMIT_MAX - 1)?,
@@ -45,7 +45,7 @@ impl Parameters {
                 known if names.contains(&known) => this.filters.push((name, value)),
                 _ => {
                     return Err(Refusal::wrong(format!(
-                        "the parameter {name:?} is not supported; there are page, limit, {}",
+                        "the parameter {name:?} is not supported; the parameters are page, limit, {}",
                         names.join(", ")
                     )));
                 }

@@ -94,7 +94,7 @@ fn announcement(state: &State, message: Message) -> Result<Announcement, Refusal
         Some("base64") => {
             BASE64_STANDARD.decode(payload).map_err(|_| Refusal::wrong("payload is not Base64"))?
         }
-        Some(_) => return Err(Refusal::wrong("payload_encoding is plain or base64")),
+        Some(_) => return Err(Refusal::wrong("payload_encoding must be plain or base64")),
     };
     let given = properties.unwrap_or_default();
     let user: Vec<(&str, &str)> =
@@ -107,7 +107,8 @@ fn announcement(state: &State, message: Message) -> Result<Announcement, Refusal
         content_type: given.content_type.as_deref(),
         user: &user,
     };
-    let (qos, retain) = (loose(qos, "qos is 0, 1 or 2")?, loose(retain, "retain is true or false")?);
+    let (qos, retain) =
+        (loose(qos, "qos must be 0, 1 or 2")?, loose(retain, "retain must be true or false")?);
     let announcement = Announcement::new(&topic, payload).and_then(|it| it.at_qos(qos));
     let announcement = announcement
         .and_then(|it| it.retained(retain).with_properties(&properties))

@@ -98,7 +98,7 @@ async fn remove(
 }
 
 async fn store(state: &State, name: String, user: User, is_new: bool) -> Result<Json<Value>, Refusal> {
-    let is_superuser = loose(user.is_superuser, "is_superuser is true or false")?;
+    let is_superuser = loose(user.is_superuser, "is_superuser must be true or false")?;
     let password = Password::parse(user.password.as_bytes()).map_err(Refusal::wrong)?;
     let superuser = match (RuleSetId::new(RuleSetKind::Superuser, &name), is_superuser) {
         (Err(problem), true) => return Err(Refusal::wrong(problem)),

@@ -28,10 +28,10 @@ pub(super) fn register(routes: &mut Routes) {
     serve!(routes, list);
 }
 
-/// The alarms of the flock.
+/// The alarms of the cluster.
 #[derive(Serialize, ToSchema)]
 pub(super) struct AlarmList {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
     /// The name of that node.
     name: String,

@@ -163,7 +163,7 @@ impl Conditions {
             self.holding.insert(alarm.key(), Holding { alarm, since, is_raised });
         }
         for Holding { alarm, .. } in before.into_values().filter(|it| it.is_raised) {
-            let text = format!("The alarm `{}` of {} is over.", alarm.name, alarm.node);
+            let text = format!("The alarm `{}` of {} has cleared.", alarm.name, alarm.node);
             events.extend(alarm.event(now_ms, "alarm_cleared", text));
         }
         (self.holding.values().filter(|it| it.is_raised).map(|it| it.alarm.clone()).collect(), events)
@@ -175,7 +175,7 @@ impl Conditions {
             let name = &peer.name;
             let waiting = match peer.unacked {
                 0 => String::new(),
-                count => format!(" {} has {} for it.", status.name, several(count, "message")),
+                count => format!(" {} has spooled {} for it.", status.name, several(count, "message")),
             };
             if peer.state == "down" {
                 let short = peer.id.short();
@@ -190,16 +190,16 @@ impl Conditions {
                 );
                 found.push(Condition::warning("node_missing", peer, format!("{name} has stopped."), remedy));
             } else if peer.state == "suspect" {
-                let text = format!("{name} does not answer ({}).{waiting}", peer.reason);
-                let remedy = "Check that its process runs and that its cluster port can be reached.";
+                let text = format!("{name} does not respond ({}).{waiting}", peer.reason);
+                let remedy = "Check that its process is running and that its cluster port is reachable.";
                 found.push(Condition::warning("node_suspect", peer, text, remedy));
             } else if peer.state == "live" && !peer.digest_agrees {
                 let stuck = digests.remove(&peer.id).filter(|(digest, _)| *digest == peer.digest);
                 let stuck = stuck.unwrap_or_else(|| (peer.digest.clone(), now));
                 if stuck.1 + ROUTES_STUCK <= now {
-                    let text = format!("{} has other routes of {name} than {name} itself.", status.name);
+                    let text = format!("{} has an outdated replica of the routes of {name}.", status.name);
                     let remedy =
-                        "Subscribers there can miss messages. `flockmq cluster verify` names the routes.";
+                        "Subscribers there can miss messages. `flockmq cluster verify` lists the routes.";
                     found.push(Condition::warning("routes_disagree", peer, text, remedy));
                 }
                 self.digests.insert(peer.id, stuck);
@@ -208,7 +208,7 @@ impl Conditions {
                 found.push(advice(
                     "link",
                     peer,
-                    &format!("{name}, as {} sees it: ", status.name),
+                    &format!("{name}, as seen by {}: ", status.name),
                     &peer.alarm,
                 ));
             }
@@ -217,8 +217,9 @@ impl Conditions {
         if let Some(first) = missing.first() {
             let names: Vec<&str> = missing.iter().map(|node| node.name.as_str()).collect();
             let text =
-                format!("{} cannot reach {}. The network may be split.", status.name, names.join(", "));
-            let remedy = "Check the network between the nodes, and that their processes run. The flock heals by itself.";
+                format!("{} cannot reach {}. The network may be partitioned.", status.name, names.join(", "));
+            let remedy = "Check the network between the nodes, and that their processes are running. The cluster \
+                 recovers automatically.";
             found.push(Condition::warning("partition", first, text, remedy).critical());
         }
     }
@@ -228,7 +229,7 @@ impl Conditions {
         for (level, key, things) in [
             (&metrics.queued, "sessions.max_queued", "queued messages"),
             (&metrics.queued_bytes, "sessions.max_queued_bytes", "bytes in queues"),
-            (&metrics.outbox_bytes, "sessions.max_outbox_memory", "bytes that wait for sockets"),
+            (&metrics.outbox_bytes, "sessions.max_outbox_memory", "bytes in send buffers"),
         ] {
             if level.fullness() == Fullness::Full && 0 < level.get() {
                 let text = format!("{name} has reached its limit with {} {things}.", level.get());
@@ -241,7 +242,7 @@ impl Conditions {
         for (key, count, things) in [
             ("listener.max_connections", refused("connections_max"), "connections"),
             ("sessions.max_connections", refused("node_connections_max"), "connections"),
-            ("listener.max_connect_rate", refused("ServerBusy"), "clients that came too fast"),
+            ("listener.max_connect_rate", refused("ServerBusy"), "clients that exceeded the connection rate"),
             ("retained.max_messages", metrics.retained_refused.get(), "retained messages of other nodes"),
         ] {
             let (known, rose_at) = self.refusals.entry(key).or_default();
@@ -250,7 +251,8 @@ impl Conditions {
             }
             if rose_at.is_some_and(|at| now < at + RECENT) {
                 let text = format!("{name} has refused {things} in the last minute.");
-                let remedy = format!("If the load is wanted, raise `{key}` or the limit that the log names.");
+                let remedy =
+                    format!("If the load is expected, raise `{key}` or the limit that the log names.");
                 found.push(Condition::warning("limit_reached", own, text, remedy).about(key));
             }
         }
@@ -276,7 +278,7 @@ fn of_release(state: &State, peer: &NodeStatus) -> Option<Condition> {
         let is_old =
             state.cluster.as_ref()?.queries().can_operate(peer.id) == Some(false) && peer.state != "left";
         let is_used = || state.cluster_config.as_ref().is_some_and(|it| !it.export().entries.is_empty());
-        (is_old && is_used()).then_some("ignores the cluster configuration")
+        (is_old && is_used()).then_some("ignores the cluster-wide configuration")
     };
     let consequence = earlier_releases::consequence(state, peer).or_else(ignores_config)?;
     let text = format!("{} runs an earlier release, which {consequence}.", peer.name);
@@ -294,44 +296,44 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
     }
     if let Some(problem) = state.broker.storage_obstacle() {
         let text = format!("{lead}{problem}. Messages that need the disk are refused.");
-        let remedy = "Free space on the disk, or repair it. The node then goes on by itself.";
+        let remedy = "Free space on the disk, or repair it. The node then recovers automatically.";
         found.push(Condition::warning("storage_failing", own, text, remedy).critical());
     }
     if let Some(problem) = state.changes.access.as_ref().and_then(|access| access.store_error()) {
         let text = format!("{lead}{problem}. A restart would lose changes of users, rules or keys.");
-        let remedy = "Free space on the disk, or repair it. The node then stores them by itself.";
+        let remedy = "Free space on the disk, or repair it. The node then stores them automatically.";
         found.push(Condition::warning("storage_failing", own, text, remedy).about("access").critical());
     }
     if let Some(reason) = state.broker.backups().obstacle() {
-        let text = format!("{name} takes no clients and runs no bridges until a backup is restored.");
+        let text = format!("{name} accepts no clients and runs no bridges until a backup is restored.");
         let remedy = format!("Its state: {reason}.");
         found.push(Condition::warning("awaiting_restore", own, text, remedy).critical());
     }
     if status.copies.is_below() {
         let text = match (status.copies.present, status.copies.wanted) {
             (present, wanted) if present < wanted => {
-                format!("The sessions of {name} have {present} of {wanted} copies.")
+                format!("The sessions of {name} have {present} of {wanted} replicas.")
             }
-            _ => format!("{name} may have the last copy of a silent node's sessions."),
+            _ => format!("{name} may have the last replica of an unresponsive node's sessions."),
         };
-        let remedy = "Stop no further node. Bring the missing one back, start one more, or give the others \
-                      room on their disks or a higher `sessions.max_copy_bytes`.";
+        let remedy = "Do not stop another node. Bring the missing one back, start a new one, or give the others more \
+             disk space or a higher `sessions.max_copy_bytes`.";
         found.push(Condition::warning("copies_below", own, text, remedy).after(SETTLING));
     }
     if state.cluster.as_ref().is_some_and(|cluster| cluster.standby().shares_zone()) {
-        let text = format!("Copies of the sessions of {name} share a zone, and could be lost together.");
-        let remedy = "Start a node with another `node.zone`, or bring the missing one back.";
+        let text = format!("Replicas of the sessions of {name} share a zone, and could be lost together.");
+        let remedy = "Start a node with a different `node.zone`, or bring the missing one back.";
         found.push(Condition::warning("copies_share_zone", own, text, remedy).after(SETTLING));
     }
     for it in state.changes.identity.iter().flat_map(|it| it.status()).filter(|it| it.state == "down") {
         let text =
-            format!("{lead}the identity source {} is down: {}.", it.name, it.last_error.unwrap_or_default());
+            format!("{lead}the auth source {} is down: {}.", it.name, it.last_error.unwrap_or_default());
         let remedy =
             "Bring it back, or correct its `[[auth.source]]` and reload. `flockmq auth try` tests it.";
         found.push(Condition::warning("auth_source_down", own, text, remedy).about(&it.name).critical());
     }
     for it in state.certificates.concerns() {
-        let remedy = "Replace the files. The node reads new ones by itself within seconds.";
+        let remedy = "Replace the files. The node loads new ones automatically within seconds.";
         let condition = Condition::warning("certificate", own, format!("{lead}{}.", it.text), remedy);
         found.push(condition.about(&it.server).critical_if(it.has_expired));
     }
@@ -341,7 +343,7 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
             true => ("refuses clients", "serve-alone"),
             false => ("serves alone", "forget NODE"),
         };
-        let text = format!("{name} hears no majority of the cluster, and {effect}.");
+        let text = format!("{name} cannot reach a majority of the cluster, and {effect}.");
         let remedy = format!(
             "Repair the network, or start the missing nodes. If they are lost, run `flockmq cluster {command}`."
         );
@@ -350,13 +352,13 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
     if let Some(raft) = state.cluster.as_ref().and_then(|cluster| cluster.raft()) {
         if let Some(reason) = raft.operator().obstacle() {
             let text = format!("{name} has no Raft lease and refuses clients: {reason}.");
-            let remedy = "Bring a majority of the voters back. `flockmq cluster raft status` names them.";
+            let remedy = "Bring a majority of the voters back. `flockmq cluster raft status` lists them.";
             found.push(Condition::warning("raft_no_quorum", own, text, remedy).critical().after(SETTLING));
         }
         if let Some(zone) = raft.operator().majority_zone() {
             let text = format!("Most Raft voters are in the zone `{zone}`. Its loss would end the quorum.");
-            let remedy = "Run nodes with a `data_dir` in three zones, and allow them to vote. \
-                          `flockmq cluster raft status` names the voters.";
+            let remedy = "Run nodes with a `data_dir` in three zones, and allow them to vote. `flockmq cluster raft \
+                 status` lists the voters.";
             found.push(Condition::warning("voters_share_zone", own, text, remedy).after(SETTLING));
         }
         let alarm = raft.operator().alarm();
@@ -390,20 +392,21 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
         let names = fullest.iter().map(shown).collect::<Vec<_>>().join(", ");
         let more = if NAMED_MAX < filling { " and others" } else { "" };
         let excess = state.broker.admin().backlogs.overflow_percent().map_or_else(String::new, |percent| {
-            format!(" The excess is on the disk, and uses {percent} % of the room for it.")
+            format!(" The overflow is on disk, and uses {percent} % of its quota.")
         });
         let text = format!(
             "{name} has {} near or above the limit: {names}{more}.{excess}",
             several(filling as u64, "queue")
         );
-        let remedy = "Bring those clients back, end their sessions if they will not return, or raise the limits: \
-                      `mqtt.max_queue` and `mqtt.max_queue_bytes` if you have set them, else `sessions.max_overflow_bytes`.";
+        let remedy = "Reconnect those clients, delete their sessions if they will not return, or raise the limits: \
+             `mqtt.max_queue` and `mqtt.max_queue_bytes` if you have set them, and otherwise \
+             `sessions.max_overflow_bytes`.";
         found.push(Condition::warning("queue_nearly_full", own, text, remedy));
     }
     let keys = state.changes.configuration.needs_restart();
     if !keys.is_empty() {
-        let text = format!("{name} reads these changed keys only at its start: `{}`.", keys.join("`, `"));
-        let remedy = "Restart the node, or take the change back and run `flockmq reload`.";
+        let text = format!("{name} needs a restart to apply these changed keys: `{}`.", keys.join("`, `"));
+        let remedy = "Restart the node, or revert the change and run `flockmq reload`.";
         found.push(Condition::warning("restart_needed", own, text, remedy));
     }
 }
@@ -413,20 +416,21 @@ fn of_config(own: &NodeStatus, problem: ConfigProblem) -> Condition {
     match problem {
         ConfigProblem::Conflict(revision, cause) => {
             let text = format!(
-                "Concurrent changes of the cluster configuration contradict each other: {cause}. {name} uses revision \
+                "Concurrent changes of the cluster-wide configuration conflict: {cause}. {name} uses revision \
                  {revision}, like all nodes."
             );
-            let remedy = "`flockmq config history` shows the changes. Any further change ends the alarm.";
+            let remedy = "`flockmq config history` shows the changes. Any new change clears the alarm.";
             Condition::warning("config_conflict", own, text, remedy).critical()
         }
         ConfigProblem::NotApplied(cause) => {
-            let text = format!("{name} cannot apply the cluster configuration: {cause}.");
-            let remedy = "Give the node what it lacks, and it tries again by itself. Or remove the entry with `flockmq config unset`.";
+            let text = format!("{name} cannot apply the cluster-wide configuration: {cause}.");
+            let remedy = "Provide what is missing, and the node retries automatically. Or remove the entry with \
+                 `flockmq config unset`.";
             Condition::warning("config_not_applied", own, text, remedy).critical()
         }
         ConfigProblem::Overridden(key, place) => {
             let text =
-                format!("{name} ignores `{key}` of the cluster configuration, because {place} sets it.");
+                format!("{name} ignores `{key}` of the cluster-wide configuration, because {place} sets it.");
             let remedy = format!("Remove it there and reload, or run `flockmq config unset {key}`.");
             Condition::warning("config_overridden", own, text, remedy).about(&key)
         }
@@ -434,8 +438,10 @@ fn of_config(own: &NodeStatus, problem: ConfigProblem) -> Condition {
 }
 
 fn of_seed(own: &NodeStatus, SeedStatus { seed, error, .. }: SeedStatus) -> Option<Condition> {
-    let text =
-        format!("The seed {seed} of {} fails: {}. New and moved nodes may not be found.", own.name, error?);
+    let text = format!(
+        "The seed {seed} of {} is failing: {}. New and moved nodes may not be found.",
+        own.name, error?
+    );
     let remedy =
         "Bring its source back, or correct `cluster.node_address`. `flockmq cluster seeds` shows all seeds.";
     Some(Condition::warning("seed_source_down", own, text, remedy).about(&seed).after(SETTLING))
@@ -453,7 +459,8 @@ fn of_bridge(
             worker.last_error.as_deref().unwrap_or("it has not connected yet")
         );
         let remedy = format!(
-            "Messages wait in its queue. `flockmq bridges test {name}` names the cause; add `--config FILE` if a file has it."
+            "Its messages are being queued. `flockmq bridges test {name}` shows the cause; add `--config FILE` if it \
+             is defined in a file."
         );
         found.push(
             Condition::warning("bridge_down", own, text, remedy).about(name).critical().after(SETTLING),
@@ -470,9 +477,9 @@ fn of_bridge(
         found.push(Condition::warning("bridge_backlog", own, text, remedy).about(name));
     }
     if 0 < *failed {
-        let text = format!("{lead} has set aside {}.", several(*failed, "message"));
+        let text = format!("{lead} has dead-lettered {}.", several(*failed, "message"));
         let remedy = format!(
-            "`flockmq bridges failed {name}` shows their errors. Send them again with `flockmq bridges retry {name}`, or \
+            "`flockmq bridges failed {name}` shows their errors. Retry them with `flockmq bridges retry {name}`, or \
              drop them with `flockmq bridges purge {name} --failed`."
         );
         found.push(Condition::warning("bridge_dead_letters", own, text, remedy).about(name));
@@ -480,10 +487,8 @@ fn of_bridge(
     let orphaned: u64 =
         workers.iter().filter(|it| *configured_workers <= it.number).map(|it| it.queued).sum();
     if 0 < orphaned {
-        let text = format!(
-            "{lead} has {} in a queue that no configured worker sends.",
-            several(orphaned, "message")
-        );
+        let text =
+            format!("{lead} has {} in a queue without a configured worker.", several(orphaned, "message"));
         let remedy = format!(
             "Configure the bridge and its `workers` as before until the queue is empty, or drop it with \
              `flockmq bridges purge {name}`."
@@ -492,9 +497,9 @@ fn of_bridge(
         found.push(Condition::warning("bridge_orphaned", own, text, remedy).about(name).after(2 * SETTLING));
     }
     if !differs.is_empty() {
-        let text = format!("{lead} is missing or configured otherwise at {}.", differs.join(", "));
-        let remedy =
-            "A node bridges its clients' messages by its own configuration. Give all the same, and reload.";
+        let text = format!("{lead} is missing or configured differently on {}.", differs.join(", "));
+        let remedy = "Each node bridges its clients' messages according to its own configuration. Give all nodes the same \
+             one, and reload.";
         found.push(Condition::warning("bridge_differs", own, text, remedy).about(name).after(SETTLING));
     }
 }
@@ -503,14 +508,17 @@ fn of_streams(streams: &Streams, own: &NodeStatus, found: &mut Vec<Condition>) {
     for stream in streams.report() {
         let (name, lead) = (&stream.name, format!("{}: the stream {}", own.name, stream.name));
         if !stream.differs.is_empty() {
-            let text = format!("{lead} is missing or configured otherwise at {}.", stream.differs.join(", "));
-            let remedy = "A node stores its clients' messages by its own configuration, and lower limits wait for all \
-                          nodes. Give all the same `[[stream]]`, and reload.";
+            let text =
+                format!("{lead} is missing or configured differently on {}.", stream.differs.join(", "));
+            let remedy = "Each node stores its clients' messages according to its own configuration, and lower \
+                 limits apply only when all nodes have them. Give all nodes the same `[[stream]]`, and reload.";
             found.push(Condition::warning("stream_differs", own, text, remedy).about(name).after(SETTLING));
         }
         if streams.is_orphaned(&stream) {
-            let text =
-                format!("{lead} is in no configuration, and still takes {}.", several(stream.bytes, "byte"));
+            let text = format!(
+                "{lead} is not configured on any node, and still uses {}.",
+                several(stream.bytes, "byte")
+            );
             let remedy =
                 format!("Configure it again and reload, or delete it with `flockmq streams purge {name}`.");
             found.push(Condition::warning("stream_orphaned", own, text, remedy).about(name).after(SETTLING));
@@ -523,23 +531,23 @@ fn of_loss(own: &NodeStatus, reason: &str, count: u32) -> Option<Condition> {
     let (is_broken, advice) = match reason {
         "queue_full" => (
             false,
-            "a client or a bridge's target is too slow or away for too long: raise mqtt.max_queue or \
+            "a client or a bridge's target is too slow or has been offline for too long: raise mqtt.max_queue or \
              mqtt.max_queue_bytes, or the same keys of the bridge",
         ),
         "outbox_full" | "packet_too_large" => (false, remedy(reason)),
         "retained_full" => (false, "raise the limits in [retained], or remove retained messages"),
         "delayed_full" => (false, "raise the limits in [delayed]"),
-        "rewrite_refused" => (false, "correct the [[rewrite]] rule that makes an invalid topic"),
+        "rewrite_refused" => (false, "correct the [[rewrite]] rule that produces an invalid topic"),
         "unreadable" => (true, remedy(reason)),
         "storage_failing" => (true, "free space on the disk, or repair it"),
-        "link_full" => (true, "a peer takes messages too slowly: check its load and the network"),
+        "link_full" => (true, "a peer reads messages too slowly: check its load and the network"),
         "spool_full" => (
             true,
             "a node is down or its link is stalled: bring it back, or raise cluster.max_spool_bytes and \
              cluster.max_spool_disk_bytes",
         ),
         "peer_down" | "peer_forgotten" | "spool_too_old" => {
-            (true, "the messages were for a node that is gone: bring it back, or forget it")
+            (true, "the messages were for a node that has failed: bring it back, or forget it")
         }
         "peer_malformed" => (true, "a peer sends invalid messages: please report it"),
         _ => return None,
@@ -558,7 +566,7 @@ fn of_loss(own: &NodeStatus, reason: &str, count: u32) -> Option<Condition> {
 
 /// Makes an alarm of a piece of advice in the form "problem: remedy".
 fn advice(name: &str, node: &NodeStatus, lead: &str, advice: &str) -> Condition {
-    let (problem, remedy) = advice.split_once(": ").unwrap_or((advice, "see the log of the node"));
+    let (problem, remedy) = advice.split_once(": ").unwrap_or((advice, "see the node's log"));
     Condition::warning(name, node, format!("{lead}{problem}."), sentence(remedy))
 }
 

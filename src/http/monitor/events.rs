@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 /// Time after this node's start in which it meets the nodes that were there before it.
 const MEETING_MS: u64 = 30_000;
 
-/// An event of the flock.
+/// An event of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(super) struct FlockEvent {
     /// The time, in Unix milliseconds.
@@ -76,7 +76,7 @@ impl Membership {
                 (None, "live" | "left") if was_there => continue,
                 (None, "live") => ("node_joined", "has joined"),
                 (Some(_), "live") => ("node_back", "is back"),
-                (_, "suspect") => ("node_suspect", "does not answer"),
+                (_, "suspect") => ("node_suspect", "does not respond"),
                 (_, "down") => ("node_down", "is down"),
                 (_, "left") => ("node_left", "has left"),
                 _ => continue,
@@ -103,7 +103,7 @@ impl Membership {
                     "partition_healed",
                     own.id,
                     &own.name,
-                    "is no longer cut off",
+                    "is no longer isolated",
                 ));
             }
             _ => {}

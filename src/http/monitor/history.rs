@@ -39,10 +39,10 @@ pub(super) fn register(routes: &mut Routes) {
     serve!(routes, history, events);
 }
 
-/// The past of the flock. Each array of a node is as long as `times`.
+/// The past of the cluster. Each array of a node is as long as `times`.
 #[derive(Serialize, ToSchema)]
 struct History {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
     /// The name of that node.
     name: String,
@@ -67,7 +67,7 @@ struct HistoryNode {
     id: NodeId,
     /// The node's name.
     name: String,
-    /// Whether it is the node that answers.
+    /// Whether it is the node that responds.
     #[serde(rename = "self")]
     is_self: bool,
     /// `live`, `joining`, `draining`, `suspect`, `down`, `left` or `forgotten`.
@@ -100,7 +100,7 @@ struct HistoryNode {
     params(
         ("step" = Option<String>, Query, pattern = "^(second|minute)$",
             description = "`second` for the last 10 minutes, which is the default, or `minute` for the last day."),
-        ("since" = Option<u64>, Query, description = "Leaves out the steps and events before this Unix second.")),
+        ("since" = Option<u64>, Query, description = "Omits the samples and events before this Unix time.")),
     responses((status = 200, description = "The samples and events.", body = History)))]
 async fn history(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Result<Json<History>, Refusal> {
     let query =
@@ -108,7 +108,7 @@ async fn history(Shared(state): Shared<State>, RawQuery(query): RawQuery) -> Res
     let step = match query.get("step") {
         None | Some("second") => Step::Second,
         Some("minute") => Step::Minute,
-        Some(_) => return Err(Refusal::wrong("step is second or minute")),
+        Some(_) => return Err(Refusal::wrong("step must be second or minute")),
     };
     let since = query.number("since").map_err(Refusal::wrong)?.unwrap_or_default();
     let unreachable = refresh(&state, PATIENCE).await;
@@ -124,9 +124,9 @@ enum FollowEvent {
     Alarms(AlarmList),
 }
 
-/// Follow the flock.
+/// Follow the cluster.
 ///
-/// Each second brings an event `history` with the last five seconds. An event `alarms`, with the answer of
+/// Each second brings an event `history` with the last five seconds. An event `alarms`, with the response of
 /// `/api/v1/alarms`, comes at first and after each change. The stream ends after 100 seconds.
 #[utoipa::path(get, path = "/api/v1/events",
     responses((status = 200, description = "Server-sent events; the `data` of each is one of these.",

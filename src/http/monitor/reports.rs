@@ -43,7 +43,7 @@ pub(super) fn register(routes: &mut Routes) {
 /// The news of one node for a peer.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 struct HistoryReport {
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     id: NodeId,
     /// Its incarnation. The cursors of another incarnation count as 0.
     incarnation: u64,
@@ -113,7 +113,7 @@ pub(super) enum Occasion {
         ("events" = Option<u64>, Query, description = "The `events_next` of the last report."),
         ("connects" = Option<u64>, Query, description = "The `connects_next` of the last report."),
         ("news_of" = Option<String>, Query, description = "The id of a peer whose report is to be fetched now.")),
-    responses((status = 200, description = "The news.", body = HistoryReport)))]
+    responses((status = 200, description = "The changes since the last report.", body = HistoryReport)))]
 async fn report(
     Shared(state): Shared<State>,
     RawQuery(query): RawQuery,
@@ -233,8 +233,8 @@ fn read(peer: NodeId, status: StatusCode, value: Value) -> Result<HistoryReport,
     match status {
         StatusCode::OK => match serde_json::from_value::<HistoryReport>(value) {
             Ok(report) if report.id == peer => Ok(report),
-            Ok(_) => Err("another node answers at its address".to_owned()),
-            Err(_) => Err("it does not answer like a node".to_owned()),
+            Ok(_) => Err("another node responds at its address".to_owned()),
+            Err(_) => Err("it does not look like a FlockMQ node".to_owned()),
         },
         StatusCode::NOT_FOUND => {
             Err("it runs an earlier release, which keeps no history and no alarms".to_owned())
@@ -272,7 +272,7 @@ pub(super) async fn refresh(state: &State, patience: Duration) -> Vec<Unreachabl
         let reason = match &fetching.failure {
             _ if ["down", "suspect"].contains(&node.state) => node.state,
             Some(failure) => failure,
-            None if !fetching.has_answered => "it has not answered yet",
+            None if !fetching.has_answered => "it has not responded yet",
             None => return None,
         };
         Some(Unreachable::new(node, reason))

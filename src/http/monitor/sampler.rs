@@ -152,7 +152,7 @@ async fn follow_drain(state: &State) {
         reports::fetch(state, &cluster.admin().status(), Occasion::News);
     };
     order.given().await;
-    tell("drain_begun", "begins to drain");
+    tell("drain_begun", "has started draining");
     loop {
         let report = order.report();
         state.monitor.flock.lock().own.drain = report.as_ref().map(|report| json!(report));

@@ -30,7 +30,7 @@ pub(super) const AWAIT: &str = "config/await";
 const APPLY_TIME_MAX: Duration = Duration::from_millis(2_800);
 /// Time for a test of an entry; shorter than the timeout of a request.
 const TEST_TIME_MAX: Duration = Duration::from_secs(8);
-const TURNED_OFF: &str = "it is embedded in a program, or has node.cluster_config = false";
+const TURNED_OFF: &str = "it is embedded in an application, or has node.cluster_config = false";
 
 pub(super) fn register(routes: &mut Routes) {
     serve!(routes, schema, export, history, apply, set, unset, rollback, test);
@@ -43,10 +43,10 @@ async fn schema(Shared(state): Shared<State>) -> Json<Value> {
     Json((state.config_schema)())
 }
 
-/// Get the cluster configuration, without its secrets.
+/// Get the cluster-wide configuration, without its secrets.
 #[utoipa::path(get, path = "/api/v1/config/export", responses(
     (status = 200, description = "The entries.", body = ConfigExport),
-    (status = 409, description = "This node does not take the cluster configuration.")))]
+    (status = 409, description = "This node does not use the cluster-wide configuration.")))]
 async fn export(
     Shared(state): Shared<State>,
     caller: Extensions,
@@ -63,10 +63,10 @@ struct ConfigHistory {
     revisions: Vec<ConfigRevision>,
 }
 
-/// List the latest changes of the cluster configuration.
+/// List the latest changes of the cluster-wide configuration.
 #[utoipa::path(get, path = "/api/v1/config/history", responses(
     (status = 200, description = "The revisions.", body = ConfigHistory),
-    (status = 409, description = "This node does not take the cluster configuration.")))]
+    (status = 409, description = "This node does not use the cluster-wide configuration.")))]
 async fn history(
     Shared(state): Shared<State>,
     caller: Extensions,
@@ -131,7 +131,7 @@ struct RollbackOrder {
     dry_run: bool,
 }
 
-/// The outcome of a change of the cluster configuration.
+/// The outcome of a change of the cluster-wide configuration.
 #[derive(Default, Serialize, ToSchema)]
 struct ConfigOutcome {
     /// The number of the revision that has the change; `None` for a dry run.
@@ -142,7 +142,7 @@ struct ConfigOutcome {
     applied: Vec<NodeOutcome>,
     /// The running nodes that have not confirmed it. They keep trying.
     failed: Vec<NodeOutcome>,
-    /// The nodes that are down or stopped, and those that do not take the cluster configuration.
+    /// The nodes that are down or stopped, and those that do not take the cluster-wide configuration.
     absent: Vec<NodeOutcome>,
     /// Warnings about the new settings.
     warnings: Vec<String>,
@@ -151,7 +151,7 @@ struct ConfigOutcome {
 /// Set everything that a TOML file has, on all nodes.
 #[utoipa::path(post, path = "/api/v1/config/apply", request_body = ApplyOrder, responses(
     (status = 200, description = "The change is made.", body = ConfigOutcome),
-    (status = 409, description = "A node refuses the change, or cannot be asked. Nothing has changed.")))]
+    (status = 409, description = "A node rejects the change, or is unreachable. Nothing has changed.")))]
 async fn apply(
     Shared(state): Shared<State>,
     caller: Extensions,
@@ -166,7 +166,7 @@ async fn apply(
 /// Set one key on all nodes.
 #[utoipa::path(post, path = "/api/v1/config/set", request_body = SetOrder, responses(
     (status = 200, description = "The change is made.", body = ConfigOutcome),
-    (status = 409, description = "A node refuses the change, or cannot be asked. Nothing has changed.")))]
+    (status = 409, description = "A node rejects the change, or is unreachable. Nothing has changed.")))]
 async fn set(
     Shared(state): Shared<State>,
     caller: Extensions,
@@ -180,7 +180,7 @@ async fn set(
 /// Remove one key on all nodes.
 #[utoipa::path(post, path = "/api/v1/config/unset", request_body = UnsetOrder, responses(
     (status = 200, description = "The change is made.", body = ConfigOutcome),
-    (status = 409, description = "A node refuses the change, or cannot be asked. Nothing has changed.")))]
+    (status = 409, description = "A node rejects the change, or is unreachable. Nothing has changed.")))]
 async fn unset(
     Shared(state): Shared<State>,
     caller: Extensions,
@@ -194,7 +194,7 @@ async fn unset(
 /// Return to an earlier revision, as a new one.
 #[utoipa::path(post, path = "/api/v1/config/rollback", request_body = RollbackOrder, responses(
     (status = 200, description = "The change is made.", body = ConfigOutcome),
-    (status = 409, description = "A node refuses the change, or cannot be asked. Nothing has changed.")))]
+    (status = 409, description = "A node rejects the change, or is unreachable. Nothing has changed.")))]
 async fn rollback(
     Shared(state): Shared<State>,
     caller: Extensions,
@@ -205,10 +205,10 @@ async fn rollback(
     change(&state, &caller, ConfigChange::Rollback(revision), dry_run).await
 }
 
-/// Try a bridge, webhook or identity source from this node, without saving it.
+/// Try a bridge, webhook or auth source from this node, without saving it.
 #[utoipa::path(post, path = "/api/v1/config/test", request_body = ConfigTest, responses(
     (status = 200, description = "The steps, of which some may have failed.", body = ConfigTestReport),
-    (status = 409, description = "This node does not take the cluster configuration.")))]
+    (status = 409, description = "This node does not use the cluster-wide configuration.")))]
 async fn test(
     Shared(state): Shared<State>,
     caller: Extensions,
@@ -219,7 +219,7 @@ async fn test(
     let (config, _) = open_to(&state, &caller)?;
     let busy = |_| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "too many tests at once");
     let _place = state.examinations.try_acquire().map_err(busy)?;
-    let silent = |_| format!("the server has not answered within {} s", TEST_TIME_MAX.as_secs());
+    let silent = |_| format!("the server did not respond within {} s", TEST_TIME_MAX.as_secs());
     let report = tokio::time::timeout(TEST_TIME_MAX, config.test(test)).await.map_err(silent).flatten();
     report.map(Json).map_err(Refusal::wrong)
 }
@@ -234,11 +234,12 @@ fn open_to<'a>(
         Some(Caller::TokenHolder) => "(http.token_file)".to_owned(),
         Some(Caller::Anonymous) if state.is_on_loopback => "(anonymous)".to_owned(),
         Some(Caller::Anonymous) | None => {
-            let error = "beyond loopback the cluster configuration needs a login: set http.users_file or http.token_file";
+            let error = "unless http.bind is on loopback, the cluster-wide configuration needs a login: set \
+                 http.users_file or http.token_file";
             return Err(Refusal::new(StatusCode::FORBIDDEN, error));
         }
     };
-    let off = || conflict(format!("this node does not take the cluster configuration: {TURNED_OFF}"));
+    let off = || conflict(format!("this node does not use the cluster-wide configuration: {TURNED_OFF}"));
     Ok((state.cluster_config.as_ref().ok_or_else(off)?, user))
 }
 
@@ -250,7 +251,7 @@ async fn change(
 ) -> Result<Json<ConfigOutcome>, Refusal> {
     let (config, user) = open_to(state, caller)?;
     crate::access::catch_up(state).await?;
-    let members = Members::of(state, "the cluster configuration")?;
+    let members = Members::of(state, "the cluster-wide configuration")?;
     let mut outcome =
         ConfigOutcome { changes: config.plan(&change).map_err(Refusal::wrong)?, ..ConfigOutcome::default() };
     for node in &members.absent {
@@ -280,7 +281,7 @@ async fn change(
     let (revision, id) = config.commit(&change, &user).map_err(conflict)?;
     if !outcome.changes.is_empty() {
         let keys: Vec<&str> = outcome.changes.iter().map(|it| it.key.as_str()).collect();
-        info!(target: "flockmq::audit", user, revision, keys = keys.join(" "), "cluster configuration changed");
+        info!(target: "flockmq::audit", user, revision, keys = keys.join(" "), "cluster-wide configuration changed");
     }
     for (node, applied) in members.ask::<()>(state, AWAIT, &json!(id)).await {
         if let Err(reason) = applied {

@@ -80,7 +80,7 @@ pub struct ConfigDifference {
     pub after: Option<String>,
 }
 
-/// The cluster configuration, without its secrets.
+/// The cluster-wide configuration, without its secrets.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ConfigExport {
     /// The number of the newest revision; 0 if there is none.

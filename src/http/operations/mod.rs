@@ -139,10 +139,10 @@ pub(crate) async fn ask<T: DeserializeOwned>(
     } else {
         return Err(match node.state {
             "live" => "there is no link to it, or it has cluster.sessions = false".to_owned(),
-            state => format!("it does not answer, and is {state}: try again once it is live or down"),
+            state => format!("it does not respond, and is {state}: try again once it is live or down"),
         });
     };
-    serde_json::from_value(answer).map_err(|error| format!("it answers in an unknown form: {error}"))
+    serde_json::from_value(answer).map_err(|error| format!("it responded in an unknown format: {error}"))
 }
 
 /// Does a step for a peer. `may_change` says whether this node lets that peer's operator change it.

@@ -88,7 +88,7 @@ struct RebalancedNode {
 /// Repeat it every second until `state` is `even` or `returning`.
 #[utoipa::path(post, path = "/api/v1/cluster/rebalance", request_body = RebalanceOrder, responses(
     (status = 200, description = "The round is done.", body = RebalanceProgress),
-    (status = 409, description = "A node cannot be asked, or runs an earlier release.")))]
+    (status = 409, description = "A node is unreachable, or runs an earlier release.")))]
 async fn rebalance(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -96,7 +96,7 @@ async fn rebalance(
 ) -> Result<Json<RebalanceProgress>, Refusal> {
     let RebalanceOrder { run, rate, dry_run } = permit(&state, &headers, body)?;
     if rate == Some(0) {
-        return Err(Refusal::wrong("rate is at least 1"));
+        return Err(Refusal::wrong("rate must be at least 1"));
     }
     let members = Members::of(&state, "a rebalance")?;
     let loads =

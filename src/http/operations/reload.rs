@@ -46,7 +46,7 @@ struct Reloaded {
 /// Have all nodes read their configurations again.
 #[utoipa::path(post, path = "/api/v1/cluster/reload", request_body = Nothing, responses(
     (status = 200, description = "All configurations were valid.", body = ClusterReload),
-    (status = 409, description = "A node's configuration is invalid, or a node cannot be asked. Nothing has changed.")))]
+    (status = 409, description = "A node's configuration is invalid, or a node is unreachable. Nothing has changed.")))]
 async fn reload_all(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -77,5 +77,5 @@ pub(super) fn reloader(state: &State) -> Result<&Arc<dyn Reload>, String> {
         .changes
         .reload
         .as_ref()
-        .ok_or_else(|| "it is embedded in a program, and has no file to read".to_owned())
+        .ok_or_else(|| "it is embedded in an application, and has no file to read".to_owned())
 }

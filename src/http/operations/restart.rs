@@ -114,5 +114,5 @@ pub(super) fn process(state: &State) -> Result<&dyn Restart, String> {
     state
         .restart
         .as_deref()
-        .ok_or_else(|| "it is embedded in another program: restart that program".to_owned())
+        .ok_or_else(|| "it is embedded in another application: restart that application".to_owned())
 }

@@ -48,7 +48,7 @@ struct TracePage {
     done: bool,
     /// Steps before this page that were overwritten unread.
     missed: u64,
-    /// The clock of the node that answers, in microseconds since 1970.
+    /// The clock of the node that responds, in microseconds since 1970.
     now_us: u64,
     /// With `scope=node`: the time up to which the node has all its steps; null after the end.
     complete_us: Option<u64>,
@@ -86,12 +86,13 @@ impl Cursor {
 #[utoipa::path(get, path = "/api/v1/traces/{id}",
     params(Scope,
         ("id" = String, Path, pattern = "^[0-9a-f]{16}$", description = "The id of the trace."),
-        ("cursor" = Option<String>, Query, description = "The `cursor` of the page before; the start if omitted."),
-        ("limit" = Option<usize>, Query, minimum = 1, maximum = 2000, description = "Most steps; 500 if omitted.")),
+        ("cursor" = Option<String>, Query, description = "The `cursor` of the previous page; the start if omitted."),
+        ("limit" = Option<usize>, Query, minimum = 1, maximum = 2000, description = "The maximum number of steps; \
+             500 if omitted.")),
     responses(
         (status = 200, description = "The next steps.", body = TracePage),
         (status = 404, description = "No node has this trace."),
-        (status = 502, description = "No node that answers has this trace.")))]
+        (status = 502, description = "No responding node has this trace.")))]
 async fn read(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -119,7 +120,7 @@ async fn read(
         (status = 200, description = "Server-sent events; the `data` of each is one of these.",
             content_type = "text/event-stream", body = TracePage),
         (status = 404, description = "No node has this trace."),
-        (status = 502, description = "No node that answers has this trace.")))]
+        (status = 502, description = "No responding node has this trace.")))]
 async fn events(
     Shared(state): Shared<State>,
     extensions: Extensions,

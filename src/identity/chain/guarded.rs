@@ -27,8 +27,8 @@ const RENEWAL_WITHOUT_CACHE: Duration = Duration::from_secs(3);
 const WORKING_FOR: Duration = Duration::from_secs(120);
 /// Longest cause of a failure, in characters.
 const CAUSE_CHARS_MAX: usize = 400;
-const NO_USABLE_ANSWER: &str = "an identity source has no usable answer for a client";
-const NO_ROUTE: &str = "acl_url is not found, also for a request that it has allowed before";
+const NO_USABLE_ANSWER: &str = "an auth source returned no usable response for a client";
+const NO_ROUTE: &str = "acl_url returns \"not found\", even for a request that it allowed before";
 
 /// The condition and the counts of one source.
 #[derive(Clone, Debug)]
@@ -261,10 +261,10 @@ impl GuardedSource {
             self.report(
                 facts,
                 &format!(
-                    "{}; it only allows, and is skipped",
+                    "{}; it is an allow rule, and is skipped",
                     self.common().redactor.apply(&first.to_string())
                 ),
-                "an identity source has an invalid rule",
+                "an auth source has an invalid rule",
             );
         }
         Ok(answer)
@@ -318,10 +318,10 @@ impl GuardedSource {
         self.metrics.up.set(i64::from(health.state() != SourceState::Down));
         drop(health);
         if is_back {
-            info!(target: LOG_TARGET, source, "an identity source answers again");
+            info!(target: LOG_TARGET, source, "an auth source has recovered");
         }
         match logged {
-            Some(cause) if is_outage => warn!(target: LOG_TARGET, source, cause, "an identity source fails"),
+            Some(cause) if is_outage => warn!(target: LOG_TARGET, source, cause, "an auth source is failing"),
             Some(cause) => {
                 let client = facts.login.client_id.as_str();
                 warn!(target: LOG_TARGET, source, client, cause, "{NO_USABLE_ANSWER}");

@@ -79,7 +79,7 @@ pub fn ruling(layout: HttpLayout, response: &Response<Bytes>) -> Result<Ruling, 
 pub fn rule_list(response: &Response<Bytes>, facts: &Facts<'_>) -> Result<Vec<RuleSettings>, SourceError> {
     if !is_accepted(response.status())? {
         return Err(SourceError::Declined(format!(
-            "acl_url answers with the status {}",
+            "acl_url responded with the status {}",
             response.status().as_u16()
         )));
     }
@@ -153,7 +153,7 @@ fn is_accepted(status: StatusCode) -> Result<bool, SourceError> {
 
 fn unix_ms(expire_at: &Value) -> Result<u64, SourceError> {
     let seconds = plain_text(expire_at).parse::<f64>().ok().filter(|it| *it < EXPIRE_AT_SECONDS_MAX);
-    let wrong = || SourceError::BadAnswer("expire_at is no time in seconds since 1970".to_owned());
+    let wrong = || SourceError::BadAnswer("expire_at is not a time in seconds since 1970".to_owned());
     seconds.map(|seconds| (seconds * 1e3) as u64).ok_or_else(wrong)
 }
 
@@ -167,5 +167,5 @@ fn header<'a>(response: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
 }
 
 fn nonsense(expected: &str) -> SourceError {
-    SourceError::Unavailable(format!("the answer is not {expected}"))
+    SourceError::Unavailable(format!("the response is not {expected}"))
 }

@@ -18,7 +18,7 @@ use crate::source::{
 };
 use crate::template::{Facts, Placeholder, Placeholders};
 
-const UNSENDABLE: &str = "a name or the password cannot stand in the URL or in a header";
+const UNSENDABLE: &str = "a name or the password cannot be sent in the URL or in a header";
 
 /// The keys of a source of the type `http`.
 #[derive(Clone, Debug)]

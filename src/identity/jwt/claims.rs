@@ -65,7 +65,7 @@ impl ClaimSettings {
         for (name, key, accepted) in [("iss", "issuer", &self.issuers), ("aud", "audience", &self.audiences)]
         {
             if !accepted.is_empty() && !accepted.iter().any(|it| has(name, it)) {
-                return Ok(Finding::Foreign(format!("the token has another {key}")));
+                return Ok(Finding::Foreign(format!("the token has a different {key}")));
             }
         }
         let is_met = |name: &str, wanted: &Template| {
@@ -75,7 +75,9 @@ impl ClaimSettings {
             has(name, &text) || (is_list && text.split(' ').all(|scope| has(name, scope)))
         };
         if let Some((name, _)) = self.required.iter().find(|(name, wanted)| !is_met(name, wanted)) {
-            return Ok(Finding::Deny(format!("the token's claim {name} is missing or has another value")));
+            return Ok(Finding::Deny(format!(
+                "the token's claim {name} is missing or has a different value"
+            )));
         }
         let (end, user) = match (self.end(claims, unix_ms), self.user(claims, facts)) {
             (Ok(end), Ok(user)) => (end, user),
@@ -106,7 +108,7 @@ impl ClaimSettings {
     fn end(&self, claims: &Claims, unix_ms: u64) -> Result<Option<u64>, String> {
         let time = |name: &str| {
             let seconds = find(claims, name)
-                .map(|it| seconds(it).ok_or_else(|| format!("the token's {name} is no number")));
+                .map(|it| seconds(it).ok_or_else(|| format!("the token's {name} is not a number")));
             seconds.transpose().map(|seconds| seconds.map(|seconds| (seconds * 1e3) as u64))
         };
         let with_leeway = |ms: u64| ms.saturating_add(self.leeway.as_millis() as u64);
@@ -139,7 +141,7 @@ impl ClaimSettings {
             (Identity::UserName, Some(user)) => Ok(user),
             (_, user) if is_confirmed || user.as_deref() == Some(facts.name()) => Ok(facts.name().to_owned()),
             (Identity::UserName, None) => Ok(String::new()),
-            (Identity::ClientId, _) => Err(format!("the token's claim {name} is not the client identifier")),
+            (Identity::ClientId, _) => Err(format!("the token's claim {name} is not the client ID")),
         }
     }
 }

@@ -28,7 +28,7 @@ impl Key {
     pub(super) fn of_pem(text: &str) -> Result<Self, &'static str> {
         let readers = [DecodingKey::from_rsa_pem, DecodingKey::from_ec_pem, DecodingKey::from_ed_pem];
         let key = readers.into_iter().find_map(|read| read(text.as_bytes()).ok());
-        key.map(Self::new).ok_or("it is no public key of RSA, ECDSA or Ed25519")
+        key.map(Self::new).ok_or("it is not an RSA, ECDSA or Ed25519 public key")
     }
 
     /// Returns `None` for a key that is meant for something other than signatures.
@@ -45,7 +45,7 @@ impl Key {
                 Some(name) => Some(algorithm(name).ok_or("its algorithm is not supported")?),
             };
             let misfits = algorithm.is_some_and(|it| it.family() != key.key.family());
-            let flaw = key.flaw.or(misfits.then_some("its algorithm does not fit its type"));
+            let flaw = key.flaw.or(misfits.then_some("its algorithm does not match its type"));
             Ok(Self { id: jwk["kid"].as_str().map(str::to_owned), algorithm, flaw, ..key })
         }))
     }
@@ -60,7 +60,7 @@ impl Key {
             jwk["kty"].as_str().unwrap_or_default().to_ascii_uppercase().as_str(),
             jwk["x5c"][0].as_str(),
         ) {
-            ("OCT", _) => return Err("a shared secret in a published set is no secret"),
+            ("OCT", _) => return Err("a published set must not contain a shared secret"),
             (_, Some(certificate)) if jwk["n"].is_null() && jwk["x"].is_null() => {
                 return Self::of_pem(&format!(
                     "-----BEGIN CERTIFICATE-----\n{certificate}\n-----END CERTIFICATE-----"

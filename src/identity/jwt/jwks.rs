@@ -150,7 +150,7 @@ impl RemoteKeys {
                 self.age_max
             }
             Err(cause) if earlier.is_some() => {
-                warn!(target: LOG_TARGET, source = &*self.source, cause, "an identity source keeps its earlier keys");
+                warn!(target: LOG_TARGET, source = &*self.source, cause, "an auth source keeps its previous keys");
                 FETCH_PAUSE.min(self.age_max)
             }
             Err(_) => FIRST_FETCH_PAUSE,

@@ -30,7 +30,7 @@ impl KeySet {
         let keys = spellings.map(|secret| {
             // Anybody who has the public key could sign with it as a secret.
             if secret.trim_ascii_start().starts_with(PEM_BEGIN.as_bytes()) {
-                return Err("the secret is a key in PEM: name its file in public_key_file");
+                return Err("the secret is a PEM key: set public_key_file to its file");
             }
             let key = DecodingKey::from_secret(secret).ok().filter(|_| secret != BYTE_ORDER_MARK.as_bytes());
             key.map(Key::new).ok_or("the secret is empty")
@@ -41,7 +41,7 @@ impl KeySet {
     /// Reads public keys and certificates in PEM, or a JSON Web Key Set.
     pub(super) fn of_file(text: &str) -> Result<Self, String> {
         if text.contains("PRIVATE KEY-----") {
-            return Err("it has a private key: `openssl pkey -pubout` prints the public one".to_owned());
+            return Err("it contains a private key: `openssl pkey -pubout` prints the public one".to_owned());
         }
         let text = text.trim_start_matches(BYTE_ORDER_MARK).trim_start();
         if text.starts_with('{') || (text.starts_with('[') && text.trim_end().ends_with(']')) {
@@ -73,10 +73,10 @@ impl KeySet {
             }
             _ if set["jwks_uri"].is_string() => {
                 return Err(
-                    "it is no JSON Web Key Set, but the provider's metadata: use its jwks_uri".to_owned()
+                    "it is not a JSON Web Key Set, but the provider's metadata: use its jwks_uri".to_owned()
                 );
             }
-            _ => return Err("it is no JSON Web Key Set".to_owned()),
+            _ => return Err("it is not a JSON Web Key Set".to_owned()),
         };
         let objects = keys.iter().enumerate().filter(|(_, jwk)| jwk.is_object());
         Self::new(

@@ -97,6 +97,6 @@ impl SourceType for JwtSettings {
 
     #[cfg(not(feature = "jwt"))]
     fn open(&self, _: &CommonSettings) -> Result<Box<dyn Source>, OpenError> {
-        Err(OpenError("this program was built without the feature jwt".to_owned()))
+        Err(OpenError("this binary was built without the feature jwt".to_owned()))
     }
 }

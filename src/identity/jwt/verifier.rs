@@ -47,7 +47,7 @@ fn decode_secret(text: &str) -> Result<KeySet, String> {
 
 pub(super) fn read_keys(path: &Path) -> Result<KeySet, String> {
     let bytes = read_at_most(path, ANSWER_BYTES_MAX as u64).map_err(|error| error.to_string())?;
-    KeySet::of_file(&String::from_utf8_lossy(&bytes.ok_or("it is too large for a file of keys")?))
+    KeySet::of_file(&String::from_utf8_lossy(&bytes.ok_or("it is too large for a key file")?))
 }
 
 #[async_trait]
@@ -73,7 +73,7 @@ impl Source for TokenVerifier {
                 Keys::Fixed(keys) => keys.problem_of(&token),
                 Keys::Remote(keys) => keys.problem_of(&token),
             };
-            let cause = problem.as_deref().unwrap_or("signature fits none of the keys");
+            let cause = problem.as_deref().unwrap_or("signature matches none of the keys");
             return Ok(Finding::Foreign(format!("the token's {cause}")));
         }
         // RFC 7515, section 4.1.11: a token that needs an unknown extension is invalid.

@@ -102,7 +102,7 @@ impl Source for DynamicSecurity {
             None => Finding::Ignore,
             Some(Client { is_disabled: true, .. }) => Finding::Deny("the user is disabled".into()),
             Some(Client { client_id: Some(id), .. }) if id != facts.login.client_id.as_str() => {
-                Finding::Deny("the user is bound to another Client Identifier".into())
+                Finding::Deny("the user is bound to another client ID".into())
             }
             Some(Client { hash, groups, .. }) => {
                 let groups = groups.iter().map(|(_, name)| name.as_str().into()).collect();

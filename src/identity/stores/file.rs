@@ -97,7 +97,7 @@ impl Passwords {
         let name = UserName::parse(line[..colon].trim_ascii()).map_err(|error| error.to_string())?;
         let hash = scheme.read(&line.as_bytes()[colon + 1..], &[]).map_err(|error| error.to_string())?;
         match self.0.insert(name, Arc::new(hash)) {
-            Some(_) => Err("the user has an earlier line".into()),
+            Some(_) => Err("the user is already defined on an earlier line".into()),
             None if USERS_MAX < self.0.len() => Err(format!("more than {USERS_MAX} users")),
             None => Ok(()),
         }

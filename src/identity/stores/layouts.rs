@@ -55,7 +55,7 @@ impl Rows {
         self.bytes += record.0.iter().map(|(_, value)| value.len()).sum::<usize>();
         if self.records.len() == RULES_MAX || ANSWER_BYTES_MAX < self.bytes {
             return Err(SourceError::BadAnswer(format!(
-                "the answer has more than {RULES_MAX} rows or 1 MiB"
+                "the response has more than {RULES_MAX} rows or 1 MiB"
             )));
         }
         self.records.push(record);
@@ -101,7 +101,7 @@ pub fn account(
     scheme: &HashScheme,
     identity: Identity,
 ) -> Result<Finding, SourceError> {
-    let missing = |column| SourceError::BadAnswer(format!("the answer has no column {column}"));
+    let missing = |column| SourceError::BadAnswer(format!("the response has no column {column}"));
     let stored = if layout == Layout::Emqx { record.emqx_hash() } else { record.at(0) };
     let stored = stored.ok_or_else(|| missing("password_hash or password"))?;
     if layout == Layout::Comqtt && !is_true(record.at(1).ok_or_else(|| missing("allow"))?) {
@@ -133,7 +133,7 @@ pub fn account(
 /// The value is no JSON object.
 pub fn comqtt_user(json: &[u8]) -> Result<Record, SourceError> {
     let fields: Map<String, Value> = serde_json::from_slice(json)
-        .map_err(|_| SourceError::BadAnswer("the user's entry is no JSON object".into()))?;
+        .map_err(|_| SourceError::BadAnswer("the user's entry is not a JSON object".into()))?;
     // Go matches the names of fields in any case.
     let field = |name| fields.iter().find(|(own, _)| own.eq_ignore_ascii_case(name)).map(|(_, value)| value);
     Ok(Record(vec![
@@ -234,7 +234,7 @@ pub fn go_auth_rules(
 }
 
 fn text<'a>(value: Option<&'a [u8]>, column: &str) -> Result<&'a str, RuleError> {
-    let value = value.ok_or_else(|| RuleError(format!("the answer has no column {column}")))?;
+    let value = value.ok_or_else(|| RuleError(format!("the response has no column {column}")))?;
     str::from_utf8(value)
         .map_err(|_| RuleError(format!("{column} is neither text in UTF-8 nor a whole number")))
 }

@@ -20,7 +20,7 @@ impl RedisCommand {
         let mut rest = text.trim();
         while let Some(first) = rest.chars().next() {
             let (word, after) = match first {
-                '"' | '\'' => rest[1..].split_once(first).ok_or("a quote has no end")?,
+                '"' | '\'' => rest[1..].split_once(first).ok_or("a quote is not closed")?,
                 _ => rest.split_once(char::is_whitespace).unwrap_or((rest, "")),
             };
             words.push(word);

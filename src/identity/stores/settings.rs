@@ -104,6 +104,6 @@ impl SourceType for StoreSettings {
         if let Some(source) = super::clients::open(self, common) {
             return source;
         }
-        Err(OpenError(format!("this program was built without the feature {}", common.type_name)))
+        Err(OpenError(format!("this binary was built without the feature {}", common.type_name)))
     }
 }

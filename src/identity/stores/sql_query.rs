@@ -37,8 +37,9 @@ impl SqlQuery {
         let mut rest = text;
         while !rest.is_empty() {
             let token;
-            (token, rest) = rest
-                .split_at(token_length(rest, is_mysql).ok_or("a quote, comment or placeholder has no end")?);
+            (token, rest) = rest.split_at(
+                token_length(rest, is_mysql).ok_or("a quote, comment or placeholder is not closed")?,
+            );
             let placeholder = match token.as_bytes() {
                 b"?" if is_mysql => native(query.pieces.len())?,
                 [b'$', digit @ b'1'..=b'9'] if !is_mysql => native(usize::from(digit - b'1'))?,
@@ -78,9 +79,11 @@ impl SqlQuery {
 fn only_placeholder(text: &str, allowed: Placeholders) -> Result<Placeholder, String> {
     match Template::parse(text, allowed).map_err(|error| error.to_string())?.pieces() {
         [Piece::Value(placeholder)] => Ok(*placeholder),
-        _ => Err("a placeholder cannot stand inside a longer string: write 'site-' || ${username}, \
-                  or for MySQL CONCAT('site-', ${username})"
-            .into()),
+        _ => Err(
+            "a placeholder cannot appear inside a longer string: write 'site-' || ${username}, or for MySQL \
+             CONCAT('site-', ${username})"
+                .into(),
+        ),
     }
 }
 

@@ -23,7 +23,7 @@ use super::tree::{Node, error};
 use crate::mosquitto::ImportError;
 
 pub(super) const BY_CLIENT_ID: &str =
-    "the Client Identifier becomes the user name in rules and events, whatever name the client sends";
+    "the client ID becomes the user name in rules and events, whatever name the client sends";
 
 pub(super) const USERS: &str = "emqx_authn_mnesia";
 pub(super) const SCRAM_USERS: [&str; 2] = ["emqx_authn_scram_mnesia", "emqx_enhanced_authn_scram_mnesia"];

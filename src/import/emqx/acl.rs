@@ -86,7 +86,7 @@ pub(super) fn rule(
 /// # Errors
 /// The reason for which it cannot be expressed.
 pub(super) fn who(term: &Term) -> Result<Vec<Who>, String> {
-    let unknown = || "only user names, client identifiers and addresses can select clients".to_owned();
+    let unknown = || "only user names, client IDs and addresses can select clients".to_owned();
     let one = |who| Ok(vec![who]);
     let [kind, value] = term.tuple() else {
         return if term.text() == Some("all") { one(Who::default()) } else { Err(unknown()) };
@@ -139,8 +139,9 @@ fn names(term: &Term) -> Result<Vec<String>, String> {
         [form, expression] if form.text() == Some("re") => expression.text().and_then(patterns_of),
         _ => term.text().filter(|it| !it.is_empty() && !it.contains('*')).map(|it| vec![it.to_owned()]),
     };
-    patterns
-        .ok_or_else(|| "a name in a rule has only the wildcard *, which cannot express this one".to_owned())
+    patterns.ok_or_else(|| {
+        "a name in a rule supports only the wildcard *, which cannot express this pattern".to_owned()
+    })
 }
 
 /// Converts a regular expression of literal text, `.*`, anchors and one group of alternatives.

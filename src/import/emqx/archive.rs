@@ -41,7 +41,7 @@ impl Archive {
                 "it has no META.hocon, so it is not from `emqx ctl data export` of EMQX 5".to_owned()
             }
             Err(problem) => {
-                format!("not a whole .tar.gz of EMQX 5 (the JSON of EMQX 4 cannot be imported): {problem}")
+                format!("not a complete EMQX 5 .tar.gz (the JSON of EMQX 4 cannot be imported): {problem}")
             }
         };
         Err(error(&(path.into(), 0), problem))
@@ -93,7 +93,7 @@ impl Archive {
         let Some(log) = self.tables.get(table) else { return Ok(()) };
         let damaged = |row, problem| error(&self.subject(table, row, "").place, problem);
         let (mut rest, mut rows) =
-            (log.strip_prefix(LOG_MAGIC).ok_or_else(|| damaged(0, "this is no table of Mnesia"))?, 0);
+            (log.strip_prefix(LOG_MAGIC).ok_or_else(|| damaged(0, "this is not a Mnesia table"))?, 0);
         while !rest.is_empty() {
             let item = next_item(&mut rest).ok_or_else(|| damaged(rows + 1, "this row is damaged"))?;
             match item.tuple() {

@@ -46,7 +46,7 @@ pub(super) fn write(draft: &mut Draft<'_>, root: &Node, data: &mut Data) -> Resu
                 if number + 1 < chain.len() {
                     draft.missing(
                         node,
-                        "a token with a wrong signature is refused; EMQX goes on to the next authenticator",
+                        "a token with a wrong signature is refused; EMQX continues with the next authenticator",
                     );
                 }
                 jwt(draft, node)
@@ -106,7 +106,11 @@ fn parameters(draft: &mut Draft<'_>, node: &Node, path: &str) -> Table {
                 continue;
             }
             (_, Some(text)) if !text.split("${").skip(1).all(is_known) => {
-                draft.missing(field, "a node has no such placeholder, as for client_attrs, so the service does not get this field");
+                draft.missing(
+                    field,
+                    "FlockMQ has no such placeholder, as for client_attrs, so the service does not \
+                     receive this field",
+                );
                 continue;
             }
             (Value::Bare(_), Some(text)) => text

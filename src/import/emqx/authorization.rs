@@ -51,7 +51,7 @@ pub(super) fn write(draft: &mut Draft<'_>, root: &Node, data: &mut Data) -> Resu
     let (mut reached, mut is_cut) = (Stage::BuiltIn, false);
     for source in sources.iter().filter(|it| it.is_enabled()) {
         let outcome = match source.text("type").unwrap_or("file") {
-            _ if is_cut => Err("an earlier source is left out".to_owned()),
+            _ if is_cut => Err("an earlier source is omitted".to_owned()),
             "built_in_database" => Ok(data.add_rules(draft, source).map(|()| Stage::BuiltIn)?),
             "file" => write_file(draft, source, Stage::List <= reached)?,
             "http" => http(draft, source, "acl_")
@@ -63,7 +63,7 @@ pub(super) fn write(draft: &mut Draft<'_>, root: &Node, data: &mut Data) -> Resu
         };
         match outcome {
             Ok(stage) if stage < reached => {
-                draft.missing(source, "a node consults this source before the ones above it")
+                draft.missing(source, "FlockMQ consults this source before the ones above it")
             }
             Ok(stage) => reached = stage,
             Err(problem) => {
@@ -80,7 +80,7 @@ pub(super) fn write(draft: &mut Draft<'_>, root: &Node, data: &mut Data) -> Resu
     if Stage::List <= reached {
         draft.remark(
             section.nearest("sources"),
-            "while a source fails, its actions are refused; EMQX goes on to the next source",
+            "while a source is failing, its actions are refused; EMQX continues with the next source",
         );
     }
     draft.put("auth.no_match", if allows { "allow" } else { "deny" });
@@ -120,7 +120,7 @@ fn write_file(
     for (line, term) in terms {
         let subject = Node::subject((file.clone(), line), "rule");
         let rules = translate(draft, &subject, &term)
-            .ok_or_else(|| tree::error(&subject.place, "this is no rule of EMQX"))?;
+            .ok_or_else(|| tree::error(&subject.place, "this is not an EMQX rule"))?;
         for mut keys in rules {
             keys.extend(is_fallback.then(|| ("fallback".to_owned(), true.into())));
             let is_full = flockmq_auth::RULES_MAX <= draft.sections("auth.rule").count();

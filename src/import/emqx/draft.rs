@@ -54,7 +54,7 @@ impl<'a> Draft<'a> {
     /// Reports a whole part that is not carried over.
     pub(super) fn leave_out(&mut self, node: &Node, reason: impl std::fmt::Display, part: &str) {
         node.skip();
-        self.missing(node, format!("{reason}, so this {part} is left out"));
+        self.missing(node, format!("{reason}, so this {part} is omitted"));
     }
 
     /// Sets a dotted key whose value is known to be valid.
@@ -201,7 +201,8 @@ impl<'a> Draft<'a> {
             }
         }
         if from.text("ssl.verify") != Some("verify_peer") {
-            let text = "unlike EMQX here, a node verifies the server's certificate and name: check them, and set cafile for a private CA";
+            let text = "unlike EMQX here, FlockMQ verifies the server's certificate and name: check them, and set \
+                 cafile for a private CA";
             self.missing(from.nearest("ssl"), text);
         }
     }

@@ -62,7 +62,8 @@ pub(super) fn write(draft: &mut Draft<'_>, root: &Node) {
             draft.set(root.nearest(key), own, value);
         }
     }
-    let text = "messages at QoS 0 are not queued for offline clients, and persistent sessions of MQTT 3 do not expire";
+    let text =
+        "QoS 0 messages are not queued for offline clients, and persistent MQTT 3 sessions do not expire";
     root.text("mqtt.session_expiry_interval");
     draft.remark(root.nearest("mqtt"), text);
     for (section, text) in [("retainer", "retained messages are kept"), ("delayed", "$delayed/ works")] {
@@ -183,7 +184,7 @@ fn write_cluster(draft: &mut Draft<'_>, root: &Node) -> bool {
         draft.missing(cluster.nearest("links"), "there is no cluster linking: use a bridge of the type mqtt");
     }
     if seeds.is_empty() {
-        draft.remark(cluster, "without seeds this node stands alone: `flockmq invite` adds others");
+        draft.remark(cluster, "without seeds this node is standalone: `flockmq invite` adds others");
         return false;
     }
     put(&mut keys, "node_address", seeds);
@@ -218,7 +219,7 @@ fn write_http(draft: &mut Draft<'_>, root: &Node) {
     }
     match (plain, secure) {
         (Some(_), Some(_)) => {
-            draft.missing(https, "a node has one HTTP port, so only the plain one is opened")
+            draft.missing(https, "FlockMQ has one HTTP port, so only the plain one is opened")
         }
         (None, Some(_)) => {
             for (key, own, default) in [("certfile", "cert", "cert.pem"), ("keyfile", "key", "key.pem")] {

@@ -91,15 +91,12 @@ impl Files<'_> {
         if has_line(&["listener.tcp.", "listener.ssl.", "listener.ws.", "zone.external.", "allow_anonymous"])
             && !text.contains("listeners")
         {
-            return Err(error(
-                &whole,
-                "this is a configuration of EMQX 4, and only that of EMQX 5 can be imported",
-            ));
+            return Err(error(&whole, "this is an EMQX 4 configuration, and only EMQX 5 can be imported"));
         }
         if has_line(&["kind: EMQX"]) {
             return Err(error(
                 &whole,
-                "this is a resource of Kubernetes: save its spec.config.data as a file, and import that",
+                "this is a Kubernetes resource: save its spec.config.data as a file, and import that",
             ));
         }
         let include = |name: &str, is_required, place: &Place, depth| {

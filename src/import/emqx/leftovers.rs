@@ -48,13 +48,13 @@ pub(super) fn report(draft: &mut Draft<'_>, root: &Node) {
             continue;
         }
         if is_among(OBSOLETE, name) {
-            draft.remark(node, "this is a setting of EMQX 4, which EMQX 5 ignores too");
+            draft.remark(node, "this is an EMQX 4 setting, which EMQX 5 also ignores");
             continue;
         }
         for node in unread(node).0 {
             let text = match node.value {
-                Value::Reference(_) => "this substitution names no value of the configuration",
-                _ => "FlockMQ has nothing for this key or this value",
+                Value::Reference(_) => "this substitution does not refer to a value of the configuration",
+                _ => "FlockMQ has no equivalent for this key or this value",
             };
             draft.missing(node, text);
         }
@@ -63,7 +63,7 @@ pub(super) fn report(draft: &mut Draft<'_>, root: &Node) {
         let names = Vec::from_iter(operational).join(", ");
         draft.remark(
             root,
-            format!("clients do not notice the other keys of these sections, which are left out: {names}"),
+            format!("the other keys of these sections do not affect clients, and are omitted: {names}"),
         );
     }
 }

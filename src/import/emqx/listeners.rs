@@ -43,7 +43,7 @@ pub(super) fn write(draft: &mut Draft<'_>, root: &Node, needs_login: bool) -> Re
         .iter()
         .filter(|note| note.weight == Weight::Missing && note.subject.starts_with("listeners"));
     Err(ImportError(format!(
-        "no listener can be carried over{}",
+        "no listener can be converted{}",
         String::from_iter(reasons.map(|it| format!("; {it}")))
     )))
 }
@@ -118,9 +118,12 @@ fn translate(draft: &mut Draft<'_>, root: &Node, listener: &Node, mut keys: Tabl
         put(
             &mut keys,
             "mountpoint",
-            Some(mountpoint).filter(|it| !it.contains("${")).ok_or("a mountpoint has no placeholders")?,
+            Some(mountpoint)
+                .filter(|it| !it.contains("${"))
+                .ok_or("a mountpoint cannot contain placeholders")?,
         );
-        let text = "unlike in EMQX, access rules see topics with the mountpoint: add it to the rules for these clients";
+        let text =
+            "unlike in EMQX, ACL rules see topics with the mountpoint: add it to the rules for these clients";
         draft.missing(listener.nearest("mountpoint"), text);
     }
     let kind = keys["type"].as_str().unwrap_or_default().to_owned();

@@ -267,7 +267,7 @@ impl Parser<'_> {
                 };
                 path.push(Step::Index(
                     sign * i64::from(
-                        index.filter(|it| 0 < *it).ok_or("an index must be a number from 1 on")?,
+                        index.filter(|it| 0 < *it).ok_or("an index must be a number of at least 1")?,
                     ),
                 ));
                 self.expect("]")?;

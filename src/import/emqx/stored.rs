@@ -79,7 +79,7 @@ impl Data {
         summary += &format!("{} bans and {} retained messages", self.bans.len(), tally.retained);
         if 0 < tally.expired + tally.invalid {
             summary += &format!(
-                "; {} expired and {} invalid retained messages are left out",
+                "; {} expired and {} invalid retained messages are omitted",
                 tally.expired, tally.invalid
             );
         }
@@ -169,7 +169,7 @@ impl Data {
                 let outcome = if self.add_list(kind, name, &denial).is_ok() {
                     "everything is denied instead"
                 } else {
-                    "its rules are left out"
+                    "its rules are omitted"
                 };
                 problems.push(format!("{problem}, so {outcome}"));
             }
@@ -225,10 +225,16 @@ impl Data {
                 let has_any = self.entries.keys().any(|key| [kind, RULE].contains(&split_key(key).0))
                     || draft.files.iter().any(|it| it.path.ends_with("clients"));
                 if 0 < rows && !has_any {
-                    draft.missing(&subject, format!("its {rows} rows are left out, unless CONFIG enables the built-in database that uses them"));
+                    draft.missing(
+                        &subject,
+                        format!(
+                            "its {rows} rows are omitted, unless CONFIG enables the built-in \
+                         database that uses them"
+                        ),
+                    );
                 }
             } else if 0 < rows {
-                draft.missing(&subject, format!("FlockMQ has nothing for its {rows} rows"));
+                draft.missing(&subject, format!("FlockMQ has no equivalent for its {rows} rows"));
             }
         }
         Ok(())
@@ -250,7 +256,8 @@ impl Data {
                     is_lifted: false,
                 }),
                 None => {
-                    let problem = "there are no bans by regular expression, and at most 10,000 others";
+                    let problem = "bans by regular expression are not supported, and there can be at most 10,000 \
+                         others";
                     draft.leave_out(&archive.subject(table, number, "ban"), problem, "ban");
                 }
             }

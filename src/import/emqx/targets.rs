@@ -118,7 +118,7 @@ impl Bridges {
             }
             Input::Remote(_) => {
                 return Err(
-                    "only the messages of an MQTT source can be taken in, and only to republish them"
+                    "only the messages of an MQTT source can be received, and only to republish them"
                         .to_owned(),
                 );
             }
@@ -242,7 +242,7 @@ impl Bridges {
                         .map(|it| ("user".to_owned(), it.into())),
                 );
                 draft.secret(&mut keys, node, "password");
-                draft.remark(node, "the cluster has one connection, with a new Client Identifier");
+                draft.remark(node, "the cluster has one connection, with a new client ID");
             }
         }
         draft.client_tls(&mut keys, node, has_tls);

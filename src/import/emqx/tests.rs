@@ -185,7 +185,7 @@ fn nothing_behind_an_authorizer_that_is_left_out_allows() {
     let imported = import(
         "authorization { no_match = allow, sources = [{type = mongodb},\n{type = file, rules = \"{allow, all}.\"}] }",
     );
-    imported.assert_missing(&["only HTTP, PostgreSQL", "an earlier source is left out"]);
+    imported.assert_missing(&["only HTTP, PostgreSQL", "an earlier source is omitted"]);
     assert_eq!([imported.at("auth.no_match"), imported.at("auth.rule")], ["deny", ""]);
 }
 
@@ -317,7 +317,7 @@ fn foreign_and_oversized_archives_are_refused() {
 #[test]
 fn a_listener_that_refuses_anonymous_clients_does_not_admit_them() {
     let imported = import("listeners.tcp.default.enable_authn = quick_deny_anonymous");
-    imported.assert_missing(&["this listener is left out"]);
+    imported.assert_missing(&["this listener is omitted"]);
     assert_eq!([imported.at("listener.0.type"), imported.at("listener.1")], ["ws", ""]);
 }
 

@@ -84,7 +84,8 @@ pub(super) fn translate(
     if has_acl_file {
         auth.insert("subscribe", quoted("grant"));
         for (number, _) in plugins.iter().filter(|(_, it)| !it.sources.is_empty()) {
-            let text = "with an ACL file on any listener every subscription is granted, and gets what its client may read";
+            let text = "with an ACL file on any listener, every subscription is granted, and receives what its \
+                 client may read";
             draft.missing(&setup.plugins[*number].line, text);
         }
     }
@@ -117,15 +118,16 @@ fn of_listener(
         for (line, _) in providers.iter().filter(|(_, it)| has(it)).skip(1) {
             draft.missing(
                 line,
-                "another file or plugin decides on the same clients, and a node combines them differently",
+                "another file or plugin applies to the same clients, and FlockMQ combines them differently",
             );
         }
     }
     for (line, provider) in providers {
         if listener.has_certified_users() && !provider.sources.is_empty() {
-            draft.missing(line, "a user whom a certificate names gets no rights from this plugin");
+            draft.missing(line, "a user from a certificate gets no permissions from this plugin");
         } else if provider.asks_for_user && !listener.has_certified_users() && !all().any(has_users) {
-            let text = "on a listener without a password_file, a client counts as anonymous whatever user name it gives";
+            let text = "on a listener without a password_file, a client counts as anonymous whatever user name it \
+                 sends";
             draft.missing(line, text);
         }
     }
@@ -137,7 +139,7 @@ fn of_listener(
         && !all().any(|it| it.refuses_anonymous);
     if allow_anonymous && !origin.is_local_only && origin.options.get("allow_anonymous").is_none() {
         let text = format!(
-            "mosquitto takes anonymous clients on port {} although no line says so, and so does the node",
+            "mosquitto accepts anonymous clients on port {} by default, and so does FlockMQ",
             origin.port
         );
         draft.remark(&origin.line, &text);
@@ -175,7 +177,7 @@ fn of_plugin(draft: &mut Draft<'_>, plugin: &Plugin) -> Result<Provider, Obstacl
         "mosquitto_acl_file" => "acl_file",
         "mosquitto_dynamic_security" => "config_file",
         name if name.replace('_', "-").contains("go-auth") => return go_auth::translate(draft, plugin),
-        _ => return left_out(&plugin.line, "a node loads no plugins"),
+        _ => return left_out(&plugin.line, "FlockMQ loads no plugins"),
     };
     // `password_init_file` is used only when dynamic security creates its file.
     for (_, line) in plugin.options.iter().filter(|(name, _)| ![option, "password_init_file"].contains(name))
@@ -204,11 +206,11 @@ fn dynamic_security(draft: &mut Draft<'_>, line: &Line) -> Result<Provider, Impo
     if has("publishClientSend", true, "$CONTROL") {
         draft.missing(
             line,
-            "a node takes no commands on $CONTROL topics: edit the file, then run `flockmq reload`",
+            "FlockMQ accepts no commands on $CONTROL topics: edit the file, then run `flockmq reload`",
         );
     }
     if has("unsubscribe", false, "") || file["defaultACLAccess"]["unsubscribe"] != true {
-        draft.missing(line, "a node lets every client unsubscribe");
+        draft.missing(line, "FlockMQ lets every client unsubscribe");
     }
     let has_pattern =
         |start: &str| has("subscribePattern", true, start) || has("subscribePattern", false, start);

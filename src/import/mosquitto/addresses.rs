@@ -78,9 +78,9 @@ fn candidates<'a>(
     }
     if let Some(line) = listener.options.get("bind_interface") {
         if is_library {
-            draft.missing(line, "mosquitto ignores this for WebSocket, and a node does not");
+            draft.missing(line, "mosquitto ignores this for WebSocket, but FlockMQ does not");
         } else if draft.version < Version::V2_0 {
-            draft.missing(line, "a node listens on the interface's first addresses, not on its device");
+            draft.missing(line, "FlockMQ listens on the interface's first addresses, not on the device");
         }
         if host.is_none() {
             return Ok((firsts(line.text()?), Some(line.text()?)));
@@ -103,7 +103,8 @@ fn candidates<'a>(
     let may_be_wider =
         addresses.iter().any(IpAddr::is_ipv4) && listener.options.word("socket_domain") != "ipv4";
     if is_library && may_be_wider && launch.sockets.is_empty() {
-        let text = "some builds of mosquitto serve WebSocket on every address in spite of this one; an import checks that while mosquitto runs";
+        let text = "some builds of mosquitto serve WebSocket on every address despite this setting; the import \
+             checks that while mosquitto is running";
         draft.remark(&listener.line, text);
     }
     Ok((addresses, None))
@@ -132,7 +133,7 @@ pub(super) fn compare(draft: &mut Draft<'_>, setup: &Setup, binds: &[&Bind], lau
         if before != after {
             let unlisted = Line::implied(&setup.listeners[0].line.file, "listener", "");
             let text =
-                format!("mosquitto has port {port} on {}, and a node on {}", shown(&before), shown(&after));
+                format!("mosquitto has port {port} on {}, and FlockMQ on {}", shown(&before), shown(&after));
             draft.missing(listener.map_or(&unlisted, |it| &it.line), &text);
         }
     }

@@ -37,7 +37,7 @@ pub(super) fn write_all(draft: &mut Draft<'_>, setup: &Setup) -> Result<Vec<Brid
             Some(session) => sessions.push(session),
             None => {
                 let lines = connection.options.iter().map(|(_, line)| line).chain(&connection.topics);
-                lines.for_each(|line| draft.missing(line, "its bridge is left out"));
+                lines.for_each(|line| draft.missing(line, "its bridge is omitted"));
             }
         }
     }
@@ -202,7 +202,7 @@ fn report_differences(draft: &mut Draft<'_>, options: &Options) {
             | ("start_type", "automatic")
             | ("bridge_tls_version", "tlsv1.2") => {}
             _ if line.flag() == Ok(false) => {}
-            ("round_robin", _) => draft.remark(line, "the servers are always tried in their order"),
+            ("round_robin", _) => draft.remark(line, "the servers are always tried in order"),
             ("start_type" | "idle_timeout" | "threshold", _) => {
                 draft.remark(line, "the bridge is always connected")
             }
@@ -217,9 +217,9 @@ fn report_differences(draft: &mut Draft<'_>, options: &Options) {
                 | "bridge_tcp_user_timeout",
                 _,
             ) => {
-                draft.remark(line, "a node needs no such setting");
+                draft.remark(line, "FlockMQ needs no such setting");
             }
-            ("local_username", _) => draft.remark(line, "access rules do not apply to a bridge"),
+            ("local_username", _) => draft.remark(line, "ACL rules do not apply to a bridge"),
             ("bridge_insecure", _) => {
                 draft.missing(line, "the server's certificate must have the name in its address")
             }

@@ -57,7 +57,7 @@ impl BridgeRules {
         let Some((outgoing, incoming)) =
             rule(pattern, qos, local, remote).zip(rule(pattern, qos, remote, local))
         else {
-            return left_out(line, "the pattern and its prefixes make no valid Topic Filter");
+            return left_out(line, "the pattern and its prefixes do not form a valid topic filter");
         };
         let is_shared = outgoing.0.filter() != outgoing.0.source;
         if (direction != "in" && is_shared) || (direction != "out" && is_reserved(incoming.1.prefix())) {

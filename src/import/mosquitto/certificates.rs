@@ -60,7 +60,11 @@ pub(super) fn translate(draft: &mut Draft<'_>, listener: &Listener) -> Result<Ke
     if let Some(line) = options.get("crlfile") {
         keys.insert("crl", draft.path(line)?);
         if has_lapsed_issuer(draft.read(line).unwrap_or_default().as_bytes(), clock::unix_ms()) {
-            draft.missing(line, "a list is out of date: mosquitto refuses all clients of its issuer, and a node only those that it names");
+            draft.missing(
+                line,
+                "a revocation list has expired: mosquitto refuses all clients of its issuer, and \
+                 FlockMQ only those that it lists",
+            );
         }
     }
     Ok(keys)
@@ -82,9 +86,9 @@ pub(super) fn of_bridge(draft: &mut Draft<'_>, options: &Options) -> Result<Keys
     if let Some(line) = options.get("bridge_capath").filter(|line| !is_of_system(line)) {
         let all = Authorities::read(draft, file, Some(line)).map(|it| it.all).unwrap_or_default();
         if all.is_empty() {
-            return left_out(line, "no authority can be read there");
+            return left_out(line, "no CA certificate can be read there");
         }
-        draft.remark(line, "the authorities are copied into one file");
+        draft.remark(line, "the CA certificates are copied into one file");
         keys.insert("cafile", draft.create(line, "bridge-ca.pem", pem(&all)));
     }
     keys.extend(options.get("bridge_alpn").map(|line| ("alpn", quoted(line.word()))));
@@ -92,10 +96,10 @@ pub(super) fn of_bridge(draft: &mut Draft<'_>, options: &Options) -> Result<Keys
 }
 
 fn report_differences(draft: &mut Draft<'_>, listener: &Listener, asks_clients: bool) {
-    const IGNORED: &str = "mosquitto ignores this for WebSocket, and a node does not";
+    const IGNORED: &str = "mosquitto ignores this for WebSocket, but FlockMQ does not";
     let is_library = listener.has_libwebsockets(draft.version);
     if draft.version < Version::V2_0 && listener.options.get("tls_version").is_none() {
-        draft.missing(&listener.line, "mosquitto 1.6 also takes TLS 1.1, and clients now need 1.2 or 1.3");
+        draft.missing(&listener.line, "mosquitto 1.6 also accepts TLS 1.1, but clients now need 1.2 or 1.3");
     }
     for (option, line) in listener.options.iter() {
         match (option, line.word()) {
@@ -105,10 +109,11 @@ fn report_differences(draft: &mut Draft<'_>, listener: &Listener, asks_clients: 
             ("tls_version", "tlsv1.2" | "tlsv1.3") => {}
             ("tls_version", _) => draft.missing(line, "clients need TLS 1.2 or 1.3"),
             ("ciphers" | "ciphers_tls1.3" | "dhparamfile", _) => {
-                draft.missing(line, "a node always offers ECDHE with AES-GCM and ChaCha20, and nothing else");
+                draft
+                    .missing(line, "FlockMQ always offers ECDHE with AES-GCM and ChaCha20, and nothing else");
             }
             ("tls_engine" | "tls_engine_kpass_sha1", _) => {
-                draft.remark(line, "a node uses no engine of OpenSSL")
+                draft.remark(line, "FlockMQ does not use OpenSSL engines")
             }
             _ => {}
         }
@@ -150,7 +155,11 @@ impl<'a> Authorities<'a> {
         {
             let issuers = Bundle::new(&self.all, clock::unix_ms()).issuers(own);
             if issuers.iter().any(|it| !is_root(it) && !self.in_file.contains(it)) {
-                draft.remark(line, "the server's issuers are copied: renew the copy with the certificate");
+                draft.remark(
+                    line,
+                    "the server's intermediate certificates are copied: renew the copy with the \
+                     certificate",
+                );
                 return Ok(Some(draft.create(line, "chain.pem", pem(&issuers))));
             }
         }
@@ -170,7 +179,7 @@ impl<'a> Authorities<'a> {
                 let line = directory.or(file).unwrap_or(demand);
                 let (kept, all) = (trusted.len(), self.all.len());
                 let text = format!(
-                    "client_ca is a copy of the {kept} of {all} authorities that lead to a valid root, as mosquitto demands"
+                    "client_ca is a copy of the {kept} of {all} CAs that lead to a valid root, as mosquitto requires"
                 );
                 draft.remark(line, &text);
                 Ok(draft.create(line, "client-ca.pem", pem(&trusted)))

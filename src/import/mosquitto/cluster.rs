@@ -98,13 +98,13 @@ fn members(lines: &[Line]) -> Result<Vec<Member<'_>>, ImportError> {
         let name = entry.first().filter(|line| line.option == "node_name");
         match (name, entry.iter().rfind(|line| line.option == "node_address")) {
             (None, None) => {}
-            (None, Some(address)) => return Err(address.error("no node_name stands before this line")),
+            (None, Some(address)) => return Err(address.error("no node_name precedes this line")),
             (Some(name), None) => return Err(name.error("no node_address follows this line")),
             (Some(name), _) if !names.insert(name.word()) => {
                 return Err(name.error("an earlier node has this name"));
             }
             (Some(name), _) if PARTS_MAX <= members.len() => {
-                return Err(name.error(format!("an import takes at most {PARTS_MAX} of these")));
+                return Err(name.error(format!("the import supports at most {PARTS_MAX} of these")));
             }
             (Some(name), Some(address)) => members.push(Member::parse(name, address)?),
         }

@@ -46,13 +46,13 @@ impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { retained, sessions, subscriptions, waiting, expired, qos_0, invalid } = *self;
         write!(f, "{retained} retained messages, {sessions} sessions, ")?;
-        write!(f, "{subscriptions} subscriptions, {waiting} waiting messages")?;
+        write!(f, "{subscriptions} subscriptions, {waiting} queued messages")?;
         let left_out =
-            [(expired, "expired entries"), (qos_0, "messages of QoS 0"), (invalid, "invalid entries")];
+            [(expired, "expired entries"), (qos_0, "QoS 0 messages"), (invalid, "invalid entries")];
         left_out
             .iter()
             .filter(|(count, _)| *count != 0)
-            .try_for_each(|(count, what)| write!(f, "; {count} {what} left out"))
+            .try_for_each(|(count, what)| write!(f, "; {count} {what} skipped"))
     }
 }
 

@@ -25,7 +25,7 @@ const TIME_MAX: u64 = 1 << 36;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DatabaseError {
     /// The header is wrong.
-    #[error("this is not a persistence file of mosquitto")]
+    #[error("this is not a mosquitto persistence file")]
     Foreign,
     /// The format is older or newer.
     #[error(

@@ -67,7 +67,7 @@ impl Draft<'_> {
             Ok(value) => Ok(Some(value)),
             Err(Obstacle::Fatal(error)) => Err(error),
             Err(Obstacle::LeftOut(line, reason)) => {
-                self.missing(&line, &format!("{reason}, so this {part} is left out"));
+                self.missing(&line, &format!("{reason}, so this {part} is omitted"));
                 Ok(None)
             }
         }
@@ -100,7 +100,7 @@ impl Draft<'_> {
     /// Adds a file that mosquitto does not have, and returns its path as TOML text. Further files of a name are numbered.
     pub(super) fn create(&mut self, line: &Line, name: &str, text: String) -> String {
         let Some(target) = self.target else {
-            self.remark(line, &format!("a node needs the file {name}, which only --to writes"));
+            self.remark(line, &format!("the node needs the file {name}, which only --to writes"));
             return quoted(name);
         };
         let (mut path, mut number) = (target.join(name), 1);

@@ -74,7 +74,7 @@ fn client_limits(draft: &mut Draft<'_>, options: &Options) -> Result<Keys, Impor
     // mosquitto does not count the one to four bytes of the Remaining Length.
     let packet_bytes = packet_bytes + i64::from((packet_bytes - 1).max(1).ilog(128) + 1);
     if let Some(line) = options.get("max_packet_size").filter(|_| packet_bytes < PACKET_BYTES_MIN) {
-        draft.missing(line, &format!("a node takes packets of {PACKET_BYTES_MIN} bytes at any limit"));
+        draft.missing(line, &format!("FlockMQ accepts packets of {PACKET_BYTES_MIN} bytes at any limit"));
     }
     let inflight = limit("max_inflight_messages", 65_535)?.unwrap_or(20);
     let numbers = [

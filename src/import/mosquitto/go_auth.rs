@@ -29,7 +29,7 @@ const OTHER_OPTIONS: &str = "backends hasher cache auth_cache_ acl_cache_ auth_j
     disable_superuser exhaust_backend_first check_prefix strip_prefix prefixes use_clientid_as_username \
     jwt_ sqlite_ mongo_ grpc_ js_ plugin_";
 const UNVERIFIED: &str =
-    "a node always verifies the server's certificate and name: set `cafile` of the source";
+    "FlockMQ always verifies the server's certificate and name: set `cafile` of the source";
 
 pub(super) fn translate(draft: &mut Draft<'_>, plugin: &Plugin) -> Result<Provider, Obstacle> {
     let options = &plugin.options;
@@ -37,16 +37,17 @@ pub(super) fn translate(draft: &mut Draft<'_>, plugin: &Plugin) -> Result<Provid
         return left_out(&plugin.line, "auth_opt_backends is not set");
     };
     if let Some(line) = options.get("check_prefix").filter(|line| line.value == "true") {
-        return left_out(line, "a node does not choose a source by the prefix of a name");
+        return left_out(line, "FlockMQ does not choose a source by the prefix of a name");
     }
     for (_, line) in options.iter().filter(|(name, _)| !is_understood(name)) {
-        draft.missing(line, "the option has no counterpart");
+        draft.missing(line, "the option has no equivalent");
     }
     let names: Vec<&str> = line.value.split(',').map(str::trim).collect();
     let mut provider =
         Provider { refuses_anonymous: true, is_incomplete: 1 < names.len(), ..Provider::default() };
     if provider.is_incomplete {
-        let text = "go-auth tries a password at every backend and adds up their rights; a node takes both from the first source that knows the user";
+        let text = "go-auth tries a password against every backend and combines their permissions; FlockMQ takes \
+             both from the first source that knows the user";
         draft.missing(line, text);
     }
     for name in names {
@@ -82,7 +83,7 @@ struct Backend<'a> {
 impl Backend<'_> {
     fn translate(&self, draft: &mut Draft<'_>, provider: &mut Provider) -> Result<Keys, Obstacle> {
         if let Some(line) = self.get("register").filter(|_| !self.checks("user") || !self.checks("acl")) {
-            return left_out(line, "only a backend that checks both users and rights is translated");
+            return left_out(line, "only a backend that checks both users and ACLs is translated");
         }
         let mut keys = match self.name {
             "files" => self.files(draft, provider)?,
@@ -104,7 +105,7 @@ impl Backend<'_> {
             if options.word("cache") != "true" {
                 draft.remark(
                     self.line,
-                    "a change of users or rights now holds after `cache`, or after `flockmq auth refresh`",
+                    "a change of users or ACLs now takes effect after `cache`, or after `flockmq auth refresh`",
                 );
             }
         }
@@ -198,7 +199,7 @@ impl Backend<'_> {
             return left_out(line, "Redis Cluster is not supported");
         }
         if !self.checks("superuser") {
-            return left_out(self.line, "a node always reads the superusers of Redis");
+            return left_out(self.line, "FlockMQ always reads the superusers from Redis");
         }
         let url =
             format!("redis://{}/{}", self.authority("6379"), self.value("db", "").parse().unwrap_or(1_u32));
@@ -209,7 +210,7 @@ impl Backend<'_> {
 
     fn http(&self, draft: &mut Draft<'_>) -> Result<Keys, Obstacle> {
         if let Some(line) = self.get("method").filter(|line| line.value == "GET") {
-            return left_out(line, "a node sends no body with GET");
+            return left_out(line, "FlockMQ sends no body with GET");
         }
         let tls = self.get("with_tls").filter(|line| line.value == "true");
         if let Some(line) = tls.filter(|_| self.value("verify_peer", "") != "true") {
@@ -221,7 +222,7 @@ impl Backend<'_> {
         let rights = self.need("aclcheck_uri")?;
         draft.missing(
             rights,
-            "the service is asked for subscriptions and publishes, but no longer for each delivery (acc 1)",
+            "the service is queried for subscriptions and publishes, but no longer for each delivery (acc 1)",
         );
         let is_form = self.value("params_mode", "") == "form";
         let response = Some(self.value("response_mode", "")).filter(|it| is_among("json text", it));
@@ -276,7 +277,7 @@ fn acl_of_mosquitto(line: &Line, text: &str) -> Result<String, Obstacle> {
             [kind @ ("topic" | "pattern"), "deny", _] if kind == "pattern" || !has_user => {
                 return left_out(
                     line,
-                    "a denial for everybody would no longer go before a user's own topics",
+                    "a denial for all users would no longer take precedence over a user's own topics",
                 );
             }
             ["topic", ..] if !has_user => rules.push_str(&rule.replacen("topic", "pattern", 1)),

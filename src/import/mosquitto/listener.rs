@@ -8,7 +8,7 @@ use super::launch::Launch;
 use super::lines::{ImportError, Options};
 use super::setup::{Listener, Setup};
 
-const UNLIMITED: &str = "mosquitto does not apply this limit to WebSocket, so neither does the node";
+const UNLIMITED: &str = "mosquitto does not apply this limit to WebSocket, so neither does FlockMQ";
 
 /// A listener that is carried over, with the keys of its sections.
 pub(super) struct Carried<'a> {
@@ -36,7 +36,7 @@ impl<'a> Carried<'a> {
         let mut keys = transport(origin, !tls.is_empty())?;
         if let Some(line) = options.get("enable_proxy_protocol") {
             keys.insert("proxy_protocol_from", quoted_list(["0.0.0.0/0", "::/0"]));
-            draft.remark(line, "narrow proxy_protocol_from to the addresses of your balancers");
+            draft.remark(line, "narrow proxy_protocol_from to the addresses of your load balancers");
         }
         if is_proxied {
             keys.extend(demands_on_balancer(draft, options)?);
@@ -91,7 +91,7 @@ fn transport(listener: &Listener, has_tls: bool) -> Result<Keys, Obstacle> {
     }
     let kind = match (listener.port, listener.is_websocket(), has_tls) {
         (0, false, false) => "unix",
-        (0, ..) => return left_out(&listener.line, "a Unix socket has neither TLS nor WebSocket"),
+        (0, ..) => return left_out(&listener.line, "a Unix socket supports neither TLS nor WebSocket"),
         (_, false, false) => "tcp",
         (_, false, true) => "tls",
         (_, true, false) => "ws",
@@ -106,7 +106,7 @@ fn transport(listener: &Listener, has_tls: bool) -> Result<Keys, Obstacle> {
     }
     if let Some(line) = listener.options.get("mount_point") {
         if !line.text()?.ends_with('/') || line.value.starts_with('$') {
-            return left_out(line, "a mountpoint ends with / and does not begin with $");
+            return left_out(line, "a mountpoint must end with / and must not begin with $");
         }
         keys.insert("mountpoint", quoted(&line.value));
     }
@@ -121,8 +121,7 @@ fn demands_on_balancer(draft: &mut Draft<'_>, options: &Options) -> Result<Keys,
         if let Some(line) = options.on("use_identity_as_username")? {
             keys.insert("proxy_user_name", quoted("cn"));
             if options.on("allow_anonymous")?.is_none() || options.get("password_file").is_some() {
-                draft
-                    .missing(line, "mosquitto goes on to check a password of this user, and a node does not");
+                draft.missing(line, "mosquitto also checks a password for this user, but FlockMQ does not");
             }
         }
     }

@@ -14,7 +14,7 @@ pub(super) fn usable(file: &Path, text: &str) -> (String, Vec<Note>) {
     let file: Arc<Path> = file.into();
     let mut notes = Vec::new();
     let mut leave_out = |number, weight, reason: &str| {
-        let text = format!("{reason}; the copy made by --to leaves the line out");
+        let text = format!("{reason}; the copy made by --to omits the line");
         notes.push(Note { weight, place: (Arc::clone(&file), number), subject: "password".to_owned(), text });
     };
     let mut kept = BTreeMap::new();
@@ -31,7 +31,7 @@ pub(super) fn usable(file: &Path, text: &str) -> (String, Vec<Note>) {
                 kept.insert(number, line);
             }
             Err((_, LineError::Form)) => {
-                leave_out(number, Weight::Remark, "the line has no hash, so nobody can log in by it")
+                leave_out(number, Weight::Remark, "the line has no hash, so nobody can log in with it")
             }
             Err((_, error)) => leave_out(number, Weight::Missing, &error.to_string()),
         }

@@ -44,11 +44,12 @@ impl Running {
         let mut found: Vec<Self> = all.filter(|it| it.config_file().as_ref() == Some(&wanted)).collect();
         match (found.pop(), found.len()) {
             (Some(running), 0) => Ok(running),
-            (Some(_), _) => {
-                Err(ImportError(format!("several processes of mosquitto run with {name}: stop all but one")))
-            }
+            (Some(_), _) => Err(ImportError(format!(
+                "several mosquitto processes are running with {name}: stop all but one"
+            ))),
             (None, _) => Err(ImportError(format!(
-                "no mosquitto runs with `-c {name}` outside a container: stop it yourself, and import without --take-over"
+                "no mosquitto is running with `-c {name}` outside a container: stop it yourself, and import without \
+                 --take-over"
             ))),
         }
     }
@@ -134,7 +135,7 @@ impl Running {
             return Ok(());
         }
         Err(ImportError(format!(
-            "mosquitto did not write {} when asked to: its log says why",
+            "mosquitto did not write {} when signalled: see its log",
             database.display()
         )))
     }
@@ -148,12 +149,12 @@ impl Running {
         if wait_until(|| !self.is_alive()) {
             return Ok(());
         }
-        Err(ImportError(format!("mosquitto has not stopped within {} s", PATIENCE.as_secs())))
+        Err(ImportError(format!("mosquitto did not stop within {} s", PATIENCE.as_secs())))
     }
 
     fn send(&self, signal: Signal) -> Result<(), ImportError> {
         if !self.is_alive() {
-            return Err(ImportError("mosquitto has ended meanwhile".to_owned()));
+            return Err(ImportError("mosquitto exited in the meantime".to_owned()));
         }
         kill_process(self.pid, signal).map_err(|error| {
             ImportError(format!(
@@ -230,7 +231,7 @@ impl Program {
         if wait_until(|| has_failed() || is_serving()) && !has_failed() {
             return Ok(());
         }
-        Err(ImportError("it does not serve".to_owned()))
+        Err(ImportError("it is not serving".to_owned()))
     }
 
     /// Any user can name a process mosquitto, so its program never runs as another user than its own.

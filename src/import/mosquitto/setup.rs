@@ -129,7 +129,7 @@ impl Setup {
         for line in lines {
             setup.take(line, cursors.entry(&line.file).or_default())?;
             if PARTS_MAX < (setup.listeners.len() - 1).max(setup.plugins.len()).max(setup.connections.len()) {
-                return Err(line.error(format!("an import takes at most {PARTS_MAX} of these")));
+                return Err(line.error(format!("the import supports at most {PARTS_MAX} of these")));
             }
         }
         setup.note_launch(file, launch);
@@ -154,14 +154,14 @@ impl Setup {
         // mosquitto keeps a pointer to the listener, which a listener of an included file can invalidate.
         if is_of_listener && (1..self.listeners.len() - 1).contains(&cursor.listener) {
             let text =
-                "mosquitto may lose this option, because include_dir stands between it and its listener";
+                "mosquitto may lose this option, because include_dir comes between it and its listener";
             self.notes.push(line.note(Weight::Missing, text));
         }
         let listener = &mut self.listeners[cursor.listener];
         if let Some(key) = option.strip_prefix("plugin_opt_").or_else(|| option.strip_prefix("auth_opt_")) {
             match cursor.plugin {
                 Some(plugin) => self.plugins[plugin].options.set(key, line),
-                None => self.notes.push(line.note(Weight::Missing, "no plugin stands before this line")),
+                None => self.notes.push(line.note(Weight::Missing, "no plugin precedes this line")),
             }
             return Ok(());
         }
@@ -242,15 +242,16 @@ impl Setup {
         } else if !self.cluster.is_empty() {
             note("version", Weight::Remark, &format!("mosquitto-cluster is read as mosquitto {version}"));
         } else if launch.version != Some(version) {
-            let text =
-                format!("the defaults of mosquitto {version} are assumed; --mosquitto-version names another");
+            let text = format!(
+                "the defaults of mosquitto {version} are assumed; use --mosquitto-version for another version"
+            );
             note("version", Weight::Remark, &text);
         }
         if 1 < launch.values(["-c", "--config-file"]).len() {
             note("flags", Weight::Missing, "mosquitto has a second -c, whose file is not read");
         }
         if launch.has(&["--tls-keylog"]) {
-            note("flags", Weight::Remark, "a node has nothing like --tls-keylog");
+            note("flags", Weight::Remark, "FlockMQ has no equivalent of --tls-keylog");
         }
     }
 
@@ -265,7 +266,7 @@ impl Setup {
         let has_no_port = !is_old && self.listeners.is_empty() && port.or(host).is_none();
         let closing = self.general.get("allow_anonymous").filter(|line| line.flag() == Ok(false));
         if let Some(line) = closing.filter(|_| has_no_port && version < Version::V2_0_21) {
-            let text = "without a listener this release of mosquitto takes anonymous clients all the same";
+            let text = "without a listener, this release of mosquitto still accepts anonymous clients";
             self.notes.push(line.note(Weight::Missing, text));
         }
         let lines = || {
@@ -284,7 +285,7 @@ impl Setup {
             self.listeners.insert(0, Listener { line, port, host, is_open_by_default, ..default });
             return Ok(());
         }
-        let text = "no listener stands before this line in its file, so mosquitto ignores it too";
+        let text = "no listener precedes this line in its file, so mosquitto also ignores it";
         self.notes.extend(lines().map(|line| line.note(Weight::Remark, text)));
         if is_local_only {
             let usual = flags.is_empty().then(|| Line::implied(&default.line.file, "port", "1883"));

@@ -141,7 +141,7 @@ fn write(
     if listeners.is_empty() {
         let reasons = draft.notes.iter().filter(|note| note.weight == Weight::Missing);
         let reasons: String = reasons.map(|note| format!("; {note}")).collect();
-        return Err(ImportError(format!("no listener can be carried over{reasons}")));
+        return Err(ImportError(format!("no listener can be converted{reasons}")));
     }
     let binds: Vec<_> = listeners.iter().flat_map(|it| &it.binds).collect();
     addresses::compare(draft, setup, &binds, launch);
@@ -151,7 +151,7 @@ fn write(
     sources.iter().for_each(|source| draft.write_section("[[auth.source]]", source));
     let http = http.iter().find(|address| listeners.iter().all(|it| it.origin.port != address.port()));
     let http =
-        http.ok_or_else(|| ImportError("the HTTP port is taken: choose another with --http".to_owned()))?;
+        http.ok_or_else(|| ImportError("the HTTP port is in use: choose another with --http".to_owned()))?;
     sections.entry("http").or_default().insert("bind", quoted(&http.to_string()));
     for (name, keys) in &sections {
         draft.write_section(&format!("[{name}]"), keys);

@@ -4,15 +4,15 @@ use super::lines::{ImportError, Line, Note, Weight};
 
 /// Options that clients do not depend on, and the reason for each group.
 pub(super) const REMARKS: &[(&[&str], &str)] = &[
-    (&["user"], "a node runs as the user who starts it"),
-    (&["pid_file"], "a node writes no such file"),
+    (&["user"], "FlockMQ runs as the user who starts it"),
+    (&["pid_file"], "FlockMQ does not write this file"),
     (
         &["log_dest", "log_facility", "log_timestamp", "log_timestamp_format", "websockets_log_level"],
-        "a node logs to stderr, in its own format",
+        "FlockMQ has its own log format: see [log]",
     ),
-    (&["log_type"], "a node logs by level: see log.level"),
-    (&["autosave_interval", "autosave_on_changes"], "a node stores every change before it acknowledges it"),
-    (&["memory_limit"], "a node derives its limits from the machine and its cgroup"),
+    (&["log_type"], "FlockMQ logs by level: see log.level"),
+    (&["autosave_interval", "autosave_on_changes"], "FlockMQ stores every change before it acknowledges it"),
+    (&["memory_limit"], "FlockMQ derives its limits from the machine and its cgroup"),
     (&["include_dir"], "mosquitto ignores this option in an included file"),
     (
         &[
@@ -27,22 +27,22 @@ pub(super) const REMARKS: &[(&[&str], &str)] = &[
     ),
     (
         &["set_tcp_nodelay", "retain_expiry_interval", "packet_buffer_size", "websockets_headers_size"],
-        "a node needs no such setting",
+        "FlockMQ needs no such setting",
     ),
 ];
 
 /// Switches: the value that a node behaves as, and the consequence of the other one.
 pub(super) const SWITCHES: &[(&str, bool, &str)] = &[
     ("upgrade_outgoing_qos", false, "a message is never delivered above the QoS of its publisher"),
-    ("queue_qos0_messages", false, "messages of QoS 0 do not wait for offline clients"),
-    ("enable_control_api", false, "a node has an HTTP API instead of $CONTROL topics"),
+    ("queue_qos0_messages", false, "QoS 0 messages are not queued for offline clients"),
+    ("enable_control_api", false, "FlockMQ has an HTTP API instead of $CONTROL topics"),
     ("disable_client_cert_date_checks", false, "expired client certificates are refused"),
     (
         "check_retain_source",
         false,
-        "a retained message stays when its publisher loses the right to its topic",
+        "a retained message stays when its publisher loses the permission for its topic",
     ),
-    ("auth_plugin_deny_special_chars", true, "a name with + or # gets no rights through %u or %c"),
+    ("auth_plugin_deny_special_chars", true, "a name with + or # gets no permissions through %u or %c"),
 ];
 
 /// The options of a bridge, besides those that begin with `bridge_`, `remote_` or `local_`.
@@ -79,13 +79,13 @@ pub(super) fn is_of_cluster(option: &str) -> bool {
 /// The reason that a flock does not need an option of mosquitto-cluster.
 pub(super) fn cluster_remark(option: &str) -> Option<&'static str> {
     Some(match option {
-        "node_keepalive" => "nodes notice a silent peer after cluster.dead_after",
+        "node_keepalive" => "nodes detect an unresponsive peer after cluster.dead_after",
         "cluster_retain_delay" => "every node has all retained messages, so no subscriber waits for them",
         "node_remote_username"
         | "node_remote_password"
         | "node_remote_clientid"
         | "node_identity"
-        | "node_psk" => "nodes admit each other by cluster.secret_file",
+        | "node_psk" => "nodes authenticate each other with cluster.secret_file",
         "node_cafile" | "node_capath" | "node_certfile" | "node_keyfile" | "node_insecure"
         | "node_tls_version" => "cluster.secret_file encrypts the links; for certificates see [cluster.tls]",
         _ => return None,
@@ -99,9 +99,9 @@ pub(super) fn explain(line: &Line) -> Result<Option<Note>, ImportError> {
         return Ok((line.flag()? != *usual).then(|| line.note(Weight::Missing, text)));
     }
     let text = match (option, REMARKS.iter().find(|(options, _)| options.contains(&option))) {
-        ("log_dest", _) if line.word() == "topic" => "a node publishes no log below $SYS/broker/log",
+        ("log_dest", _) if line.word() == "topic" => "FlockMQ publishes no log below $SYS/broker/log",
         (_, Some((_, text))) => return Ok(Some(line.note(Weight::Remark, text))),
-        _ if is_of_bridge(option) => "no connection stands before this line",
+        _ if is_of_bridge(option) => "no connection precedes this line",
         ("http_dir", _) => "a listener serves no files",
         _ => "the option is unknown",
     };

@@ -68,7 +68,7 @@ impl fmt::Display for Tag {
 
 /// A text is not a message id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a message id has {DIGITS} hexadecimal digits")]
+#[error("a message id must have {DIGITS} hexadecimal digits")]
 pub struct TagError;
 
 impl FromStr for Tag {

@@ -17,10 +17,10 @@ pub struct ClientId(Arc<str>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientIdError {
     /// Zero bytes long: the caller decides whether the version lets the server assign one.
-    #[error("the client identifier is empty")]
+    #[error("the client ID is empty")]
     Empty,
     /// Longer than this node allows.
-    #[error("the client identifier has {len} bytes, the limit is {max}")]
+    #[error("the client ID has {len} bytes, the limit is {max}")]
     TooLong {
         /// Bytes sent.
         len: usize,

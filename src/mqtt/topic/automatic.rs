@@ -86,10 +86,10 @@ mod tests {
             let problem = FilterTemplate::parse(text).map(drop).map_err(|error| error.to_string());
             assert_eq!(problem.as_ref().err().map(String::as_str), Some(expected), "{text}");
         };
-        check("", "a Topic Filter has at least one character");
-        check("a/#/${clientid}", "# fills a level of its own, the last one");
-        check("a${clientid}+", "+ fills a level of its own");
-        check("$share/g", "a Share Name is followed by / and a Topic Filter");
+        check("", "a topic filter must not be empty");
+        check("a/#/${clientid}", "# must be a whole level, and the last one");
+        check("a${clientid}+", "+ must be a whole level");
+        check("$share/g", "a share name must be followed by / and a topic filter");
         let no_group =
             "nothing is called \"1\" here: ${clientid} and ${username} are, and groups of a pattern";
         check("a/$1", no_group);

@@ -13,37 +13,37 @@ use super::{LEVELS_MAX, TOPIC_BYTES_MAX, TopicRef, share, split_level};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FilterError {
     /// [MQTT-4.7.3-1] [MQTT5-4.7.3-1]
-    #[error("a Topic Filter has at least one character")]
+    #[error("a topic filter must not be empty")]
     Empty,
     /// [MQTT-4.7.3-3] [MQTT5-4.7.3-3]
-    #[error("a Topic Filter has at most {TOPIC_BYTES_MAX} bytes")]
+    #[error("a topic filter can have at most {TOPIC_BYTES_MAX} bytes")]
     TooLong,
     /// A limit of this broker.
-    #[error("a Topic Filter with wildcards has at most {LEVELS_MAX} levels")]
+    #[error("a topic filter with wildcards can have at most {LEVELS_MAX} levels")]
     TooManyLevels,
     /// [MQTT-4.7.3-2] [MQTT5-4.7.3-2]
-    #[error("a Topic Filter does not hold U+0000")]
+    #[error("a topic filter must not contain U+0000")]
     Null,
     /// [MQTT-4.7.1-2] [MQTT5-4.7.1-1]
-    #[error("# fills a level of its own, the last one")]
+    #[error("# must be a whole level, and the last one")]
     MisplacedHash,
     /// [MQTT-4.7.1-3] [MQTT5-4.7.1-2]
-    #[error("+ fills a level of its own")]
+    #[error("+ must be a whole level")]
     MisplacedPlus,
     /// [MQTT5-4.8.2-1]
-    #[error("a Share Name has at least one character")]
+    #[error("a share name must not be empty")]
     ShareNameEmpty,
     /// [MQTT5-4.8.2-1] [MQTT5-4.8.2-2]
-    #[error("a Share Name holds none of /, + and #")]
+    #[error("a share name must not contain /, + or #")]
     ShareNameInvalid,
     /// [MQTT5-4.8.2-2]
-    #[error("a Share Name is followed by / and a Topic Filter")]
+    #[error("a share name must be followed by / and a topic filter")]
     ShareWithoutFilter,
     /// `$share/…` or `$queue/…` where only a bare filter is allowed, such as after another share prefix.
-    #[error("a share cannot stand inside a Topic Filter")]
+    #[error("a share prefix cannot appear inside a topic filter")]
     MisplacedShare,
     /// `$exclusive/…` after a share prefix, or before a filter that begins with `$`.
-    #[error("$exclusive/ must come first and be followed by a Topic Filter that does not begin with $")]
+    #[error("$exclusive/ must come first and be followed by a topic filter that does not begin with $")]
     MisplacedExclusive,
 }
 

@@ -62,10 +62,10 @@ impl fmt::Display for Mismatch<'_> {
                 write!(f, "level {number} is {found:?}, not {wanted:?}")
             }
             Self::NameEnds { number, wanted } => {
-                write!(f, "the topic ends before level {number}, which is to be {wanted:?}")
+                write!(f, "the topic ends before level {number}, which must be {wanted:?}")
             }
             Self::FilterEnds { number, found } => {
-                write!(f, "the topic goes on with level {number}, {found:?}")
+                write!(f, "the topic continues with level {number}, {found:?}")
             }
         }
     }
@@ -93,10 +93,10 @@ mod tests {
 
     #[test]
     fn mismatch_reports_whether_filter_or_topic_ends_first() {
-        check("a/b", "a", Some(r#"the topic ends before level 2, which is to be "b""#));
-        check("a/+", "a", Some(r#"the topic ends before level 2, which is to be "+""#));
-        check("a", "a/b/c", Some(r#"the topic goes on with level 2, "b""#));
-        check("a/+", "a/b/", Some(r#"the topic goes on with level 3, """#));
+        check("a/b", "a", Some(r#"the topic ends before level 2, which must be "b""#));
+        check("a/+", "a", Some(r#"the topic ends before level 2, which must be "+""#));
+        check("a", "a/b/c", Some(r#"the topic continues with level 2, "b""#));
+        check("a/+", "a/b/", Some(r#"the topic continues with level 3, """#));
     }
 
     /// [MQTT5-4.7.2-1].

@@ -12,16 +12,16 @@ use super::TOPIC_BYTES_MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum NameError {
     /// [MQTT-4.7.3-1] [MQTT5-4.7.3-1]
-    #[error("a Topic Name has at least one character")]
+    #[error("a topic name must not be empty")]
     Empty,
     /// [MQTT-4.7.3-3] [MQTT5-4.7.3-3]
-    #[error("a Topic Name has at most {TOPIC_BYTES_MAX} bytes")]
+    #[error("a topic name can have at most {TOPIC_BYTES_MAX} bytes")]
     TooLong,
     /// [MQTT-4.7.3-2] [MQTT5-4.7.3-2]
-    #[error("a Topic Name does not hold U+0000")]
+    #[error("a topic name must not contain U+0000")]
     Null,
     /// [MQTT-3.3.2-2] [MQTT-4.7.1-1] [MQTT5-3.3.2-2] [MQTT5-4.7.0-1]
-    #[error("a Topic Name does not hold the wildcards + and #")]
+    #[error("a topic name must not contain the wildcards + and #")]
     Wildcard,
 }
 

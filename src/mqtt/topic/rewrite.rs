@@ -49,7 +49,7 @@ pub enum RewriteError {
     #[error("a message could not be published to it: {0}")]
     TargetName(NameError),
     /// The template always expands to a topic that clients may not publish to.
-    #[error("a message could not be published to it: topics that begin with $ are the node's own")]
+    #[error("a message could not be published to it: topics that begin with $ are reserved for the broker")]
     TargetOwn,
     /// The template never expands to a valid Topic Filter.
     #[error("nobody could subscribe to it: {0}")]
@@ -114,7 +114,7 @@ impl Rewrite {
 
 fn compile(pattern: &str) -> Result<Regex, RewriteError> {
     if pattern.len() > PATTERN_BYTES_MAX {
-        let problem = format!("the pattern has {} bytes, at most {PATTERN_BYTES_MAX}", pattern.len());
+        let problem = format!("the pattern has {} bytes, the limit is {PATTERN_BYTES_MAX}", pattern.len());
         return Err(RewriteError::Pattern(problem));
     }
     let build = |pattern: &str| {
@@ -373,27 +373,27 @@ mod tests {
             );
         };
         let (all, subscribe) = (RewriteAction::All, RewriteAction::Subscribe);
-        check(all, "a/#/b", ".*", "x", "# fills a level of its own, the last one");
-        check(all, "$share/g/a", ".*", "x", "a share cannot stand inside a Topic Filter");
+        check(all, "a/#/b", ".*", "x", "# must be a whole level, and the last one");
+        check(all, "$share/g/a", ".*", "x", "a share prefix cannot appear inside a topic filter");
         check(all, "a", "(", "x", "not a regular expression: unclosed group");
         check(all, "a", "a)(b", "x", "not a regular expression: unopened group");
         check(all, "a", r"(a)\1", "x", "not a regular expression: backreferences are not supported");
-        check(all, "a", &"a".repeat(1_025), "x", "the pattern has 1025 bytes, at most 1024");
+        check(all, "a", &"a".repeat(1_025), "x", "the pattern has 1025 bytes, the limit is 1024");
         let too_large = r"the pattern repeats too much: write [^/] for \w, or + for a count";
         check(all, "a", r"(\w{100}){100}", "x", too_large);
         let no_group =
             "nothing is called \"2\" here: ${clientid} and ${username} are, and groups of a pattern";
         check(all, "a", "(a)", "$2", no_group);
-        check(all, "a", "(?<clientid>a)", "x", "a group cannot be called clientid");
+        check(all, "a", "(?<clientid>a)", "x", "a group cannot be named clientid");
         let not_a_name =
-            "a message could not be published to it: a Topic Name does not hold the wildcards + and #";
+            "a message could not be published to it: a topic name must not contain the wildcards + and #";
         check(all, "a", "a", "b/#", not_a_name);
         check(
             subscribe,
             "a",
             "a",
             "b#",
-            "nobody could subscribe to it: # fills a level of its own, the last one",
+            "nobody could subscribe to it: # must be a whole level, and the last one",
         );
         assert!(Rewrite::new(subscribe, "a", "a", "b/#").is_ok());
     }

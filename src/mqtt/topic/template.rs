@@ -29,10 +29,10 @@ pub enum TemplateError {
     #[error("${{ has no }}")]
     Unclosed,
     /// A placeholder names no known variable or group.
-    #[error("nothing is called {0:?} here: ${{clientid}} and ${{username}} are, and groups of a pattern")]
+    #[error("unknown placeholder {0:?}: use ${{clientid}}, ${{username}} or a group of the pattern")]
     UnknownGroup(String),
     /// A capture group has a reserved name.
-    #[error("a group cannot be called {0}")]
+    #[error("a group cannot be named {0}")]
     ReservedGroup(&'static str),
 }
 
@@ -53,7 +53,7 @@ pub enum Unfilled {
     Nameless,
     /// The client's name would change the topic's structure: it contains `/` or a wildcard, or would put `$`
     /// at the start.
-    #[error("the client's name cannot be a level of a topic")]
+    #[error("the client's name cannot be used as a topic level")]
     UnfitName,
     /// The result exceeds the length limit of a topic.
     #[error("the result is longer than {TOPIC_BYTES_MAX} bytes")]

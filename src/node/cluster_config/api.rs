@@ -48,7 +48,7 @@ impl ClusterConfig for Follower {
     fn check(&self, change: ConfigChange) -> Boxed<'_, Result<CheckedChange, String>> {
         Box::pin(async move {
             if self.broker.backups().is_unawaited_restore_running(&self.registry) {
-                return Err("a restore has begun and not ended".to_owned());
+                return Err("a restore has started and not finished".to_owned());
             }
             let (current, entries) = changed(&Parts::of(&self.registry).history().0, &change)?;
             let (checked, overridden) = self.reloader.check_managed(entries.clone()).await?;
@@ -120,7 +120,7 @@ impl ClusterConfig for Follower {
             let testable = managed::named(&key)
                 .filter(|(section, _)| ["bridge", "webhook", "auth.source"].contains(section));
             let ((section, name), entry) = testable.zip(entries.get(&key)).ok_or_else(|| {
-                format!("{key} is no bridge, webhook or identity source of the cluster configuration")
+                format!("{key} is not a bridge, webhook or auth source in the cluster-wide configuration")
             })?;
             let (own, redactor, alone) =
                 (self.reloader.in_force(), managed::redactor(&key, entry), entries.clone());

@@ -150,12 +150,12 @@ impl Follower {
         if outcome.is_ok() && *self.reloader.in_force().managed() != current.entries {
             outcome = self.reloader.apply_managed(current.entries.clone()).await;
             if outcome.is_ok() {
-                info!(revision = id.0, "cluster configuration applied");
+                info!(revision = id.0, "cluster-wide configuration applied");
             }
         }
         let failure = outcome.err();
         if let Some(error) = failure.as_ref().filter(|_| self.state.borrow().failure != failure) {
-            error!(error, revision = id.0, "cannot apply the cluster configuration");
+            error!(error, revision = id.0, "cannot apply the cluster-wide configuration");
         }
         let applied = failure.is_none().then_some(id);
         self.state.send_replace(Followed { history, current, through, failure });
@@ -165,8 +165,8 @@ impl Follower {
     /// The reason for which the node takes no clients yet.
     pub(super) fn obstacle(&self) -> Option<String> {
         (!self.configured.is_cancelled()).then(|| match &self.state.borrow().failure {
-            Some(failure) => format!("this node cannot apply the cluster configuration: {failure}"),
-            None => "this node is applying the cluster configuration".to_owned(),
+            Some(failure) => format!("this node cannot apply the cluster-wide configuration: {failure}"),
+            None => "this node is applying the cluster-wide configuration".to_owned(),
         })
     }
 }

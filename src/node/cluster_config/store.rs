@@ -39,7 +39,7 @@ impl Parts {
         for ((id, _), parts) in texts.into_iter().filter(|((_, count), parts)| *count == parts.len()) {
             match serde_json::from_str(&parts.into_values().collect::<String>()) {
                 Ok(revision) => history.add(revision),
-                Err(_) => outcome = Err(format!("{id} is of a later release: upgrade this node")),
+                Err(_) => outcome = Err(format!("{id} is from a later release: upgrade this node")),
             }
         }
         (history, outcome)

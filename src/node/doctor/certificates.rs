@@ -9,7 +9,7 @@ use crate::config::Config;
 const CHECK: &str = "certificate";
 const WARNING_DAYS: u64 = 14;
 const DAY_MS: u64 = 86_400_000;
-const REPLACE: &str = "Replace the files. A running node reads new ones by itself within seconds.";
+const REPLACE: &str = "Replace the files. A running node loads new ones automatically within seconds.";
 
 pub(super) fn examine(config: &Config) -> Vec<Finding> {
     let listeners = config.server.listeners.iter().map(|it| (it.name.as_str(), it.tls.as_ref()));
@@ -33,7 +33,7 @@ fn judge(server: &str, files: Result<Loaded, FileError>, now_ms: u64) -> Finding
     let Some((days, path)) = first else {
         return Finding::passed(
             CHECK,
-            format!("The certificates of {server} last more than {WARNING_DAYS} days."),
+            format!("The certificates of {server} are valid for more than {WARNING_DAYS} days."),
         );
     };
     let (severity, end) = match days {

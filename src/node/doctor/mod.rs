@@ -101,12 +101,12 @@ fn examine_machine(config: Option<&Config>) -> Vec<Finding> {
     findings.extend(config.map(certificates::examine).unwrap_or_default());
     findings.extend(config.into_iter().flat_map(systems::dead_letters));
     if clock::unix_ms() < CLOCK_SET_MS {
-        let text = "The clock shows a time before this program was made.".to_owned();
+        let text = "The clock shows a time before this binary was built.".to_owned();
         findings.push(Finding::new(
             "clock",
             Severity::Critical,
             text,
-            "Set it by NTP: `timedatectl set-ntp true`.",
+            "Set it with NTP: `timedatectl set-ntp true`.",
         ));
     }
     findings
@@ -122,14 +122,14 @@ fn examine_logins(config: &Config, has_managed_users: bool) -> impl Iterator<Ite
 async fn try_seed(seed: &str) -> Finding {
     let connected = tokio::time::timeout(CONNECT_MAX, names::connect(seed, TcpStream::connect)).await;
     match connected.unwrap_or_else(|late| Err(late.into())) {
-        Ok(_) => Finding::passed("tcp", format!("The seed {seed} takes a connection.")),
+        Ok(_) => Finding::passed("tcp", format!("The seed {seed} accepts connections.")),
         Err(error) => {
-            let text = format!("The seed {seed} cannot be reached by TCP: {error}.");
+            let text = format!("The seed {seed} cannot be reached over TCP: {error}.");
             Finding::new(
                 "tcp",
                 Severity::Warning,
                 text,
-                "Start that node, or let TCP and UDP through to that port.",
+                "Start that node, or allow TCP and UDP to that port.",
             )
         }
     }

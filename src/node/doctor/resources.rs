@@ -57,7 +57,10 @@ fn memory(config: Option<&Config>) -> Option<Finding> {
     let allowed = sizes.into_iter().fold(0, u64::saturating_add);
     let (text, remedy) = if limit < allowed {
         let text = format!("{text}, but {} MiB are allowed by `{}`.", allowed >> 20, keys.join("`, `"));
-        (text, "Lower these limits or set them to \"auto\". Otherwise a backlog gets the node killed.")
+        (
+            text,
+            "Lower these limits or set them to \"auto\". Otherwise a backlog can make the node run out of memory.",
+        )
     } else if limit < MEMORY_MIN || is_nearly(used, limit) {
         let remedy =
             "Give the node more memory (`MemoryMax=`, or the limit of its container), or add a node.";
@@ -82,7 +85,7 @@ fn disk(config: &Config) -> Option<Finding> {
     let text = format!("{} of {} MiB are free for {}", free >> 20, size >> 20, data_dir.display());
     let reserve = config.storage.disk_reserve.unwrap_or(DISK_MIN);
     let (severity, problem) = if 0 < disk.f_files && disk.f_favail == 0 {
-        (Severity::Critical, "but no further file can be made there")
+        (Severity::Critical, "but no more files can be created there")
     } else if free < reserve {
         (Severity::Critical, "which is less than `disk_reserve`")
     } else if free < (size / 10).min(DISK_AMPLE).max(reserve.saturating_mul(2)) {

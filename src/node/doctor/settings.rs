@@ -33,8 +33,8 @@ const SHAREABLE_SECTIONS: &[&str] = &[
 ];
 /// The endings of keys that name files. Nodes may keep the same file at different paths.
 const FILE_ENDINGS: &[&str] = &["file", ".cert", ".key", ".ca", "_ca", ".chain", ".crl"];
-const ALIGN: &str = "Give all nodes the same value, and run `flockmq reload` on those that you change. \
-                     It names the keys that need a restart. `flockmq config diff --cluster` shows every difference.";
+const ALIGN: &str = "Give all nodes the same value, and run `flockmq reload` on those that you change. It lists the \
+     keys that need a restart. `flockmq config diff --cluster` shows every difference.";
 
 /// Returns a displayed value, in which known secrets are hidden already, as strangers may see it.
 pub(crate) fn shareable<'a>(key: &str, value: &'a str) -> &'a str {
@@ -74,7 +74,7 @@ pub(super) fn compare(nodes: Vec<Value>) -> Vec<Finding> {
         }
     }
     if findings.is_empty() && 1 < nodes.len() {
-        findings.push(Finding::passed("settings", format!("The settings of {} nodes agree.", nodes.len())));
+        findings.push(Finding::passed("settings", format!("The settings of {} nodes match.", nodes.len())));
     }
     for Node { node, .. } in nodes.iter().filter(|node| node.secrets_compared == Some(false)) {
         let text = "The node's secrets were not compared with those of the others.".to_owned();

@@ -45,12 +45,12 @@ fn of_source(SourceProbe { name, has_answered, error }: SourceProbe) -> Finding 
         Finding::new("source", severity, text, remedy)
     };
     let finding = match error {
-        None => Finding::passed("source", format!("The identity source {name} answers.")),
+        None => Finding::passed("source", format!("The auth source {name} responds.")),
         Some(error) if has_answered => problem(
             Severity::Note,
-            format!("The identity source {name} has no usable answer for an unknown user: {error}."),
+            format!("The auth source {name} has no usable response for an unknown user: {error}."),
         ),
-        Some(error) => problem(Severity::Critical, format!("The identity source {name} fails: {error}.")),
+        Some(error) => problem(Severity::Critical, format!("The auth source {name} is failing: {error}.")),
     };
     finding.about(&name)
 }

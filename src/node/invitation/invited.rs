@@ -19,9 +19,9 @@ const FILE: &str = InvitationFile::FILE;
 /// The file with the id of the invitation that was used.
 const ID_FILE: &str = "invitation";
 const HEAD: &str =
-    "# The settings that this node got by its invitation. You may edit them. They include secrets.\n";
+    "# The settings that this node received with its invitation. You may edit them. They include secrets.\n";
 const UNKNOWN_FORM: &str =
-    "the inviting node answers in an unknown form: run the same release on both machines";
+    "the inviting node responded in an unknown format: run the same release on both machines";
 
 /// The configuration of a node that was invited.
 pub(crate) struct Invited {
@@ -52,7 +52,7 @@ impl Invited {
         let parts = invitation.trim().split_once('@');
         let parts = parts.and_then(|(token, address)| Some((InvitationToken::parse(token)?, address)));
         let (token, address) =
-            parts.ok_or("the invitation is malformed: copy the whole line of `flockmq invite`")?;
+            parts.ok_or("the invitation is malformed: copy the whole output of `flockmq invite`")?;
         if let Some(stored) = data_dir.and_then(Self::stored) {
             if read_whole(&stored.directory.join(ID_FILE)).is_ok_and(|id| id != token.id().as_bytes()) {
                 return Err(format!(
@@ -121,7 +121,7 @@ impl Invited {
         let outline: Inheritance = serde_json::from_slice(outline).map_err(|_| UNKNOWN_FORM)?;
         for (key, path) in &outline.needed {
             let missing =
-                |error| format!("{key} does not travel, and {} cannot be read: {error}", path.display());
+                |error| format!("{key} is not copied, and {} cannot be read: {error}", path.display());
             fs::File::open(path).map_err(missing)?;
         }
         // Other variables may refer to sections that the outline lacks.

@@ -60,7 +60,7 @@ impl Inviter for NodeInviter {
             notes
                 .push("add --data-dir DIR, or the new node needs a new invitation for each start".to_owned());
         }
-        info!(target: "flockmq::audit", invitation = id, seconds = lifetime.as_secs(), "invitation made");
+        info!(target: "flockmq::audit", invitation = id, seconds = lifetime.as_secs(), "invitation created");
         let command = arguments.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ");
         let expires_ms = clock::unix_ms() + lifetime.as_secs() * 1_000;
         Ok(IssuedInvitation { id, command, arguments, expires_ms, notes })

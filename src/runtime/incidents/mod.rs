@@ -68,13 +68,13 @@ impl Kind {
     pub fn name(self) -> &'static str {
         match self {
             Self::Refused => "refused",
-            Self::CutOff => "cut off",
+            Self::CutOff => "truncated",
             Self::MessageRefused => "message refused",
             Self::SubscriptionRefused => "subscription refused",
-            Self::OddTopic => "odd topic retained",
+            Self::OddTopic => "unusual topic retained",
             Self::LargeMessage => "large message published",
             Self::Slow => "slow",
-            Self::SharedName => "its connections take the name from each other",
+            Self::SharedName => "its connections keep taking over from each other",
         }
     }
 
@@ -82,14 +82,15 @@ impl Kind {
     fn headline(self) -> &'static str {
         match self {
             Self::Refused => "client refused",
-            Self::CutOff => "client cut off",
-            Self::MessageRefused => "message of a client refused",
-            Self::SubscriptionRefused => "subscription of a client refused",
-            Self::OddTopic => "a client retains a topic that others may fail on",
-            Self::LargeMessage => "a client publishes a message that others may be too small for",
+            Self::CutOff => "client disconnected by the broker",
+            Self::MessageRefused => "client's message refused",
+            Self::SubscriptionRefused => "client's subscription refused",
+            Self::OddTopic => "a client retained a topic that other clients may fail on",
+            Self::LargeMessage => "a client published a message that may be too large for other clients",
             Self::Slow => "slow subscriber",
             Self::SharedName => {
-                "connections take the name from each other: two devices have it, or one connects again too soon"
+                "connections keep taking over from each other: two devices use this client ID, or one reconnects too \
+                 quickly"
             }
         }
     }
@@ -298,11 +299,16 @@ impl Incidents {
         }
         for ((kind, reason), count) in sums {
             if LINES_MAX < count {
-                info!(reason, more = count - LINES_MAX, "the same in the last minute: {}", kind.headline());
+                info!(
+                    reason,
+                    more = count - LINES_MAX,
+                    "similar events in the last minute: {}",
+                    kind.headline()
+                );
             }
         }
         if 0 < others {
-            info!(messages = others, "messages for further clients are dropped");
+            info!(messages = others, "messages for other clients are dropped");
         }
     }
 }

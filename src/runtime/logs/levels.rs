@@ -55,7 +55,7 @@ pub fn of_process() -> Option<MutexGuard<'static, Levels>> {
 /// A sentence that lists the levels.
 pub fn level(text: &str) -> Result<&'static str, String> {
     let known = LEVELS.into_iter().find(|level| level.eq_ignore_ascii_case(text));
-    known.ok_or_else(|| format!("there is no level {text:?}; there are: {}", LEVELS.join(", ")))
+    known.ok_or_else(|| format!("unknown level {text:?}; the levels are: {}", LEVELS.join(", ")))
 }
 
 /// Checks the name of a module, such as `cluster` or `flockmq::cluster::raft`, and returns its full path.
@@ -72,7 +72,7 @@ pub fn module(text: &str) -> Result<String, String> {
         first if is_path && MODULES.contains(&first) => Ok(format!("flockmq::{path}")),
         first if is_path && LIBRARIES.contains(&first) => Ok(path.to_owned()),
         "audit" => Err("the level of the audit log is set only in log.level".to_owned()),
-        _ => Err(format!("there is no module {text:?}; there are: {}", MODULES.join(", "))),
+        _ => Err(format!("unknown module {text:?}; the modules are: {}", MODULES.join(", "))),
     }
 }
 
@@ -114,7 +114,7 @@ impl Levels {
     pub fn set(&mut self, module: Module, level: Override) -> Result<(), String> {
         if OVERRIDES_MAX <= self.overrides.len() && !self.overrides.contains_key(&module) {
             return Err(format!(
-                "{OVERRIDES_MAX} modules have a level of their own: `flockmq log reset` first"
+                "{OVERRIDES_MAX} modules have their own level: run `flockmq log reset` first"
             ));
         }
         self.overrides.insert(module, level);

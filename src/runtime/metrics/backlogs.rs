@@ -2,7 +2,8 @@
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
+
+use super::catalog::Catalog;
 
 /// Most names that wait for [`BacklogMetrics::take_changed`].
 const CHANGED_MAX: usize = 100_000;
@@ -16,13 +17,9 @@ pub struct BacklogMetrics {
 }
 
 impl BacklogMetrics {
-    pub(super) fn new(registry: &mut Registry) -> Self {
+    pub(super) fn new(catalog: &mut Catalog) -> Self {
         let it = Self::default();
-        registry.register(
-            "slow_subscribers",
-            "Connected clients for which messages have waited for 5 seconds without a break",
-            it.slow.clone(),
-        );
+        catalog.register_handle("slow_subscribers", "Connected clients that are slow", it.slow.clone());
         it
     }
 

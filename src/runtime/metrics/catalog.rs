@@ -1,8 +1,10 @@
 //! The metrics of one node by name, and the macro with which a crate declares its own.
 
 use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
+use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::{Metric, Registry};
 
 /// Declares a struct of metrics: for each a field, its type, its name without `flockmq_`, and its help text.
@@ -27,6 +29,16 @@ macro_rules! metrics {
     };
 }
 
+/// A metric as the manual lists it.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct Description {
+    /// The name with its prefix, and without the suffix of a counter.
+    pub name: String,
+    pub kind: MetricType,
+    pub help: String,
+}
+
 /// The registry, and a handle of each metric that can be asked for by name.
 #[derive(Debug)]
 pub(super) struct Catalog {
@@ -34,7 +46,7 @@ pub(super) struct Catalog {
     /// The standard metrics of a process, which have no prefix.
     pub(super) process: Registry,
     handles: BTreeMap<&'static str, Box<dyn Any + Send>>,
-    registered: BTreeSet<&'static str>,
+    registered: BTreeMap<&'static str, Description>,
 }
 
 impl Catalog {
@@ -43,7 +55,7 @@ impl Catalog {
             registry: Registry::with_prefix("flockmq"),
             process: Registry::default(),
             handles: BTreeMap::new(),
-            registered: BTreeSet::new(),
+            registered: BTreeMap::new(),
         }
     }
 
@@ -55,10 +67,22 @@ impl Catalog {
 
     pub(super) fn register<M: Metric + Clone + Default>(&mut self, name: &'static str, help: &str) -> M {
         let handle: M = self.handle(name);
-        if self.registered.insert(name) {
-            let registry = if name.starts_with("process_") { &mut self.process } else { &mut self.registry };
-            registry.register(name, help, handle.clone());
-        }
+        self.register_handle(name, help, handle.clone());
         handle
+    }
+
+    /// Registers a metric that the caller has created, unless its name is registered already.
+    pub(super) fn register_handle(&mut self, name: &'static str, help: &str, handle: impl Metric) {
+        if let Entry::Vacant(entry) = self.registered.entry(name) {
+            let is_standard = name.starts_with("process_");
+            let prefix = if is_standard { "" } else { "flockmq_" };
+            let kind = handle.metric_type();
+            entry.insert(Description { name: format!("{prefix}{name}"), kind, help: help.to_owned() });
+            if is_standard { &mut self.process } else { &mut self.registry }.register(name, help, handle);
+        }
+    }
+
+    pub(super) fn descriptions(&self) -> Vec<Description> {
+        self.registered.values().cloned().collect()
     }
 }

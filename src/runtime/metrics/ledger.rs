@@ -10,7 +10,8 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
+
+use super::catalog::Catalog;
 
 use super::Metrics;
 
@@ -133,7 +134,7 @@ pub struct PageReport {
 }
 
 impl Ledger {
-    pub(super) fn new(registry: &mut Registry) -> Self {
+    pub(super) fn new(catalog: &mut Catalog) -> Self {
         let (came, left) = (Family::<WayLabel, Counter>::default(), Family::<WayLabel, Counter>::default());
         let (held, difference) =
             (Family::<PlaceLabel, Gauge>::default(), Family::<PlaceLabel, Gauge>::default());
@@ -157,20 +158,23 @@ impl Ledger {
                 difference: gauge(&difference),
             }
         });
-        registry.register(
-            "ledger_came",
-            "Message copies that entered a place of the ledger at this node",
+        catalog.register_handle(
+            "ledger_came", "Messages that entered a queue or buffer of the ledger, once per recipient. Labels: `place`, `way`",
             came,
         );
-        registry.register("ledger_left", "Message copies that left a place of the ledger at this node", left);
-        registry.register(
+        catalog.register_handle(
+            "ledger_left",
+            "Messages that left a queue or buffer of the ledger. Labels: `place`, `way`",
+            left,
+        );
+        catalog.register_handle(
             "ledger_held",
-            "Message copies that are in a place of the ledger at this node",
+            "Messages now in a queue or buffer of the ledger. Label: `place`",
             held,
         );
-        registry.register(
+        catalog.register_handle(
             "ledger_difference",
-            "Message copies that are missing or surplus in a place of the ledger: must be 0",
+            "Messages that the ledger cannot account for; must be 0. Label: `place`",
             difference,
         );
         Self { pages }

@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::registry::Registry;
+
+use super::catalog::Catalog;
 
 use crate::black_box::{Step, Tag};
 
@@ -55,14 +56,14 @@ pub struct Spans {
 }
 
 impl Spans {
-    pub(super) fn new(registry: &mut Registry) -> Self {
+    pub(super) fn new(catalog: &mut Catalog) -> Self {
         let spans = Self::default();
-        registry.register(
+        catalog.register_handle(
             "spans_exported",
-            "Spans that the OpenTelemetry collector has taken",
+            "OpenTelemetry spans that the collector has accepted",
             spans.exported.clone(),
         );
-        registry.register(
+        catalog.register_handle(
             "spans_dropped",
             "Spans lost to a full queue or a failed export",
             spans.dropped.clone(),

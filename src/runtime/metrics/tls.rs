@@ -5,7 +5,8 @@ use std::sync::atomic::AtomicU64;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
+
+use super::catalog::Catalog;
 
 /// `{server="…"}`.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -33,16 +34,16 @@ pub struct TlsMetrics {
 }
 
 impl TlsMetrics {
-    pub(super) fn new(registry: &mut Registry) -> Self {
+    pub(super) fn new(catalog: &mut Catalog) -> Self {
         let metrics = Self::default();
-        registry.register(
+        catalog.register_handle(
             "tls_certificate_days_left",
-            "Days until a certificate in force expires",
+            "Days until a certificate in use expires; negative afterwards. Labels: `server`, `file`",
             metrics.days_left.clone(),
         );
-        registry.register(
+        catalog.register_handle(
             "tls_files_broken",
-            "Whether new TLS files cannot be used, so that the old ones stay in force",
+            "1 while new TLS files are invalid and the old ones stay in use. Label: `server`",
             metrics.files_broken.clone(),
         );
         metrics

@@ -27,12 +27,17 @@ impl TrafficMetrics {
         let by_qos = |family: Family<[(&'static str, &'static str); 1], Counter>| {
             ["0", "1", "2"].map(|qos| family.get_or_create_owned(&[("qos", qos)]))
         };
-        let received = by_qos(catalog.register("publishes_received", "PUBLISH packets from clients, by QoS"));
-        let sent = by_qos(catalog.register("publishes_sent", "PUBLISH packets for clients, by QoS"));
+        let received =
+            by_qos(catalog.register("publishes_received", "PUBLISH packets from clients. Label: `qos`"));
+        let sent = by_qos(catalog.register(
+            "publishes_sent",
+            "PUBLISH packets to clients, including retransmissions. Label: `qos`",
+        ));
         let delivery_seconds = Histogram::new(exponential_buckets(0.000_25, 2.0, 18));
-        catalog.registry.register(
+        catalog.register_handle(
             "delivery_seconds",
-            "Time from a message's arrival in a connected client's session to its acknowledgement, for a sample",
+            "Latency from a QoS 1 or 2 message's arrival in a connected client's session to the client's \
+             acknowledgement. Up to 100 messages a second are sampled, one at a time per client",
             delivery_seconds.clone(),
         );
         Self { received, sent, delivery_seconds, timed: AtomicU32::new(0) }

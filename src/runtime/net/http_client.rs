@@ -50,10 +50,10 @@ pub enum HttpError {
     #[error("cannot connect: {0}")]
     Connect(String),
     /// The connection ended early, or the server does not speak HTTP.
-    #[error("no complete HTTP answer: {0}")]
+    #[error("no complete HTTP response: {0}")]
     Broken(String),
     /// The body is longer than this limit.
-    #[error("the answer has more than {0} bytes")]
+    #[error("the response has more than {0} bytes")]
     TooLarge(usize),
 }
 

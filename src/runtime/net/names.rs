@@ -62,7 +62,7 @@ where
 
 async fn finish(lookup: io::Result<oneshot::Receiver<Found>>) -> io::Result<Vec<SocketAddr>> {
     let found =
-        lookup?.await.unwrap_or_else(|_| Err((io::ErrorKind::Other, "the look-up failed".to_owned())));
+        lookup?.await.unwrap_or_else(|_| Err((io::ErrorKind::Other, "the DNS lookup failed".to_owned())));
     found.map_err(|(kind, text)| io::Error::new(kind, text))
 }
 
@@ -94,7 +94,7 @@ impl Lookups {
             return Ok(found);
         }
         if LOOKUPS_MAX <= running.len() {
-            return Err(io::Error::other("too many names are being looked up: does the name server answer?"));
+            return Err(io::Error::other("too many DNS lookups are pending: is the name server responding?"));
         }
         let name = address.to_owned();
         std::thread::Builder::new().name("look-up".to_owned()).spawn(move || self.run(&name))?;

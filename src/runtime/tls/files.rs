@@ -115,7 +115,7 @@ fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
     } else {
         PrivateKeyDer::from_pem_slice(&bytes).ok()
     };
-    key.ok_or_else(|| FileError::new(path, "expected a whole block \"-----BEGIN PRIVATE KEY-----\""))
+    key.ok_or_else(|| FileError::new(path, "expected a complete block \"-----BEGIN PRIVATE KEY-----\""))
 }
 
 fn read_all<T: PemObject + From<Vec<u8>>>(path: &Path, label: &str) -> Result<Vec<T>, FileError> {
@@ -124,7 +124,7 @@ fn read_all<T: PemObject + From<Vec<u8>>>(path: &Path, label: &str) -> Result<Ve
         return Ok(vec![T::from(bytes)]);
     }
     let all = T::pem_slice_iter(&bytes).collect::<Result<Vec<T>, _>>().ok().filter(|all| !all.is_empty());
-    all.ok_or_else(|| FileError::new(path, format!("expected whole blocks \"-----BEGIN {label}-----\"")))
+    all.ok_or_else(|| FileError::new(path, format!("expected complete blocks \"-----BEGIN {label}-----\"")))
 }
 
 fn is_der(bytes: &[u8]) -> bool {

@@ -37,7 +37,7 @@ impl NodeConfig {
     pub(super) fn read(settings: &Settings) -> Result<Self, FileError> {
         let cert = &settings.key_pair.cert;
         let ca = settings.client_cert.as_ref().map(|it| &it.ca);
-        let ca = ca.ok_or_else(|| FileError::new(cert, "a node's certificate needs an authority"))?;
+        let ca = ca.ok_or_else(|| FileError::new(cert, "a node's certificate needs a CA"))?;
         let roots = Arc::new(files::roots(ca, &files::read_certificates(ca)?)?);
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), super::provider());
         let verifier = Arc::new(NodeVerifier {
@@ -83,13 +83,13 @@ impl NodeConfig {
 pub fn explain_to_node(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(_) => format!("the other end's certificate {}", fault(error)),
-        Error::NoCertificatesPresented => "the other end has shown no certificate".to_owned(),
+        Error::NoCertificatesPresented => "the other end presented no certificate".to_owned(),
         Error::AlertReceived(alert) => format!(
             "the other end refuses this node's certificate ({alert:?}): check that both have the same cluster.tls.ca, \
              and that the certificate has not expired"
         ),
         Error::InvalidMessage(_) => {
-            "the other end does not speak TLS: this node has [cluster.tls], and takes no secret".to_owned()
+            "the other end does not use TLS: this node has [cluster.tls], and accepts no secret".to_owned()
         }
         other => format!("TLS failed: {other}"),
     }
@@ -100,7 +100,7 @@ fn fault(error: &Error) -> String {
     use CertificateError::{BadSignature, InvalidPurpose, InvalidPurposeContext, UnknownIssuer};
     match error {
         Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
-            "is not from an authority in cluster.tls.ca".to_owned()
+            "is not issued by a CA in cluster.tls.ca".to_owned()
         }
         Error::InvalidCertificate(InvalidPurpose | InvalidPurposeContext { .. }) => {
             "is not for a node: its extended key usage must have both serverAuth and clientAuth".to_owned()
@@ -109,7 +109,7 @@ fn fault(error: &Error) -> String {
             format!("is not valid at this time ({error}): renew it, or set the clock")
         }
         other => {
-            format!("cannot be used ({other}): a node needs one of X.509 version 3 that is no authority")
+            format!("cannot be used ({other}): a node needs an X.509 version 3 certificate that is not a CA")
         }
     }
 }
@@ -266,9 +266,9 @@ mod tests {
         let now = clock::unix_ms();
         let [ours, other] = ["ours", "other"].map(|name| Authority::new(name, now).unwrap());
         let problem = |own: &Issued| read(own, &[&ours]).unwrap_err();
-        assert_eq!(problem(&node(&other)), "the certificate is not from an authority in cluster.tls.ca");
+        assert_eq!(problem(&node(&other)), "the certificate is not issued by a CA in cluster.tls.ca");
         assert!(problem(&ours.client("lamp").unwrap()).ends_with("both serverAuth and clientAuth"));
-        assert!(problem(ours.own()).ends_with("that is no authority"));
+        assert!(problem(ours.own()).ends_with("that is not a CA"));
         let past = Authority::new("past", now - 3 * YEAR_MS).unwrap();
         assert!(read(&node(&past), &[&past]).is_ok());
     }

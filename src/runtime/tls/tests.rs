@@ -69,9 +69,9 @@ fn unusable_tls_file_is_named_with_its_fault() {
             other.key.as_str(),
             "server.key: the key does not belong to the first certificate",
         ),
-        (&own.key, &own.cert, "server.crt: expected whole blocks \"-----BEGIN CERTIFICATE-----\""),
-        (&own.cert[..200], &own.key, "server.crt: expected whole blocks"),
-        (&own.cert, "", "server.key: expected a whole block"),
+        (&own.key, &own.cert, "server.crt: expected complete blocks \"-----BEGIN CERTIFICATE-----\""),
+        (&own.cert[..200], &own.key, "server.crt: expected complete blocks"),
+        (&own.cert, "", "server.key: expected a complete block"),
         (&own.cert, &encrypted, "server.key: the key is protected by a password"),
         (&own.key.replace("PRIVATE KEY", "CERTIFICATE"), &own.key, "server.crt: a certificate is damaged"),
     ] {

@@ -144,10 +144,10 @@ impl Watched {
         match current.read_again() {
             Ok(loaded) => {
                 self.certificates.replace_if(&current, loaded);
-                info!(server, "TLS files read again");
+                info!(server, "TLS files reloaded");
             }
             Err(error) => {
-                error!(server, %error, "new TLS files cannot be used: the old ones stay in force");
+                error!(server, %error, "new TLS files are invalid: keeping the old ones");
                 self.broken = Some(error);
             }
         }
@@ -198,7 +198,7 @@ impl Watched {
         let server = self.certificates.name();
         if let Some(error) = &self.broken {
             return Some(format!(
-                "{server} keeps its old TLS files, because the new ones are broken: {error}"
+                "{server} keeps its old TLS files, because the new ones are invalid: {error}"
             ));
         }
         let loaded = self.certificates.loaded();

@@ -199,7 +199,7 @@ impl Followed {
                     steps.push(TraceStep { peer, ..describe(at_us, copy.tag, step).of(None, topic) });
                 }
                 Subject::Renamed(to) => {
-                    let step = TraceStep::new("renamed", &format!("goes on as {to}")).of(None, topic);
+                    let step = TraceStep::new("renamed", &format!("continues as {to}")).of(None, topic);
                     steps.push(TraceStep { time_us: at_us, message: Some(copy.tag.to_string()), ..step });
                     known.cloned().into_iter().for_each(|known| self.add(to, known));
                 }
@@ -225,7 +225,7 @@ impl Followed {
 fn describe(time_us: u64, tag: Tag, step: Step) -> TraceStep {
     let described = match step {
         _ if step.is_drop() => TraceStep::new("dropped", &format!("{}: {}", step.name(), step.text())),
-        Step::SentAgain => TraceStep::new("sent", "again, after a reconnect"),
+        Step::SentAgain => TraceStep::new("sent", "resent after a reconnect"),
         Step::SentAtMostOnce => TraceStep::new("sent", "qos=0"),
         Step::Forwarded | Step::Queued | Step::Sent | Step::Acknowledged => TraceStep::new(step.name(), ""),
         _ => TraceStep::new(step.name(), step.text()),

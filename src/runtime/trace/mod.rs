@@ -107,7 +107,7 @@ pub struct Progress {
 /// This node runs [`RUNNING_MAX`] traces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{RUNNING_MAX} traces are running, which is the limit: `flockmq trace --list` shows them, --stop ID ends one"
+    "{RUNNING_MAX} traces are running, which is the limit: `flockmq trace --list` shows them, --stop ID stops one"
 )]
 pub struct TooMany;
 
@@ -281,7 +281,7 @@ impl Tracer {
             let times = time(trace.started)..=time(buffer.until);
             steps.into_iter().filter(|step| times.contains(&step.time_us)).for_each(|step| buffer.push(step));
             if 0 < lost || batch.has_gap {
-                let detail = "steps are missing here: they came faster than the trace could take them";
+                let detail = "steps are missing here: they occurred faster than the trace could record them";
                 buffer.push(TraceStep { time_us: time(settled), ..TraceStep::new("gap", detail) });
             }
             buffer.complete = (settled < buffer.until).then_some(settled);

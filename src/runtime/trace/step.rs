@@ -11,7 +11,7 @@ const TEXT_BYTES_MAX: usize = 1_024;
 /// One thing that happened to a connection or a message. It never has a password or a payload.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 pub struct TraceStep {
-    /// The time on the clock of the node that answers, in microseconds since 1970.
+    /// The time on the clock of the node that responds, in microseconds since 1970.
     pub time_us: u64,
     /// The name of the node at which it happened.
     pub node: String,

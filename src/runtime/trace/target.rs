@@ -22,7 +22,7 @@ impl Target {
     pub fn new(client: Option<&str>, topic: Option<&str>) -> Result<Self, String> {
         match (client, topic) {
             (Some(text), None) | (None, Some(text)) if text.is_empty() || BYTES_MAX < text.len() => {
-                Err(format!("a traced client or topic has 1 to {BYTES_MAX} bytes"))
+                Err(format!("a traced client or topic must have 1 to {BYTES_MAX} bytes"))
             }
             (Some(client), None) => Ok(Self::Client(client.into())),
             (None, Some(topic)) => match TopicFilter::parse(topic) {

@@ -34,7 +34,7 @@ kinds! {
     MessagePublish, "message_publish", "A message was accepted from its publisher.";
     MessageDelivered, "message_delivered", "A message was sent to a subscriber.";
     MessageAcked, "message_acked", "A subscriber has acknowledged a message.";
-    MessageDropped, "message_dropped", "A message was refused, or a copy was dropped.";
+    MessageDropped, "message_dropped", "A message was refused, or a delivery was dropped.";
     OfflineMessage, "offline_message", "A message was queued for a client that is offline.";
     ClientConnect, "client_connect", "A CONNECT has arrived.";
     ClientConnack, "client_connack", "A CONNECT was accepted or refused.";

@@ -416,7 +416,7 @@ impl Conversation {
         let claimant = if may_claim { self.claimant() } else { Claimant::default() };
         let is_gone = claimant.has_left.is_some() && !claimant.has_said_more;
         if is_gone && self.shared.broker.claims().has_peers_to_ask() {
-            debug!(client = %negotiated.client_id, "client gone before its session was claimed");
+            debug!(client = %negotiated.client_id, "client disconnected before its session was claimed");
             return Err(End::Network);
         }
         let mut claim = self.shared.broker.claims().claim_for(&negotiated, claimant);

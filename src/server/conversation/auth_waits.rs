@@ -100,7 +100,7 @@ impl LoginWait<'_> {
                 return Ok(broker.gatekeeper().on_source_allowed(negotiated, login, grant)?);
             }
             LoginOutcome::Deny { source, cause } => format!("source {source}: {cause}"),
-            LoginOutcome::Ignore => "no source knows it".to_owned(),
+            LoginOutcome::Ignore => "no auth source knows it".to_owned(),
         };
         let is_anonymous = login.user_name.is_none() && login.password.is_none();
         let reason = if is_anonymous { ReasonCode::NotAuthorized } else { ReasonCode::BadUserNameOrPassword };
@@ -153,7 +153,7 @@ impl LoginWait<'_> {
                     if !self.has_read_more && !self.connection.has_bytes() {
                         let names = self.entrance.as_ref().and_then(|entrance| entrance.names.as_deref());
                         let user = names.and_then(|(_, user)| user.as_deref());
-                        debug!(user, "client gone before its password was checked");
+                        debug!(user, "client disconnected before its password was checked");
                         return Err(NoLogin::Gone);
                     }
                 }
@@ -185,7 +185,7 @@ pub(super) async fn ask_about_packet(broker: &Broker, connection: &Connection, a
         }
     };
     if let Err(failure) = asked {
-        debug!(client = %client.id(), %failure, "a question has no answer");
+        debug!(client = %client.id(), %failure, "an authorization request got no response");
     }
     // This wait may have taken the wake-up that came with a timeout.
     if connection.is_overdue() {

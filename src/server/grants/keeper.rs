@@ -74,7 +74,8 @@ impl Keeper {
                 PAUSE_MIN
             }
             Err(failure) => {
-                debug!(client = %self.attached.client.id(), %failure, "a client keeps its rights for now");
+                debug!(client = %self.attached.client.id(), %failure, "a client keeps its previous permissions for \
+                     now");
                 self.backoff.next_pause()
             }
         };
@@ -117,7 +118,7 @@ impl Keeper {
                 return failure.map_or(Ok(()), Err);
             }
             None => {
-                let detail = "its source does not have its user any more, or has been removed";
+                let detail = "its auth source no longer has its user, or was removed";
                 broker.grants().close(&self.attached, ReasonCode::NotAuthorized, detail);
             }
         }

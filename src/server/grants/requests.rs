@@ -28,7 +28,7 @@ pub(crate) async fn log_in(
     Ok(match chain.log_in(login, &Hashes::new(checks, login)).await? {
         LoginOutcome::Allow(grant) if broker.grants().names_local_user(&grant) => LoginOutcome::Deny {
             source: grant.source.unwrap_or_default(),
-            cause: "it names a user of a password file or of the API".to_owned(),
+            cause: "its user name belongs to a built-in user or a password file".to_owned(),
         },
         outcome => outcome,
     })

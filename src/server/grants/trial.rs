@@ -41,7 +41,7 @@ impl GrantKeepers {
         let outcome = match broker.grants().local_proof(login) {
             _ if is_certified => match login.user_name.as_deref().map(UserName::parse) {
                 Some(Ok(user)) => self.allow_local(login, Some(user)).await?,
-                _ => deny("the certificate names no valid user"),
+                _ => deny("the certificate contains no valid user name"),
             },
             None => log_in(broker, checks, login).await?,
             Some(Ok(Proof::Anonymous)) => self.allow_local(login, None).await?,

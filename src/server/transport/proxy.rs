@@ -105,7 +105,7 @@ impl Layer for Proxy {
             }
         });
         if let Some(lack) = lack {
-            return Err(Violation::new("proxy_require", format!("the balancer reports {lack}")));
+            return Err(Violation::new("proxy_require", format!("the load balancer reports {lack}")));
         }
         *security = introduction.security;
         if self.trusts_name && introduction.is_certified {

@@ -233,10 +233,10 @@ fn import_of_an_invalid_export_leaves_no_store() {
         assert!(error.contains(expected), "{expected:?} is not in {error:?}");
         assert!(!target.path().join("store").exists() && !target.path().join("last-commit").exists());
     };
-    check(String::new(), "no export of a store");
-    check("{}".to_owned(), "no export of a store");
+    check(String::new(), "not an export of a store");
+    check("{}".to_owned(), "not an export of a store");
     check(text.replacen("export\":1", "export\":2", 1), "the export has version 2, this release knows 1");
-    check(lines[..lines.len() - 1].join("\n"), "the export ends too early");
+    check(lines[..lines.len() - 1].join("\n"), "the export is truncated");
     check([&lines[..2], &lines[3..]].concat().join("\n"), "entries came before it, not");
     check(text.replacen("\"key\":\"", "\"key\":\"!", 1), "line 2: Invalid symbol");
     let error = import(directory.path(), moment(), &mut text.as_bytes()).unwrap_err().to_string();

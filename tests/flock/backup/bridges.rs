@@ -141,5 +141,5 @@ fn an_added_worker_of_a_paused_bridge_is_paused_and_a_queue_without_a_bridge_is_
     let states = || json(&wider.nodes[0], "/api/v1/bridges/hook").to_string().matches("\"paused\"").count();
     wait_until("all workers are paused", PATIENCE, states, |count| *count == 3);
     let warnings = run("restore", &file, &start(1, "").nodes[0])["warnings"].to_string();
-    assert!(warnings.contains("no node is configured for stay queued: 1"), "{warnings}");
+    assert!(warnings.contains("are not configured on any node stay queued: 1"), "{warnings}");
 }

@@ -118,7 +118,7 @@ fn only_operators_may_and_a_restored_key_does_not_replace_theirs() {
     for (verb, flock) in [("create", &source), ("restore", &target)] {
         let (node, viewer, operator) =
             (&flock.nodes[0], key(flock, "view", "viewer"), key(flock, "admin", "operator"));
-        assert_failed(&command(verb, &file, node.http(), &["--token-file", &viewer]), &["the role operator"]);
+        assert_failed(&command(verb, &file, node.http(), &["--token-file", &viewer]), &["the operator role"]);
         let summary = succeeded(&command(verb, &file, node.http(), &["--token-file", &operator]));
         assert_eq!(summary["warnings"].to_string().contains("keeps its own key"), verb == "restore");
         for words in [["key:view", verb, "status=403"], ["key:admin", verb, "status=200"]] {
@@ -163,7 +163,7 @@ fn restore_refuses_clients_and_says_when_it_is_interrupted() {
             node.wait_ready();
         }
     });
-    assert_failed(&output, &["has restarted", "only a part of the backup"]);
+    assert_failed(&output, &["has restarted", "only part of the backup"]);
     assert_failed(&command("restore", &file, node.http(), &[]), &["not empty"]);
 }
 
@@ -178,6 +178,6 @@ fn only_an_empty_file_or_a_backup_is_replaced() {
     run("create", &file, node);
     run("create", &file, node);
     for verb in ["create", "restore"] {
-        assert_failed(&command(verb, Path::new("-"), node.http(), &[]), &["give the name of a file"]);
+        assert_failed(&command(verb, Path::new("-"), node.http(), &[]), &["give a file"]);
     }
 }

@@ -95,7 +95,7 @@ fn bridge_that_has_run_blocks_no_restore_and_is_reported() {
     assert_eq!(retained(&site.nodes[0], "commands/mode"), "new");
     wait_until("the bridge is up", PATIENCE, || retained(&site.nodes[0], "site/up"), |it| it == "1");
     let warnings = run("restore", &file, &site.nodes[1])["warnings"].to_string();
-    for part in ["cloud ran before the restore", "that it brought in: 2", "node1 did not wait"] {
+    for part in ["cloud ran before the restore", "that it received: 2", "node1 did not wait"] {
         assert_has(&warnings, part);
     }
     assert_eq!(retained(&site.nodes[1], "commands/mode"), "new");
@@ -133,6 +133,6 @@ fn node_goes_on_waiting_after_a_failed_restore() {
             assert_waits(node, "empty their data");
         }
     });
-    assert_failed(&output, &["only a part of the backup"]);
+    assert_failed(&output, &["only part of the backup"]);
     assert_waits(node, "empty their data");
 }

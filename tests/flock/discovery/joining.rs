@@ -20,6 +20,20 @@ fn place(network: &Network, number: usize, spec: &mut Spec, hosts: &str) {
 }
 
 #[test]
+fn a_missing_seed_is_noted_first_and_is_a_warning_later() {
+    let [alone, ..] = three("127.0.0.1:1", "join_grace = '50ms'");
+    let mut flock = Flock::empty();
+    flock.spawn(alone);
+    wait_logged(&flock.nodes[0], "seeds still do not respond");
+    let log = flock.nodes[0].log();
+    let lines: Vec<&str> = log.lines().filter(|line| line.contains("do not respond")).collect();
+    assert!(
+        matches!(lines[..], [note, warning] if note.contains("INFO") && warning.contains("WARN")),
+        "{log}"
+    );
+}
+
+#[test]
 fn behind_one_name_for_all_a_node_is_ready_only_alone_or_with_its_peers() {
     let Some(network) = Network::new(3) else { return };
     let [mut old, mut new, mut stranger] =
@@ -39,7 +53,7 @@ fn behind_one_name_for_all_a_node_is_ready_only_alone_or_with_its_peers() {
     flock.spawn(new);
     wait_logged(&flock.nodes[1], "node started");
     flock.spawn(stranger);
-    wait_logged(&flock.nodes[2], "another address, cluster name or secret");
+    wait_logged(&flock.nodes[2], "the address, cluster name or secret");
     assert_eq!(get(&flock.nodes[1], "/health/ready").status, 503);
     flock.nodes[0].resume();
     assert!(Client::connect(flock.nodes[1].mqtt(), &device).session_present);
@@ -58,7 +72,7 @@ fn a_node_waits_for_its_own_name() {
     let mut flock = Flock::empty();
     flock.spawn(first);
     flock.spawn(named);
-    wait_logged(&flock.nodes[1], "cluster.advertise has no address yet");
+    wait_logged(&flock.nodes[1], "cluster.advertise does not resolve yet");
     network.namespaces().set_hosts(1, hosts);
     flock.wait_converged(2);
     assert_eq!(flock.nodes[0].status().node("node2").expect("a peer").address, "two.test:7946");

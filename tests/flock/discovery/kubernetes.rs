@@ -40,7 +40,7 @@ fn nodes_find_each_other_with_a_token_that_rotates() {
     assert_eq!(request.headers["authorization"], "Bearer first");
 
     answer(&server, Reply::Close);
-    check_serves_despite(&flock, "no complete HTTP answer");
+    check_serves_despite(&flock, "no complete HTTP response");
     std::fs::write(&token, "\u{feff}second\r\n").expect("a writable file");
     move_third(&mut flock, |spec| spec.seeds.clear());
     let moved = slices("127.0.0.1", flock.nodes.iter().map(|node| node.spec.mesh_port));

@@ -81,7 +81,7 @@ fn check_serves_despite(flock: &Flock, error: &str) {
     let label = format!("seed={:?}", first.spec.seeds[0]);
     assert_eq!(first.metric_of("flockmq_cluster_seed_addresses", &label), 3.0);
     assert!(1.0 <= first.metric_of("flockmq_cluster_seed_errors_total", &label));
-    assert!(first.log().contains("the source of a seed fails"));
+    assert!(first.log().contains("the source of a seed is failing"));
     flock.wait_converged(3);
     let mut subscriber = Client::connect(flock.nodes[2].mqtt(), &Options::new(Version::V5, "subscriber"));
     subscriber.subscribe("news", 1);

@@ -17,7 +17,7 @@ fn nodes_find_each_other_by_announcements() {
     for datagram in [format!("flockmq1 other {own} {own}").into_bytes(), Vec::new(), vec![0xff; 60_000]] {
         other.send_to(&datagram, &group).expect("loopback takes it");
     }
-    check_serves_despite(&flock, "no announcements");
+    check_serves_despite(&flock, "not announcements");
     move_third(&mut flock, |_| {});
     wait_all_listed(&flock);
 }

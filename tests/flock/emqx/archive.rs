@@ -145,7 +145,7 @@ fn a_damaged_archive_is_refused_and_nothing_is_written() {
         fs::write(site.path(file), &bytes[..bytes.len() - 3]).unwrap();
     };
     shorten("export.tar.gz");
-    check("not a whole .tar.gz");
+    check("not a complete EMQX 5 .tar.gz");
     shorten("export/mnesia/emqx_acl");
     pack(&site);
     check("mnesia/emqx_acl:3: this row is damaged");

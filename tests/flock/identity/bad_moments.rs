@@ -159,5 +159,9 @@ fn a_missing_route_acknowledges_no_message_and_a_refusal_by_404_closes_nothing()
     service.answer(|_| Reply::status(404));
     lamp.send(&publish_packet(Version::V311, "a/2", 1, ""));
     assert_eq!(lamp.next_packet(PATIENCE), Err(Silence::Closed));
-    assert!(ask(node, "GET /api/v1/auth/status", &Value::Null).to_string().contains("acl_url is not found"));
+    assert!(
+        ask(node, "GET /api/v1/auth/status", &Value::Null)
+            .to_string()
+            .contains("acl_url returns \"not found")
+    );
 }

@@ -91,7 +91,7 @@ fn a_hanging_source_delays_nobody_else_and_takes_a_bounded_number_of_requests() 
     edit(&flock, node, |text| text.replace("'10m'", "'100ms'"));
     reload(node);
     assert_eq!(Client::refusal(at, &Options::new(Version::V311, "c").user("next", "x")), Some(3));
-    line(node, &["an identity source fails", "source=http", "no answer within 100ms"]);
+    line(node, &["an auth source is failing", "source=http", "no response within 100ms"]);
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn an_outage_marks_a_source_as_down_and_bad_rules_do_not() {
         node.metric_of("flockmq_auth_source_up", "source=\"http\"")
     };
     assert_eq!(up_after_failures(), 1.0);
-    line(node, &["no usable answer", "source=http", "client=c1", "rule 1"]);
+    line(node, &["no usable response", "source=http", "client=c1", "rule 1"]);
     drop(service);
     assert_eq!(up_after_failures(), 0.0);
     let _service = Service::start_at(address, |_| Reply::status(204));

@@ -38,7 +38,7 @@ fn a_trial_names_the_source_and_the_rule_that_decide() {
     }
     assert_has(&terminal.run("! flockmq auth try --user fin --topic '#'"), "subscribe  denied by");
     assert_has(&terminal.run("! echo hush | flockmq auth try --user fin"), "denied by source http");
-    assert_has(&terminal.fail("flockmq auth try --listener none"), "there are: tcp");
+    assert_has(&terminal.fail("flockmq auth try --listener none"), "the listeners are: tcp");
     let token = Signer::of_secret("quill").token(json!({ "groups": ["ops"], "padding": "x".repeat(8_000) }));
     terminal.save("token", &token);
     let said = terminal.run("flockmq auth try --user $(cat token) < token");
@@ -73,9 +73,9 @@ fn a_refresh_reaches_all_nodes_and_names_those_that_it_misses() {
     wait_rights([0x87; 2]);
     line(far, &["change requested", "(peer)", "POST /api/v1/auth/refresh", "user=fin"]);
     drop(service);
-    assert_has(&terminal.fail("flockmq auth refresh"), "keep their earlier rights");
+    assert_has(&terminal.fail("flockmq auth refresh"), "keep their previous permissions");
     flock.nodes[1].kill();
-    assert_has(&terminal.fail("flockmq auth refresh"), "left out: node2");
+    assert_has(&terminal.fail("flockmq auth refresh"), "skipped: node2");
 }
 
 #[test]

@@ -17,14 +17,14 @@ const HTTP: &str = "type = 'http'\nurl = 'http://127.0.0.1:1/'\n";
 fn a_wrong_source_is_named_with_its_key_and_without_its_secret() {
     let terminal = Terminal::new();
     for (lines, said) in [
-        ("name = 'a'", "auth.source.0.type: has to be set"),
+        ("name = 'a'", "auth.source.0.type: must be set"),
         ("type = 'htp'", "expected \"http\" or \"jwt\""),
-        ("type = 'http'", "auth.source.0.url: has to be set"),
+        ("type = 'http'", "auth.source.0.url: must be set"),
         ("type = 'http'\nulr = 'x'", "did you mean \"url\""),
         ("type = 'http'\nurl = 'ftp://u:hush@127.0.0.1'", "expected a URL"),
         ("type = 'http'\nurl = 'http://${username}/'", "only in the path and the query"),
         ("HTTP leeway = '1s'", "the type \"http\" has no such key"),
-        ("HTTP acl_url = 'http://127.0.0.1:1/hush/${password}'", "acl_url: a placeholder is unknown"),
+        ("HTTP acl_url = 'http://127.0.0.1:1/hush/${password}'", "acl_url: unknown placeholder"),
         ("HTTP headers = { a = \"hush\\nb\" }", "control character"),
         ("HTTP cafile = 'ca.crt'", "needs a URL with https://"),
         ("HTTP [[auth.source]]\nHTTP name = 'http'", "auth.source.1.name"),

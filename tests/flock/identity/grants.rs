@@ -180,7 +180,7 @@ fn no_source_grants_the_name_of_a_local_user() {
     );
     assert!(lamp.wait_closed(PATIENCE));
     assert_eq!(Client::refusal(node.mqtt(), &options), REFUSED);
-    line(node, &["(token)", "a user of a password file or of the API"]);
+    line(node, &["(token)", "a built-in user or a password file"]);
     assert!(!node.log().contains(&token[..20]));
     assert_eq!(Client::refusal(node.mqtt(), &fin(Version::V5)), None);
 }
@@ -390,7 +390,7 @@ fn a_refresh_fails_while_a_hanging_source_leaves_the_old_rights() {
     let _lamp = Client::connect(flock.nodes[0].mqtt(), &fin(Version::V5));
     let _silence = permissions.state.lock();
     let done = flockmq(&["auth", "refresh", "--node", &flock.nodes[0].http().to_string()]);
-    assert!(String::from_utf8_lossy(&done.stderr).contains("keep their earlier rights"), "{done:?}");
+    assert!(String::from_utf8_lossy(&done.stderr).contains("keep their previous permissions"), "{done:?}");
     assert_eq!(done.status.code(), Some(1));
 }
 
@@ -402,7 +402,7 @@ fn a_failing_source_keeps_its_list_and_delays_no_change_of_another() {
     let mut lamp = Client::connect(flock.nodes[0].mqtt(), &fin(Version::V5));
     lamp.publish("a/1", b"", 1);
     other.set_failing(true);
-    line(&flock.nodes[0], &["an identity source fails"]);
+    line(&flock.nodes[0], &["an auth source is failing"]);
     own.allow(&[]);
     wait_until("the right ends", PATIENCE, || publish_code(&mut lamp, "a/1"), |code| *code == NOT_AUTHORIZED);
     lamp.publish("b/1", b"", 1);

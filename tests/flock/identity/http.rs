@@ -210,7 +210,7 @@ fn a_wrong_answer_lets_nobody_in() {
         });
         assert_eq!(["fin", "other"].map(|user| log_in(node, user, "x")), [UNAVAILABLE, ACCEPTED], "{index}");
     }
-    line(node, &["an identity source fails", "source=http", "no complete HTTP answer"]);
+    line(node, &["an auth source is failing", "source=http", "no complete HTTP response"]);
     let without_topic = with("acl", json!([{ "permission": "allow", "action": "all" }]));
     service.answer(move |_| without_topic.clone());
     assert_eq!(super::rights(&mut super::connect(node, "fin", "x"), "a"), (false, false));
@@ -251,7 +251,7 @@ fn nginx_decides_over_mutual_tls_and_may_come_and_go() {
         nginx
     };
     assert_eq!(log_in(node, "fin", "feather"), UNAVAILABLE);
-    door.wait_line(&["an identity source fails", "source=http", "cannot connect"]);
+    door.wait_line(&["an auth source is failing", "source=http", "cannot connect"]);
     let nginx = start_nginx();
     assert_eq!(log_in(node, "", &signer.token(json!({}))), ACCEPTED);
     assert_eq!(
@@ -265,5 +265,5 @@ fn nginx_decides_over_mutual_tls_and_may_come_and_go() {
     let _nginx = start_nginx();
     assert!(door.reload(&[("a/ca.crt", "b/ca.crt")]).0);
     assert_eq!(log_in(node, "fin", "feather"), UNAVAILABLE);
-    door.wait_line(&["an identity source fails", "invalid peer certificate"]);
+    door.wait_line(&["an auth source is failing", "invalid peer certificate"]);
 }

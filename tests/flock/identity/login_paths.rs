@@ -194,22 +194,22 @@ fn each_login_path_that_escapes_the_rules_gets_a_warning() {
                 .join(" ")
         })
     };
-    let warning = |clients: &str| format!("the rules of auth.source.1 do not bind {clients}");
+    let warning = |clients: &str| format!("the rules of auth.source.1 do not apply to {clients}");
     let [checked, examined] = said(&door);
     for clients in
-        ["anonymous clients", "clients that log in by certificate", "the clients that source jwt lets in"]
+        ["anonymous clients", "clients that log in with a certificate", "the clients that source jwt accepts"]
     {
         for text in [&checked, &examined, &door.node().log()] {
             assert!(text.contains(&warning(clients)), "{clients}: {text}");
         }
     }
-    assert!(examined.contains(&warning("the users of `flockmq users`")), "{examined}");
+    assert!(examined.contains(&warning("built-in users")), "{examined}");
     door.flock.nodes[0].terminate();
     door.flock.nodes[0].wait_exit();
     door.flock.nodes[0].restart();
-    door.wait_line(&[&warning("the users of `flockmq users`")]);
+    door.wait_line(&[&warning("built-in users")]);
     assert!(door.reload(&[("applies_to = 'own'", "applies_to = 'all'")]).0);
-    assert!(said(&door).iter().all(|text| !text.contains("do not bind")));
+    assert!(said(&door).iter().all(|text| !text.contains("do not apply to")));
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn rules_that_cannot_bind_a_login_path_get_a_warning_too() {
             "node.toml",
             &format!("[auth]\nallow_anonymous = true\n[[listener]]\nbind = '127.0.0.1:0'\n{lines}"),
         );
-        assert_has(&terminal.run("flockmq check-config node.toml"), "do not bind anonymous clients");
+        assert_has(&terminal.run("flockmq check-config node.toml"), "do not apply to anonymous clients");
     }
 }
 

@@ -40,7 +40,7 @@ fn a_secret_is_accepted_with_and_without_its_byte_order_mark() {
     let outcome = |secret| log_in(node, "", &Signer::of_secret(secret).token(json!({})));
     assert_eq!(["quill", "\u{feff}quill", "\u{feff}"].map(outcome), [ACCEPTED, ACCEPTED, REFUSED]);
     assert_eq!(["ann", "bob"].map(|user| log_in(node, user, "feather")), [ACCEPTED; 2]);
-    line(node, &["auth.source.1.hash_key_file", "ends with a blank"]);
+    line(node, &["auth.source.1.hash_key_file", "ends with a space"]);
     assert!(!node.log().contains("auth.source.0.secret_file"), "a line end is no blank");
 
     save(&terminal, "jwt", Vec::from_iter("\u{feff}wide\r\n".encode_utf16().flat_map(u16::to_le_bytes)));

@@ -123,7 +123,7 @@ fn a_wrong_token_is_refused_and_a_password_goes_to_the_next_source() {
     for (index, token) in changes.map(|changes| signer.token(changes)).iter().chain(&others).enumerate() {
         assert_eq!(log_in(node, "fin", token), REFUSED, "{index}");
     }
-    line(node, &["source jwt: the token has another issuer; source jwt-2: the token's signature"]);
+    line(node, &["source jwt: the token has a different issuer; source jwt-2: the token's signature"]);
     for password in [&*good, &second.token(json!({ "sub": "c1" })), "no.token.here"] {
         assert_eq!(log_in(node, "fin", password), ACCEPTED);
     }
@@ -162,7 +162,7 @@ fn a_key_set_is_followed_through_a_rotation_and_an_outage() {
     let outcome = |signer: &Signer| log_in(node, "", &signer.token(json!({})));
     let serve = |reply: Reply| service.answer(move |_| reply.clone());
     assert_eq!(outcome(&old), UNAVAILABLE);
-    line(node, &["an identity source fails", "source=jwt", "no JSON Web Key Set"]);
+    line(node, &["an auth source is failing", "source=jwt", "not a JSON Web Key Set"]);
     serve(Reply::body(old.key_set()));
     wait_login(node, "", &old.token(json!({})), ACCEPTED);
 
@@ -178,7 +178,7 @@ fn a_key_set_is_followed_through_a_rotation_and_an_outage() {
     serve(Reply::status(503));
     assert_eq!([&stranger; 6].map(outcome), [UNAVAILABLE; 6]);
     assert_eq!(outcome(&new), ACCEPTED);
-    line(node, &["keeps its earlier keys", "source=jwt"]);
+    line(node, &["keeps its previous keys", "source=jwt"]);
 }
 
 #[test]

@@ -33,7 +33,7 @@ fn publish_through_outages(door: &Door, server: &mut Server) {
     // This also stops a process that the server has started for the reloaded bridge just now.
     server.signal("STOP");
     publish_temperatures(door, 100..110);
-    wait_error(door, "no answer within");
+    wait_error(door, "no response within");
     server.stop();
     publish_temperatures(door, 110..120);
     wait_error(door, "refused");

@@ -103,7 +103,7 @@ fn refusals_of_a_proxy_are_errors_of_the_connection() {
     let own = [("app.example.org", "ADDRESS0"), ("proxy.example.org:3128", &proxy.address.to_string())];
     let target = door.at[0].to_string();
     let door = door.start(&example("name = \"outside\"", &own));
-    wait_error(&door, &format!("has refused a tunnel to {target} with HTTP 502"));
+    wait_error(&door, &format!("refused a tunnel to {target} with HTTP 502"));
     let request = &proxy.take_requests()[0];
     let login = "Basic c2l0ZTc6c2VjcmV0";
     assert_eq!(

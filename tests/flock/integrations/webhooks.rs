@@ -96,13 +96,13 @@ fn no_outage_is_taken_for_a_bad_message() {
     let mut door = Door::new().start(&hook(&service, "/?key=s3cret", "timeout = '500ms'"));
     let mut lamp = client(&door, "lamp");
     (0..20).for_each(|n| lamp.publish("t", n.to_string().as_bytes(), 1));
-    wait_error(&door, "no answer within 500ms");
+    wait_error(&door, "no response within 500ms");
     for status in [301, 401, 403, 404, 408, 429, 500, 503] {
         service.answer(move |_| Reply::status(status));
         wait_error(&door, &format!("HTTP {status}"));
     }
     service.answer(|_| Reply::Close);
-    wait_error(&door, "no complete HTTP answer");
+    wait_error(&door, "no complete HTTP response");
     let (address, mut requests) = (service.address, service.take_requests());
     drop(service);
     door.flock.nodes[0].kill();
@@ -232,7 +232,7 @@ fn the_test_of_a_webhook_names_the_failing_step() {
             ["/405?", "/404?", "target", "404"],
             ["/405?", "/302?", "target", "redirects"],
             ["/405?", "/503?", "target", "503"],
-            ["/405?", "/close?", "target", "no complete HTTP answer"],
+            ["/405?", "/close?", "target", "no complete HTTP response"],
             ["t/#", "other/#", "record", "no source"],
             ["format = 'raw'", "when = 'json.a > 1'", "record", "has no value"],
             ["format = 'raw'", "body = '${json.a}'", "record", "has no value"],

@@ -75,7 +75,7 @@ fn a_silent_broker_is_noticed_and_loses_nothing() {
     wait_connected(node);
     hub.signal("STOP");
     client(node.mqtt(), "sensor").publish_many("up/a", 50);
-    wait_listed(node, "no answer within");
+    wait_listed(node, "no response within");
     wait_listed(node, "retrying");
     hub.signal("CONT");
     wait_count(node, "sent", 50);

@@ -54,7 +54,10 @@ fn a_change_at_one_node_is_live_on_all_and_can_be_rolled_back() {
         &command(first, &["config", "history"]),
         &["at node2  set webhook.app.source", "at node3  rollback"],
     );
-    assert_has(&second.log(), &["flockmq::audit", "cluster configuration changed", "webhook.app.source"]);
+    assert_has(
+        &second.log(),
+        &["flockmq::audit", "cluster-wide configuration changed", "webhook.app.source"],
+    );
 
     assert_has(&refusal(first, &["config", "set", "mqtt.max_qos", "3"]), &["max_qos"]);
     assert_has(&refusal(first, &["config", "set", "http.bind", "0.0.0.0:1"]), &["each node's file"]);
@@ -199,7 +202,10 @@ fn a_returning_node_that_cannot_apply_it_serves_its_last_revision_and_raises_an_
     command(&flock.nodes[0], &source);
     flock.nodes[1].restart();
     wait_alarm(&flock.nodes[0], "config_not_applied", "critical", "files1/users");
-    assert_has(&http::get(flock.nodes[1].http(), "/health/ready").unwrap().body, &["cluster configuration"]);
+    assert_has(
+        &http::get(flock.nodes[1].http(), "/health/ready").unwrap().body,
+        &["cluster-wide configuration"],
+    );
     write(&flock, "files1/users", "");
     flock.nodes[1].wait_ready();
     assert_has(&command(&flock.nodes[1], &["auth", "status", "--json"]), &["devices"]);

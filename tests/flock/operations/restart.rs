@@ -35,13 +35,13 @@ fn nodes_without_disks_restart_in_their_processes_and_keep_sessions_and_charts()
     assert_has(&command(&flock.nodes[0], &["cluster", "restart", "--dry-run"]), &["node2 can be restarted"]);
     assert_eq!(incarnations(&flock.nodes[0]), before);
 
-    assert_has(&command(&flock.nodes[0], &["cluster", "restart"]), &["node1 is ready", "spread evenly"]);
+    assert_has(&command(&flock.nodes[0], &["cluster", "restart"]), &["node1 is ready", "balanced"]);
     assert!(incarnations(&flock.nodes[0]).iter().all(|it| !before.contains(it)));
     for node in &mut flock.nodes {
         node.assert_alive();
         assert_has(&effective(node, "sessions.max_copy_bytes"), &["77"]);
         wait_for("the chart is back", PATIENCE, || (received(node) == 1).then_some(()));
-        assert_has(&json(node, "/api/v1/history")["events"].to_string(), &["node2 begins to drain"]);
+        assert_has(&json(node, "/api/v1/history")["events"].to_string(), &["node2 has started draining"]);
     }
     assert_eq!(Client::connect(flock.nodes[1].mqtt(), &options).expect_message().payload, b"kept");
 }

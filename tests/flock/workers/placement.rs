@@ -138,7 +138,7 @@ fn reloads_lose_nothing_and_the_queue_follows_the_configuration() {
     reconfigure(&flock, 0, &lines);
     publish(&flock.nodes[0], 0..10);
     assert_eq!(wait_worker(&flock.nodes[1], |it| it["queued"] == 10), 0);
-    assert!(command(&flock.nodes[1], &["bridges"]).contains("configured otherwise at node2"));
+    assert!(command(&flock.nodes[1], &["bridges"]).contains("configured differently on node2"));
     reconfigure(&flock, 0, "");
     reconfigure(&flock, 1, &lines);
     publish(&flock.nodes[1], 10..20);

@@ -101,26 +101,26 @@ impl Recorder<'_> {
             Prediction::of(prospect)
         } else if !is_suspended(rights.as_deref(), topic) {
             let why =
-                "the rules keep the message from it; its subscription is wider than they allow".to_owned();
+                "the ACL denies it this message; its subscription is wider than the rules allow".to_owned();
             Prediction::new(Outcome::Dropped, "not_authorized", why)
         } else if self.publication.qos.min(target.options.qos) == Qos::AtMostOnce {
             Prediction::new(
                 Outcome::Dropped,
                 "not_authorized",
-                "suspended, and QoS 0 does not wait".to_owned(),
+                "suspended, and QoS 0 is not queued".to_owned(),
             )
         } else {
             Prediction::new(
                 Outcome::Waits,
                 "suspended",
-                "waits for a clear answer from its source".to_owned(),
+                "waiting for a definite response from its auth source".to_owned(),
             )
         };
         self.record(target, filters, prospect, prediction);
     }
 
     fn record_remote(&mut self, group: &FoundGroup, filter: &str, node: &str) {
-        let taker = format!("a member at {node}");
+        let taker = format!("a member on {node}");
         group.members.iter().for_each(|member| self.record_passed_over(member, filter, &taker));
     }
 
@@ -138,13 +138,13 @@ impl Recorder<'_> {
         let strategy = self.subscriptions.strategy_name();
         let is_nameless = self.subscriptions.strategy() == SharedStrategy::RoundRobin
             && self.publication.publisher.is_none();
-        let turns = if is_nameless { ", for a publisher without a name" } else { "" };
+        let turns = if is_nameless { ", for a publisher without a client ID" } else { "" };
         let chance = match self.subscriptions.strategy() {
-            SharedStrategy::Random => ", each time anew",
+            SharedStrategy::Random => ", separately for each message",
             _ => "",
         };
         let why =
-            format!("{}; chosen of {} by {strategy}{turns}{chance}", prediction.why, members(group.count));
+            format!("{}; chosen from {} by {strategy}{turns}{chance}", prediction.why, members(group.count));
         self.count(taker, prospect);
         self.record(taker, vec![filter], prospect, Prediction { why, ..prediction });
     }
@@ -152,7 +152,7 @@ impl Recorder<'_> {
     fn record_passed_over(&mut self, member: &Target, filter: &str, taker: &str) {
         let prospect = self.prospect(member);
         let state = match prospect.room {
-            Room::Now => "could take it".to_owned(),
+            Room::Now => "could receive it".to_owned(),
             Room::Queue => "busy".to_owned(),
             Room::Away => "away".to_owned(),
             Room::Full => Prediction::of(&prospect).why,
@@ -219,17 +219,17 @@ impl Prediction {
         }
         match prospect.outlook {
             Outlook::Sent if prospect.is_blocked => {
-                let why = format!("sent, behind {outbox_bytes} bytes that wait for its socket");
+                let why = format!("sent, after {outbox_bytes} bytes in its send buffer");
                 Self::new(Outcome::Sent, "matched", why)
             }
-            Outlook::Sent => Self::new(Outcome::Sent, "matched", "sent at once".to_owned()),
+            Outlook::Sent => Self::new(Outcome::Sent, "matched", "sent immediately".to_owned()),
             Outlook::Waits { wait, displaced } => Self::of_waiting(&prospect.backlog, wait, displaced),
             Outlook::Offline => {
-                Self::new(Outcome::Dropped, "offline", "away, and QoS 0 is not kept".to_owned())
+                Self::new(Outcome::Dropped, "offline", "offline, and QoS 0 is not queued".to_owned())
             }
             Outlook::OutboxFull => {
                 let why = format!(
-                    "it does not read: {outbox_bytes} bytes wait for its socket, and QoS 0 does not wait"
+                    "it is not reading: {outbox_bytes} bytes are in its send buffer, and QoS 0 is not queued"
                 );
                 Self::new(Outcome::Dropped, "outbox_full", why)
             }
@@ -238,7 +238,8 @@ impl Prediction {
                     "its queue is full: {queued} of {queued_max} messages, {queued_bytes} of {queued_bytes_max} bytes"
                 );
                 let is_beyond = queued_max < queued || queued_bytes_max < queued_bytes;
-                let excess = if is_beyond { "; `sessions.max_overflow_bytes` bounds the excess" } else { "" };
+                let excess =
+                    if is_beyond { "; `sessions.max_overflow_bytes` limits the overflow" } else { "" };
                 Self::new(Outcome::Dropped, "queue_full", why + excess)
             }
         }
@@ -247,17 +248,16 @@ impl Prediction {
     fn of_waiting(backlog: &Backlog, wait: Wait, displaced: usize) -> Self {
         let Backlog { unacknowledged, unacknowledged_max, outbox_bytes, queued, queued_max, .. } = backlog;
         let (outcome, reason, state) = match wait {
-            Wait::Away => (Outcome::Kept, "away", "away; kept until it is back".to_owned()),
+            Wait::Away => (Outcome::Kept, "away", "offline; queued until it reconnects".to_owned()),
             Wait::Window => {
-                let state =
-                    format!("waits: {unacknowledged} of {unacknowledged_max} messages unacknowledged");
+                let state = format!("queued: {unacknowledged} of {unacknowledged_max} messages in flight");
                 (Outcome::Waits, "inflight_full", state)
             }
             Wait::Outbox => {
-                let state = format!("waits: it does not read, {outbox_bytes} bytes wait for its socket");
+                let state = format!("queued: it is not reading, {outbox_bytes} bytes are in its send buffer");
                 (Outcome::Waits, "outbox_full", state)
             }
-            Wait::Behind => (Outcome::Waits, "behind_others", "waits behind older messages".to_owned()),
+            Wait::Behind => (Outcome::Waits, "behind_others", "queued behind older messages".to_owned()),
         };
         let full = if displaced > 0 {
             format!("; the queue is full, so {displaced} older would be dropped for it")

@@ -52,16 +52,16 @@ pub struct Question {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuestionError {
     /// The text is a Topic Filter.
-    #[error("{0}; ask about one topic that a message could be published to, such as sensors/1/temperature")]
+    #[error("{0}; give one topic that a message could be published to, such as sensors/1/temperature")]
     Wildcard(NameError),
     /// The text is not a valid Topic Name.
     #[error("{0}")]
     Topic(NameError),
     /// There is no such QoS.
-    #[error("a QoS is 0, 1 or 2")]
+    #[error("the QoS must be 0, 1 or 2")]
     Qos,
     /// The text is not a valid Client Identifier.
-    #[error("a Client Identifier has at least one character and at most {CLIENT_ID_BYTES_MAX} bytes")]
+    #[error("a client ID must have 1 to {CLIENT_ID_BYTES_MAX} bytes")]
     ClientId,
 }
 
@@ -270,7 +270,7 @@ impl Explainer {
         way.lacks_room = matches!(decision, Err(Refusal::Disk | Refusal::Full(_)));
         way.refused = decision.err().map(|refusal| match (refusal, publisher.zip(message.publisher)) {
             (Refusal::Forbidden(verdict), Some(((rights, doubt), name))) => {
-                format!("{name} may not publish to it, by {}{doubt}", rights.describe(verdict))
+                format!("{name} may not publish to it, because of {}{doubt}", rights.describe(verdict))
             }
             (refusal, _) => self.admission.describe(&refusal, message.topic),
         });
@@ -298,17 +298,22 @@ impl Explainer {
         if let Some((rights, doubt)) = self.access.look_up_rights(id.as_str()) {
             let verdict = rights.to_receive(topic);
             if verdict.is_suspended() {
-                let why =
-                    format!("its subscriptions to {topic} are suspended, by {}", rights.describe(verdict));
+                let why = format!(
+                    "its subscriptions to {topic} are suspended, because of {}",
+                    rights.describe(verdict)
+                );
                 notes.push(NoteReport { reason: "suspended", why });
             } else if !verdict.is_allowed && !verdict.is_unanswered() {
-                let why = format!("it may not subscribe to {topic}, by {}{doubt}", rights.describe(verdict));
+                let why = format!(
+                    "it may not subscribe to {topic}, because of {}{doubt}",
+                    rights.describe(verdict)
+                );
                 notes.push(NoteReport { reason: "not_authorized", why });
             }
         }
         let expired = client.with_state(|state| state.session.expired(now, topic));
         if 0 < expired {
-            let why = format!("earlier messages of this topic that have expired in its queue: {expired}");
+            let why = format!("earlier messages on this topic that expired in its queue: {expired}");
             notes.push(NoteReport { reason: "expired", why });
         }
         notes

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 /// it.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Explanation {
-    /// The answer in one line, as this node sees it.
+    /// The response in one line, as this node sees it.
     pub verdict: String,
     /// The Topic Name that was asked about.
     pub topic: String,
@@ -191,7 +191,7 @@ impl Explanation {
 
     fn judge(&self) -> String {
         if let Some(refused) = &self.refused {
-            return format!("nobody would get it: {refused}");
+            return format!("no client would receive it: {refused}");
         }
         let mut parts = vec![self.judge_here()];
         if let Some(seconds) = self.delay_seconds {
@@ -205,7 +205,7 @@ impl Explanation {
         let away: Vec<&str> =
             self.nodes.iter().filter(|hop| hop.spooled).map(|hop| hop.name.as_str()).collect();
         if !away.is_empty() {
-            parts.push(format!("it would be kept for {}, which is away", away.join(", ")));
+            parts.push(format!("it would be queued for {}, which is offline", away.join(", ")));
         }
         parts.join("; ")
     }
@@ -228,10 +228,12 @@ impl Explanation {
             .filter(|copy| matches!(copy.outcome, Outcome::Dropped | Outcome::Own))
             .collect();
         let mut text = match got {
-            0 if self.copies.is_empty() => "nobody here would get it: no subscription matches".to_owned(),
-            0 => "nobody here would get it".to_owned(),
-            1 => "1 client here would get it".to_owned(),
-            _ => format!("{got} clients here would get it"),
+            0 if self.copies.is_empty() => {
+                "no client on this node would receive it: no subscription matches".to_owned()
+            }
+            0 => "no client on this node would receive it".to_owned(),
+            1 => "1 client on this node would receive it".to_owned(),
+            _ => format!("{got} clients on this node would receive it"),
         };
         let mut reasons: Vec<&str> = refused.iter().map(|copy| copy.reason).collect();
         reasons.sort_cold();
@@ -253,13 +255,13 @@ impl Explanation {
     fn judge_session(&self, client: &ClientReport) -> String {
         let id = &client.id;
         if client.session.is_none() {
-            return format!("{id} has no session here");
+            return format!("{id} has no session on this node");
         }
         let mut own = self.copies.iter().filter(|copy| copy.client == *id);
         match (own.clone().find(|copy| copy.outcome.is_got()), own.next()) {
-            (Some(copy), _) => format!("{id} would get it: {}", copy.why),
-            (None, Some(copy)) => format!("{id} would not get it: {}", copy.why),
-            (None, None) => format!("{id} would not get it: none of its subscriptions matches"),
+            (Some(copy), _) => format!("{id} would receive it: {}", copy.why),
+            (None, Some(copy)) => format!("{id} would not receive it: {}", copy.why),
+            (None, None) => format!("{id} would not receive it: none of its subscriptions matches"),
         }
     }
 }

@@ -18,7 +18,7 @@ pub struct Page {
 
 /// The page size is out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a page has 1 to {ROWS_MAX} rows")]
+#[error("a page must have 1 to {ROWS_MAX} rows")]
 pub struct PageError;
 
 /// The rows of a page in the order of their keys.

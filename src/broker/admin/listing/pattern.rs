@@ -23,10 +23,10 @@ enum Form {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
     /// Nothing to look for.
-    #[error("a pattern has at least one character")]
+    #[error("a pattern must not be empty")]
     Empty,
     /// The pattern is too long; the cost of matching grows with its length.
-    #[error("a pattern has at most {PATTERN_BYTES_MAX} bytes")]
+    #[error("a pattern can have at most {PATTERN_BYTES_MAX} bytes")]
     TooLong,
 }
 

@@ -88,13 +88,13 @@ pub struct SessionListing {
 pub struct ConnectionListing {
     /// `3.1`, `3.1.1` or `5.0`.
     pub version: String,
-    /// The client's address; behind a load balancer, the one that the balancer reports.
+    /// The client's address; behind a load balancer, the one that the load balancer reports.
     pub address: Option<String>,
     /// Seconds since the client connected.
     pub connected_seconds: Option<u64>,
     /// The time at which it connected, in milliseconds since 1970.
     pub connected_ms: Option<u64>,
-    /// Seconds of the keep alive in force; 0 is off.
+    /// Seconds of the keep alive in effect; 0 is off.
     pub keep_alive: Option<u16>,
     /// Clean Start of its CONNECT.
     pub clean_start: Option<bool>,
@@ -124,7 +124,7 @@ pub struct SessionDetails {
 struct WillListing {
     /// The Topic Name.
     topic: String,
-    /// Seconds from the end of the connection to the publish; for a client that is away, the rest of them.
+    /// Seconds from the end of the connection to the publish; for a client that is offline, the rest of them.
     delay_seconds: u64,
     #[serde(flatten)]
     message: MessageListing,

@@ -55,7 +55,7 @@ pub struct TopicSums {
     pub messages: u64,
     /// Messages a second, over the last 10 to 20 seconds.
     pub per_second: f64,
-    /// The lowest hashes of the unretained topics. Only an answer for one node has them.
+    /// The lowest hashes of the unretained topics. Only a response for one node has them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     sample: Vec<u32>,
 }

@@ -106,7 +106,7 @@ fn stalled_disk_is_reported_and_persistent_messages_are_refused() {
     );
     _ = node.broker.on_tick(now + secs(60));
     let obstacle = node.broker.storage_obstacle();
-    assert!(obstacle.is_some_and(|obstacle| obstacle.ends_with("the disk does not answer")));
+    assert!(obstacle.is_some_and(|obstacle| obstacle.ends_with("the disk does not respond")));
     let other = node.client("other");
     let publish = Publish { qos: Qos::AtLeastOnce, retain: true, ..Publish::new("q", b"refused") };
     assert_eq!(other.publish_with(publish), "QuotaExceeded");

@@ -23,7 +23,7 @@ pub struct FailedMessage {
     pub direction: String,
     /// The kind of event.
     pub event: String,
-    /// The time at which it was set aside, in milliseconds since 1970.
+    /// The time at which it was dead-lettered, in milliseconds since 1970.
     pub failed_ms: u64,
     /// The reason for that.
     pub error: String,

@@ -112,7 +112,7 @@ impl DeadLetters {
             self.capture.queues.begin(address);
         }
         match self.at_rest(address) {
-            None => Err("the dead-letter queue is on its way from another node"),
+            None => Err("the dead-letter queue is being transferred from another node"),
             Some(client) if bridge.takes_dead_letter(&client.state.lock().session) => Ok(()),
             Some(_) => Err("the dead-letter queue is full"),
         }

@@ -88,7 +88,7 @@ impl<'a> Table<'a> {
         if cells.iter().enumerate().any(is_stray) {
             let separator = self.rows.separator;
             return Err(format!(
-                "the row has more cells than the header has names: quote a value that has {separator:?}"
+                "the row has more cells than the header has names: quote a value that contains {separator:?}"
             ));
         }
         if self.header[found..].iter().any(|it| it.1.is_some()) {
@@ -133,7 +133,7 @@ impl Rows<'_> {
                     return Ok(cells);
                 }
                 Some(end) if end == self.separator => {}
-                Some(_) => return Err("text follows a closing quote: write a quote within quotes twice"),
+                Some(_) => return Err("text follows a closing quote: double a quote that is inside quotes"),
             }
         }
     }

@@ -16,8 +16,8 @@ const FILE_BYTES_MAX: u64 = 512 << 20;
 const MEMORY_PER_BYTE: u64 = 10;
 const SCRAM: &str = ":SCRAM-SHA-256$";
 const UNKNOWN_USERS: &str = ":unknown-users:";
-const NO_HEADER: &str = "no row names the columns: a table of users needs username or user_id, and password or \
-                         password_hash; one of rules needs username or clientid, permission, action and topic";
+const NO_HEADER: &str = "no header row found: a table of users needs username or user_id, and password or \
+     password_hash; a table of rules needs username or clientid, permission, action and topic";
 
 /// An object of JSON whose values are not parsed yet.
 type Object<'a> = BTreeMap<String, &'a RawValue>;
@@ -66,7 +66,7 @@ pub(super) fn load(path: &Path) -> Result<Vec<u8>, String> {
 fn decode(bytes: Vec<u8>) -> Result<String, (usize, String)> {
     let text = match &bytes[..] {
         _ if let Some(text) = files::decode_utf16(&bytes) => {
-            text.map_err(|_| (1, "the file is damaged UTF-16".to_owned()))?
+            text.map_err(|_| (1, "the file is invalid UTF-16".to_owned()))?
         }
         [b'P', b'K', 3, 4, ..] | [0xD0, 0xCF, 0x11, 0xE0, ..] => {
             return Err((
@@ -142,7 +142,7 @@ fn read_json(
         }
     }
     let incomplete =
-        "the file ends with a page that is not the last: append the further pages, or raise the limit";
+        "the file ends with a page that is not the last: append the remaining pages, or raise the limit";
     if has_next_page { Err((line, incomplete.to_owned())) } else { Ok(()) }
 }
 

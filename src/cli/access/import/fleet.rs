@@ -81,8 +81,8 @@ impl Fleet {
             (
                 self.has_assumed,
                 format!(
-                    "the hashes are read {algorithm}{place}by EMQX's default; if a login fails, import them again with \
-                     the right --hash and --salt-position"
+                    "the hashes are read {algorithm}{place}as is EMQX's default; if a login fails, import them again \
+                     with the right --hash and --salt-position"
                 ),
             ),
             (
@@ -102,7 +102,7 @@ impl Fleet {
                 .word(Column::Status)
                 .is_some_and(|it| INACTIVE.iter().any(|word| it.eq_ignore_ascii_case(word)))
         {
-            return Err("the row is disabled, but everything imported is active: remove the row".to_owned());
+            return Err("the row is disabled, but the import would activate it: remove the row".to_owned());
         }
         let has_credential = [Column::Password, Column::Hash].iter().any(|it| record.text(*it).is_some());
         let is_rule_table = record.cells.contains_key(&Column::Topic);
@@ -132,7 +132,7 @@ impl Fleet {
         match self.users.get(name) {
             Some(it) if may_repeat && it.credential == credential && it.is_superuser == is_superuser => {}
             Some(earlier) => {
-                return Err(format!("the user {name:?} is already defined in line {}", earlier.line));
+                return Err(format!("the user {name:?} is already defined on line {}", earlier.line));
             }
             None if MANAGED_USERS_MAX <= self.users.len() => {
                 return Err(format!("more than {MANAGED_USERS_MAX} users"));
@@ -177,7 +177,7 @@ impl Fleet {
         }
         let text = scheme.named(text, salt).map_err(|error| match error {
             HashError::Cost(_) => error.to_string(),
-            _ if *is_chosen => "the hash is not hexadecimal, or not as long as one of --hash".to_owned(),
+            _ if *is_chosen => "the hash is not hexadecimal, or has the wrong length for --hash".to_owned(),
             _ => "the hash is not SHA-256 in hexadecimal: name its algorithm with --hash".to_owned(),
         })?;
         self.has_assumed |= !is_chosen || !has_position && !salt.is_empty();
@@ -187,7 +187,7 @@ impl Fleet {
     fn password(&self, record: &Record, column: Column) -> Result<Credential, String> {
         let cell = record.cells.get(&column).cloned().unwrap_or_default();
         if !cell.is_quoted && cell.text.trim() != cell.text && !self.is_verbatim {
-            return Err(format!("the password begins or ends with a blank: {VERBATIM}"));
+            return Err(format!("the password begins or ends with a space: {VERBATIM}"));
         }
         self.check_intact(record, &cell.text, || "the password".to_owned())?;
         Password::parse(cell.text.as_bytes()).map(Credential::Password).map_err(|error| error.to_string())
@@ -198,7 +198,7 @@ impl Fleet {
             (Some(user), None) => (RuleSetKind::User, user),
             (None, Some(client)) => (RuleSetKind::Client, client),
             (Some(_), Some(_)) => {
-                return Err("rules are for a user name or for a clientid: remove one".to_owned());
+                return Err("a rule is for either a user name or a clientid: remove one".to_owned());
             }
             (None, None) => {
                 return Err(
@@ -218,11 +218,8 @@ impl Fleet {
         }
         for (number, nested) in (1..).zip(record.rules.iter().flatten()) {
             let names_owner = [Column::User, Column::Client].iter().any(|it| nested.word(*it).is_some());
-            let read = if names_owner {
-                Err("it names a user or a client of its own".to_owned())
-            } else {
-                rule(nested)
-            };
+            let read =
+                if names_owner { Err("it names its own user or client".to_owned()) } else { rule(nested) };
             rules.push(read.map_err(|problem| format!("rule {number} of {id}: {problem}"))?);
         }
         id.encode(rules).map(drop)
@@ -249,7 +246,7 @@ fn damage(text: &str) -> Option<&'static str> {
     } else if text.contains(['\u{feff}', '\u{200b}', '\u{a0}']) {
         Some("has an invisible character or a no-break space")
     } else if text.contains(|c| ('\u{300}'..='\u{36f}').contains(&c)) {
-        Some("has an accent as a separate character, and clients must send exactly the same bytes")
+        Some("has a combining accent, and clients must send exactly the same bytes")
     } else {
         None
     }
@@ -282,7 +279,7 @@ fn rule(record: &Record) -> Result<ImportedRule, String> {
     let topic = record.text(Column::Topic).ok_or("the topic is missing")?;
     let (topic, topic_eq) = match topic.strip_prefix("eq ") {
         Some(literal) if ["${", "%u", "%c"].iter().any(|it| literal.contains(it)) => {
-            return Err("a topic behind eq cannot have a placeholder".to_owned());
+            return Err("a topic after eq cannot contain a placeholder".to_owned());
         }
         Some(literal) => (Vec::new(), vec![literal.to_owned()]),
         None => (vec![topic.to_owned()], Vec::new()),

@@ -7,10 +7,10 @@ use flockmq_auth::hashes::{HashScheme, SaltPosition, Sha};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct HashOptions {
-    /// The algorithm of hashes that do not name theirs; defaults to sha256, as in EMQX
+    /// The algorithm of hashes that do not name one; defaults to sha256, as in EMQX
     #[arg(long, value_name = "ALGORITHM")]
     hash: Option<Algorithm>,
-    /// The place of the salt for md5 and sha; defaults to prefix, as in EMQX
+    /// The position of the salt for md5 and sha; defaults to prefix, as in EMQX
     #[arg(long, value_name = "PLACE")]
     salt_position: Option<Position>,
     /// The iterations of pbkdf2
@@ -56,7 +56,7 @@ impl HashOptions {
     pub(super) fn named(hash: Option<&str>, salt_position: Option<&str>) -> Result<Self, String> {
         let hash = hash.map(|it| Algorithm::from_str(it, true)).transpose()?;
         if hash == Some(Algorithm::Pbkdf2) {
-            return Err("pbkdf2 needs its iterations: use `flockmq users import`".to_owned());
+            return Err("pbkdf2 needs an iteration count: use `flockmq users import`".to_owned());
         }
         let salt_position = salt_position.map(|it| Position::from_str(it, true)).transpose()?;
         Ok(Self { hash, salt_position, hash_iterations: None, hash_mac: None })

@@ -27,15 +27,15 @@ const NEW_HASH_BYTES: usize = 140;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
-    /// A CSV or JSON file with users or their rules, or a password file of FlockMQ or mosquitto
+    /// A CSV or JSON file with users or their rules, or a FlockMQ or mosquitto password file
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     #[command(flatten)]
     hash: HashOptions,
-    /// Accept names and passwords that look damaged by a spreadsheet, and keep blanks around passwords
+    /// Accept names and passwords that look corrupted by a spreadsheet, and keep spaces around passwords
     #[arg(long)]
     verbatim: bool,
-    /// Only check the files, without asking a node
+    /// Only check the files, without contacting a node
     #[arg(long)]
     dry_run: bool,
 }
@@ -127,13 +127,13 @@ async fn send(address: &str, fleet: &Fleet) -> Result<Value, Failure> {
 fn explained(failure: Failure, needs_upgrade: bool, done: usize, total: usize) -> Failure {
     match failure {
         Failure::Message(error) if 0 < done => Failure::new(format!(
-            "{error}; {done} of {total} users and clients are imported, and the command can be repeated"
+            "{error}; {done} of {total} users and clients were imported, and you can run the command again"
         )),
         // The files are checked, so only a node of an earlier release expects another form.
         Failure::Message(error)
             if error.starts_with("expected {") || needs_upgrade && error.starts_with("hash of") =>
         {
-            Failure::new("the node's release imports only password files of FlockMQ: upgrade all nodes first")
+            Failure::new("this node's release imports only FlockMQ password files: upgrade all nodes first")
         }
         failure => failure,
     }

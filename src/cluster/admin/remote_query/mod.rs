@@ -48,8 +48,8 @@ impl RemoteQuery {
     /// The part that is too long.
     pub fn check(&self) -> Result<(), &'static str> {
         match &self.method {
-            _ if frame::PATH_BYTES_MAX < self.path.len() => Err("too long a path"),
-            QueryMethod::Post(body) if frame::BODY_BYTES_MAX < body.len() => Err("too long a body"),
+            _ if frame::PATH_BYTES_MAX < self.path.len() => Err("the path is too long"),
+            QueryMethod::Post(body) if frame::BODY_BYTES_MAX < body.len() => Err("the body is too long"),
             _ => Ok(()),
         }
     }

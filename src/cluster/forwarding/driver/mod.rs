@@ -199,7 +199,7 @@ impl ForwardingDriver {
             warn!(
                 peer = self.context.name_of(peer),
                 messages = too_old,
-                "messages have waited too long for a peer"
+                "messages for a peer have exceeded their maximum age"
             );
         }
         if !stored.is_empty()
@@ -227,11 +227,13 @@ impl ForwardingDriver {
         });
         if let Some(messages) = queue.volatile_congestion.losses_to_tell(now) {
             let peer = self.context.name_of(queue.peer);
-            warn!(%peer, messages, reason = "link_full", "messages dropped: the peer accepts none, and cluster.link_buffer is full");
+            warn!(%peer, messages, reason = "link_full", "messages dropped: the peer is not reading, and \
+                 cluster.link_buffer is full");
         }
         if let Some(messages) = queue.durable_congestion.losses_to_tell(now) {
             let peer = self.context.name_of(queue.peer);
-            warn!(%peer, messages, reason = "spool_full", "messages dropped: the peer stores none, and cluster.max_spool_bytes is reached");
+            warn!(%peer, messages, reason = "spool_full", "messages dropped: the peer is not storing them, and \
+                 cluster.max_spool_bytes is reached");
         }
     }
 

@@ -282,7 +282,7 @@ impl ForwardingDriver {
         let queues = self.context.queues.all();
         let lost: usize = queues.iter().map(|queue| queue.read(|queue| queue.spool.size()).0).sum();
         if 0 < lost {
-            warn!(messages = lost, "messages for peers that are away are lost: there is no data directory");
+            warn!(messages = lost, "messages for unreachable peers are lost: there is no data directory");
             self.context.metrics.dropped(DropReason::NodeStopped).inc_by(lost as u64);
         }
     }
@@ -292,7 +292,7 @@ impl ForwardingDriver {
     pub fn recover_spool(&self, messages: Vec<(NodeId, SpooledMessage)>) {
         let now = now();
         if !messages.is_empty() {
-            info!(messages = messages.len(), "messages wait for peers");
+            info!(messages = messages.len(), "messages are spooled for peers");
         }
         for (peer, message) in messages {
             self.context.queues.get_or_create(peer).with(|queue| queue.recover(now, message));

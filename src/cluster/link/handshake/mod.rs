@@ -142,18 +142,19 @@ pub(crate) struct Opened {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeError {
     /// The connection broke.
-    #[error("the connection broke: {0}")]
+    #[error("the connection was lost: {0}")]
     Io(#[from] io::Error),
     /// The peer closed instead of answering the preamble.
     #[error(
-        "the peer closed the connection: another cluster name, only the peer has [cluster.tls], or it is busy or stopping"
+        "the peer closed the connection: the cluster name differs, only the peer has [cluster.tls], or it is busy or \
+         stopping"
     )]
     Refused,
     /// The peer closed instead of answering the first Noise message.
-    #[error("the peer closed the connection on our proof: probably another secret")]
+    #[error("the peer closed the connection during authentication: the cluster secret probably differs")]
     ProofRefused,
     /// The received bytes are not the mesh protocol.
-    #[error("not a FlockMQ mesh connection")]
+    #[error("not a FlockMQ cluster connection")]
     Preamble,
     /// The TLS handshake failed, with the explanation.
     #[error("{0}")]
@@ -163,12 +164,13 @@ pub(crate) enum HandshakeError {
     TlsRefused,
     /// The peer began a TLS handshake with a node that has no certificate.
     #[error(
-        "the other end speaks TLS, and this node has no [cluster.tls]: all nodes need the same kind of proof"
+        "the other end uses TLS, and this node has no [cluster.tls]: all nodes must use the same kind of \
+         authentication"
     )]
     TlsUnwanted,
     /// No protocol version is common to both.
     #[error(
-        "no common protocol version: this node speaks {ours}, the other end {theirs}; update whichever is older"
+        "no common protocol version: this node speaks {ours}, the other end {theirs}; upgrade whichever is older"
     )]
     Version {
         /// This node's versions.
@@ -177,10 +179,10 @@ pub(crate) enum HandshakeError {
         theirs: Versions,
     },
     /// The peer belongs to a cluster of another name.
-    #[error("the peer's cluster has another name")]
+    #[error("the peer has a different cluster name")]
     Cluster,
     /// The peer does not hold the same secret, or somebody altered bytes on the way.
-    #[error("the peer did not prove the cluster secret")]
+    #[error("the peer does not have the cluster secret")]
     Proof,
     /// The other end names an invitation that is not open.
     #[error("the invitation is used, expired or unknown")]
@@ -192,7 +194,7 @@ pub(crate) enum HandshakeError {
     #[error("the address leads back to this node")]
     OwnNode,
     /// A different node of the cluster now has the address.
-    #[error("another node answers there")]
+    #[error("another node responds at that address")]
     OtherNode,
 }
 

@@ -249,7 +249,7 @@ async fn both_ends_agree_on_the_highest_common_version_or_none() {
     assert_eq!((dialed.reason(), accepted.reason()), (Some("mesh_version"), Some("mesh_version")));
     assert_eq!(
         dialed.to_string(),
-        "no common protocol version: this node speaks 1, the other end 2 to 3; update whichever is older"
+        "no common protocol version: this node speaks 1, the other end 2 to 3; upgrade whichever is older"
     );
     assert!(accepted.to_string().contains("this node speaks 2 to 3, the other end 1;"), "{accepted}");
 }

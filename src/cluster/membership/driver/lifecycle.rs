@@ -34,10 +34,10 @@ pub struct NodeName {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForgetError {
     /// No node has this id or name.
-    #[error("no node that is known here has the id, short id or name {0:?}")]
+    #[error("no known node has the id, short id or name {0:?}")]
     Unknown(String),
     /// More than one node matches.
-    #[error("{word:?} is not unique, name one by its id: {}", ids(.nodes))]
+    #[error("{word:?} is ambiguous, give one of these ids: {}", ids(.nodes))]
     Ambiguous {
         /// The id or name that was given.
         word: String,
@@ -45,10 +45,10 @@ pub enum ForgetError {
         nodes: Vec<NodeId>,
     },
     /// A node cannot forget itself.
-    #[error("{0} is the node that you ask: it cannot forget itself, it can leave")]
+    #[error("{0} is the queried node, and cannot forget itself; use leave instead")]
     Own(String),
     /// The node is not down.
-    #[error("{name} is {state}, not down: stop it or let it leave first, or force it")]
+    #[error("{name} is {state}, not down: stop it first, or use force")]
     Alive {
         /// The node's name.
         name: String,
@@ -61,7 +61,7 @@ pub enum ForgetError {
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// No node of this cluster answers at the address.
-    #[error("cannot join by {address}: {error}")]
+    #[error("cannot join via {address}: {error}")]
     Probe {
         /// The probed address.
         address: String,
@@ -73,8 +73,8 @@ pub enum JoinError {
     Full,
     /// TCP works and UDP does not.
     #[error(
-        "{name} answers at {address} over TCP, but no gossip came from it within {}s: is UDP open in both directions, \
-         and does it reach this node's cluster.advertise?",
+        "{name} responds at {address} over TCP, but no gossip arrived from it within {}s: is UDP open in both \
+         directions, and does it reach this node's cluster.advertise?",
         MEET_MAX.as_secs()
     )]
     NoGossip {

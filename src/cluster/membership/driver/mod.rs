@@ -288,9 +288,7 @@ impl MembershipDriver {
                     warn!("this node was forgotten by its cluster");
                     self.start_anew(Renewal::LaterLife { above: *floor });
                 }
-                _ => error!(
-                    "this node was forgotten by its cluster: restart it, and it comes back as a new one"
-                ),
+                _ => error!("this node was forgotten by its cluster: restart it to rejoin as a new node"),
             }
         }
         let is_news = self.change_peers(|peers, events| {

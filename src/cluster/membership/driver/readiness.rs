@@ -35,7 +35,7 @@ impl MembershipDriver {
             } else {
                 warn!(
                     peer = self.context.name_of(peer),
-                    "this node was away for long or given up: the peers' state takes precedence"
+                    "this node was offline for a long time or was removed: the peers' state takes precedence"
                 );
             }
             let ago = Duration::from_millis(unix_ms.saturating_sub(out_of_date.until_ms));
@@ -102,7 +102,7 @@ impl MembershipDriver {
         })?;
         let name = self.context.name_of(id);
         Some(match error {
-            _ if link_up => format!("the exchange with {name} is under way"),
+            _ if link_up => format!("synchronising with {name}"),
             Some(error) => format!("there is no link to {name} ({error})"),
             None => format!("there is no link to {name} yet"),
         })
@@ -144,7 +144,7 @@ impl MembershipDriver {
     pub(crate) fn start_anew(&self, renewal: Renewal) {
         let is_first = self.renewal.send_if_modified(|known| known.replace(renewal).is_none());
         if is_first {
-            error!(?renewal, "this node restarts to rejoin its cluster");
+            error!(?renewal, "this node is restarting to rejoin its cluster");
         }
     }
 
@@ -208,7 +208,7 @@ impl MembershipDriver {
         }
         let names = BTreeSet::from_iter(missing.into_iter().map(|id| self.context.name_of(id)));
         let names = Vec::from_iter(names).join(", ");
-        Some(format!("this node hears no majority of its cluster; these members are missing: {names}"))
+        Some(format!("this node cannot reach a majority of its cluster; these members are missing: {names}"))
     }
 
     fn silent_members(&self, now: Instant, time: Duration) -> Vec<NodeId> {

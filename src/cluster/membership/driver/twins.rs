@@ -82,7 +82,8 @@ impl TwinWatch {
     pub(crate) fn twin_advice(&self) -> String {
         let twin = self.twin.lock();
         twin.as_ref().map_or_else(String::new, |address| {
-            format!("another process runs with this node's identity at {address}: one of the two becomes another node")
+            format!("another process is running with this node's identity at {address}: one of the two will take a \
+                 new identity")
         })
     }
 
@@ -108,7 +109,7 @@ impl TwinWatch {
             Some(address) if before.as_ref() != Some(&address) => {
                 warn!(
                     other = address,
-                    "another process runs with this node's identity: a copy of its data directory?"
+                    "another process is running with this node's identity: does it use a copy of the data directory?"
                 );
             }
             None if before.is_some() => info!("no other process has this node's identity any longer"),

@@ -160,7 +160,7 @@ pub enum GossipError {
         error: std::io::Error,
     },
     /// Peers cannot send to this address.
-    #[error("{0} cannot be advertised to peers: name an address that they can reach (cluster.advertise)")]
+    #[error("{0} cannot be advertised to peers: set cluster.advertise to an address that they can reach")]
     Advertise(SocketAddr),
     /// The name of the node or the cluster or the mesh address is too long or empty.
     #[error("{what} must have 1 to {max} bytes")]
@@ -253,7 +253,7 @@ impl Gossip {
     ) -> Result<Self, GossipError> {
         check_length("the cluster's name", &settings.cluster_name, NAME_BYTES_MAX)?;
         check_length("the node's name", name, NAME_BYTES_MAX)?;
-        check_length("the mesh address", mesh_address, ADDRESS_BYTES_MAX)?;
+        check_length("the cluster address", mesh_address, ADDRESS_BYTES_MAX)?;
         let listen = settings.listen;
         let bind_error = |error| GossipError::Bind { listen, error };
         let socket = UdpSocket::bind(listen).await.map_err(bind_error)?;
@@ -346,7 +346,7 @@ impl Gossip {
                     if stopped.load(Ordering::SeqCst) {
                         stopping.cancelled().await;
                     } else {
-                        error!(?result, "gossip ended by itself");
+                        error!(?result, "gossip stopped unexpectedly");
                     }
                 }
             }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_runtime::net::seeds::SeedListing;
-use flockmq_runtime::warn;
+use flockmq_runtime::{info, warn};
 use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval, sleep_until};
 
@@ -24,14 +24,17 @@ use crate::routing::frame::RouteFrame;
 use crate::routing::table::Tail;
 use crate::seed_list::SeedList;
 
+/// A minute with the default `join_grace`.
+const GRACES_BEFORE_WARNING: u32 = 30;
+
 /// The reason for which a node is not ready after a stop of its whole flock.
 pub const LAST_PEERS_OBSTACLE: &str =
-    "the peers of this node's last run may have newer sessions: it waits up to 30 s for them";
+    "the peers from this node's last run may have newer sessions: waiting up to 30 s for them";
 
 /// Maximum number of changes in one gossiped delta; each takes at least 3 bytes.
 const CHANGES_PER_DELTA_MAX: usize = RECENT_BYTES_MAX / 3;
 
-const ROUTES_OBSTACLE: &str = "the routes of the live peers are not all here yet";
+const ROUTES_OBSTACLE: &str = "the routes of the live peers have not all arrived yet";
 
 /// The task that runs the rounds.
 pub(crate) struct Rounds {
@@ -46,7 +49,8 @@ pub(crate) struct Rounds {
     own_addresses: [String; 3],
     seeds_are_known: AtomicBool,
     /// Whether the warning about missing seeds has been logged.
-    has_complained: AtomicBool,
+    has_noted_missing_seeds: AtomicBool,
+    has_warned_of_missing_seeds: AtomicBool,
     /// Whether the warning about the peers of the last run has been logged.
     has_given_up: AtomicBool,
     http: Mutex<Option<String>>,
@@ -73,7 +77,8 @@ impl Rounds {
             access: Arc::clone(access),
             gossip,
             seeds_are_known: AtomicBool::new(has_no_other_seed),
-            has_complained: AtomicBool::new(false),
+            has_noted_missing_seeds: AtomicBool::new(false),
+            has_warned_of_missing_seeds: AtomicBool::new(false),
             has_given_up: AtomicBool::new(false),
             seeds: Arc::clone(seeds),
             own_addresses,
@@ -107,11 +112,12 @@ impl Rounds {
 
     fn awaited_beside_routes(&self) -> &'static str {
         if self.context.grace_age().is_none() {
-            return "this node has not met a peer yet, and cluster.join_required is set: see `flockmq cluster seeds`";
+            return "this node has not reached a peer yet, and cluster.join_required is set: see `flockmq cluster \
+                 seeds`";
         }
         let grace_is_over = self.context.is_grace_over();
         if !grace_is_over && !self.seeds_are_known() {
-            return "not all seeds have answered yet: this node waits for them until cluster.join_grace is over";
+            return "not all seeds have responded yet: waiting for them until cluster.join_grace expires";
         }
         self.missing_data(grace_is_over).unwrap_or(ROUTES_OBSTACLE)
     }
@@ -131,14 +137,16 @@ impl Rounds {
                 return Some(LAST_PEERS_OBSTACLE);
             }
             if !self.has_given_up.swap(true, Ordering::Relaxed) {
-                warn!("peers of this node's last run have not returned: it stops waiting for their sessions");
+                warn!(
+                    "peers from this node's last run have not returned: no longer waiting for their sessions"
+                );
             }
         }
         if !self.retained.has_retained(grace_is_over) {
-            return Some("the retained messages of the live peers are not all here yet");
+            return Some("the retained messages of the live peers have not all arrived yet");
         }
         (!self.access.is_caught_up(grace_is_over))
-            .then_some("the users and rules of the live peers are not all here yet")
+            .then_some("the users and rules of the live peers have not all arrived yet")
     }
 
     /// Empty until it is set.
@@ -284,16 +292,23 @@ impl Rounds {
         let known: Vec<&str> = self.own_addresses.iter().chain(peers).map(String::as_str).collect();
         let missing = self.seeds.listings().filter(|(seed, listing)| !is_met(seed, listing, &known));
         let missing: Vec<&str> = missing.map(|(seed, _)| seed).collect();
-        let is_overdue = self.context.settings.join_grace <= self.context.age();
         if missing.is_empty() {
             self.seeds_are_known.store(true, Ordering::Release);
-        } else if is_overdue && !self.has_complained.swap(true, Ordering::AcqRel) {
-            // Without this warning, a node with a mistyped seed or secret would look like a healthy cluster
-            // of one.
-            warn!(
-                seeds = %missing.join(" "),
-                "seeds do not answer: not started yet, or another address, cluster name or secret"
-            );
+            return;
+        }
+        let is_first_after =
+            |wait, flag: &AtomicBool| wait <= self.context.age() && !flag.swap(true, Ordering::AcqRel);
+        let grace = self.context.settings.join_grace;
+        let cause = "they are not started yet, or the address, cluster name or secret differs";
+        // Nodes are started one after the other, so a missing seed is normal at first. Without the later warning, a
+        // node with a mistyped seed or secret would look like a healthy cluster of one.
+        if is_first_after(grace, &self.has_noted_missing_seeds) {
+            info!(seeds = %missing.join(" "), "seeds do not respond: {cause}");
+        } else if is_first_after(
+            grace.saturating_mul(GRACES_BEFORE_WARNING),
+            &self.has_warned_of_missing_seeds,
+        ) {
+            warn!(seeds = %missing.join(" "), "seeds still do not respond: {cause}");
         }
     }
 }

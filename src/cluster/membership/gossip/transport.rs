@@ -200,7 +200,7 @@ impl SealedSocket {
                     return Ok((len, source));
                 }
                 stray = self.socket.recv_from(&mut self.buffer[..]) => {
-                    let detail = "the sender does not speak TLS: this node has [cluster.tls], and takes no secret";
+                    let detail = "the sender does not use TLS: this node has [cluster.tls], and accepts no secret";
                     self.rejections.count(Rejection::NoTls, stray?.1, detail);
                 }
             }

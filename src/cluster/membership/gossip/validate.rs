@@ -52,15 +52,15 @@ const _: () = assert!(2 + NODES_MAX * DIGEST_ENTRY_BYTES_MAX + BLOCK_BYTES_MAX <
 /// The reason why a gossip message is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ValidationError {
-    #[error("ends too early")]
+    #[error("truncated")]
     Truncated,
-    #[error("bytes left over")]
+    #[error("trailing bytes")]
     Trailing,
     #[error("not a chitchat message of version 0")]
     Format,
     #[error("for another cluster")]
     Cluster,
-    #[error("a node id, address or text that no node has")]
+    #[error("an invalid node id, address or text")]
     Identity,
     #[error("does not list its sender")]
     SenderMissing,

@@ -34,10 +34,11 @@ impl Disagreement {
     pub(crate) fn advice(self) -> &'static str {
         match self {
             Self::NoGossip => {
-                "its link works and no gossip comes from it: let UDP through between the cluster ports, both ways"
+                "its link works, but no gossip arrives from it: allow UDP between the cluster ports in both \
+                 directions"
             }
             Self::NoLink => {
-                "it is alive and no link to it can be made: let TCP through to the cluster port that it advertises"
+                "it is alive, but no link to it can be opened: allow TCP to the cluster port that it advertises"
             }
         }
     }

@@ -154,7 +154,7 @@ impl<'a> Lifecycle<'a> {
         let is_needed = mode == Mode::Strict || mode == Mode::Starting && !self.is_lenient;
         if is_needed != parts.lease.is_needed() {
             parts.lease.set_needed(is_needed);
-            info!(is_strict = is_needed, "the promises of Raft mode are switched on or off");
+            info!(is_strict = is_needed, "the guarantees of Raft mode were switched on or off");
         }
         for (peer, _) in gossip_peers.iter().filter(|_| mode == Mode::Strict) {
             parts.context.links.get(*peer).inspect(|link| link.restart_connections());
@@ -222,12 +222,13 @@ impl<'a> Lifecycle<'a> {
             Seeds::Missing(seeds) => return Err(waiting_for("seeds", &seeds)),
             Seeds::Ambiguous(seed) => {
                 return Err(format!(
-                    "the seed {seed} has several addresses: name the nodes in cluster.raft.founders or cluster.raft.voters"
+                    "the seed {seed} has several addresses: list the nodes in cluster.raft.founders or \
+                     cluster.raft.voters"
                 ));
             }
         };
         if set.len() == 1 && set.contains(&me) && !parts.context.is_grace_over() {
-            return Err("the Raft group is founded when cluster.join_grace has passed".to_owned());
+            return Err("the Raft group will be bootstrapped after cluster.join_grace".to_owned());
         }
         Ok(set)
     }
@@ -255,7 +256,7 @@ impl<'a> Lifecycle<'a> {
             Step::Follow { group, is_replacement } => {
                 let own = self.member().map(|member| member.identity.group);
                 if nodes.get(&me).is_some_and(|own| own.has_log) {
-                    warn!(%group, "this node discards its Raft log, and joins another group");
+                    warn!(%group, "this node is discarding its Raft log to join another group");
                 }
                 self.begin(group, own.filter(|_| is_replacement)).await?;
             }
@@ -270,8 +271,7 @@ impl<'a> Lifecycle<'a> {
             }
             Step::Wait(missing) => {
                 let name = |node: &NodeId| nodes.get(node).map_or_else(|| node.short(), |it| it.name.clone());
-                waiting =
-                    waiting_for("nodes of the founding set", &missing.iter().map(name).collect::<Vec<_>>());
+                waiting = waiting_for("founders", &missing.iter().map(name).collect::<Vec<_>>());
             }
             Step::LacksDisk => waiting = "the Raft group needs a voter with a data_dir".to_owned(),
         }
@@ -291,7 +291,7 @@ impl<'a> Lifecycle<'a> {
                 else {
                     return Ok(());
                 };
-                warn!("the Raft log is older than the group knows it: this node starts again as a learner");
+                warn!("the Raft log is older than the group expects: this node restarts as a learner");
                 self.begin(group, replaces).await
             }
             Order::Join(group) => self.begin(group, identity.map(|it| it.group)).await,
@@ -316,7 +316,7 @@ impl<'a> Lifecycle<'a> {
         if let Some(member) = self.member()
             && member.engine.found(voters).await
         {
-            info!(group = %member.identity.group, voters = names.join(" "), "Raft group founded");
+            info!(group = %member.identity.group, voters = names.join(" "), "Raft group bootstrapped");
         }
     }
 
@@ -347,7 +347,7 @@ impl<'a> Lifecycle<'a> {
             Ok(Some(stored)) if stored.journal.identity.node == parts.context.me() => stored,
             Ok(_) => return Ok(()),
             Err(Damaged) => {
-                error!("the Raft log is damaged: this node starts again as a learner");
+                error!("the Raft log is damaged: this node restarts as a learner");
                 return Ok(());
             }
         };
@@ -379,7 +379,7 @@ impl<'a> Lifecycle<'a> {
 fn waiting_for(kind: &str, names: &[String]) -> String {
     let mut names = names.to_vec();
     names.sort_cold();
-    format!("the Raft group is not founded yet: waiting for these {kind}: {}", names.join(", "))
+    format!("the Raft group is not bootstrapped yet: waiting for these {kind}: {}", names.join(", "))
 }
 
 async fn read(disk: &dyn RaftDisk) -> io::Result<Result<Option<Stored>, Damaged>> {

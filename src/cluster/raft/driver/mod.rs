@@ -59,8 +59,8 @@ use crate::settings::{Isolated, RaftSettings};
 const TICK: Duration = Duration::from_millis(50);
 
 /// The reason for which a strict flock refuses a node.
-const GOSSIP_NODE_ADVICE: &str = "the node runs in gossip mode and the flock in Raft mode: set its cluster.consistency \
-to \"raft\", or run flockmq cluster raft disable";
+const GOSSIP_NODE_ADVICE: &str = "the node runs in gossip mode and the cluster in Raft mode: set its \
+     cluster.consistency to \"raft\", or run flockmq cluster raft disable";
 
 /// The parts that outlive a member.
 struct Parts {

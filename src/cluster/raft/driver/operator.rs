@@ -169,7 +169,7 @@ impl RaftOperator<'_> {
         match (member.hears_leader(), unlinked(&member)) {
             _ if !has_quorum(&nodes) => {
                 format!(
-                    "the Raft group has no quorum here: these voters are missing: {}",
+                    "this node cannot reach a Raft quorum: these voters are missing: {}",
                     missing.collect::<Vec<_>>().join(", ")
                 )
             }
@@ -214,7 +214,12 @@ impl RaftOperator<'_> {
         member.replicated.propose(Command::Prefer { node: node.id, is_voter: true });
         let is_done =
             |status: &RaftStatus| status.nodes.iter().any(|it| it.id == node.id && it.role == "voter");
-        self.await_status(is_done, "the wish is noted, but the node is no voter yet: it must be linked, and the number of voters stays odd").await
+        self.await_status(
+            is_done,
+            "the request is recorded, but the node is not a voter yet: it must be linked, and \
+             the number of voters stays odd",
+        )
+        .await
     }
 
     /// Makes a voter a learner. A node that is out and has no link is removed with its claims.
@@ -226,7 +231,7 @@ impl RaftOperator<'_> {
         let RaftNode { id: node, name, role, state, is_linked, .. } = find(&member, name)?;
         let is_gone = !is_linked;
         if is_gone && state == "in" {
-            return refused(format!("the lease of {name} is still running: try again in a few seconds"));
+            return refused(format!("the lease of {name} has not expired yet: try again in a few seconds"));
         }
         let may_vote = |it: &RaftNode| {
             let listed = &self.0.parts.settings().voters;
@@ -238,8 +243,8 @@ impl RaftOperator<'_> {
         };
         if !is_gone && role == "voter" && !nodes(&member).iter().any(may_vote) {
             return refused(format!(
-                "no learner can take the vote of {name}: start one with a data_dir, name one with flockmq cluster raft \
-                 add, or stop {name} first"
+                "no learner can take the vote of {name}: start one with a data_dir, choose one with flockmq cluster \
+                 raft add, or stop {name} first"
             ));
         }
         member.replicated.propose(if is_gone {
@@ -251,7 +256,7 @@ impl RaftOperator<'_> {
         let is_done = |status: &RaftStatus| !status.nodes.iter().any(stays);
         self.await_status(
             is_done,
-            "the wish is noted, but the node is still a voter: no other node can take its place",
+            "the request is recorded, but the node is still a voter: no other node can take its place",
         )
         .await
     }
@@ -265,7 +270,7 @@ impl RaftOperator<'_> {
         let node = find(&member, name)?;
         if node.role != "voter" || !node.is_linked {
             return refused(format!(
-                "{} cannot lead: it is no voter, or has no link to this node",
+                "{} cannot lead: it is not a voter, or has no link to this node",
                 node.name
             ));
         }
@@ -278,7 +283,7 @@ impl RaftOperator<'_> {
             }
         };
         tokio::select! {
-            outcome = self.await_status(|it| it.leader == Some(node.id), "the node has not been elected in time") => outcome,
+            outcome = self.await_status(|it| it.leader == Some(node.id), "the node was not elected in time") => outcome,
             never = ask => never,
         }
     }
@@ -303,7 +308,7 @@ impl RaftOperator<'_> {
         self.0.state.lock().order = Some(Order::Recover);
         self.await_status(
             |it| it.has_lease && it.group != before.group,
-            "the new group has not given this node a lease yet",
+            "the new group has not granted this node a lease yet",
         )
         .await
     }
@@ -315,12 +320,12 @@ impl RaftOperator<'_> {
     pub async fn join(&self) -> Result<(), RaftError> {
         let Some((_, group)) = self.other_group() else {
             return refused(
-                "no linked node is in another Raft group: link the flocks first with flockmq cluster join",
+                "no linked node is in another Raft group: link the clusters first with flockmq cluster join",
             );
         };
         self.0.state.lock().order = Some(Order::Join(group));
         let is_done = |it: &RaftStatus| it.has_lease && it.group == Some(group.to_string());
-        self.await_status(is_done, "the other group has not given this node a lease yet").await
+        self.await_status(is_done, "the other group has not granted this node a lease yet").await
     }
 
     /// Ends the promises of Raft mode, so that the nodes can be restarted in gossip mode.
@@ -329,8 +334,11 @@ impl RaftOperator<'_> {
     /// The command has not been committed in time.
     pub async fn disable(&self) -> Result<(), RaftError> {
         self.serving()?.replicated.propose(Command::Disable);
-        self.await_status(|it| it.mode == "disabled", "the command is not committed yet, and may still be")
-            .await
+        self.await_status(
+            |it| it.mode == "disabled",
+            "the command is not committed yet, but may still take effect",
+        )
+        .await
     }
 }
 

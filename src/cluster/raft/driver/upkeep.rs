@@ -135,7 +135,7 @@ impl Upkeep {
         self.states.retain(|node, _| head.nodes.contains_key(node));
         for (node, NodeRecord { state, name, .. }) in &head.nodes {
             if self.states.insert(*node, *state) == Some(NodeState::In) && *state != NodeState::In {
-                warn!(peer = %name, peer_id = node.short(), "a node is out: it has left, or its lease has ended");
+                warn!(peer = %name, peer_id = node.short(), "a node is out: it has left, or its lease has expired");
             }
         }
     }

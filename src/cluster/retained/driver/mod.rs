@@ -33,8 +33,8 @@ const _: () = assert!(ASK_ENTRIES_MAX <= FINGERPRINTS_MAX);
 /// Set in the request numbers of fetches for new subscriptions.
 const FETCH_BIT: u64 = 1 << 63;
 /// Operator advice for a peer with a different retained mode.
-const RETAINED_MODE_ADVICE: &str = "it keeps retained messages in another way than this node, so that new subscribers miss \
-                                    some: give all nodes the same retained.mode";
+const RETAINED_MODE_ADVICE: &str = "it uses a different retained mode from this node, so new subscribers miss some \
+     messages: give all nodes the same retained.mode";
 
 /// Whether this request number belongs to a fetch.
 fn is_fetch(ask: u64) -> bool {
@@ -375,7 +375,7 @@ impl RetainedDriver {
         if messages == 0 {
             return;
         }
-        info!(owner = self.context.name_of(owner), messages, "retained messages adopted");
+        info!(owner = self.context.name_of(owner), messages, "retained messages taken over in a failover");
         for link in self.context.links.all() {
             if link.peer != owner && link.queue.is_standby.load(Ordering::Relaxed) {
                 let everything = (0..=u8::MAX).map(|bucket| (bucket, Vec::new())).collect();

@@ -248,7 +248,8 @@ impl RoutingDriver {
         let offline: Vec<NodeId> = self.offline.load().ids().collect();
         let unmet = |peer: &NodeId| self.membership.with_peers(|peers| peers.get(*peer).is_none());
         for peer in offline.into_iter().filter(unmet) {
-            info!(peer = self.context.name_of(peer), after = ?autoclean, "peer not seen since the start: no messages are spooled for it");
+            info!(peer = self.context.name_of(peer), after = ?autoclean, "peer not seen since startup: no messages \
+                 are spooled for it");
             give_up(peer);
         }
     }

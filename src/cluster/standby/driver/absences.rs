@@ -47,7 +47,8 @@ impl Absences {
         for peer in overdue {
             warn!(
                 peer = self.context.name_of(peer),
-                "a peer is neither heard nor adopted: clients move without waiting for it, and its messages may come late"
+                "a peer is unresponsive and has not failed over: clients move without waiting for it, and its \
+                 messages may arrive late"
             );
             self.takeover.on_peer_released(peer, false);
         }
@@ -75,7 +76,10 @@ impl Absences {
     pub(super) fn release(&self, owner: Life, is_over: bool) {
         let was_awaited = self.context.awaited.lock().release(owner);
         if was_awaited {
-            debug!(peer = self.context.name_of(owner.0), is_over, "an absent peer is no longer awaited");
+            debug!(
+                peer = self.context.name_of(owner.0),
+                is_over, "no longer waiting for an unresponsive peer"
+            );
             self.takeover.on_peer_released(owner.0, is_over);
         }
     }

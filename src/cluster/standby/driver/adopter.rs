@@ -157,14 +157,15 @@ impl Adopter {
             owner = self.context.name_of(owner.0),
             sessions,
             delayed = delayed.len(),
-            "adopting the sessions of a node that is gone"
+            "failover started: taking over the sessions of a failed node"
         );
         let ticket = host.begin_adoption(owner.0, seq, delayed);
         let (missing, delayed_through) = (replica.missing(), replica.delayed_through());
         if 0 < missing {
             error!(
                 owner = self.context.name_of(owner.0),
-                missing, "adopted queues lack messages, which are lost unless their node returns with them"
+                missing,
+                "failed-over queues lack messages, which are lost unless their node returns with them"
             );
         }
         let redirect = |routes, is_done| {
@@ -194,7 +195,8 @@ impl Adopter {
         self.raft.iter().for_each(|raft| raft.on_adopted(owner.0, owner.1));
         self.context.copies_counters.adoptions.inc();
         self.context.copies_counters.adopted_sessions.inc_by(sessions as u64);
-        info!(owner = self.context.name_of(owner.0), sessions, took = ?now().saturating_duration_since(began), "sessions adopted");
+        info!(owner = self.context.name_of(owner.0), sessions, took = ?now().saturating_duration_since(began), "failover \
+             complete");
         let sessions = self.stand_in(host, owner, position, began, || redirect(routes, true)).await;
         advance_seal(SealStage::Orphaned);
         if let Some(sessions) = sessions.filter(|it| !it.is_empty()) {
@@ -249,7 +251,7 @@ impl Adopter {
                         let owner = self.context.name_of(owner.0);
                         warn!(
                             owner,
-                            "the replica of a silent node is behind: its adoption waits for its return"
+                            "the replica of an unresponsive node is behind: its failover waits for it to return"
                         );
                     }
                 }
@@ -408,7 +410,7 @@ impl Adopter {
                         sessions.push(session);
                     }
                     Err(error) => {
-                        error!(owner = self.context.name_of(owner), %error, "a session of a replica is lost");
+                        error!(owner = self.context.name_of(owner), %error, "a session in a replica is lost");
                         self.context.count_rejected("mesh_log");
                     }
                 }
@@ -451,7 +453,10 @@ impl Adopter {
                 Some(AdoptionAction::Admit { is_late }) => {
                     if is_late {
                         let owner = self.context.name_of(owner.0);
-                        warn!(owner, "messages for adopted sessions are late, and will follow newer ones");
+                        warn!(
+                            owner,
+                            "messages for failed-over sessions are late, and will arrive after newer ones"
+                        );
                     }
                     self.admit(host, owner).await;
                     return routes;

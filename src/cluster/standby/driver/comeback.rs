@@ -135,7 +135,9 @@ impl Comeback {
                 Some(RejoinAction::Release { is_late }) => {
                     self.context.standby_host().inspect(|host| host.stop_expecting_copies(now()));
                     if is_late {
-                        warn!("adopted sessions are slow to return: their messages may follow newer ones");
+                        warn!(
+                            "failed-over sessions are slow to return: their messages may arrive after newer ones"
+                        );
                     }
                 }
                 Some(RejoinAction::End) => break,

@@ -73,7 +73,8 @@ impl Doubts {
         if timeout(self.context.wait_max(), self.settle(link)).await.is_err() {
             warn!(
                 peer = self.context.name_of(link.peer),
-                "the adopter of a node does not answer: messages of shared subscriptions may reach a second member"
+                "the new owner of a node's sessions does not respond: messages of shared subscriptions may reach a \
+                 second member"
             );
         }
         if self.is_open(link) {

@@ -50,7 +50,8 @@ impl StandbyDriver {
                 Verdict::Unknown => {
                     let is_overdue = reported_after + self.context.wait_max() <= inquiry.waited();
                     if is_overdue && inquiry.audience().is_some() {
-                        warn!(%client, "a node has not said whether it has the session of a client, and the search for it ends");
+                        warn!(%client, "a node has not reported whether it has a client's session: abandoning the \
+                             search");
                         return Finding::Unanswered;
                     }
                 }

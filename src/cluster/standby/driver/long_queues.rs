@@ -37,7 +37,7 @@ pub(super) async fn prepare(context: &Context, host: &dyn StandbyHost, replica: 
     for (session, told) in replica.stored_in_flight().into_iter().map(read).collect::<Vec<_>>() {
         let Ok(Ok(copies)) = tokio::time::timeout(READ_MAX, told).await else {
             warn!(
-                "the disk does not answer: unacknowledged messages of adopted sessions will be sent as new ones"
+                "the disk does not respond: unacknowledged messages of failed-over sessions will be sent as new ones"
             );
             return;
         };

@@ -77,11 +77,11 @@ const FORGET_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Time after an absence or a timeout in which a claim may have missed a session.
 const DOUBT_MAX: Duration = Duration::from_secs(10);
 /// Operator advice while copies are missing.
-const SHORT_ADVICE: &str = "the sessions of this node have fewer copies than sessions.copies asks for: start more \
-nodes, upgrade older ones, give them room on a disk, or raise their sessions.max_copy_bytes";
+const SHORT_ADVICE: &str = "the sessions of this node have fewer replicas than sessions.copies requires: start more \
+     nodes, upgrade older ones, give them disk space, or raise their sessions.max_copy_bytes";
 /// Operator advice while copies could be lost together.
-const ZONE_ADVICE: &str = "copies of this node's sessions share a zone, and could be lost together: start a node with \
-another node.zone";
+const ZONE_ADVICE: &str = "replicas of this node's sessions share a zone, and could be lost together: start a node \
+     with a different node.zone";
 
 /// Keeps this node's sessions at other nodes, and theirs here.
 pub struct StandbyDriver {
@@ -503,14 +503,14 @@ impl StandbyDriver {
     #[must_use]
     pub fn sessions_out_of_reach(&self) -> Option<String> {
         if 0 < self.status().adopting || self.relay.is_passing_on(None) {
-            return Some("the sessions of another node are being adopted".to_owned());
+            return Some("the sessions of another node are failing over".to_owned());
         }
         let absent: Vec<NodeId> = self.adopter.routing.offline_interest().ids().collect();
         let keeps =
             |peer: &NodeId| !self.relay.is_adopted(*peer) || self.forwarding.has_spooled_for_sessions(*peer);
         let name = self.context.name_of(absent.into_iter().find(keeps)?);
         Some(format!(
-            "{name} is away with its sessions: start it, or give it up with `flockmq cluster forget {name}`"
+            "{name} is unreachable and has sessions: start it, or remove it with `flockmq cluster forget {name}`"
         ))
     }
 
@@ -585,7 +585,7 @@ impl StandbyDriver {
                 && self.sender.is_complete()
         };
         if tokio::time::timeout(RETIRE_MAX, self.heard.come_true(is_spare)).await.is_err() {
-            warn!("stopping although some sessions lack a copy without this node");
+            warn!("stopping although this leaves some sessions under-replicated");
         }
     }
 

@@ -177,7 +177,7 @@ impl Records {
         } else if since + WAIT_MAX <= now {
             warn!(
                 missing = short_ids(&missing),
-                "peers of this node's last run have not returned: it stops waiting for their sessions"
+                "peers from this node's last run have not returned: no longer waiting for their sessions"
             );
             *state = LastPeers::GivenUp;
             *self.missing.lock() = missing;
@@ -186,7 +186,7 @@ impl Records {
         {
             info!(
                 missing = short_ids(&missing),
-                "waiting up to 30 s for the peers of this node's last run, which may have newer sessions"
+                "waiting up to 30 s for the peers from this node's last run, which may have newer sessions"
             );
             self.delayed.cancel();
         }
@@ -200,8 +200,8 @@ impl Records {
             return missing;
         }
         format!(
-            "this node has started without peers of its last run ({missing}), so its sessions may be out of date: \
-             start those nodes, or restart this one if they are gone for good"
+            "this node started without peers from its last run ({missing}), so its sessions may be out of date: \
+             start those nodes, or restart this one if they are permanently gone"
         )
     }
 
@@ -323,7 +323,8 @@ impl Records {
             self.allow_for_replicas(&members);
             if is_pending && began + self.context.wait_max() <= now {
                 warn!(
-                    "a standby has not finished adopting this node's sessions: both go on, and the sessions merge"
+                    "a standby has not finished the failover of this node's sessions: both continue, and the \
+                     sessions will merge"
                 );
                 return None;
             }

@@ -293,7 +293,7 @@ impl Relay {
             )
         };
         if 0 < too_old {
-            warn!(messages = too_old, "messages of an adopted node have waited too long for their target");
+            warn!(messages = too_old, "messages from a failed node have waited too long for their target");
             self.context.metrics.dropped(DropReason::SpoolTooOld).inc_by(too_old);
         }
         for target in targets {
@@ -453,7 +453,7 @@ mod tests {
         assert_eq!(held_back(&state), [false; 3], "nobody is adopted");
         state.adopters.insert(dead, (adopter, redirect(dead)));
         assert_eq!(held_back(&state), [false, true, false]);
-        assert!(!state.is_held_back(adopter, other), "another origin");
+        assert!(!state.is_held_back(adopter, other), "cross-origin requests");
         state.adopters.insert(adopter, (other, redirect(adopter)));
         assert_eq!(held_back(&state), [false, false, true], "nothing waits for a dead adopter");
     }

@@ -90,7 +90,7 @@ impl Replicas {
         let number = piece.number;
         if let Some(batch) = held.assembly.add(piece)? {
             if let Err(error) = held.replica.apply(now(), &batch) {
-                warn!(owner = self.context.name_of(owner.0), %error, "the replica of a node is dropped");
+                warn!(owner = self.context.name_of(owner.0), %error, "dropped the replica of a node");
                 self.context.count_rejected("mesh_log");
                 _dropped = Some(held.refuse());
                 return Ok(true);
@@ -135,7 +135,7 @@ impl Replicas {
             warn!(
                 owner = self.context.name_of(owner.0),
                 client = replica.client_of(session).map(ClientId::as_str),
-                "the copy of a long queue is dropped: give this node room on a disk, or raise sessions.max_copy_bytes"
+                "dropped the replica of a long queue: give this node disk space, or raise sessions.max_copy_bytes"
             );
         }
     }
@@ -144,7 +144,7 @@ impl Replicas {
         warn!(
             owner = self.context.name_of(owner.0),
             bytes_max = self.context.settings.copy_bytes_max,
-            "the replica of a node is dropped: raise sessions.max_copy_bytes"
+            "dropped the replica of a node: raise sessions.max_copy_bytes"
         );
         self.context.copies_counters.refused.inc();
         held.refuse()

@@ -84,7 +84,9 @@ impl Resumption {
         let passed = began.saturating_duration_since(std::mem::replace(&mut state.ticked_at, began));
         let fencing = &mut state.fencing;
         if self.context.pauses.is_overdue() {
-            warn!("this node was paused: its clients wait until it knows whether its sessions were adopted");
+            warn!(
+                "this node was paused: its clients wait until it knows whether its sessions have failed over"
+            );
             self.context.copies_counters.pauses.inc();
             self.drive(fencing, OwnerFence::on_pause);
             // Frames that have waited in the sockets may since have gone to an adopter.
@@ -177,17 +179,20 @@ impl Resumption {
             OwnerAction::Probe => fencing.on_probe_sent(self.sender.probe()),
             OwnerAction::Redial => self.redial(),
             OwnerAction::CloseClients => {
-                warn!("this node hears no majority of its cluster: it closes its clients, and waits");
+                warn!(
+                    "this node cannot reach a majority of its cluster: disconnecting its clients and waiting"
+                );
                 self.context.counters.cluster_fencings.inc();
                 self.context.pauses.fence();
                 host.inspect(|host| host.close_clients());
             }
             OwnerAction::ServeAlone => {
                 warn!(
-                    "this node stops waiting for a majority, and serves alone: its sessions may also run elsewhere"
+                    "this node has stopped waiting for a majority, and serves alone: its sessions may also be active \
+                     elsewhere"
                 );
             }
-            OwnerAction::Thaw => info!("this node reads from its clients again"),
+            OwnerAction::Thaw => info!("this node is serving its clients again"),
             OwnerAction::ExpectReplicas => _ = host.inspect(|host| host.expect_copies()),
             OwnerAction::StopExpectingReplicas => _ = host.inspect(|host| host.stop_expecting_copies(now())),
             OwnerAction::DrainSpools => {
@@ -205,7 +210,8 @@ impl Resumption {
                 warn!(
                     adopter = self.context.name_of(seal.adopter),
                     %reason,
-                    "this node restarts because it is sealed, and cannot tell its own state from its adopter's"
+                    "this node is restarting because it was fenced, and cannot tell which work the new owner of its \
+                     sessions has done"
                 );
                 self.is_superseded.store(true, Ordering::Release);
                 host.and_then(|host| host.log()).inspect(|log| log.on_superseded(seal.position.seq));
@@ -224,7 +230,7 @@ impl Resumption {
         self.context.tasks.spawn("mesh-settlement", async move {
             if let Some(Err(error)) = this.context.stop.run_until_cancelled(this.answer(connection)).await {
                 error.reason().into_iter().for_each(|reason| this.context.count_rejected(reason));
-                debug!(%error, "a settlement has been broken off");
+                debug!(%error, "a reconciliation after a failover was interrupted");
             }
         });
     }
@@ -238,7 +244,7 @@ impl Resumption {
             it.retain_adopters(|node| node == seal.adopter || self.context.links.get(node).is_some());
             it.on_seal(&seal, has_names, self.log_view(), out)
         });
-        debug!(caller = self.context.name_of(caller), ?seal, ?settlement, "this node is sealed");
+        debug!(caller = self.context.name_of(caller), ?seal, ?settlement, "this node is fenced");
         settling.send(&settlement).await?;
         if settlement == Settlement::Frozen && has_names {
             let mut moved = BTreeSet::new();
@@ -292,7 +298,7 @@ impl Resumption {
             return self.drive(fencing, |it, out| it.restart(seal, reason, out));
         }
         let (adopter, sessions) = (self.context.name_of(seal.adopter), moved.len());
-        info!(adopter, sessions, "this node was adopted, and has given up the sessions that have moved");
+        info!(adopter, sessions, "this node's sessions failed over, and it has released those that moved");
         self.context.copies_counters.given_up.inc_by(sessions as u64);
         self.drive(fencing, |it, out| it.on_given_up(seal, self.forwarding.has_unconfirmed_spooled(), out))
     }
@@ -321,7 +327,7 @@ impl Resumption {
             tokio::time::sleep(settings.tick()).await;
             waited += now().saturating_duration_since(began).min(settings.forward_timeout);
         }
-        debug!("messages from before the pause may follow newer ones");
+        debug!("messages from before the pause may arrive after newer ones");
     }
 
     /// Whether this node has worked on after a pause that its clock hid. Its spooled messages follow old routes and could
@@ -330,7 +336,10 @@ impl Resumption {
         let has_noticed = self.comeback.has_missed(now(), seal.adopter);
         let has_spooled = self.forwarding.has_unconfirmed_spooled();
         let is_claiming = self.takeover.is_claiming_any();
-        debug!(has_noticed, has_spooled, is_claiming, "open work at the settlement");
+        debug!(
+            has_noticed,
+            has_spooled, is_claiming, "unfinished work at the reconciliation after a failover"
+        );
         !has_noticed && (has_spooled || is_claiming)
     }
 }

@@ -173,7 +173,7 @@ impl Sealer {
             FenceAction::Lift(seal) => {
                 let (owner, is_settled) =
                     (self.context.name_of(seal.owner), seal.stage == SealStage::Settled);
-                info!(owner, is_settled, "the seal of an adopted node is lifted");
+                info!(owner, is_settled, "a failed-over node is no longer fenced");
                 self.advance(seal);
                 self.membership.on_sign(seal.owner);
             }
@@ -189,7 +189,7 @@ impl Sealer {
             match self.ask_owner(seal).await {
                 Ok(settlement) => self.drive(|fences, out| fences.on_settlement(seal, settlement, out)),
                 Err(error) => {
-                    debug!(owner = self.context.name_of(seal.owner), %error, "a sealed node has not answered")
+                    debug!(owner = self.context.name_of(seal.owner), %error, "a fenced node has not responded")
                 }
             }
         }

@@ -278,7 +278,7 @@ impl LogSender {
         let mut short_since = self.short_since.lock();
         if wanted <= present {
             if short_since.take().is_some_and(|(_, is_told)| is_told) {
-                info!(copies = present, "sessions have all their copies again");
+                info!(copies = present, "sessions are fully replicated again");
             }
             return;
         }
@@ -291,7 +291,7 @@ impl LogSender {
         if !*is_told && *since + 2 * self.context.settings.dead_after <= now && !self.membership.is_leaving()
         {
             *is_told = true;
-            warn!(wanted, present, "sessions have fewer copies than sessions.copies asks for");
+            warn!(wanted, present, "sessions have fewer replicas than sessions.copies requires");
         }
     }
 

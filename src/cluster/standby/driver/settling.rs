@@ -121,7 +121,7 @@ impl Settling {
 
     /// Receives the sessions of [`Self::send_messages`].
     pub(super) async fn receive_messages(&mut self) -> Result<Vec<LocalMessages>, LinkError> {
-        let malformed = || LinkError::from(FrameError::Body("messages of a settlement"));
+        let malformed = || LinkError::from(FrameError::Body("messages of a reconciliation"));
         let (mut sessions, mut bytes) = (Vec::new(), 0);
         for _ in 0..self.receive::<usize>().await? {
             let (name, epoch, user): (String, Stamp, Option<String>) = self.receive().await?;

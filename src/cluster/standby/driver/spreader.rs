@@ -53,7 +53,10 @@ impl Spreader<'_> {
             }
         }
         if 0 < offered {
-            info!(sessions = offered, "idle adopted sessions were offered to nodes with fewer sessions");
+            info!(
+                sessions = offered,
+                "offline sessions from a failover were offered to nodes with fewer sessions"
+            );
         }
     }
 

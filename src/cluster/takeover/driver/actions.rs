@@ -161,7 +161,7 @@ impl TakeoverDriver {
         }
         let left = self.context.with_sessions(|sessions| sessions.add_tail(now(), &client, *tail)).flatten();
         if let Some(left) = &left {
-            debug!(%client, messages = left.queue.len(), "messages have come too late for their session");
+            debug!(%client, messages = left.queue.len(), "messages arrived too late for their session");
         }
         match (giver.zip(self.this.upgrade()), left) {
             // The sender keeps the messages, on its disk if it has one.
@@ -210,7 +210,8 @@ impl TakeoverDriver {
     /// the peer once all other nodes have received the client's publishes. A peer without patience gives up after
     /// `session_timeout`, so for it the first wait is limited to half of that, and both to three quarters.
     fn yield_session(&self, takeover_request: TakeoverRequest) {
-        debug!(client = %takeover_request.client, to = self.context.name_of(takeover_request.id.to), joins = takeover_request.joins, "session asked for");
+        debug!(client = %takeover_request.client, to = self.context.name_of(takeover_request.id.to), joins = takeover_request.joins, "session \
+             requested");
         let last_packets =
             self.context.with_sessions(|sessions| sessions.last_packets(&takeover_request.client)).flatten();
         let timeout = self.context.settings.session_timeout;

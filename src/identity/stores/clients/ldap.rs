@@ -42,7 +42,7 @@ pub(super) fn open(
         Piece::Value(_) => r"\2a",
     });
     ldap3::parse_filter(sample.collect::<String>())
-        .map_err(|()| OpenError("filter is no LDAP filter such as (uid=${username})".into()))?;
+        .map_err(|()| OpenError("filter is not an LDAP filter such as (uid=${username})".into()))?;
     let tls =
         (server.tls == Some(true) || settings.starttls).then(|| common.tls.client_config()).transpose()?;
     let directory = Directory {
@@ -90,7 +90,7 @@ impl LdapSource {
         };
         // The library panics on a malformed answer. The pool has given up that connection by then.
         let finding = AssertUnwindSafe(self.pool.ask(&search)).catch_unwind().await;
-        finding.unwrap_or_else(|_| Err(SourceError::Unavailable("the answer is not valid LDAP".into())))
+        finding.unwrap_or_else(|_| Err(SourceError::Unavailable("the response is not valid LDAP".into())))
     }
 }
 
@@ -227,7 +227,7 @@ impl LdapConnection {
     async fn refusal(&mut self, dn: &str, password: &str) -> Result<Option<String>, SourceError> {
         // Such a bind is anonymous, and may succeed (RFC 4513 section 5.1). Some servers end a password at a NUL.
         if dn.is_empty() || password.is_empty() || password.contains('\0') {
-            return Ok(Some("the password is empty or no text".into()));
+            return Ok(Some("the password is empty or is not text".into()));
         }
         self.is_bound_as_node = false;
         let result = self.ldap.simple_bind(dn, password).await.map_err(failed("the user's bind"))?;
@@ -251,7 +251,7 @@ fn failed(step: &str) -> impl Fn(LdapError) -> SourceError {
                 result.to_string().split(',').next().unwrap_or_default().to_owned()
             }
             LdapError::OpSend { .. } | LdapError::ResultRecv { .. } | LdapError::EndOfStream => {
-                "the connection was closed, or the answer is not valid LDAP".to_owned()
+                "the connection was closed, or the response is not valid LDAP".to_owned()
             }
             LdapError::FilterParsing => {
                 return SourceError::BadAnswer("an empty value makes the filter invalid".into());

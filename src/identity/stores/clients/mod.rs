@@ -51,7 +51,7 @@ pub(super) fn open(
 
 /// The failure of a request whose answer was not read to its end.
 fn too_large() -> SourceError {
-    SourceError::BadAnswer("the answer has more than 1 MiB".into())
+    SourceError::BadAnswer("the response has more than 1 MiB".into())
 }
 
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "redis"))]

@@ -63,7 +63,7 @@ async fn pass_packet(from: &mut impl Stream, to: &mut impl Stream, bytes_max: us
     let header = from.read_u32_le().await?;
     let len = (header & 0xff_ffff) as usize;
     if bytes_max < len {
-        return Err(io::Error::other("the server does not speak the protocol of MySQL"));
+        return Err(io::Error::other("the server does not use the MySQL protocol"));
     }
     let mut packet = header.to_le_bytes().to_vec();
     packet.resize(4 + len, 0);

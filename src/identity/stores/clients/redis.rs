@@ -124,7 +124,7 @@ fn named(names: &[impl ToString], values: Strings) -> Result<Record, SourceError
 }
 
 fn unexpected() -> SourceError {
-    SourceError::BadAnswer("the answer does not fit the command".into())
+    SourceError::BadAnswer("the response does not match the command".into())
 }
 
 #[async_trait]

@@ -55,7 +55,7 @@ impl<P: Protocol<Request = BoundQuery, Reply = SqlReply>> Source for SqlSource<P
         }
         let Some(found) = rows.records().first() else {
             return Ok(Finding::Deny(format!(
-                "the name is stored in another spelling: to accept it, select the column {} too",
+                "the name is stored with a different spelling: to accept it, also select the column {}",
                 name.name()
             )));
         };

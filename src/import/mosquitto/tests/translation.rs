@@ -111,7 +111,7 @@ fn a_listener_that_would_be_less_protected_is_left_out() {
             "per_listener_settings true\nlistener 1 hub\npassword_file passwd\nacl_file acl\nlistener 2\n{lines}"
         );
         assert_eq!(listeners(&config(&text)), ["tcp 192.0.2.1:1"], "{lines}");
-        assert!(notes(&translate(&text, &[]).unwrap()).contains("so this listener is left out"), "{lines}");
+        assert!(notes(&translate(&text, &[]).unwrap()).contains("so this listener is omitted"), "{lines}");
     }
 }
 

@@ -85,7 +85,7 @@ fn the_open_ports_of_mosquitto_are_compared() {
     check(
         &["192.0.2.1:1", "0.0.0.0:22"],
         false,
-        "mosquitto has port 22 on 0.0.0.0, and a node on no address",
+        "mosquitto has port 22 on 0.0.0.0, and FlockMQ on no address",
     );
-    check(&["[::]:1"], true, "mosquitto has port 1 on 0.0.0.0 and ::, and a node on 192.0.2.1");
+    check(&["[::]:1"], true, "mosquitto has port 1 on 0.0.0.0 and ::, and FlockMQ on 192.0.2.1");
 }

@@ -436,6 +436,8 @@ fn spread(tag: u32) -> u64 {
 }
 
 fn offset(bytes: usize) -> u16 {
-    let Ok(offset) = u16::try_from(bytes) else { unreachable!("a Topic Filter has at most 65,535 bytes") };
+    let Ok(offset) = u16::try_from(bytes) else {
+        unreachable!("a topic filter can have at most 65,535 bytes")
+    };
     offset
 }

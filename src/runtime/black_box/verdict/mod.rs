@@ -41,7 +41,7 @@ pub struct MessageVerdict {
     pub size: Option<u32>,
     /// The first bytes of the payload as text; null for callers who may not see payloads.
     pub payload: Option<String>,
-    /// The answer in one or two sentences.
+    /// The response in one or two sentences.
     pub sentence: String,
     /// The reason for which the message was not published.
     pub refused: Option<&'static str>,
@@ -193,7 +193,7 @@ impl CopyCounts {
 /// `end` is the last step at the publisher's node if the message has not been published there.
 fn sentence(end: Option<Step>, counts: CopyCounts, nodes: &[NodeVerdict], complete: bool) -> String {
     match end {
-        Some(Step::Delayed) => return "The message waits for its delay.".to_owned(),
+        Some(Step::Delayed) => return "The message is delayed.".to_owned(),
         Some(Step::Moved) => return "The delayed message was handed to another node by a drain.".to_owned(),
         Some(step) => return format!("The message was not published: {} ({}).", step.text(), step.name()),
         None => {}
@@ -214,7 +214,7 @@ fn sentence(end: Option<Step>, counts: CopyCounts, nodes: &[NodeVerdict], comple
         1 => format!("1 subscriber: {}.", parts.join(", ")),
         _ => format!("{all} subscribers: {}.", parts.join(", ")),
     };
-    for (nodes, words) in [(lost, "Dropped on the way to"), (awaited, "Still on the way to")] {
+    for (nodes, words) in [(lost, "Dropped in transit to"), (awaited, "Still in transit to")] {
         if !nodes.is_empty() {
             sentence += &format!(" {words} {}.", nodes.join(", "));
         }

@@ -113,8 +113,8 @@ fn without_receipt(
             (NodeState::Unknown, format!("{from} forwarded it, and {name} has no record of that time"))
         }
         Step::Stored => (NodeState::Unknown, format!("{name} stored it, and has no record of that time")),
-        Step::Spooled => (NodeState::Waiting, format!("{from} keeps it until {name} has stored it")),
-        step if step.is_drop() => (NodeState::Dropped, format!("dropped at {from}: {}", step.text())),
+        Step::Spooled => (NodeState::Waiting, format!("spooled on {from} until {name} has stored it")),
+        step if step.is_drop() => (NodeState::Dropped, format!("dropped on {from}: {}", step.text())),
         step => (NodeState::PassedOn, step.text().to_owned()),
     };
     let (node, node_id) = (name.to_owned(), id.to_owned());

@@ -79,7 +79,7 @@ pub(super) fn verdict(client: &str, copies: &[(&NodeRecords, &CopyRecord)]) -> O
         (CopyState::Waiting, Step::Sent | Step::SentAgain) => {
             (Some("unacknowledged"), "sent, and not acknowledged yet".to_owned())
         }
-        (CopyState::Waiting, _) => (Some("queued"), "waits in the queue of the session".to_owned()),
+        (CopyState::Waiting, _) => (Some("queued"), "queued in the session".to_owned()),
         (CopyState::Dropped, _) if 0 < sends => {
             (Some(step.name()), format!("sent and never acknowledged; {}", step.text()))
         }

@@ -119,7 +119,7 @@ fn the_sentence_names_the_end_of_a_message_without_copies() {
     };
     check(&[Accepted], "No subscription matched.");
     check(&[Received], "No subscriber is known to have it. Some records are missing.");
-    check(&[Delayed], "The message waits for its delay.");
+    check(&[Delayed], "The message is delayed.");
     check(&[Delayed, Accepted], "No subscription matched.");
-    check(&[NotAuthorized], "The message was not published: the access rules forbid it (not_authorized).");
+    check(&[NotAuthorized], "The message was not published: the ACL denies it (not_authorized).");
 }

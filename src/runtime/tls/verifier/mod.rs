@@ -51,7 +51,7 @@ struct Issuer {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the algorithm of its signature is not admitted")]
+#[error("its signature algorithm is not accepted")]
 struct UnsupportedSignatureAlgorithm;
 
 impl ClientVerifier {

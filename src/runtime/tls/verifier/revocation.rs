@@ -79,7 +79,7 @@ impl RevocationLists {
             warn!(
                 file,
                 lists = unsigned,
-                "revocation lists are ignored: the authority of their name has not signed them"
+                "revocation lists are ignored: they are not signed by the CA that they name"
             );
         }
         by_issuer.values_mut().for_each(|lists| lists.sort_cold_by(|a, b| b.recency().cmp(&a.recency())));

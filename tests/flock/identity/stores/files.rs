@@ -12,7 +12,7 @@ use crate::support::mqtt::{Client, Options, Version};
 use crate::support::ports::free_port;
 use crate::support::{PATIENCE, wait_for};
 
-const DYNSEC: &str = "The dynamic security of mosquitto";
+const DYNSEC: &str = "Mosquitto dynamic security";
 
 #[test]
 fn a_password_file_is_read_as_saved_and_again_at_a_reload() {

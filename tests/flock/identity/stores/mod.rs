@@ -278,7 +278,7 @@ impl Site {
         assert_eq!(self.refusal("fin", "feather"), UNAVAILABLE);
         let growth = self.door.node().peak_mib() - before;
         assert!(growth < 40, "{growth} MiB");
-        self.door.wait_line(&["the answer has more than 1 MiB"]);
+        self.door.wait_line(&["the response has more than 1 MiB"]);
     }
 
     fn check_outages(&self, server: &mut Server, config: &str) {

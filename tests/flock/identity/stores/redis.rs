@@ -9,7 +9,7 @@ use crate::support::servers::{Product, Server};
 
 #[test]
 fn redis_serves_users_and_rules_in_all_layouts_through_outages() {
-    let emqx = example("Redis with the keys of EMQX");
+    let emqx = example("Redis with EMQX's keys");
     let config = &emqx.config;
     let (site, mut server) = Site::before_server(Product::Redis, config);
     server.run(&emqx.data);
@@ -79,7 +79,7 @@ fn check_emqx(site: &Site, server: &Server, config: &str) {
 }
 
 fn check_go_auth(site: &Site, server: &Server) {
-    let go_auth = example("Redis with the keys of mosquitto-go-auth");
+    let go_auth = example("Redis with mosquitto-go-auth's keys");
     server.run(&go_auth.data);
     server.run("SADD fin:sacls news/#\nSADD fin:wacls news/#\nSADD fin:racls news/open");
     server.run("COPY fin ann\nSET ann:su true\nSET common true");
@@ -94,7 +94,7 @@ fn check_go_auth(site: &Site, server: &Server) {
 }
 
 fn check_comqtt(site: &Site, server: &Server) {
-    let comqtt = example("Redis with the keys of comqtt");
+    let comqtt = example("Redis with comqtt's keys");
     server.run(&comqtt.data);
     server.run(&comqtt.data.replace("auth fin", "auth ann").replace("\"allow\": true, ", ""));
     server.run("HSET comqtt:auth bob '\"feather\"'");

@@ -17,7 +17,7 @@ fn a_mistake_in_a_source_is_explained_without_its_password() {
         (sql.replace("username", "password"), "placeholder is unknown"),
         (sql.replace("query", "#"), "query or acl_query"),
         (format!("{sql}\nhash = 'hmac-sha1'"), "hash_key"),
-        (format!("{sql}\nhash_key = 's3cret'"), "no meaning"),
+        (format!("{sql}\nhash_key = 's3cret'"), "no effect"),
         (format!("{sql}\nhash = 'pbkdf2'\nhash_iterations = 2000001"), "hash_iterations"),
         (format!("{redis}\ncommand = 'DEL a'"), "expected GET"),
         (format!("{redis}\ncommand = 'HMGET a salt'"), "password_hash"),
@@ -30,7 +30,7 @@ fn a_mistake_in_a_source_is_explained_without_its_password() {
         mistakes.extend([
             (format!("{ldap}\nbind_dn = 'cn=a'"), "set together"),
             (format!("{ldap}\ncafile = 'ca.crt'"), "starttls = true"),
-            (format!("{ldap}\nfilter = '(${{username}}=a)'"), "no LDAP filter"),
+            (format!("{ldap}\nfilter = '(${{username}}=a)'"), "not an LDAP filter"),
         ]);
     }
     for (keys, expected) in mistakes {

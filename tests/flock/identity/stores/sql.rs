@@ -74,7 +74,7 @@ fn example_for(product: Product, heading: &str) -> Example {
 }
 
 fn check_database(product: Product, check_own_ways: fn(&Site, &Server, &str)) {
-    let emqx = example_for(product, "PostgreSQL with the tables of EMQX");
+    let emqx = example_for(product, "PostgreSQL with EMQX's tables");
     let config = &emqx.config;
     let (site, mut server) = Site::before_server(product, config);
     assert_eq!(site.refusal("fin", "feather"), UNAVAILABLE, "the table is missing");
@@ -156,7 +156,7 @@ fn check_emqx(site: &Site, server: &Server, config: &str) {
 }
 
 fn check_go_auth(site: &Site, server: &Server) {
-    let go_auth = example_for(server.product, "MySQL with the tables of mosquitto-go-auth");
+    let go_auth = example_for(server.product, "MySQL with mosquitto-go-auth's tables");
     server.run(&go_auth.data);
     server.run(
         "INSERT INTO account_acl VALUES ('fin', 'news/#', 6), ('fin', 'news/open', 1);
@@ -174,7 +174,7 @@ fn check_go_auth(site: &Site, server: &Server) {
 }
 
 fn check_comqtt(site: &Site, server: &Server) {
-    let comqtt = example_for(server.product, "MySQL with the tables of comqtt");
+    let comqtt = example_for(server.product, "MySQL with comqtt's tables");
     server.run(&comqtt.data);
     site.configure(&comqtt.config);
     site.check_layout();

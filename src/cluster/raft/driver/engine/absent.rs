@@ -25,7 +25,7 @@ impl Engine {
     ) -> io::Result<Self> {
         Err(io::Error::new(
             io::ErrorKind::Unsupported,
-            "this program is built without the cargo feature `raft`",
+            "this binary was built without the cargo feature `raft`",
         ))
     }
 

@@ -13,9 +13,9 @@ groups:
           severity: critical
         annotations:
           summary: >-
-            {{ $labels.instance }} does not answer.
+            {{ $labels.instance }} is not responding.
           remedy: >-
-            Restart the node. If it will not return, run `flockmq cluster forget NODE`.
+            Restart the node. If it is permanently gone, run `flockmq cluster forget NODE`.
 
       - alert: FlockmqPeerMissing
         expr: max without (instance) (flockmq_cluster_partition_suspected) == 1
@@ -24,12 +24,12 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            A node is missing from the cluster and did not say goodbye.
+            A node is unreachable and did not shut down cleanly.
           remedy: >-
-            `flockmq cluster status` names it. Restart it, repair the network, or forget it.
+            `flockmq cluster status` shows which node. Restart it, repair the network, or forget the node.
 
       - alert: FlockmqPartition
-        # More nodes answer Prometheus than any one of them sees.
+        # Prometheus reaches more nodes than any single node does.
         expr: |
           max without (instance) (flockmq_cluster_peers{state="down"}) > 0
           and ignoring (state)
@@ -42,7 +42,7 @@ groups:
           summary: >-
             Running nodes cannot reach each other, so their clients do not get each other's messages.
           remedy: >-
-            Allow TCP and UDP between the cluster ports. `flockmq cluster status` shows each node's side.
+            Allow TCP and UDP between the cluster ports. `flockmq cluster status` shows each node's view.
 
       - alert: FlockmqLinkBlocked
         expr: flockmq_cluster_disagreements > 0
@@ -51,7 +51,7 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            Gossip and link of {{ $labels.instance }} disagree about a peer ({{ $labels.kind }}).
+            {{ $labels.instance }} reaches a peer over only one of gossip and the cluster link ({{ $labels.kind }}).
           remedy: >-
             For no_gossip allow UDP between the cluster ports; for no_link allow TCP and check cluster.advertise.
 
@@ -62,7 +62,7 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            The subscriptions of {{ $labels.peer }} do not reach {{ $labels.instance }}.
+            The routes of {{ $labels.peer }} are out of sync on {{ $labels.instance }}.
           remedy: >-
             Check the link between the two nodes with `flockmq cluster status`.
 
@@ -73,9 +73,9 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            The sessions of {{ $labels.instance }} have fewer copies than sessions.copies.
+            The sessions of {{ $labels.instance }} have fewer replicas than sessions.copies requires.
           remedy: >-
-            Start or add a node, or give the peers room on their disks or a higher sessions.max_copy_bytes.
+            Start or add a node, free disk space on the peers, or raise their sessions.max_copy_bytes.
 
       - alert: FlockmqNodeForgotten
         expr: flockmq_cluster_forgotten == 1
@@ -97,7 +97,7 @@ groups:
           summary: >-
             {{ $labels.instance }} keeps rejecting traffic on its cluster port ({{ $labels.reason }}).
           remedy: >-
-            Give all nodes the same secret, authority and cluster name. For mesh_version, upgrade the older node.
+            Give all nodes the same secret, CA and cluster name. For mesh_version, upgrade the older node.
 
       - alert: FlockmqTakeoversTimeOut
         expr: increase(flockmq_takeovers_failed_total{reason="timeout"}[2m]) > 0
@@ -106,7 +106,7 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            CONNECTs at {{ $labels.instance }} wait in vain for a peer.
+            Session takeovers on {{ $labels.instance }} time out waiting for a peer.
           remedy: >-
             Find the overloaded node or link, or raise cluster.session_timeout.
 
@@ -116,7 +116,7 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.instance }} has no room for its peers' retained messages, so new subscribers miss some.
+            {{ $labels.instance }} has reached its retained message limit, so new subscribers miss some from its peers.
           remedy: >-
             Use the same [retained] limits on all nodes.
 
@@ -126,7 +126,7 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.instance }} has no room for its peers' Wills, which are lost if their node dies.
+            {{ $labels.instance }} has reached its limit for Will replicas, so some Wills are lost if their node fails.
           remedy: >-
             Raise cluster.max_held_will_bytes.
 
@@ -139,7 +139,7 @@ groups:
           summary: >-
             {{ $labels.instance }} has no Raft lease and refuses clients.
           remedy: >-
-            Bring back a majority of the voters. `flockmq cluster raft status` gives the reason.
+            Restore a majority of the voters. `flockmq cluster raft status` gives the reason.
 
   - name: flockmq-node
     rules:
@@ -150,9 +150,9 @@ groups:
           severity: critical
         annotations:
           summary: >-
-            The disk of {{ $labels.instance }} is full or broken, and messages that must be stored are refused.
+            The disk of {{ $labels.instance }} is full or failing, and messages that must be stored are refused.
           remedy: >-
-            Free space or repair the disk. The node recovers by itself.
+            Free space or repair the disk. The node recovers automatically.
 
       - alert: FlockmqMessagesLost
         expr: |
@@ -163,9 +163,9 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.instance }} drops messages ({{ $labels.reason }}).
+            {{ $labels.instance }} is dropping messages ({{ $labels.reason }}).
           remedy: >-
-            Look up the drop reason. For queue_full, `flockmq sessions` shows the full queues; raise mqtt.max_queue or
+            See docs/alarms.md for the reason. For queue_full, `flockmq sessions` shows the full queues; raise mqtt.max_queue or
             speed up the client.
 
       - alert: FlockmqDeadLetters
@@ -175,7 +175,7 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            The bridge {{ $labels.bridge }} has set messages aside at {{ $labels.instance }}.
+            The bridge {{ $labels.bridge }} has dead letters on {{ $labels.instance }}.
           remedy: >-
             `flockmq bridges failed NAME` shows their errors. Retry or purge them.
 
@@ -186,7 +186,7 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.instance }} slows down publishers, so their messages arrive late.
+            {{ $labels.instance }} is throttling publishers, so their messages arrive late.
           remedy: >-
             flockmq_throttled_total has the reason: raise the rate limit, or relieve the slow peer or disk.
 
@@ -200,7 +200,7 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.instance }} has no room for new connections ({{ $labels.reason }}).
+            {{ $labels.instance }} is refusing new connections because of a limit ({{ $labels.reason }}).
           remedy: >-
             Add a node, block the source, or raise max_connections, max_handshakes or max_connect_rate of the
             listener.
@@ -212,9 +212,9 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.instance }} keeps refusing the credentials of MQTT clients.
+            {{ $labels.instance }} keeps rejecting MQTT logins.
           remedy: >-
-            The log names the clients and their addresses. Correct their credentials, or ban them.
+            The log lists the clients and their addresses. Correct their credentials, or ban them.
 
       - alert: FlockmqHttpLoginsRefused
         expr: increase(flockmq_http_logins_refused_total{reason!="missing"}[2m]) > 10
@@ -223,7 +223,7 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.instance }} keeps refusing credentials on its HTTP port.
+            {{ $labels.instance }} keeps rejecting logins on its HTTP port.
           remedy: >-
             Correct the caller's password or token, or block its address.
 
@@ -247,7 +247,7 @@ groups:
           summary: >-
             {{ $labels.instance }} cannot use the new TLS files of {{ $labels.server }} and keeps the old ones.
           remedy: >-
-            Repair the file that the log names before the node restarts.
+            Repair the file named in the log before the node restarts.
 
       - alert: FlockmqAuthSourceDown
         expr: flockmq_auth_source_up == 0
@@ -256,9 +256,9 @@ groups:
           severity: critical
         annotations:
           summary: >-
-            {{ $labels.instance }} gets no answers from the identity source {{ $labels.source }}.
+            {{ $labels.instance }} cannot reach the identity source {{ $labels.source }}.
           remedy: >-
-            Bring the source back. "flockmq auth status" names the cause.
+            Restore the source. `flockmq auth status` shows the cause.
 
       - alert: FlockmqLedgerUnbalanced
         expr: flockmq_ledger_difference != 0
@@ -267,7 +267,7 @@ groups:
           severity: critical
         annotations:
           summary: >-
-            {{ $labels.instance }} has lost track of message copies in {{ $labels.place }}.
+            {{ $labels.instance }} has deliveries that are unaccounted for in {{ $labels.place }}.
           remedy: >-
             This is a bug. Please report it with the output of `flockmq ledger`.
 
@@ -279,7 +279,7 @@ groups:
           summary: >-
             {{ $labels.instance }} has repaired a route table that differed from its owner's.
           remedy: >-
-            This is a bug. Please report it with the log. A restart of the node ends the alert.
+            This is a bug. Please report it with the log. Restarting the node clears the alert.
 
   # Every alarm of `flockmq alarms` becomes an alert, unless a rule above has the same condition.
   - name: flockmq-alarms
@@ -294,7 +294,7 @@ groups:
           severity: critical
         annotations:
           summary: >-
-            {{ $labels.node }} has the alarm {{ $labels.name }} {{ $labels.subject }}.
+            {{ $labels.node }} has raised the alarm {{ $labels.name }} {{ $labels.subject }}.
           remedy: >-
             `flockmq alarms` gives the cause and the remedy.
 
@@ -305,6 +305,6 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.node }} has the alarm {{ $labels.name }} {{ $labels.subject }}.
+            {{ $labels.node }} has raised the alarm {{ $labels.name }} {{ $labels.subject }}.
           remedy: >-
             `flockmq alarms` gives the cause and the remedy.

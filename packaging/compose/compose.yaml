@@ -1,4 +1,4 @@
-# Three nodes behind HAProxy, which ends TLS on port 8883. In this directory:
+# Three nodes behind HAProxy, which terminates TLS on port 8883. In this directory:
 #
 #     ./make-secrets
 #     docker compose up --wait
@@ -54,7 +54,7 @@ services:
     image: haproxy:3.2-alpine
     restart: unless-stopped
     cap_drop: [ALL]
-    # HAProxy derives its limit of connections, and its memory, from this number.
+    # HAProxy derives its connection limit and its memory use from this number.
     ulimits: { nofile: 262144 }
     # The default signal of the image would wait for MQTT clients to leave.
     stop_signal: SIGTERM

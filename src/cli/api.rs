@@ -357,8 +357,8 @@ mod tests {
         check("node1:", Err("such as node1:8080"));
         check("fd00::5", Err("such as [fd00::5]:8080"));
         check(":8080", Err("the host is missing"));
-        check("node1:http", Err("\"http\" is no port"));
-        check("node1:80800", Err("\"80800\" is no port"));
+        check("node1:http", Err("\"http\" is not a valid port"));
+        check("node1:80800", Err("\"80800\" is not a valid port"));
     }
 
     #[test]

@@ -156,7 +156,7 @@ mod tests {
             Report { connections: 3, sessions: 5, moving: true, ..quiet.clone() },
             "left: 3 clients connected, 5 sessions",
         );
-        check(Report { moving: true, ..quiet.clone() }, "left: moves in progress");
+        check(Report { moving: true, ..quiet.clone() }, "left: session moves in progress");
         check(
             Report { delayed: 1, unacknowledged: 2, retained: 4, ..quiet },
             "left: 1 delayed messages, 2 messages not acknowledged by peers, 4 retained messages not \

@@ -284,12 +284,12 @@ impl Flock {
         let nodes = count(rows.iter().filter(|row| row.is_got()).map(|row| &row.node));
         let everywhere = if self.unknown().is_empty() { "on any node" } else { "on the nodes that respond" };
         let (bridges, streams) = (&self.first.bridges, &self.first.streams);
-        let nobody = if bridges.is_empty() && streams.is_empty() { "nobody" } else { "no client" };
+
         let mut text = match clients {
             0 if rows.is_empty() => {
-                format!("{nobody} {everywhere} would receive it: no subscription matches")
+                format!("no client {everywhere} would receive it: no subscription matches")
             }
-            0 => format!("{nobody} {everywhere} would receive it"),
+            0 => format!("no client {everywhere} would receive it"),
             _ => format!("{} on {} would receive it", many(clients, "client"), many(nodes, "node")),
         };
         let failed: Vec<&Row> = rows.iter().filter(|row| row.is_failed()).collect();
@@ -330,7 +330,7 @@ impl Flock {
     fn notes(&self) -> String {
         let of = |answer: &Answer| {
             let notes = answer.client.iter().flat_map(|client| &client.notes);
-            notes.map(|note| format!("; at {}: {}", answer.name, note.why)).collect::<String>()
+            notes.map(|note| format!("; on {}: {}", answer.name, note.why)).collect::<String>()
         };
         self.answers().map(of).collect()
     }

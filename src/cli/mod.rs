@@ -71,7 +71,7 @@ use console::{Failure, complain};
 #[command(after_help = "Examples:
   flockmq serve                                    one node on loopback, in memory
   flockmq serve --config config/node1.toml         a node of a cluster
-  flockmq demo                                     a three-node cluster in one process, for trying it out
+  flockmq demo                                     a three-node cluster in one process
   flockmq sub -t 'sensors/#' -v                    show what is published
   flockmq pub -t sensors/1 -m 21.5                 publish
   flockmq cluster status                           the state of each node

@@ -220,8 +220,8 @@ mod tests {
         let expected = [
             "a: sessions 5, delayed messages 0",
             "persistent sessions would fail over to b",
-            "b would fill a new standby",
-            "c would have fewer copies than it asks for",
+            "b would replicate to a new standby",
+            "c would be under-replicated",
         ];
         assert_eq!(Plan::of(&members[0], &members).lines(), expected);
     }

@@ -143,7 +143,7 @@ mod tests {
             ("http:", Some("YAML")),
             ("  bind: 0.0.0.0:1883", Some("YAML")),
             ("data_dir =", Some("missing")),
-            ("```toml", Some("leave it out")),
+            ("```toml", Some("remove it")),
             ("data_dir =\u{a0}\"x\"", Some("no-break")),
             ("max_inflight = 1 2", None),
             (r#"pattern = "id/\w{8}""#, Some("single quotation marks")),

@@ -134,7 +134,7 @@ async fn payloads_and_changes_require_allow_changes() {
     };
     for foreign in ["http://y", "http://localhost:81", "null"] {
         let (status, _, body) = server.exchange(&from_a_page(foreign)).await;
-        assert!(status == 403 && body.contains("web page"), "{foreign}: {body}");
+        assert!(status == 403 && body.contains("cross-origin"), "{foreign}: {body}");
     }
     let (status, _, body) = server.exchange(&from_a_page("http://localhost")).await;
     assert_eq!(status, 404, "the node's own page may ask for the unknown client: {body}");

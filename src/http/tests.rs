@@ -189,7 +189,7 @@ async fn cluster_changes_require_permission() {
     };
     let (leave, forget) = ("/api/v1/cluster/leave", "/api/v1/cluster/forget");
     check(false, leave, JSON, "{}", 403, "http.allow_changes").await;
-    check(true, leave, &format!("{JSON}Origin: http://x\r\n"), "{}", 403, "web page").await;
+    check(true, leave, &format!("{JSON}Origin: http://x\r\n"), "{}", 403, "cross-origin").await;
     check(true, leave, "Content-Type: text/plain\r\n", "{}", 415, "application/json").await;
     check(true, leave, JSON, "{", 400, "JSON").await;
     check(true, leave, JSON, r#"{"now":true}"#, 422, "now").await;
@@ -280,7 +280,7 @@ async fn invalid_explain_query_is_refused_with_the_reason() {
     )
     .await;
     for qos in ["3", "-1", "x", "256", ""] {
-        check(&format!("?topic=a&qos={qos}"), "qos: must be 0, 1 or 2").await;
+        check(&format!("?topic=a&qos={qos}"), "qos: the QoS must be 0, 1 or 2").await;
     }
     check("?topic=a&client=", "client: a client ID").await;
     check("?topic=a&publisher=", "publisher: a client ID").await;

@@ -297,7 +297,7 @@ fn retained_messages_and_sessions_are_listed() {
     assert_eq!(listed[0], "nodes topic qos bytes expires in publisher payload");
     assert!(listed[1].starts_with("node1 a/1 1 8 ") && listed[1].ends_with(" 21.5…"), "{listed:#?}");
     assert_eq!(listed.len(), 3);
-    assert_eq!(lines(&["retained", "--remove", "a/1"]), ["a/1 is not retained any more at node1"]);
+    assert_eq!(lines(&["retained", "--remove", "a/1"]), ["a/1 is no longer retained on node1"]);
     failed(&node.run(&["retained", "--remove", "a/1"], ""), 1, &["no retained message for", "a/1"]);
     let answer: Value = serde_json::from_str(&succeeded(&node.run(&["retained", "--json"], ""))).unwrap();
     let topics: Vec<&Value> =
@@ -358,7 +358,7 @@ fn usage_errors_are_one_line_and_exit_with_2() {
 #[test]
 fn standalone_node_is_live_ready_and_converged() {
     let node = Node::start(&[]);
-    assert_eq!(succeeded(&node.run(&["cluster", "status"], "")), "node1 stands alone, ready\n");
+    assert_eq!(succeeded(&node.run(&["cluster", "status"], "")), "node1 is a standalone node, ready\n");
     let status = parse(&succeeded(&node.run(&["cluster", "status", "--json"], "")));
     assert_eq!((&status["ready"], &status["converged"]), (&json!(true), &json!(true)));
     assert_eq!(status["nodes"][0]["name"], "node1");

@@ -70,7 +70,7 @@ fn limits_that_contradict_each_other_are_refused() {
     );
     check(
         "[mqtt]\nresponse_information = \"a\\u0000\"",
-        "node.toml:2: mqtt.response_information: MQTT string cannot contain U+0000 or exceed 65535 bytes",
+        "node.toml:2: mqtt.response_information: an MQTT string cannot contain U+0000 or exceed 65535 bytes",
     );
     check(
         "[[rewrite]]\nsource = \"a\"\npattern = \"a\"\ntarget = \"$SYS/a\"",
@@ -214,7 +214,7 @@ fn type_error_names_the_expected_type() {
     );
     check(
         "[node]\nname = \"two words\"",
-        "node.toml:2: node.name: \"two words\" is not a name: 1 to 64 bytes without spaces or control characters",
+        "node.toml:2: node.name: \"two words\" is not a valid name: use 1 to 64 bytes without spaces or control characters",
     );
 }
 
@@ -240,7 +240,7 @@ fn a_value_out_of_range_is_named_with_the_range() {
     );
     check(
         "[cluster]\ngossip_interval = \"2s\"",
-        "node.toml:1: cluster.dead_after: 2s 500ms is too short: at least twice cluster.gossip_interval and \
+        "node.toml:1: cluster.dead_after: 2s 500ms is too short: it must be at least twice cluster.gossip_interval and \
          cluster.heartbeat_interval, 4s",
     );
 }
@@ -330,7 +330,7 @@ fn listener_keys_must_fit_its_type() {
         ),
         (
             "name = \"a\"\n[[listener]]\nname = \"a\"",
-            "4: listener.1.name: \"a\" is taken by another listener, or by the node itself",
+            "4: listener.1.name: \"a\" is already used by another listener, or by the node itself",
         ),
         (
             "type = \"udp\"",
@@ -376,7 +376,7 @@ fn an_address_of_a_peer_has_a_host_and_a_port() {
 fn the_secret_has_one_source_and_is_never_shown() {
     check(
         "[cluster]\nsecret = \"hush-hush\"\nsecret_file = \"/nowhere\"",
-        "node.toml:3: cluster.secret_file: cluster.secret is set too: set one of the two",
+        "node.toml:3: cluster.secret_file: cluster.secret is also set: set only one of the two",
     );
     check("[cluster]\nsecret = \"\"", "node.toml:2: cluster.secret: the secret is empty");
     check("[cluster]\nsecret = 4711", "node.toml:2: cluster.secret: expected a string, found an integer");
@@ -421,7 +421,7 @@ fn the_accepted_secret_stands_beside_a_secret_and_is_never_shown() {
     let both = "[cluster]\nsecret = \"old\"\naccepted_secret = \"hush\"\n";
     check(
         &format!("{both}accepted_secret_file = \"/nowhere\""),
-        "node.toml:4: cluster.accepted_secret_file: cluster.accepted_secret is set too: set one of the two",
+        "node.toml:4: cluster.accepted_secret_file: cluster.accepted_secret is also set: set only one of the two",
     );
     let config = load_with(both, &[], &Overrides::default()).unwrap();
     assert!(config.cluster.as_ref().unwrap().accepted_secret.is_some());
@@ -668,7 +668,7 @@ fn raft_keys_without_a_use_say_what_replaces_them() {
     check("task_exec_queue_max = 1", "Raft uses the links between nodes");
     check("pre_vote = false", "This protects the cluster");
     check("read_only_option = \"LeaseBased\"", "Reads use a quorum");
-    check("election_tick = 5", "5 ticks are too few");
+    check("election_tick = 5", "5 ticks is too few");
     check(
         "election_tick = 20",
         "an election may take 4s 450ms, and leases last cluster.dead_after, 2s 500ms",
@@ -698,7 +698,7 @@ fn invalid_stream_is_reported_with_key_and_reason() {
         ("[[stream]]\nname = 'a'".to_owned(), "1: stream.0.source: must be set"),
         ("[stream]\nname = 'a'".to_owned(), "1: stream: expected sections [[stream]] in double brackets"),
         (STREAM.replace("source", "sorce"), "3: stream.0.sorce: unknown key, did you mean \"source\"?"),
-        (STREAM.replace("climate", "a/b"), "2: stream.0.name: \"a/b\" is not a name"),
+        (STREAM.replace("climate", "a/b"), "2: stream.0.name: \"a/b\" is not a valid name"),
         (STREAM.replace("sensors/#", "#/a"), "3: stream.0.source: "),
         (STREAM.replace("sensors", "$stream/a"), "3: stream.0.source: no message has a topic in $stream/"),
         (STREAM.repeat(2), "5: stream.1.name: another stream is also named \"climate\""),

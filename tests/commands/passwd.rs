@@ -184,7 +184,7 @@ fn a_terminal_does_not_show_the_password() {
     let (is_success, said, shown) = terminal.end();
     assert!(is_success, "{shown}");
     assert_eq!(said, "fin: added\n");
-    assert_eq!(shown, "Password: \r\nThe same again: \r\n$");
+    assert_eq!(shown, "Password: \r\nRepeat the password: \r\n$");
     assert!(is_taken(&file, "fin", "feather"));
 }
 

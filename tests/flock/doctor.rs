@@ -57,7 +57,7 @@ fn a_sound_flock_passes_and_blocked_ports_are_named() {
     network.cut(Traffic::Udp, &[0], &[1]);
     wait_findings(
         first,
-        &[("warning udp node1", "node2 answers TCP"), ("warning udp node2", "node1 answers TCP")],
+        &[("warning udp node1", "node2 responds over TCP"), ("warning udp node2", "node1 responds over TCP")],
     );
     network.heal();
     network.cut(Traffic::Tcp, &[0], &[1]);

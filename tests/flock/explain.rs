@@ -60,10 +60,12 @@ fn explain_lists_the_subscribers_of_all_nodes() {
         Client::connect(flock.nodes[2].mqtt(), &Options { client_id: "unheard".to_owned(), ..options });
     unheard.subscribe("news/sport", 0);
     unheard.die();
-    let gone = |lines: &Vec<String>| lines.iter().filter(|line| line.contains("away")).count() == 2;
+    let gone = |lines: &Vec<String>| {
+        lines.iter().filter(|line| line.contains(" offline") && line.starts_with("node3")).count() == 2
+    };
     let lines = wait_until("both are away", PATIENCE, || explain(&flock.nodes[0], &["news/sport"]), gone);
 
-    assert_eq!(lines[0], "3 clients on 3 nodes would get it; 1 would not: offline");
+    assert_eq!(lines[0], "3 clients on 3 nodes would receive it; 1 would not: offline");
     assert_eq!(line(&lines, "node1 here"), "node1 here news/+ 0 sent sent immediately");
     assert_eq!(line(&lines, "node2 there"), "node2 there news/# 1 sent sent immediately");
     assert!(
@@ -90,7 +92,7 @@ fn explain_lists_the_subscribers_of_all_nodes() {
         "no client on any node would receive it: no subscription matches"
     );
     let only = explain(&flock.nodes[0], &["news/sport", "--here"]);
-    assert_eq!(only[0], "1 client on 1 node would get it");
+    assert_eq!(only[0], "1 client on 1 node would receive it");
 }
 
 #[test]
@@ -107,7 +109,7 @@ fn explain_shows_why_a_clients_subscriptions_do_not_match() {
     assert_eq!(line(&lines, "node2 a/b/c"), expected);
     assert_eq!(line(&lines, "node2 x/#"), r#"node2 x/# level 1 is "a", not "x""#);
     let lines = explain(&flock.nodes[0], &["b", "--client", "fin"]);
-    assert_eq!(lines[0], "fin would not get it: none of its subscriptions matches");
+    assert_eq!(lines[0], "fin would not receive it: none of its subscriptions matches");
     let lines = explain(&flock.nodes[0], &["b", "--client", "gus"]);
     assert_eq!(lines[0], "gus would not receive it: no responding node has a session with that client ID");
 }
@@ -118,7 +120,7 @@ fn a_killed_node_is_named_and_its_routes_are_not_used() {
     let mut lost = connect(&flock.nodes[1], "lost");
     lost.subscribe("a", 1);
     flock.wait_route("a", &["node2"]);
-    assert_eq!(explain(&flock.nodes[0], &["a"])[0], "1 client on 1 node would get it");
+    assert_eq!(explain(&flock.nodes[0], &["a"])[0], "1 client on 1 node would receive it");
     flock.nodes[1].kill();
     flock.wait_state(0, "node2", &["down"]);
     let lines = explain(&flock.nodes[0], &["a"]);
@@ -154,7 +156,7 @@ fn explain_predicts_the_shared_subscription_member_without_side_effects() {
     for round in 0..6 {
         let lines = explain(node, &["jobs", "--publisher", "publisher"]);
         assert_eq!(lines, explain(node, &["jobs", "--publisher", "publisher"]), "asking takes no turn");
-        assert_eq!(lines[0], "1 client on 1 node would get it");
+        assert_eq!(lines[0], "1 client on 1 node would receive it");
         let is_fin = line(&lines, "node1 fin").contains(" sent ");
         assert_ne!(is_fin, line(&lines, "node1 gus").contains(" sent "));
         publisher.publish("jobs", b"job", 1);
@@ -180,17 +182,17 @@ fn explain_rejects_invalid_arguments_in_one_line() {
     };
     check(&["a/#"], "give one topic");
     check(&["a/+/b"], "give one topic");
-    check(&[""], "at least one character");
-    check(&["a", "--client", ""], "Client Identifier");
-    check(&[&"x".repeat(65_535)], "a node takes");
-    check(&[&"/".repeat(65_535)], "a node takes");
+    check(&[""], "must not be empty");
+    check(&["a", "--client", ""], "client ID");
+    check(&[&"x".repeat(65_535)], "the limit is");
+    check(&[&"/".repeat(65_535)], "the limit is");
     check(&["a", "--qos", "3"], "3");
     // Special characters are escaped in both the query and the output.
     let mut hostile = connect(&flock.nodes[at], "\u{9b}31m&client=x");
     let topic = "a b&c=d?e#f%g".replace('#', "é");
     hostile.subscribe(&topic, 0);
     let lines = explain(&flock.nodes[at], &[&topic]);
-    assert_eq!(lines[0], "1 client on 1 node would get it");
+    assert_eq!(lines[0], "1 client on 1 node would receive it");
     assert!(lines.iter().all(|line| !line.contains('\u{9b}')), "{lines:?}");
     let lines = explain(&flock.nodes[at], &["$SYS/broker/version"]);
     assert!(

@@ -180,7 +180,7 @@ fn a_probe_that_differs_in_the_rehearsal_leaves_mosquitto_running() {
     // mosquitto has never read this edit.
     machine.terminal.save("mosquitto.conf", &format!("{base}allow_anonymous true\n"));
     let report = machine.terminal.fail(&format!("{IMPORT} --to new --take-over"));
-    assert_has(&report, "an anonymous client is refused at mosquitto, and is admitted at the node");
+    assert_has(&report, "an anonymous client is refused by mosquitto, but is accepted by FlockMQ");
     assert!(is_running(&mut mosquitto));
     assert_eq!(machine.terminal.run("ls new"), "");
 }
@@ -202,7 +202,10 @@ fn a_node_that_differs_or_fails_gives_way_to_mosquitto_again() {
     let _occupant = TcpListener::bind(machine.ports[2]).unwrap();
     machine.probe("mosquitto", "pub -p PORT1 -t lamp -m on -r => ok");
     for (variable, cause) in [
-        ("FLOCKMQ__LISTENER__0__BIND=127.0.0.1:PORT2", "is admitted at mosquitto, and finds no listener"),
+        (
+            "FLOCKMQ__LISTENER__0__BIND=127.0.0.1:PORT2",
+            "is accepted by mosquitto, but is not served by FlockMQ",
+        ),
         ("FLOCKMQ__CLUSTER__LISTEN=127.0.0.1:PORT3", "cluster.listen"),
     ] {
         let report = machine.terminal.fail(&format!("{variable} {IMPORT} --to new --take-over"));
@@ -239,7 +242,7 @@ fn the_page_works_as_printed() {
     assert!(!is_running(&mut mosquitto));
     assert_has(
         &terminal.read("new.log"),
-        "imported 1 retained messages, 1 sessions, 1 subscriptions, 1 waiting",
+        "imported 1 retained messages, 1 sessions, 1 subscriptions, 1 queued",
     );
     machine.stop(node);
 

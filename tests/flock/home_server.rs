@@ -51,7 +51,7 @@ fn an_http_port_for_the_network_warns_and_explains_a_refused_reload() {
     line(node, &["configuration reloaded"]);
     assert_has(&terminal.fail("flockmq reload"), "need a token, and none was sent");
     terminal.run("flockmq keys create grafana --role viewer --token-file token > key; chmod 600 key");
-    assert_has(&terminal.fail("flockmq reload --token-file key"), "role operator: `flockmq keys create");
+    assert_has(&terminal.fail("flockmq reload --token-file key"), "operator role: `flockmq keys create");
     terminal.run("flockmq reload --token-file token");
 
     let closed = start_with("FLOCKMQ__HTTP__ALLOW_CHANGES", "false");
@@ -72,5 +72,5 @@ fn a_taken_port_8080_comes_with_its_remedy() {
     // The README's test needs this port on 127.0.0.1. If this fails, the port is taken too.
     let _other_program = TcpListener::bind("127.0.80.80:8080");
     let error = Terminal::new().fail("flockmq serve --listen 127.0.0.1:0 --http 127.0.80.80:8080");
-    assert_has(&error, r#"write bind = "127.0.80.80:8090" below [http]"#);
+    assert_has(&error, r#"set bind = "127.0.80.80:8090" in [http]"#);
 }

@@ -133,7 +133,7 @@ fn a_bad_row_is_named_and_nothing_changes() {
     rule("fin,permit,all,a,", "2: permission is neither");
     rule("fin,deny,all,,", "2: the topic is missing");
     rule("fin,deny,all,a/#/b,", "2: topic \"a/#/b\"");
-    rule("fin,deny,all,${cert_common_name},", "2: topic: only");
+    rule("fin,deny,all,${cert_common_name},", "2: topic: the only placeholders");
     rule("fin,allow,all,a,10.0.0.1", "2: an imported rule cannot have ipaddr");
     rule("fin,deny,all,\u{200b}a,", "2: the topic");
     rule("fin*,allow,all,a,", "2: \"fin*\" cannot have rules of its own");

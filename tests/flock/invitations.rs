@@ -95,7 +95,7 @@ fn the_line_works_once_survives_a_busy_port_and_restarts_its_node() {
         assert_eq!(reader.expect_message().payload, b"hello");
         let shown = terminal.run(&format!("flockmq config show --node {} | grep mqtt.versions", second.http));
         assert_has(&shown, r#"["3.1.1", "5"]"#);
-        assert_has(&terminal.run(&format!("flockmq doctor --node {}; true", second.http)), "2 nodes agree");
+        assert_has(&terminal.run(&format!("flockmq doctor --node {}; true", second.http)), "2 nodes match");
     }
     assert_has(&terminal.fail(&format!("{line} {}", Ports::new().flags())), USED);
     assert_eq!(terminal.run("stat -c %a second/invited second/invited/flockmq.toml"), "700\n600\n");
@@ -257,8 +257,8 @@ fn a_client_key_is_named_and_not_copied() {
     let flags = format!("--config node.toml --data-dir first --seed '[::1]:{}'", free_port());
     let (first, _first) = first_node(&terminal, "FLOCKMQ__CLUSTER__JOIN_GRACE=0s", &flags);
     let (line, notes) = invite(&terminal, &format!("flockmq invite --node {}", first.http));
-    assert_has(&notes, "auth.source.0.key is part of a key pair and does not travel");
-    assert_has(&notes, "auth.source.0.url names a server on loopback");
+    assert_has(&notes, "auth.source.0.key is part of a key pair and is not copied");
+    assert_has(&notes, "auth.source.0.url refers to a server on loopback");
     let _second = second.start(&terminal, &format!("{line} {}", second.flags()));
     terminal.fail("grep -r 'PRIVATE KEY' */invited");
     assert_has(&terminal.run("cat */invited/flockmq.toml"), "certs/server.key");
@@ -298,7 +298,7 @@ fn files_for_other_systems_travel_and_a_note_has_the_number_of_its_seed() {
     let flags = format!("--config node.toml --data-dir first --seed etcd:{closed}/flock");
     let (first, _first) = first_node(&terminal, "", &flags);
     let (line, notes) = invite(&terminal, &format!("flockmq invite --node {}", first.http));
-    assert_has(&notes, "cluster.node_address.0 names a server on loopback");
+    assert_has(&notes, "cluster.node_address.0 refers to a server on loopback");
     let _second = second.start(&elsewhere, &format!("{line} {}", second.flags()));
     assert_eq!(elsewhere.run("cat */invited/*secret_file"), terminal.read("signing"));
     assert_eq!(elsewhere.run("cat */invited/*headers_file"), terminal.read("headers"));

@@ -53,7 +53,7 @@ fn dead_node_is_forgotten_by_all_and_rejoins_as_a_new_incarnation() {
     let mut client = Client::connect(flock.nodes[1].mqtt(), &Options::new(Version::V5, "lost"));
     client.subscribe("lost/#", 1);
     flock.wait_route("lost/#", &["node2"]);
-    succeeded(&cluster(&flock.nodes[0], &["verify"]), &["all 3 nodes agree"]);
+    succeeded(&cluster(&flock.nodes[0], &["verify"]), &["all 3 nodes are in sync"]);
     failed(&cluster(&flock.nodes[0], &["forget", "node2"]), &["node2 is live, not down"]);
     failed(&cluster(&flock.nodes[0], &["forget", "node9"]), &["node9"]);
 
@@ -61,19 +61,19 @@ fn dead_node_is_forgotten_by_all_and_rejoins_as_a_new_incarnation() {
     for n in [0, 2] {
         flock.wait_state(n, "node2", &["down"]);
     }
-    failed(&cluster(&flock.nodes[0], &["verify"]), &["node2 could not be asked: it is down", "2 agree"]);
+    failed(&cluster(&flock.nodes[0], &["verify"]), &["node2 could not be queried: it is down", "2 agree"]);
     succeeded(&cluster(&flock.nodes[0], &["forget", "node2"]), &["node2", "is forgotten"]);
     for n in [0, 2] {
         let node = &flock.nodes[n];
         wait_until("node2 is gone", PATIENCE, || node.status(), |status| status.node("node2").is_none());
         wait_until("so are its routes", PATIENCE, || node.routes(), Vec::is_empty);
     }
-    succeeded(&cluster(&flock.nodes[2], &["verify"]), &["all 2 nodes agree"]);
+    succeeded(&cluster(&flock.nodes[2], &["verify"]), &["all 2 nodes are in sync"]);
 
     flock.nodes[1].restart();
     flock.nodes[1].wait_ready();
     flock.wait_converged(3);
-    succeeded(&cluster(&flock.nodes[1], &["verify"]), &["all 3 nodes agree"]);
+    succeeded(&cluster(&flock.nodes[1], &["verify"]), &["all 3 nodes are in sync"]);
     let json = cluster(&flock.nodes[1], &["verify", "--json"]);
     succeeded(&json, &["\"agree\": true", "\"asked\": 3"]);
 }
@@ -96,7 +96,7 @@ fn a_node_that_is_asked_to_leave_does_so_as_on_sigterm() {
         assert!(flock.nodes[n].routes().is_empty());
         check_left(&flock.nodes[n]);
     }
-    succeeded(&cluster(&flock.nodes[0], &["verify"]), &["all 2 nodes agree"]);
+    succeeded(&cluster(&flock.nodes[0], &["verify"]), &["all 2 nodes are in sync"]);
     succeeded(&cluster(&flock.nodes[1], &["forget", "node3"]), &["is forgotten"]);
 }
 
@@ -145,7 +145,7 @@ fn a_live_node_that_was_forgotten_says_so_wherever_it_is_asked() {
         &flockmq(&["explain", "t", "--node", &address]),
         &["has forgotten node3, so it forwards nothing"],
     );
-    succeeded(&cluster(&flock.nodes[0], &["verify"]), &["all 2 nodes agree"]);
+    succeeded(&cluster(&flock.nodes[0], &["verify"]), &["all 2 nodes are in sync"]);
     let log = flock.nodes[2].log();
     assert_eq!(log.matches("this node was forgotten by its cluster").count(), 1, "{log}");
     assert!(log.matches("no link").count() < 10, "{log}");
@@ -201,7 +201,7 @@ fn a_dead_node_is_named_and_hides_no_retained_message() {
     let said: Value = serde_json::from_slice(&verified.stdout).expect("JSON");
     assert_eq!((verified.status.code(), &said["agree"]), (Some(1), &false.into()));
     let problem = said["problems"][0].as_str().expect("what is wrong");
-    assert!(problem.starts_with("node3 could not be asked: it is down"), "{said}");
+    assert!(problem.starts_with("node3 could not be queried: it is down"), "{said}");
 }
 
 #[test]
@@ -256,7 +256,7 @@ fn check_restart(host: &str, host_in_seeds: &str) {
     }
     flock.wait_converged(3);
     flock.wait_route("t", &[]);
-    succeeded(&cluster(&flock.nodes[0], &["verify"]), &["all 3 nodes agree"]);
+    succeeded(&cluster(&flock.nodes[0], &["verify"]), &["all 3 nodes are in sync"]);
 }
 
 fn client(node: &Node, name: &str) -> Client {
@@ -300,7 +300,7 @@ fn any_of_the_nodes_may_restart_together() {
         }
         check_all_reach_each_other(&flock);
     }
-    succeeded(&cluster(&flock.nodes[0], &["verify"]), &["all 3 nodes agree"]);
+    succeeded(&cluster(&flock.nodes[0], &["verify"]), &["all 3 nodes are in sync"]);
 }
 
 /// `cluster.advertise` names a port that a router forwards. The listening port is not directly reachable.

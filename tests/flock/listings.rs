@@ -139,7 +139,7 @@ fn kick_disconnects_a_client_of_another_node() {
     far.subscribe("t", 1);
     let (is_well, lines, complaint) = ask(&flock.nodes[0], &["clients", "far", "--kick"]);
     assert!(is_well, "{complaint}");
-    assert_eq!(lines, ["far at node3 is disconnected; its session is kept"]);
+    assert_eq!(lines, ["far on node3 is disconnected; its session is kept"]);
     assert!(far.wait_closed(PATIENCE));
     assert_eq!(far.disconnect_reason, Some(0x98));
     let mut far = persistent(&flock.nodes[2], "far");

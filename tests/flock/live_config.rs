@@ -27,7 +27,7 @@ fn rewrites_subscriptions_and_limits_change_under_connected_clients() {
                     [[auto_subscribe]]\nfilter = 'to/${clientid}'\nqos = 1\n\
                     [sessions]\nmax_sessions = 2\n[log]\nconnections = true\nformat = 'json'";
     let said = reload_with(&flock, node, sections);
-    assert_has(&said, "sessions.max_sessions\nat the next start: log.format\n");
+    assert_has(&said, "sessions.max_sessions\nneeds a restart: log.format\n");
 
     let mut new = Client::connect(node.mqtt(), &options("newcomer"));
     new.ping();

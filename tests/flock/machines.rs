@@ -162,7 +162,11 @@ impl Machines {
         let command = match (verb, unit) {
             ("stop", _) => return,
             ("start" | "restart", "flockmq") => {
-                commands("ExecStart=").next().expect("the unit has a command")
+                // The variable stands in for the host name, which yields to a name in the file.
+                let is_named =
+                    self.terminals[machine].read("etc/flockmq/flockmq.toml").contains("[node]\nname =");
+                let prefix = if is_named { "env -u FLOCKMQ__NODE__NAME " } else { "" };
+                &format!("{prefix}{}", commands("ExecStart=").next().expect("the unit has a command"))
             }
             ("restart", "haproxy") => "env $(cat /etc/default/haproxy) haproxy -f /etc/haproxy/haproxy.cfg",
             ("restart", "prometheus") => "prometheus --config.file /etc/prometheus/prometheus.yml",

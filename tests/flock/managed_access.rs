@@ -316,7 +316,7 @@ fn wrong_requests_are_refused_without_quoting_a_password() {
         assert!(!answer.1.to_string().contains("31337"), "{answer:?}");
     };
     check("POST users", user("fin", "31337"), 409, "already exists");
-    check("POST users", user("#a", "31337"), 400, "does not begin");
+    check("POST users", user("#a", "31337"), 400, "must not begin");
     check("POST users", user(&"a".repeat(257), "31337"), 400, "the limit is 256");
     check("POST users", user("a", "31337\n"), 400, "control character");
     check("POST users", json!({ "name": "a", "password": 31337 }), 422, "expected");
@@ -327,7 +327,7 @@ fn wrong_requests_are_refused_without_quoting_a_password() {
     let deny = |field: &str, value: Value| json!({ "permission": "deny", field: value });
     check("POST rules", deny("topics", json!(["a"])), 422, "unknown field");
     check("POST rules", deny("topic", json!(["a/#/b"])), 400, "topic");
-    check("POST rules", deny("topic", json!(["${user}/#"])), 400, "stand for something");
+    check("POST rules", deny("topic", json!(["${user}/#"])), 400, "the only placeholders");
     check("POST rules", deny("address", json!(["near"])), 400, "address");
     check("POST rules", deny("qos", json!([3])), 400, "qos");
     check("POST rules", deny("retain", json!(true)), 400, "only to publishing");

@@ -185,7 +185,7 @@ fn one_returning_node_restores_the_majority() {
     let sleeper = sleeper(&flock.nodes[2]);
     destroy(&mut flock, 1);
     flock.nodes[2].kill();
-    wait_unready(&flock.nodes[0], "no majority");
+    wait_unready(&flock.nodes[0], "cannot reach a majority");
     flock.nodes[2].restart();
     wake(&flock.nodes[0], &sleeper);
 }

@@ -65,7 +65,7 @@ type Authorities = Option<&'static [&'static str]>;
 /// The manual's commands for an authority, and those for a node.
 fn commands() -> (String, String) {
     let page = include_str!("../../docs/encryption.md");
-    let (_, section) = page.split_once("\n## Certificates for nodes\n").expect("the section");
+    let (_, section) = page.split_once("\n## Mutual TLS between nodes\n").expect("the section");
     let block = section.split("\n\n").find(|block| block.starts_with("    openssl")).expect("its commands");
     let block = block.replace("\\\n", "");
     let (authority, node) = block.split_once('\n').expect("several commands");

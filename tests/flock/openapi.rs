@@ -59,7 +59,7 @@ fn the_document_describes_every_answer() {
     let _clients = populate(first, second);
     let mut minority = Flock::start_with(3, |_, spec| spec.cluster_lines += "minority_wait = \"forever\"");
     minority.nodes[1..].iter_mut().for_each(Node::kill);
-    wait_unready(&minority.nodes[0], "no majority");
+    wait_unready(&minority.nodes[0], "cannot reach a majority");
 
     let examples = std::env::var("FLOCKMQ_API_EXAMPLES");
     let phases = if examples.is_ok() { "examples,coverage,fuzzing" } else { "coverage,fuzzing" };

@@ -345,7 +345,7 @@ fn remote_query_reaches_a_node_with_an_unreachable_http_address() {
         assert!(output.status.success(), "{arguments:?}: {output:?}");
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
-    assert_eq!(ask(&["cluster", "verify"]).trim(), "all 3 nodes agree");
+    assert_eq!(ask(&["cluster", "verify"]).trim(), "all 3 nodes are in sync");
     assert!(ask(&["sessions", "--on", "node3", "--json"]).contains("\"unreachable\": []"));
     assert!(!ask(&["explain", "a/b"]).contains("not known"));
     // The near node's access restrictions also apply to remote queries, even though the hidden node allows
@@ -365,5 +365,8 @@ fn remote_query_reaches_a_node_with_an_unreachable_http_address() {
     let output = flockmq(&["cluster", "verify", "--node", &near.to_string()]);
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(said.contains("node3 could not be asked") && said.contains("the other 2 are in sync"), "{said}");
+    assert!(
+        said.contains("node3 could not be queried") && said.contains("the other 2 are in sync"),
+        "{said}"
+    );
 }

@@ -70,7 +70,7 @@ fn route_changes_on_both_sides_converge_after_a_partition() {
         let alarms = node.metric_of("flockmq_cluster_repairs_total", "reason=\"digest\"");
         assert!(alarms < 1.0, "{} found tables that differ at the same position", node.spec.name);
     }
-    verify(third, "all 3 nodes agree");
+    verify(third, "all 3 nodes are in sync");
     flock.nodes.iter_mut().for_each(Node::assert_alive);
 }
 
@@ -87,5 +87,5 @@ fn a_node_that_joins_is_not_ready_before_it_has_every_route() {
     wait_for("the joiner is ready", PATIENCE, || is_ready().then_some(()));
     assert_eq!(joiner.status().routes(), ROUTES, "it was ready before it had every route");
     flock.wait_converged(3);
-    verify(&flock.nodes[1], "all 3 nodes agree");
+    verify(&flock.nodes[1], "all 3 nodes are in sync");
 }

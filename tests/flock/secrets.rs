@@ -120,15 +120,15 @@ fn doctor_probes_sources_and_bridges_and_notes_dead_letters() {
     let (node, warning) =
         (&flock.nodes[0], "anyone who may subscribe to \"failed\" can read the failed messages of hook");
     let expected = [
-        ("critical source", "away fails: cannot connect"),
-        ("critical source", "jwt fails: jwks_url: the status is 401"),
+        ("critical source", "away is failing: cannot connect"),
+        ("critical source", "jwt is failing: jwks_url: the status is 401"),
         ("warning bridge", "the step login failed: HTTP 401"),
         ("warning bridge", &format!("cloud cannot use 127.0.0.1:{closed}")),
         ("note dead_letter", warning),
     ];
     wait_findings(node.http(), &expected);
     let passed = json(node, "/api/v1/doctor")["passed"].to_string();
-    assert_has(&passed, "here answers");
+    assert_has(&passed, "here responds");
     assert_has(&passed, &format!("cloud reaches {}", hub.nodes[0].mqtt()));
     let sources = json(node, "/api/v1/auth/status").to_string();
     assert_eq!(sources.matches("unused").count(), 3, "probes are not counted: {sources}");

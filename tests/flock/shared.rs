@@ -288,7 +288,7 @@ fn explain_predicts_the_next_shared_subscription_member_across_nodes() {
     for round in 0..6 {
         let text = explain();
         assert_eq!(text, explain(), "asking takes no turn");
-        assert_eq!(text.lines().next(), Some("1 client on 1 node would get it"), "{text}");
+        assert_eq!(text.lines().next(), Some("1 client on 1 node would receive it"), "{text}");
         let next = names.iter().position(|name| {
             let mut lines = text.lines();
             lines.any(|line| line.contains(&format!(" {name} ")) && line.contains(" sent "))

@@ -582,8 +582,8 @@ fn commands_show_the_standby_of_a_session_and_the_cost_of_losing_its_node() {
     let standby = format!("{}: full", flock.nodes[1].status().node("node2").expect("itself").id);
     for (command, is_success, parts) in [
         ("sessions sleeper", true, ["2 of 2", &standby]),
-        ("cluster plan remove node1", true, ["node1: sessions 1,", "adopted by node2"]),
-        ("cluster plan remove node2", false, ["they would be lost", "node1 would have fewer copies"]),
+        ("cluster plan remove node1", true, ["node1: sessions 1,", "fail over to node2"]),
+        ("cluster plan remove node2", false, ["they would be lost", "node1 would be under-replicated"]),
     ] {
         let (has_succeeded, text) = run(command);
         assert!(

@@ -198,7 +198,7 @@ fn changed_files_are_swapped_in_and_broken_ones_are_not() {
     let broken = || door.node().metric_of("flockmq_tls_files_broken", "server=\"tls\"");
     door.copy("b/server.crt", "a/server.crt");
     wait_until("the alarm", PATIENCE, broken, |it| *it == 1.0);
-    door.wait_line(&["the old ones stay in force", "the key does not belong"]);
+    door.wait_line(&["keeping the old ones", "the key does not belong"]);
     let alarm = || shell(&door, &format!("{PROGRAM} cluster status --node {}", door.node().http())).1;
     wait_until("the status names it", PATIENCE, alarm, |alarm| alarm.contains("keeps its old TLS files"));
     assert!(may_connect("old", "a/lamp"));

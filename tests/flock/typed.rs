@@ -77,9 +77,9 @@ fn urls_clients_and_filters_need_no_flag() {
         ("trace lamp-7 --for 1", "follows client lamp-7"),
         ("trace hall/+ --for 1", "follows topic hall/+"),
         ("retained hall/+", "hall/lamp"),
-        ("retained cellar/+", "no such"),
+        ("retained cellar/+", "no matching"),
         ("subscriptions lamp-7", "hall/#"),
-        ("subscriptions bell", "no such"),
+        ("subscriptions bell", "no matching"),
     ] {
         assert_has(&terminal.run(&format!("flockmq {command}")), answer);
     }

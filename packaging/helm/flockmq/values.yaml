@@ -15,10 +15,10 @@ imagePullSecrets: []
 # "k8s": they list its EndpointSlices, for which the chart adds a Role.
 discovery: dns
 
-# "gossip": every node serves, whatever it can reach. "raft": a client has one owner, at the price of a quorum.
+# "gossip": every node keeps serving during a partition. "raft": each client ID has one owner, which requires a quorum.
 consistency: gossip
 
-# One volume for each pod. Kubernetes refuses a change of these values after the installation.
+# One volume for each pod. Kubernetes does not allow these values to change after installation.
 persistence:
   # If false, the data is lost when all pods are deleted together. Raft mode needs true.
   enabled: true
@@ -27,27 +27,27 @@ persistence:
   storageClass: ""
 
 # A Secret with the keys cluster-secret, api-token, api-users and, for the ServiceMonitor, metrics-token. If empty, the
-# chart makes one and keeps it through upgrades. Tools that render without a cluster, such as Argo CD, need this value.
+# chart creates one and keeps it through upgrades. Tools that render without a cluster, such as Argo CD, need this value.
 existingSecret: ""
 
 # MQTT without TLS, on port 1883.
 tcp:
   enabled: true
-  # Further keys of this [[listener]], as TOML text.
+  # Additional keys of this [[listener]], as TOML text.
   config: ""
 
 # MQTT over TLS, on port 8883.
 tls:
   # A Secret of the type kubernetes.io/tls, which is mounted at /run/flockmq/tls. If empty, the port is closed.
   secretName: ""
-  # Further keys of this [[listener]], as TOML text. Example: tls.client_ca = "/run/flockmq/tls/ca.crt"
+  # Additional keys of this [[listener]], as TOML text. Example: tls.client_ca = "/run/flockmq/tls/ca.crt"
   config: ""
 
-# The longest time for which a stopping pod hands its clients and sessions to the others, in seconds ("90s") or minutes
+# The drain timeout: how long a stopping pod may take to hand over its clients and sessions, in seconds ("90s") or minutes
 # ("5m"). The grace period is 30 seconds longer.
 drainTimeout: 60s
 
-# If true, the pods take no clients, run no bridges and are not ready until `flockmq backup restore` has succeeded.
+# If true, the pods accept no clients, run no bridges and are not ready until `flockmq backup restore` has succeeded.
 # Afterwards it has no effect, until all volumes are lost.
 waitForRestore: false
 
@@ -72,7 +72,7 @@ serviceMonitor:
   interval: 15s
   labels: {}
 
-# A node derives the limits of its queues from the memory limit.
+# A node derives its queue limits from the memory limit.
 resources:
   requests:
     cpu: 100m
@@ -104,7 +104,7 @@ priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
 
-# Further volumes, such as a Secret with a password file.
+# Additional volumes, such as a Secret with a password file.
 extraVolumes: []
 extraVolumeMounts: []
 

@@ -244,7 +244,7 @@ fn filters_invent_no_number_for_null() {
             ("${json.typo | float}", "{}", Err("has no value")),
             ("${json.typo | int}", "{}", Err("has no value")),
             ("${json.typo | sum}", "{}", Err("has no value")),
-            ("${json.typo | round}", "{}", Err("has failed")),
+            ("${json.typo | round}", "{}", Err("failed: invalid operation")),
         ],
     );
 }

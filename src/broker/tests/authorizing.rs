@@ -137,13 +137,14 @@ fn explain_reports_authorization_failures_without_counting_them() {
         let question = client.map_or(question.clone(), |client| question.for_client(client).unwrap());
         node.broker.admin().explainer.explain(node.clock.now(), &question).verdict
     };
-    let by = |rule: &str| format!("no client would receive it: reader may not publish to it, by {rule}");
+    let by =
+        |rule: &str| format!("no client would receive it: reader may not publish to it, because of {rule}");
     assert_eq!(verdict("secret/a", "reader", None), by("auth.rule.0"));
     assert_eq!(verdict("open/a", "reader", None), by("auth.no_match"));
     assert_eq!(verdict("$delayed/5/open/a", "reader", None), by("auth.no_match"));
     let unknown = verdict("open/a", "nobody", None);
     assert!(unknown.ends_with(
-        "by auth.no_match (it has not connected here: its user name and address may change that)"
+        "because of auth.no_match (it has not connected to this node; the result may depend on its user name and address)"
     ));
     let refused = "reader would not receive it: none of its subscriptions matches; it may not subscribe to writer, because of auth.no_match";
     let _writer = node.client("writer");

@@ -48,7 +48,7 @@ fn explain_reports_connected_subscribers_at_the_lower_qos() {
     check(&node, at_qos("a/b", 0), &["fin Sent matched q0 a/+", "gus Sent matched q0 a/b"]);
     check(&node, question("a/c"), &["fin Sent matched q0 a/+"]);
     check(&node, question("b"), &[]);
-    assert_eq!(node.ask(question("a/b")).verdict, "2 clients here would get it");
+    assert_eq!(node.ask(question("a/b")).verdict, "2 clients on this node would receive it");
     assert_eq!(node.ask(question("a/c")).verdict, "1 client on this node would receive it");
     assert_eq!(
         node.ask(question("b")).verdict,
@@ -108,10 +108,10 @@ fn explain_reports_queueing_or_dropping_for_an_offline_client() {
     node.advance(secs(3_601));
     check(&node, question("b"), &[]);
     let gone = node.ask(question("b").for_client("fin").unwrap());
-    let expected = "fin has no session here; its session expired 0 s ago (subscriptions: 2)";
+    let expected = "fin has no session on this node; its session expired 0 s ago (subscriptions: 2)";
     assert_eq!(gone.verdict, expected);
     let never = node.ask(question("b").for_client("gus").unwrap());
-    assert_eq!(never.verdict, "gus has no session here");
+    assert_eq!(never.verdict, "gus has no session on this node");
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn explain_reports_a_full_in_flight_window_or_outbox() {
     gus.publish("a", "2", Qos::AtMostOnce);
     check(&node, at_qos("a", 0), &["fin Sent matched q0 a"]);
     let why = node.ask(at_qos("a", 0)).copies.remove(0).why;
-    assert!(why.starts_with("sent, after ") && why.ends_with(" bytes that wait for its socket"), "{why}");
+    assert!(why.starts_with("sent, after ") && why.ends_with(" bytes in its send buffer"), "{why}");
     gus.publish("a", &"x".repeat(100), Qos::AtMostOnce);
     check(&node, at_qos("a", 0), &["fin Dropped outbox_full q0 a"]);
     check(&node, question("a"), &["fin Waits outbox_full q1 a"]);
@@ -325,7 +325,7 @@ fn explain_refuses_an_invalid_query() {
         let error = Question::new(topic).unwrap_err().to_string();
         assert!(error.contains(words), "{words:?} is not in {error:?}");
     };
-    check("", "at least one character");
+    check("", "must not be empty");
     check("a/+", "give one topic");
     check("#", "give one topic");
     check("a\0", "U+0000");

@@ -97,7 +97,7 @@ mod tests {
             assert_eq!(missing(&[first, status("b", second)], routes_min).as_deref(), expected);
         };
         check(&[("b", 2, "y"), ("a", 5, "x")], 7, None);
-        check(&[("b", 2, "y"), ("a", 5, "x")], 8, Some("7 of 8 routes are there"));
+        check(&[("b", 2, "y"), ("a", 5, "x")], 8, Some("7 of 8 routes have arrived"));
         check(&[("b", 2, "y"), ("a", 4, "z")], 0, Some("b holds 4 of a's 5"));
         check(&[("b", 2, "y"), ("a", 5, "z")], 0, Some("b holds 5 of a's 5"));
         check(&[("b", 2, "y")], 0, Some("b holds 0 of a's 5"));

@@ -68,7 +68,7 @@ pub(super) enum Outcome {
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self::Answered { is_admitted, certificates } = *self else {
-            return f.write_str("finds no listener");
+            return f.write_str("is not served");
         };
         f.write_str(if is_admitted { "is accepted" } else { "is refused" })?;
         if certificates == 0 { Ok(()) } else { write!(f, " after a certificate chain of {certificates}") }

@@ -254,7 +254,7 @@ mod tests {
         check(node("live", "up", 0, 7), matches(true, &[false]), false, true, &["behind 7 messages"]);
         let mut shared = matches(true, &[true]);
         shared.routes[0].share = Some("g".to_owned());
-        check(node("live", "up", 0, 0), shared, false, false, &["shared subscriptions only"]);
+        check(node("live", "up", 0, 0), shared, false, false, &["only members of shared subscriptions"]);
         check(
             node("suspect", "down", 0, 7),
             matches(true, &[true]),
@@ -270,7 +270,7 @@ mod tests {
             false,
             &["the node is down", "not used"],
         );
-        check(node("down", "down", 0, 0), matches(false, &[true]), false, false, &["at QoS 0", "not kept"]);
+        check(node("down", "down", 0, 0), matches(false, &[true]), false, false, &["QoS 0", "not spooled"]);
         check(node("live", "up", 0, 0), matches(true, &[]), false, false, &["no matching subscription"]);
         let lagging = "3 changes of its routes have not arrived";
         check(node("live", "up", 3, 0), matches(true, &[]), false, false, &["no subscription", lagging]);

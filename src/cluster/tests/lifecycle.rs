@@ -307,7 +307,7 @@ async fn a_node_that_cannot_join_says_why() {
         assert!(error.contains(expected), "{expected:?} is not in {error:?}");
         joiner.kill();
     };
-    check(Setup { secret: "fur", ..Setup::default() }, "another secret").await;
+    check(Setup { secret: "fur", ..Setup::default() }, "secret probably differs").await;
     check(Setup { name: "herd", ..Setup::default() }, "the cluster name").await;
 
     let own = node.cluster.membership().join(&node.address()).await.unwrap_err().to_string();

@@ -50,6 +50,6 @@ async fn routes_that_differ_without_progress_raise_an_alarm() {
     assert_eq!(look(15, "b", false), [], "the routes have changed");
     assert_eq!(look(29, "b", false), []);
     let alarms = look(30, "b", false);
-    assert_alarm(&alarms, "routes_disagree", "node1 has other routes of node2");
+    assert_alarm(&alarms, "routes_disagree", "node1 has an outdated replica of the routes of node2");
     assert_eq!(look(31, "b", true), []);
 }

@@ -90,8 +90,7 @@ mod tests {
         check("a/#/${clientid}", "# must be a whole level, and the last one");
         check("a${clientid}+", "+ must be a whole level");
         check("$share/g", "a share name must be followed by / and a topic filter");
-        let no_group =
-            "nothing is called \"1\" here: ${clientid} and ${username} are, and groups of a pattern";
+        let no_group = "unknown placeholder \"1\": use ${clientid}, ${username} or a group of the pattern";
         check("a/$1", no_group);
     }
 }

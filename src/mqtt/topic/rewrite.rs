@@ -381,8 +381,7 @@ mod tests {
         check(all, "a", &"a".repeat(1_025), "x", "the pattern has 1025 bytes, the limit is 1024");
         let too_large = r"the pattern repeats too much: write [^/] for \w, or + for a count";
         check(all, "a", r"(\w{100}){100}", "x", too_large);
-        let no_group =
-            "nothing is called \"2\" here: ${clientid} and ${username} are, and groups of a pattern";
+        let no_group = "unknown placeholder \"2\": use ${clientid}, ${username} or a group of the pattern";
         check(all, "a", "(a)", "$2", no_group);
         check(all, "a", "(?<clientid>a)", "x", "a group cannot be named clientid");
         let not_a_name =

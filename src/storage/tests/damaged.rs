@@ -240,7 +240,7 @@ fn import_of_an_invalid_export_leaves_no_store() {
     check([&lines[..2], &lines[3..]].concat().join("\n"), "entries came before it, not");
     check(text.replacen("\"key\":\"", "\"key\":\"!", 1), "line 2: Invalid symbol");
     let error = import(directory.path(), moment(), &mut text.as_bytes()).unwrap_err().to_string();
-    assert!(error.ends_with("store is there already: move it away, or import elsewhere"), "{error}");
+    assert!(error.ends_with("store already exists: move it away, or import elsewhere"), "{error}");
     assert!(checked(directory.path()).is_sound(), "it is as it was");
 }
 

@@ -101,7 +101,7 @@ fn backup_waits_for_the_spool_of_a_node_that_has_just_returned() {
     source.wait_state(0, "node2", &["left"]);
     visitor(&source.nodes[0], "publisher").publish_many("load", 3_000);
     let early = super::command("create", &file, source.nodes[0].http(), &["--timeout", "1"]);
-    super::assert_failed(&early, &["node2 is away with its sessions"]);
+    super::assert_failed(&early, &["node2 is unreachable and has sessions"]);
     source.nodes[1].restart();
     source.wait_state(0, "node2", &["live"]);
     assert_eq!(run("create", &file, &source.nodes[0])["queued"], 3_000);

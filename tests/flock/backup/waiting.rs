@@ -70,7 +70,7 @@ fn clients_and_bridges_wait_until_the_restore_and_never_again() {
         assert_waits(node, "flockmq backup restore");
         assert_eq!(http::post(node.http(), "/api/v1/publish", r#"{"topic": "a"}"#).unwrap().status, 503);
     }
-    wait_alarm(&site.nodes[0], "awaiting_restore", "critical", "node2 takes no clients");
+    wait_alarm(&site.nodes[0], "awaiting_restore", "critical", "node2 accepts no clients");
     assert_failed(&command("create", &file, site.nodes[0].http(), &[]), &["nothing to back up"]);
     assert_eq!(hub.nodes[0].metric("flockmq_sessions"), 1.0, "only the bridge's own session is there");
 

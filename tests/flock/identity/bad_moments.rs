@@ -162,6 +162,6 @@ fn a_missing_route_acknowledges_no_message_and_a_refusal_by_404_closes_nothing()
     assert!(
         ask(node, "GET /api/v1/auth/status", &Value::Null)
             .to_string()
-            .contains("acl_url returns \"not found")
+            .contains(r#"acl_url returns \"not found"#)
     );
 }

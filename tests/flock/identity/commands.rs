@@ -42,7 +42,7 @@ fn a_trial_names_the_source_and_the_rule_that_decide() {
     let token = Signer::of_secret("quill").token(json!({ "groups": ["ops"], "padding": "x".repeat(8_000) }));
     terminal.save("token", &token);
     let said = terminal.run("flockmq auth try --user $(cat token) < token");
-    assert_has(&words(&said), "allowed by source jwt user fin groups ops ends in");
+    assert_has(&words(&said), "allowed by source jwt user fin groups ops expires in");
     line(node, &["change requested", "POST /api/v1/auth/try", "user=(token)"]);
     assert!(!node.log().contains("hush") && !node.log().contains(&token[..40]));
 

@@ -33,7 +33,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (HOOK, "!proxy = 'socks5://u:s3cret@127.0.0.1:1'", "expected http://host:port"),
     (HOOK, "!proxy = 'http://u:12/s3cret@127.0.0.1:1'", "%2F"),
     (HOOK, "!workers = 0", "out of range"),
-    (HOOK, "[[webhook]]; !name = 'a'", "too"),
+    (HOOK, "[[webhook]]; !name = 'a'", "is also named"),
     ("[[webhook]]", "!name = 'a/b'", "not a valid name"),
     ("[[webhook]]", "name = 'a'; !ulr = 'a'", "did you mean \"url\""),
     ("[[webhook]]", "name = 'a'; !url = 'http://${clientid}/'", "only in the path"),

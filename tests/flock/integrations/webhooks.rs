@@ -195,7 +195,8 @@ fn a_reload_adds_and_corrects_a_webhook_and_keeps_its_backlog() {
     assert!(!is_applied && output.contains("unknown variable"), "{output}");
     let (is_applied, output) = door.reload(&[("/${nothing}", "/right"), ("workers = 1", "workers = 2")]);
     assert!(
-        is_applied && output.lines().any(|it| it.contains("next start") && it.contains("webhook.0.workers")),
+        is_applied
+            && output.lines().any(|it| it.contains("needs a restart") && it.contains("webhook.0.workers")),
         "{output}"
     );
     wait_sent(&door, 1);
@@ -233,7 +234,7 @@ fn the_test_of_a_webhook_names_the_failing_step() {
             ["/405?", "/302?", "target", "redirects"],
             ["/405?", "/503?", "target", "503"],
             ["/405?", "/close?", "target", "no complete HTTP response"],
-            ["t/#", "other/#", "record", "no source"],
+            ["t/#", "other/#", "record", "does not match the source"],
             ["format = 'raw'", "when = 'json.a > 1'", "record", "has no value"],
             ["format = 'raw'", "body = '${json.a}'", "record", "has no value"],
         ],

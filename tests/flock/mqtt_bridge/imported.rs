@@ -24,7 +24,7 @@ fn a_connection_goes_on_with_the_backlogs_of_both_brokers() {
     let report = edge
         .terminal
         .run(&format!("flockmq import mosquitto mosquitto.conf --to new --http {}", unused_address()));
-    assert_has(&report, "60 waiting messages");
+    assert_has(&report, "60 queued messages");
     assert!(!report.contains("missing"), "{report}");
     edge.terminal.export("FLOCKMQ__BRIDGE__0__START_DELAY", "0s");
     let _node = edge.terminal.start("flockmq serve --config new/flockmq.toml", "new.log");

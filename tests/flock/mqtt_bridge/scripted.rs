@@ -124,7 +124,7 @@ fn a_message_that_ends_five_working_connections_is_rejected() {
     Peer::working(&listener, &[0, 0]).message(QOS_1, "bad");
     (0..5).for_each(|_| drop(Peer::accept(&listener, &[1, 0])));
     (0..5).for_each(|_| _ = Peer::working(&listener, &[1, 0]).message(QOS_1 | DUP, "bad"));
-    assert_has(&rejection(&mut sensor), "ended 5 connections");
+    assert_has(&rejection(&mut sensor), "caused 5 disconnects");
     (0..4).for_each(|_| _ = Peer::working(&listener, &[1, 0]).message(QOS_2 | DUP, "good"));
     let mut peer = Peer::working(&listener, &[1, 0]);
     let id = peer.message(QOS_1 | DUP, "good");

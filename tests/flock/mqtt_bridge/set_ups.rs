@@ -57,8 +57,8 @@ fn the_test_names_the_step_of_each_wrong_set_up() {
         (format!("servers = ['mqtt://{with_password}']"), "login", "mqtts://"),
         (tls(&with_password, "own") + "\nuser = 'site7'\npassword = 'hunter3'", "login", "NotAuthorized"),
         (format!("servers = ['{}']", strict.nodes[0].http()), "login", "not MQTT"),
-        (format!("servers = ['{}']", strict.nodes[0].mqtt()), "target", "subscribing to down/#"),
-        ("max_packet_size = 30".to_owned(), "target", "takes 30"),
+        (format!("servers = ['{}']", strict.nodes[0].mqtt()), "target", "refused the subscription to down/#"),
+        ("max_packet_size = 30".to_owned(), "target", "limit is 30"),
     ] {
         hub.terminal.save("node.toml", &bridge(hub.at, &format!("{keys}\n{UP_AND_DOWN}")));
         let report =

@@ -153,7 +153,7 @@ fn the_connack_is_obeyed_and_refused_messages_become_dead_letters() {
     wait_connected(&flock.nodes[0]);
     let mut sensor = subscriber(flock.nodes[0].mqtt(), "dead");
     sensor.publish("up/a", &[b'x'; 400], 1);
-    assert_has(&rejection(&mut sensor), "takes 400");
+    assert_has(&rejection(&mut sensor), "limit is 400");
     sensor.publish("up/forbidden", b"x", 1);
     assert_has(&rejection(&mut sensor), "NotAuthorized");
     sensor.publish("up/a", b"0", 2);

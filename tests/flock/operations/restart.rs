@@ -88,7 +88,7 @@ fn the_binary_behind_the_nodes_own_path_is_checked_and_run() {
     install(&upgrade);
     let restart = run(&["restart"]);
     assert!(restart.status.success(), "{restart:?}");
-    assert_has(&String::from_utf8_lossy(&run(&["status"]).stdout), &["upgraded stands alone"]);
+    assert_has(&String::from_utf8_lossy(&run(&["status"]).stdout), &["upgraded is a standalone node"]);
     assert!(node.0.try_wait().unwrap().is_none(), "the process is the same");
 }
 

@@ -25,35 +25,47 @@ END $$
 """
 
 
+def installation() -> Path:
+    return max(Path("/usr/lib/postgresql").iterdir())
+
+
+class Server:
+    """A new database server, which trusts the user `flockmq` from its own network."""
+
+    def __init__(self, stack: ExitStack, host: str = "127.0.0.1") -> None:
+        self.host, self.port, directory = host, free_port(), scratch(stack, "/tmp")
+        # The server does not run as root.
+        user = "nobody" if os.getuid() == 0 else None
+        if user:
+            shutil.chown(directory, user)
+        create = f"{installation()}/bin/initdb -D data -U flockmq -A trust -E UTF8 --no-locale -N".split()
+        subprocess.run(create, cwd=directory, user=user, check=True, capture_output=True)
+        (directory / "data/pg_hba.conf").write_text("host all flockmq samenet trust\n")
+        options = f"-D data -h {host} -p {self.port} -k {directory} -F -N 300".split()
+        log = scratch(stack) / "log"
+        server = spawn(stack, installation() / "bin/postgres", *options, cwd=directory, user=user, log=log)
+        # After SIGKILL, its children and its shared memory would stay.
+        stack.callback(lambda: server.child and server.child.wait())
+        stack.callback(server.send_signal, signal.SIGINT)
+        server.wait_until(lambda: "ready to accept" in server.output())
+
+    def run(self, statements: str) -> bytes:
+        command = f"psql -XqAt -v ON_ERROR_STOP=1 -h {self.host} -p {self.port} -U flockmq postgres"
+        return subprocess.check_output(command.split(), input=statements.encode())
+
+
 class Postgres(Target):
     kind = "postgres"
 
     def __init__(self, stack: ExitStack) -> None:
         super().__init__()
-        installation = max(Path("/usr/lib/postgresql").iterdir())
-        errors = Path("/usr/share/postgresql", installation.name, "errcodes.txt").read_text()
+        errors = Path("/usr/share/postgresql", installation().name, "errcodes.txt").read_text()
         codes = sorted(set(re.findall(r"(?m)^(\w{5}) +E ", errors)))
         self.faults = [Fault(code, ENDS.get(code[:2], "either")) for code in codes]
-        self.port, directory = free_port(), scratch(stack, "/tmp")
-        # The server does not run as root.
-        user = "nobody" if os.getuid() == 0 else None
-        if user:
-            shutil.chown(directory, user)
-        create = f"{installation}/bin/initdb -D data -U flockmq -A trust -E UTF8 --no-locale -N".split()
-        subprocess.run(create, cwd=directory, user=user, check=True, capture_output=True)
-        options = f"-D data -h 127.0.0.1 -p {self.port} -k {directory} -F -N 300".split()
-        log = scratch(stack) / "log"
-        server = spawn(stack, installation / "bin/postgres", *options, cwd=directory, user=user, log=log)
-        # After SIGKILL, its children and its shared memory would stay.
-        stack.callback(lambda: server.child and server.child.wait())
-        stack.callback(server.send_signal, signal.SIGINT)
-        server.wait_until(lambda: "ready to accept" in server.output())
+        server = Server(stack)
+        self.port, self.run = server.port, server.run
         self.run(SCHEMA)
         self.link = Link(stack, self.port)
-
-    def run(self, statements: str) -> bytes:
-        command = f"psql -XqAt -v ON_ERROR_STOP=1 -h 127.0.0.1 -p {self.port} -U flockmq postgres"
-        return subprocess.check_output(command.split(), input=statements.encode())
 
     def inject(self, faults: dict[str, tuple[str, bool]]) -> None:
         rows = [

@@ -42,7 +42,8 @@ fn nearly_full_disk_refuses_messages_but_allows_deletions() {
 
     let obstacle = disk_node.node.broker.storage_obstacle().unwrap();
     assert!(
-        obstacle.ends_with("nearly full: 7 MiB are left, and 9 MiB are kept for deletions (disk_reserve)")
+        obstacle
+            .ends_with("nearly full: 7 MiB are left, and 9 MiB are reserved for deletions (disk_reserve)")
     );
     assert_eq!(flockmq_storage::StorageMetrics::new(&disk_node.node.metrics).storage_failing.get(), 1);
     for qos in [Qos::AtLeastOnce, Qos::ExactlyOnce] {

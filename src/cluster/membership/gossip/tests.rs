@@ -408,7 +408,7 @@ async fn invalid_gossip_settings_are_refused_at_startup() {
         (GossipSettings { advertise: any, ..good() }, "n", "h:1", "cannot be advertised"),
         (good(), "", "h:1", "name"),
         (good(), &*"n".repeat(NAME_BYTES_MAX + 1), "h:1", "name"),
-        (good(), "n", "", "mesh address"),
+        (good(), "n", "", "cluster address"),
     ] {
         let id = NodeId::new(9);
         let result = Gossip::start(settings, id, 1, name, mesh, &Metrics::new(), &Tasks::new()).await;

@@ -344,7 +344,7 @@ fn check_bad_publish(golden: &str, expected: FrameError) {
 
 #[test]
 fn malformed_data_frames_are_refused() {
-    let cut = FrameError::Body("cut off");
+    let cut = FrameError::Body("truncated");
     check_bad_publish("08 07", FrameError::Kind(8));
     check_bad_publish("41", cut);
     check_bad_publish("41 03 0000000000000000 0001 61 00000000", FrameError::Body("quality of service"));

@@ -14,7 +14,7 @@ fn a_mistake_in_a_source_is_explained_without_its_password() {
         (sql.replace("/db", "/db?passwd=s3cret"), "option 1 of the URL"),
         (sql.replace("/db", "/db?sslmode=prefer"), "verified or off"),
         (sql.replace("/db'", "/db?sslmode=disable'\ncafile = 'ca.crt'"), "turns TLS off"),
-        (sql.replace("username", "password"), "placeholder is unknown"),
+        (sql.replace("username", "password"), "unknown placeholder"),
         (sql.replace("query", "#"), "query or acl_query"),
         (format!("{sql}\nhash = 'hmac-sha1'"), "hash_key"),
         (format!("{sql}\nhash_key = 's3cret'"), "no effect"),

@@ -1,0 +1,81 @@
+"""Single faults. Each lasts for the time of its `with` block."""
+
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from typing import NamedTuple
+
+from tests.system.plant.network import between, filtering
+from tests.system.plant.site import Member, Site
+
+
+@contextmanager
+def crash(_: Site, node: Member) -> Iterator[None]:
+    node.kill()
+    yield
+    node.start()
+
+
+@contextmanager
+def power_loss(_: Site, node: Member) -> Iterator[None]:
+    """No FIN or RST tells the peers and HAProxy. The page cache survives, unlike in the fault harness."""
+    with filtering(f"ip saddr {node.address} drop", f"ip daddr {node.address} drop"):
+        node.kill()
+        yield
+    node.start()
+
+
+@contextmanager
+def disk_loss(_: Site, node: Member) -> Iterator[None]:
+    node.kill()
+    shutil.rmtree(node.data)
+    yield
+    node.start()
+
+
+@contextmanager
+def shutdown(_: Site, node: Member) -> Iterator[None]:
+    node.stop()
+    yield
+    node.start()
+
+
+def isolation(site: Site, node: Member) -> AbstractContextManager[None]:
+    return filtering(*(rule for it in site.nodes if it is not node for rule in between(node.address, it.address)))
+
+
+def stalled_link(site: Site, node: Member) -> AbstractContextManager[None]:
+    return filtering(*between(node.address, site.nodes[site.nodes.index(node) - 1].address))
+
+
+def unreachable(port: int) -> AbstractContextManager[None]:
+    return filtering(f"tcp dport {port} drop", f"tcp sport {port} drop")
+
+
+@contextmanager
+def webhook_errors(site: Site, _: Member) -> Iterator[None]:
+    site.webhook.status = 503
+    yield
+    site.webhook.status = 200
+
+
+class Fault(NamedTuple):
+    name: str
+    during: Callable[[Site, Member], AbstractContextManager[None]]
+    # Whether it hits one node, and whether that node's process ends.
+    has_victim: bool = True
+    ends_process: bool = False
+
+
+FAULTS = (
+    Fault("crash", crash, ends_process=True),
+    Fault("power-loss", power_loss, ends_process=True),
+    Fault("disk-loss", disk_loss, ends_process=True),
+    Fault("shutdown", shutdown, ends_process=True),
+    Fault("pause", lambda _, node: node.paused()),
+    Fault("isolation", isolation),
+    Fault("stalled-link", stalled_link),
+    Fault("database-outage", lambda site, _: unreachable(site.database.port), has_victim=False),
+    Fault("hub-outage", lambda site, _: unreachable(site.hub.port), has_victim=False),
+    Fault("webhook-errors", webhook_errors, has_victim=False),
+)

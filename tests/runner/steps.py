@@ -15,7 +15,7 @@ ENVIRONMENT = {
     "JEPSEN": str(OUT / "debug/jepsen"),
     "INSTALLED": str(OUT / "installed/bin/flockmq"),
     "PYTHONUNBUFFERED": "1",
-    }
+}
 
 
 @dataclass(frozen=True)
@@ -109,6 +109,7 @@ NO_FEATURES = """
     cargo test --locked --no-default-features --test flock without_the_feature
 """
 FAULTS = f'FLOCKMQ_OTHER="$PWD/target/released/{RELEASES[-1]}/flockmq" jepsen/run all'
+SOAK = 'tests/system/run soak "$CHECK_DIR"/dist/flockmq_*_amd64.deb --minutes 14'
 CONTROLS = 'FLOCKMQ_SEEDED="$TARGET_DIR/debug/flockmq-seeded" jepsen/run controls'
 
 STEPS = [
@@ -128,6 +129,7 @@ STEPS = [
     check("brokers", "the brokers of the comparison", "tests/system/run brokers"),
     check("balancers", "load balancers and a lost machine", 'tests/system/run balancers "$FLOCKMQ"'),
     check("reconnects", "client libraries come back after faults", 'tests/system/run reconnects "$FLOCKMQ"'),
+    check("recipes", "certbot and single sign-on", 'tests/system/run recipes "$FLOCKMQ"'),
     check("chart", "the Helm chart under a control plane", "tests/system/run chart"),
     check("alerts", "Prometheus fires each alert", 'tests/system/run alerts "$FLOCKMQ"'),
     check("stream-disk", "the disk use of a stream", 'scripts/benchmarks streams "$FLOCKMQ" --only disk'),
@@ -145,6 +147,13 @@ STEPS = [
     ),
     *cells("controls", 2, "half of the controls of the fault harness", CONTROLS, "build-seeded"),
     *(step for arch in ("x86_64", "aarch64", "armv7") for step in packages(arch)),
+    Step(
+        "publish",
+        "push images and chart to a registry",
+        'tests/system/run publish "$CHECK_DIR/dist"',
+        ("build-x86_64",),
+    ),
+    Step("soak", "a short soak test of the package", SOAK, ("setup", "build-x86_64")),
     Step("sim-build", "build the optimised simulator", "FLOCKMQ_PROFILE=simulation scripts/simulate --seeds 0"),
     *simulations("gossip", "", 3000, 3),
     *simulations("copies", "--copies", 1000, 2),

@@ -1,7 +1,7 @@
 """Operates a cluster by its commands, with persistent clients behind HAProxy.
 
-    tests/system/run operations PROGRAM day       changes a webhook, adds a node, rebalances, and restarts all
-    tests/system/run operations PROGRAM figures   times a change on ten nodes, and counts the reconnects of rebalances
+    tests/system/run operations BINARY day       changes a webhook, adds a node, rebalances, and restarts all
+    tests/system/run operations BINARY figures   times a change on ten nodes, and counts the reconnects of rebalances
 
 Every client publishes at QoS 1 to its neighbour. The day fails unless each acknowledged message has arrived there and,
 while the webhook was set, at its target. Needs haproxy.

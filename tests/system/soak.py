@@ -6,21 +6,18 @@ Three nodes from the package run behind HAProxy with TLS. They have PostgreSQL f
 webhook and a stream. After each fault, every acknowledged message must reach each of its consumers, and each node must
 retain the true status of every device. From 90 minutes on, memory, descriptors and disk use must also level off.
 
-It needs root, haproxy, mosquitto, PostgreSQL and nft, and runs in network namespaces of its own.
+It needs root, installs the servers that are missing, and runs in network namespaces of its own.
 """
 
 import argparse
-import os
 import random
-import subprocess
-import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Sized
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from tests.harness import ROOT, script
+from tests.harness import ROOT, script, tools
 from tests.harness.checks import Failure, expect, wait
 from tests.system.plant.changes import change
 from tests.system.plant.faults import FAULTS, Fault
@@ -169,18 +166,15 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="selects faults and changes")
     parser.add_argument("--fault", action="append", choices=[it.name for it in FAULTS], help="only this kind")
     parser.add_argument("--directory", type=Path, default=ROOT / "target/soak", help="for data, logs and samples")
-    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if not options.package.is_file():
         parser.error(f"{options.package} is not a file")
-    if options.inside:
-        with ExitStack() as stack:
-            run(stack, options)
-    elif subprocess.call(["unshare", "--net", "nft", "list", "tables"], stderr=subprocess.DEVNULL):
-        print("SKIPPED the soak test: it needs nft, and root with the right to create namespaces")
-    else:
-        env = {key: value for key, value in os.environ.items() if not key.startswith("FLOCKMQ")}
-        os.execvpe("unshare", ["unshare", "--net", *sys.orig_argv, "--inside"], env)
+    for program, package in [("nft", "nftables"), ("haproxy", "haproxy"), ("mosquitto", "mosquitto")]:
+        tools.need_debian(program, package)
+    tools.need_debian("pg_ctlcluster", "postgresql")
+    tools.isolate("--net")
+    with ExitStack() as stack:
+        run(stack, options)
 
 
 if __name__ == "__main__":

@@ -13,7 +13,9 @@ def change(site: Site, node: Member, chance: random.Random) -> CompletedProcess[
         case "limit":
             return node.command("config", "set", "mqtt.max_inflight", str(number))
         case "bridge":
-            return node.command("config", "set", chance.choice(["webhook.app", "bridge.hub"]) + ".timeout", f"{number}s")
+            return node.command(
+                "config", "set", chance.choice(["webhook.app", "bridge.hub"]) + ".timeout", f"{number}s"
+            )
         case "stream":
             return node.command("config", "set", "stream.history.max_age", f"{550 + number}s")
         case "rollback":

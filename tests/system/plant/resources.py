@@ -54,7 +54,9 @@ class Resources:
         """Returns the 90th percentile of each series in each quarter of the run."""
         result = {}
         for name, values in self.series.items():
-            parts = [values[len(values) * at // QUARTERS : len(values) * (at + 1) // QUARTERS] for at in range(QUARTERS)]
+            parts = [
+                values[len(values) * at // QUARTERS : len(values) * (at + 1) // QUARTERS] for at in range(QUARTERS)
+            ]
             result[name] = [statistics.quantiles(it, n=10, method="inclusive")[-1] for it in parts]
         return result
 

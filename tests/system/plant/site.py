@@ -168,7 +168,7 @@ class Site:
     def run(self, *words: str) -> subprocess.CompletedProcess[str]:
         login = {"FLOCKMQ_TOKEN_FILE": "cli.token", "FLOCKMQ_HTTP_CAFILE": "site.crt"}
         env = os.environ | {key: str(self.directory / file) for key, file in login.items()}
-        line = [self.program, *words]
+        line = [str(self.program), *words]
         return subprocess.run(line, env=env, capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S, check=False)
 
     def wait_until_healthy(self) -> None:

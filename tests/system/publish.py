@@ -1,0 +1,78 @@
+"""Publishes the images in a directory and the Helm chart to a local registry, and pulls them back.
+
+    tests/system/run publish dist
+
+It needs root, installs the tools that are missing, and runs in a network namespace of its own.
+"""
+
+import json
+import os
+import subprocess
+import tarfile
+import tomllib
+from contextlib import ExitStack
+from pathlib import Path
+
+from tests.harness import ROOT, script, tools
+from tests.harness.checks import expect
+from tests.harness.ports import free_port, is_listening
+from tests.harness.process import scratch, spawn
+
+
+def run(*command: str | Path) -> str:
+    return subprocess.check_output(command, text=True)
+
+
+def start_registry(stack: ExitStack) -> str:
+    """Returns the address of a registry with TLS, whose certificate the tools trust."""
+    directory, port = scratch(stack), free_port()
+    request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=registry -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run(f"{request} -keyout key -out crt".split(), cwd=directory, check=True, capture_output=True)
+    http = {"addr": f"127.0.0.1:{port}", "tls": {"certificate": "crt", "key": "key"}}
+    config = {"version": 0.1, "storage": {"filesystem": {"rootdirectory": str(directory / "data")}}, "http": http}
+    (directory / "config.yml").write_text(json.dumps(config))
+    server = spawn(stack, "docker-registry", "serve", "config.yml", cwd=directory, log=directory / "log")
+    server.wait_until(lambda: is_listening(port))
+    os.environ["SSL_CERT_FILE"] = str(directory / "crt")
+    return f"127.0.0.1:{port}"
+
+
+def image_config(archive: Path) -> dict[str, object]:
+    with tarfile.open(archive) as tar:
+
+        def read(name: str) -> bytes:
+            file = tar.extractfile(name)
+            assert file
+            return file.read()
+
+        return dict(json.loads(read(json.loads(read("manifest.json"))[0]["Config"])))
+
+
+def check(stack: ExitStack, dist: Path) -> None:
+    version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+    archives, repository = sorted(dist.glob(f"flockmq-{version}-*.image.tar")), f"{start_registry(stack)}/owner"
+    run(ROOT / "packaging/publish", "--dist", dist, repository)
+    image = f"docker://{repository}/flockmq:{version}"
+    expect("the images", len(json.loads(run("skopeo", "inspect", "--raw", image))["manifests"]), len(archives))
+    for config in map(image_config, archives):
+        platform = [f"--override-arch={config['architecture']}", f"--override-variant={config.get('variant', '')}"]
+        expect("the pulled image", json.loads(run("skopeo", *platform, "inspect", "--raw", "--config", image)), config)
+    rendered = run("helm", "template", "mqtt", f"oci://{repository}/charts/flockmq", "--version", version)
+    expect("whether the chart uses the image", f"{repository}/flockmq:{version}" in rendered, True)
+    print(f"the registry serves the chart, and the image for {len(archives)} architectures")
+
+
+def main() -> None:
+    parser = script.parser(__doc__, takes_program=False)
+    parser.add_argument("dist", type=Path, help="the directory with the output of packaging/make image")
+    dist = parser.parse_args().dist.resolve()
+    for name in ("docker-registry", "skopeo", "jq"):
+        tools.need_debian(name, name)
+    tools.need_conda("helm", "kubernetes-helm")
+    tools.isolate("--net")
+    with ExitStack() as stack:
+        check(stack, dist)
+
+
+if __name__ == "__main__":
+    script.run(main)

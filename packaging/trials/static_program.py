@@ -18,7 +18,9 @@ LARGE_LIMITS = [
 def try_static(package: Package) -> None:
     run("tar", "--strip-components=1", "-xf", package.file)
     demo = run(*package.emulator, "./flockmq", "demo", "--once")
-    assert "arrived at node3" in demo, demo
+    assert "received on node3" in demo, demo
+    for file in ("manual/index.html", "THIRD-PARTY-LICENSES", "haproxy.cfg", "prometheus/alerts.yml"):
+        assert Path(file).stat().st_size > 0
     releases = sorted(SOURCE.glob("tests/released/*/data.tar.gz"))
     assert releases
     for archive in releases:

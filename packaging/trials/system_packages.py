@@ -26,6 +26,15 @@ DATA = "var/lib/flockmq"
 DPKG_INSTALL = ["dpkg", "--install", "--no-triggers", "--force-architecture", "--path-include=*"]
 
 
+COMPANIONS = (
+    "doc/flockmq/manual/index.html",
+    "doc/flockmq/THIRD-PARTY-LICENSES",
+    "flockmq/haproxy.cfg",
+    "flockmq/prometheus/alerts.yml",
+    "flockmq/grafana/flockmq.json",
+)
+
+
 class Service:
     """Stands in for systemd: runs the unit's commands as its user and awaits notifications. It applies no hardening."""
 
@@ -75,7 +84,7 @@ def dpkg_installer(package: Package) -> list[str]:
 def install_serve_and_upgrade(package: Package, kind: str, installer: list[str]) -> Path:
     root = overlay("system")
     install(root, installer, package.file)
-    for file in ("man/man1/flockmq-serve.1.gz", "bash-completion/completions/flockmq"):
+    for file in ("man/man1/flockmq-serve.1.gz", "bash-completion/completions/flockmq", *COMPANIONS):
         assert (root / "usr/share" / file).stat().st_size > 0
     service = Service(package, root)
     flockmq = ["chroot", str(root), *package.emulator, "/usr/bin/flockmq"]
@@ -90,7 +99,8 @@ def install_serve_and_upgrade(package: Package, kind: str, installer: list[str])
     assert "424242" in run(*flockmq, "config", "show")
 
     options = ["--fast", "--arch", package.arch, "--revision", "9999", "--dist", "next"]
-    run(SOURCE / "packaging/make", *options, "--program", root / "usr/bin/flockmq", kind)
+    installed = ["--program", str(root / "usr/bin/flockmq"), "--documents", str(root / "usr/share/doc/flockmq")]
+    run(SOURCE / "packaging/make", *options, *installed, kind)
     install(root, installer, next(Path("next").iterdir()))
     stop(node)
     node = service.start()

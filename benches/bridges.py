@@ -1,4 +1,4 @@
-"""Measures the cost of bridges, with messages of 1 KB at QoS 1: scripts/benchmarks bridges PROGRAM [--only PART]
+"""Measures the cost of bridges, with messages of 1 KB at QoS 1: scripts/benchmarks bridges BINARY [--only PART]
 
 kafka     CPU seconds for a million messages into Kafka, on one node with a synced disk
 standby   the same on two nodes together, of which one is the standby

@@ -1,4 +1,4 @@
-"""Measures the wake-ups, CPU and memory of nodes without clients: scripts/benchmarks idle PROGRAM"""
+"""Measures the wake-ups, CPU and memory of nodes without clients: scripts/benchmarks idle BINARY"""
 
 import re
 import time

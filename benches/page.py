@@ -2,7 +2,7 @@
 
     scripts/benchmarks --broker flashmq --broker nats-server     # everything, in about three hours
     scripts/benchmarks routes                            # one section again
-    scripts/benchmarks routes PROGRAM --routes 1000      # one benchmark with its own arguments; writes no page
+    scripts/benchmarks routes BINARY --routes 1000      # one benchmark with its own arguments; writes no page
     scripts/benchmarks --list                            # the benchmarks; each has --help
 
 It needs an idle machine with 24 GiB of memory and 30 GB of disk, perf, and the programs of scripts/setup-tests. Each
@@ -33,7 +33,7 @@ SECTION_S_MAX = 3_600
 FIGURE = re.compile(r"(?:\[(?P<column>[^]]+)\] )?(?P<label>[^:|]+): (?P<figure>.+)")
 BLOCK = re.compile(r"<!-- (?P<name>[\w-]+), measured with (?P<digest>\w+) -->\n.*?<!-- end -->", re.DOTALL)
 
-PACED = "scripts/benchmarks paced PROGRAM"
+PACED = "scripts/benchmarks paced BINARY"
 HIGHEST = f"{PACED} --highest --seconds 10"
 
 # The command that measures each section. PEERS stands for the other brokers, and SINGLE_PEERS for those without a cluster.
@@ -43,25 +43,25 @@ SECTIONS = {
     "highest": f"{HIGHEST} pairs fanout fanin --only clean --only durable SINGLE_PEERS --broker mosquitto",
     "highest-more": f"{HIGHEST} connections tls large slow-disk few PEERS --broker mosquitto",
     "paced-profile": f"{PACED} pairs --perf",
-    "overload": "scripts/benchmarks overload PROGRAM",
-    "idle": "scripts/benchmarks idle PROGRAM",
-    "comparison": "scripts/benchmarks compare --program PROGRAM --peers mosquitto --seconds 1.5 SINGLE_PEERS",
-    "profile": "scripts/benchmarks compare --program PROGRAM --perf qos0 qos1 mixed1 single fanin across0 across1 queued persistent",
-    "routes": "scripts/benchmarks routes PROGRAM --json",
-    "sizes": "scripts/benchmarks sizes PROGRAM --json",
-    "devices": "scripts/benchmarks devices PROGRAM --json",
-    "takeover": "scripts/bench-cluster --program PROGRAM takeover",
-    "copies": "scripts/benchmarks copies PROGRAM --sessions 20000",
-    "backlog": "scripts/benchmarks backlog PROGRAM",
-    "raft": "scripts/benchmarks raft PROGRAM --sessions 20000",
-    "persistence": "scripts/bench-durability --program PROGRAM --seconds 1 --sessions 20000 --messages 200000",
-    "transports": "scripts/benchmarks transports PROGRAM --idle 2000",
-    "logins": "scripts/benchmarks logins PROGRAM --seconds 2",
-    "identity": "scripts/benchmarks identity PROGRAM",
-    "fleet": "scripts/benchmarks fleet PROGRAM",
-    "bridges": "scripts/benchmarks bridges PROGRAM --only kafka --only standby --only mqtt",
-    "bridge-backlog": "scripts/benchmarks bridges PROGRAM --only backlog",
-    "streams": "scripts/benchmarks streams PROGRAM --only replay --only large --size-mb 1000",
+    "overload": "scripts/benchmarks overload BINARY",
+    "idle": "scripts/benchmarks idle BINARY",
+    "comparison": "scripts/benchmarks compare --program BINARY --peers mosquitto --seconds 1.5 SINGLE_PEERS",
+    "profile": "scripts/benchmarks compare --program BINARY --perf qos0 qos1 mixed1 single fanin across0 across1 queued persistent",
+    "routes": "scripts/benchmarks routes BINARY --json",
+    "sizes": "scripts/benchmarks sizes BINARY --json",
+    "devices": "scripts/benchmarks devices BINARY --json",
+    "takeover": "scripts/bench-cluster --program BINARY takeover",
+    "copies": "scripts/benchmarks copies BINARY --sessions 20000",
+    "backlog": "scripts/benchmarks backlog BINARY",
+    "raft": "scripts/benchmarks raft BINARY --sessions 20000",
+    "persistence": "scripts/bench-durability --program BINARY --seconds 1 --sessions 20000 --messages 200000",
+    "transports": "scripts/benchmarks transports BINARY --idle 2000",
+    "logins": "scripts/benchmarks logins BINARY --seconds 2",
+    "identity": "scripts/benchmarks identity BINARY",
+    "fleet": "scripts/benchmarks fleet BINARY",
+    "bridges": "scripts/benchmarks bridges BINARY --only kafka --only standby --only mqtt",
+    "bridge-backlog": "scripts/benchmarks bridges BINARY --only backlog",
+    "streams": "scripts/benchmarks streams BINARY --only replay --only large --size-mb 1000",
 }
 
 
@@ -105,11 +105,11 @@ def measure(command: str, program: str, peers: dict[str, list[str]]) -> str:
 
     def spell(program: str, name: Callable[[str], str]) -> list[str]:
         words = {key: [word for it in peers[key] for word in ("--broker", name(it))] for key in peers}
-        words["PROGRAM"] = [program]
+        words["BINARY"] = [program]
         return [it for word in command.split() for it in words.get(word, [word])]
 
     words = spell(program, lambda it: it if "{port}" in it else os.path.abspath(shutil.which(it) or it))
-    shown = shlex.join(spell("PROGRAM", lambda it: it if "{port}" in it else Path(it).name)).removesuffix(" --json")
+    shown = shlex.join(spell("BINARY", lambda it: it if "{port}" in it else Path(it).name)).removesuffix(" --json")
     with subprocess.Popen([ROOT / words[0], *words[1:]], cwd=ROOT, stdout=subprocess.PIPE, text=True) as child:
         try:
             output = child.communicate(timeout=SECTION_S_MAX)[0].strip()

@@ -98,7 +98,7 @@ def measure_sessions(program: str, count: int, figures: Figures) -> None:
             wait(lambda: all(resumes(node, number) for number, node in enumerate(cluster.nodes[:count])), TIMEOUT_S, 1)
             wait(lambda: sum(it.metric("adopted_sessions_total") for it in cluster.nodes) >= count, TIMEOUT_S, 0.2)
             cluster.settle(TIMEOUT_S)
-        if any("neither heard nor adopted" in line for line in cluster.log_lines()):
+        if any("is unresponsive and has not failed over" in line for line in cluster.log_lines()):
             sys.exit(f"{subject}: a node has stopped waiting for the adoption")
 
 

@@ -1,4 +1,4 @@
-"""Measures a stream on one node with a synced disk: scripts/benchmarks streams PROGRAM [--only PART]
+"""Measures a stream on one node with a synced disk: scripts/benchmarks streams BINARY [--only PART]
 
 replay   messages of 100 bytes a second that one reader gets at QoS 0
 large    on a stream of --size-mb in messages of 1 KB: the time from SUBSCRIBE to the first message at random offsets,

@@ -66,7 +66,9 @@ def main(book: Path) -> int:
         shutil.copyfile(ROOT / "docs/book.toml", Path(directory, "book.toml"))
         stage(Path(directory, "src"))
         command = ["mdbook", "build", directory, "--dest-dir", str(book)]
-        built = subprocess.run(command, env={**os.environ, "MDBOOK_LOG": "warn"}, stderr=subprocess.PIPE, text=True)
+        built = subprocess.run(
+            command, check=False, env={**os.environ, "MDBOOK_LOG": "warn"}, stderr=subprocess.PIPE, text=True
+        )
     # A warning is about text that would be lost, such as a word in angle brackets.
     problems = built.stderr.splitlines() + [f"broken link in {it}" for it in broken_links(book)]
     for problem in problems:

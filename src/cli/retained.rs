@@ -13,7 +13,7 @@ use super::serve::runtime;
   flockmq retained
   flockmq retained --filter 'sensors/+/temperature' --payload 40
   flockmq retained --filter '$SYS/#' --on node2    the status topics of one node
-  flockmq retained --remove sensors/7              remove it everywhere; subscribers are not notified
+  flockmq retained --remove sensors/7              remove it on all nodes, without a notification
 
 Every live node is queried. If one that may have other messages does not respond, the command names it and \
 exits non-zero. Payloads are shown, and messages removed, only where http.allow_changes allows it.")]

@@ -37,14 +37,14 @@ const ERROR_CHARS_MAX: usize = 400;
 /// Most addresses in one log line.
 const LOGGED_MAX: usize = 16;
 
-/// One entry of `cluster.node_address`, and its source's last answer.
+/// One entry of `cluster.node_address`, and its source's last response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct SeedStatus {
     /// The seed as it is configured.
     pub seed: String,
-    /// The addresses of the last usable answer. A host that does not resolve appears with its name.
+    /// The addresses of the last usable response. A host that does not resolve appears with its name.
     pub addresses: Vec<String>,
-    /// Milliseconds since that answer; null before the first one, and 0 for an IP address.
+    /// Milliseconds since that response; null before the first one, and 0 for an IP address.
     pub age_ms: Option<u64>,
     /// The fault of the last poll; null if it had none.
     pub error: Option<String>,

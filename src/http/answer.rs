@@ -105,7 +105,7 @@ pub(super) fn refuse(status: StatusCode, error: &str) -> Response {
     (status, Json(json!({ "error": error }))).into_response()
 }
 
-/// Check that the process answers, and can go on without a restart.
+/// Check that the process responds, and can continue without a restart.
 #[utoipa::path(get, path = "/health/live", responses(
     (status = 200, description = "The word `live`.", content_type = "text/plain", body = String),
     (status = 503, description = "The reason for a restart.", content_type = "text/plain", body = String)))]
@@ -123,11 +123,11 @@ struct ReadinessReport {
     ready: bool,
     /// The reasons why it does not, each a sentence.
     reasons: Vec<String>,
-    /// Message copies that the ledger cannot account for; 0 unless there is a bug.
+    /// Deliveries that the ledger cannot account for; 0 unless there is a bug.
     ledger_difference: i64,
     /// Whether a node is missing that did not say goodbye.
     partition_suspected: bool,
-    /// Whether this node's sessions have fewer copies than `sessions.copies`.
+    /// Whether this node's sessions have fewer replicas than `sessions.copies`.
     below_copies: bool,
     /// The nodes that are missing or have an alarm.
     peers: Vec<Concern>,

@@ -66,7 +66,7 @@ async fn add(
     Ok(answer(&state, is_changed, replies, &format!("client {id:?}")))
 }
 
-/// Remove a subscription of a client that is connected or away.
+/// Remove a subscription of a client that is connected or offline.
 #[utoipa::path(delete, path = "/api/v1/clients/{id}/subscriptions",
     params(("id" = String, Path, description = "The Client Identifier.", example = "meter-7"), Scope,
         ("filter" = String, Query, min_length = 1, description = "The filter as `/api/v1/subscriptions` lists it.")),

@@ -57,7 +57,7 @@ pub(super) struct Unreachable {
     pub(super) id: NodeId,
     /// The node's name.
     pub(super) name: String,
-    /// The reason for the missing answer.
+    /// The reason for the missing response.
     pub(super) reason: String,
     /// Whether this node has all of that node's retained messages, when they are fully replicated.
     #[serde(skip)]

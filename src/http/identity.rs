@@ -47,7 +47,7 @@ struct SourcesOfNode {
     node: String,
     /// The node's id.
     node_id: NodeId,
-    /// Its sources, in the order in which they are asked.
+    /// Its sources, in the order in which they are queried.
     sources: Vec<SourceReport>,
 }
 

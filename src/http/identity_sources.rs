@@ -37,13 +37,13 @@ pub struct SourceReport {
     pub location: String,
     /// `up`, `failing`, `down` after five failures in a row, or `unused` before the first request.
     pub state: &'static str,
-    /// The cause of its last failure or unusable answer.
+    /// The cause of its last failure or unusable response.
     pub last_error: Option<String>,
     /// Seconds since then.
     pub last_error_seconds_ago: Option<u64>,
     /// Requests that wait for it.
     pub pending: usize,
-    /// Its answers in the cache.
+    /// Its responses in the cache.
     pub cached: usize,
     /// Requests that it has allowed.
     pub allowed: u64,
@@ -51,7 +51,7 @@ pub struct SourceReport {
     pub denied: u64,
     /// Requests that it has left to the next source.
     pub ignored: u64,
-    /// Requests without a usable answer.
+    /// Requests without a usable response.
     pub failed: u64,
 }
 

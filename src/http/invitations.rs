@@ -28,7 +28,7 @@ pub trait Inviter: Send + Sync + 'static {
     fn invite(self: Arc<Self>, lifetime: Duration) -> Result<IssuedInvitation, String>;
 }
 
-/// An invitation for one further node.
+/// An invitation for one new node.
 #[derive(Serialize, ToSchema)]
 pub struct IssuedInvitation {
     /// The invitation's name in the audit log.
@@ -55,7 +55,7 @@ pub(super) fn register(routes: &mut Routes) {
     serve!(routes, invite);
 }
 
-/// Invite a further node.
+/// Invite a new node.
 #[utoipa::path(post, path = "/api/v1/cluster/invitations", request_body = InvitationOrder, responses(
     (status = 200, description = "A command line that works once.", body = IssuedInvitation),
     (status = 409, description = "This node is standalone, or its settings cannot be copied.")))]

@@ -17,24 +17,24 @@ pub(super) fn register(routes: &mut Routes) {
     serve!(routes, ledger);
 }
 
-/// One node's account of its message copies since its start.
+/// One node's account of its deliveries since its start.
 #[derive(Serialize, ToSchema)]
 struct LedgerReport {
     /// The id of the node that responds.
     id: NodeId,
     /// The name of the node that responds.
     name: String,
-    /// Whether every copy is accounted for.
+    /// Whether every delivery is accounted for.
     balances: bool,
-    /// Missing or surplus copies; 0 unless there is a bug.
+    /// Missing or surplus deliveries; 0 unless there is a bug.
     difference: i64,
     /// The messages that have arrived.
     received: LedgerReceived,
     /// Copies sent to peers.
     forwarded: u64,
-    /// Dropped copies, by reason.
+    /// Dropped deliveries, by reason.
     dropped: BTreeMap<String, u64>,
-    /// The places where copies wait.
+    /// The places where deliveries wait.
     places: Vec<LedgerPlace>,
 }
 
@@ -47,7 +47,7 @@ struct LedgerReceived {
     peers: u64,
 }
 
-/// The account of one place where copies wait.
+/// The account of one place where deliveries wait.
 #[derive(Serialize, ToSchema)]
 struct LedgerPlace {
     /// The name of the place.
@@ -58,7 +58,7 @@ struct LedgerPlace {
     left: BTreeMap<String, u64>,
     /// Copies currently held.
     held: i64,
-    /// Missing or surplus copies.
+    /// Missing or surplus deliveries.
     difference: i64,
 }
 

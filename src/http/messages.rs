@@ -54,7 +54,7 @@ struct MessageList {
     unreachable: Vec<Unreachable>,
 }
 
-/// The reach of one node's black box.
+/// The time range of one node's message records.
 #[derive(Serialize, ToSchema)]
 struct Recorder {
     /// The node's name.
@@ -146,9 +146,9 @@ async fn show_message(
     Ok(Json(flock.into_list(vec![verdict], None)))
 }
 
-/// Read the records of this node's black box.
+/// Read this node's message records.
 ///
-/// Nodes call this on each other to answer `/api/v1/messages`. Without `ids`, the response is the result of a search.
+/// Nodes call this on each other to serve `/api/v1/messages`. Without `ids`, the response is the result of a search.
 #[utoipa::path(get, path = "/api/v1/black-box",
     params(Scope,
         ("ids" = Option<String>, Query, description = "Comma-separated message ids."),

@@ -21,7 +21,7 @@ use super::state::State;
 pub struct Vitals {
     /// Milliseconds since the node started.
     pub uptime_ms: u64,
-    /// Milliseconds of processor time that the process has used. Two answers give the load between them.
+    /// Milliseconds of processor time that the process has used. Two responses give the load between them.
     pub cpu_ms: u64,
     /// The processor cores that the process may use.
     pub cores: usize,
@@ -63,7 +63,7 @@ struct NodeVitals {
     node: String,
     /// The node's id.
     node_id: NodeId,
-    /// The version of its program.
+    /// The version of its binary.
     version: &'static str,
     #[serde(flatten)]
     vitals: Vitals,

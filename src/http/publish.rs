@@ -90,11 +90,11 @@ struct PublishOutcome {
     topic: String,
     /// Copies for clients of this node.
     copies: usize,
-    /// Peers that got a copy for their clients.
+    /// Peers that got the message for their clients.
     nodes: usize,
-    /// Whether there was any copy.
+    /// Whether there was any delivery.
     matched: bool,
-    /// The delay of a delayed message, which has no copies yet.
+    /// The delay of a delayed message, which has no deliveries yet.
     delay_seconds: Option<u64>,
 }
 

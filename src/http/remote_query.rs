@@ -119,7 +119,7 @@ pub(super) fn register(routes: &mut Routes) {
 
 /// Pass a `GET` request on to another node.
 ///
-/// The query is passed on too. Status and body are those of the other node's answer.
+/// The query is passed on too. Status and body are those of the other node's response.
 #[utoipa::path(get, path = "/api/v1/at/{node}/{*path}",
     params(
         ("node" = String, Path, description = "The id of the other node."),

@@ -92,7 +92,7 @@ struct Counted {
 
 /// List one level of the tree of retained messages.
 ///
-/// A node that has all retained messages answers alone, and shows its own `$SYS` topics.
+/// A node that has all retained messages responds alone, and shows its own `$SYS` topics.
 #[utoipa::path(get, path = "/api/v1/retained/tree",
     params(Scope, Paging,
         ("under" = Option<String>, Query, description = "The topic whose children are listed; by default the top level."),

@@ -40,7 +40,7 @@ pub(crate) struct SearchPage {
     name: String,
     /// All sessions, whatever their names.
     total: u64,
-    /// The clients that match `client` or `find`, whatever `state` is asked for.
+    /// The clients that match `client` or `find`, whatever `state` is requested.
     counts: SearchCounts,
     /// The clients in the wanted state, sorted by Client Identifier.
     #[schema(value_type = Vec<SearchRow>)]
@@ -57,7 +57,7 @@ pub(crate) struct SearchPage {
 /// The numbers of clients by state.
 #[derive(Default, Serialize, Deserialize, ToSchema)]
 struct SearchCounts {
-    /// Sessions, connected or away.
+    /// Sessions, connected or offline.
     all: u64,
     /// Sessions with a connection.
     connected: u64,

@@ -61,7 +61,7 @@ pub(super) struct SessionRow {
     node: String,
     /// The id of that node.
     node_id: NodeId,
-    /// The copies of that node's sessions; only for a single persistent session that has standbys.
+    /// The replicas of that node's sessions; only for a single persistent session that has standbys.
     #[schema(nullable = false)]
     copies: Option<CopiesStatus>,
     /// Its rates; only in a sorted list.

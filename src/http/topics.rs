@@ -106,7 +106,7 @@ struct TopicHistory {
 /// One message of a topic's history.
 #[derive(Serialize, Deserialize, ToSchema)]
 struct TopicMessage {
-    /// A text by which the message is recognized in later answers.
+    /// A text by which the message is recognized in later responses.
     key: String,
     /// The time of the publish, in Unix milliseconds.
     at_ms: u64,

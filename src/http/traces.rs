@@ -74,7 +74,7 @@ struct TraceOrder {
     id: Option<String>,
 }
 
-/// A trace, summed up over the nodes that answer.
+/// A trace, summed up over the nodes that respond.
 #[derive(Clone, Deserialize, Serialize, ToSchema)]
 struct TraceInfo {
     /// The id of the trace.
@@ -87,7 +87,7 @@ struct TraceInfo {
     running: bool,
     /// The start, in milliseconds since 1970.
     started_ms: u64,
-    /// The length that was asked for.
+    /// The length that was requested.
     seconds: u64,
     /// Seconds until it ends.
     seconds_left: u64,

@@ -249,15 +249,15 @@ fn a_value_out_of_range_is_named_with_the_range() {
 fn two_ports_of_one_node_do_not_collide() {
     check(
         "[[listener]]\nbind = \"127.0.0.1:1883\"\n[[listener]]\nbind = \"127.0.0.1:1883\"",
-        "node.toml:4: listener.1.bind: 127.0.0.1:1883 is taken by listener.0.bind (line 2), 127.0.0.1:1883",
+        "node.toml:4: listener.1.bind: 127.0.0.1:1883 is already used by listener.0.bind (line 2), 127.0.0.1:1883",
     );
     check(
         "auth.allow_anonymous = true\n[[listener]]\nbind = \"0.0.0.0:1883\"\n[[listener]]\nbind = \"127.0.0.1:1883\"",
-        "node.toml:5: listener.1.bind: 127.0.0.1:1883 is taken by listener.0.bind (line 3), 0.0.0.0:1883",
+        "node.toml:5: listener.1.bind: 127.0.0.1:1883 is already used by listener.0.bind (line 3), 0.0.0.0:1883",
     );
     check(
         "[[listener]]\nbind = \"127.0.0.1:8080\"\n[http]\nbind = \"127.0.0.1:8080\"",
-        "node.toml:2: listener.0.bind: 127.0.0.1:8080 is taken by http.bind (line 4), 127.0.0.1:8080",
+        "node.toml:2: listener.0.bind: 127.0.0.1:8080 is already used by http.bind (line 4), 127.0.0.1:8080",
     );
     let two_of_zero = "[[listener]]\nbind = \"127.0.0.1:0\"\n[[listener]]\nbind = \"127.0.0.1:0\"";
     assert_eq!(load_with(two_of_zero, &[], &Overrides::default()).unwrap().server.listeners.len(), 2);
@@ -416,7 +416,7 @@ fn tls_between_nodes_needs_three_files_and_no_secret() {
 fn the_accepted_secret_stands_beside_a_secret_and_is_never_shown() {
     check(
         "[cluster]\naccepted_secret = \"hush\"",
-        "node.toml:2: cluster.accepted_secret: needs cluster.secret or cluster.secret_file",
+        "node.toml:2: cluster.accepted_secret: also needs cluster.secret or cluster.secret_file",
     );
     let both = "[cluster]\nsecret = \"old\"\naccepted_secret = \"hush\"\n";
     check(
@@ -458,8 +458,8 @@ fn syntax_error_names_the_line_and_the_key_if_known() {
 fn non_loopback_listener_requires_explicit_allow_anonymous() {
     check(
         "[[listener]]\n# everywhere\nbind = \"0.0.0.0:1883\"",
-        "node.toml:3: listener.0.bind: 0.0.0.0:1883 can be reached from other machines: say whether clients without \
-         credentials are taken, auth.allow_anonymous = true or false",
+        "node.toml:3: listener.0.bind: 0.0.0.0:1883 can be reached from other machines: set auth.allow_anonymous to \
+         true or false, to decide whether clients without credentials are accepted",
     );
     for allow in [true, false] {
         let text = format!("[[listener]]\nbind = \"0.0.0.0:1883\"\n[auth]\nallow_anonymous = {allow}");
@@ -543,8 +543,8 @@ fn invalid_rewrite_rule_is_reported_with_key_and_reason() {
     );
     check(
         &rule("target", "b/$2"),
-        "node.toml:4: rewrite.0.target: nothing is called \"2\" here: ${clientid} and ${username} are, and groups \
-         of a pattern",
+        "node.toml:4: rewrite.0.target: unknown placeholder \"2\": use ${clientid}, ${username} or a \
+         group of the pattern",
     );
     check(
         &rule("target", "b/#"),
@@ -577,8 +577,8 @@ fn invalid_auto_subscribe_is_reported_with_key_and_reason() {
     check("[[auto_subscribe]]\nqos = 1", "node.toml:1: auto_subscribe.0.filter: must be set");
     check(
         "[[auto_subscribe]]\nfilter = 'a/${name}'",
-        "node.toml:2: auto_subscribe.0.filter: nothing is called \"name\" here: ${clientid} and ${username} are, \
-         and groups of a pattern",
+        "node.toml:2: auto_subscribe.0.filter: unknown placeholder \"name\": use ${clientid}, ${username} or a \
+         group of the pattern",
     );
     check(
         "[[auto_subscribe]]\nfilter = '$share//a'",

@@ -47,7 +47,7 @@ export async function checkBridges({ all, page, nodes, photograph }) {
     return configured.length === nodes.length && workers.length === 1;
   });
   for (const payload of ["seeds", "soil"]) await publish(payload);
-  await sees(page, "h1", "shop is not connected. 2 messages wait.");
+  await sees(page, "h1", "shop is not connected. 2 messages are queued.");
   await sees(page, ".bridge .note", "HTTP 503");
   await photograph("bridges-backlog");
   await page.setViewportSize(PHONE);
@@ -55,7 +55,7 @@ export async function checkBridges({ all, page, nodes, photograph }) {
   await page.setViewportSize(DESKTOP);
 
   await confirm(page, "Pause…");
-  await sees(page, "h1", "shop is paused. 2 messages wait.");
+  await sees(page, "h1", "shop is paused. 2 messages are queued.");
   await confirm(page, "Purge…");
   await sees(page, ".toast p", "2 messages were dropped");
   await publish("pots");
@@ -73,11 +73,11 @@ export async function checkBridges({ all, page, nodes, photograph }) {
   service.refused = new Set(["<b>weeds</b>", "moss"]);
   const setAside = async (/** @type {string} */ payload) => {
     await publish(payload);
-    await sees(page, "h1", "shop is not connected. 1 message waits.");
+    await sees(page, "h1", "shop is not connected. 1 message is queued.");
     await confirm(page, "Skip…");
   };
   await setAside("<b>weeds</b>");
-  await sees(page, "h1", "1 bridge is connected. 1 message is set aside.");
+  await sees(page, "h1", "1 bridge is connected. 1 message is dead-lettered.");
   await sees(page, ".bridge td", "<b>weeds</b>");
   await sees(page, ".bridge td", "HTTP 422");
   await photograph("bridges-dead-letters");
@@ -96,7 +96,7 @@ export async function checkBridges({ all, page, nodes, photograph }) {
   service.status = 503;
   await publish("twine");
   configure("");
-  await sees(page, "h1", "shop is removed, but has a queue. 1 message waits.");
+  await sees(page, "h1", "shop is removed, but has a queue. 1 message is queued.");
   await confirm(page, "Purge…");
   await sees(page, "h1", "No bridge is set up.");
   server.close();

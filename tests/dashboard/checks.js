@@ -24,8 +24,8 @@ export const VIEWS = [
   ["bridges", {}, "h1", "No bridge is set up."],
   ["streams", {}, "h1", "No stream is set up."],
   ["alarms", {}, "td", "heron"],
-  ["traces", {}, "h1", /trace runs/],
-  ["access", { tab: "bans" }, "h1", /Nobody is banned/],
+  ["traces", {}, "h1", /trace is running/],
+  ["access", { tab: "bans" }, "h1", /There are no bans/],
   ["settings", { show: "set" }, "td", "mqtt.max_queue"],
   ["nodes", {}, ".node-rows", /CPU[\d.]+ %/],
 ];
@@ -229,7 +229,7 @@ export const CHECKS = {
     };
     await giveAll([{ permission: "allow", topic: ["plant/#"] }]);
     await visit(page, "access", { tab: "rules" });
-    await sees(page, "h1", "250 access rules are managed here.");
+    await sees(page, "h1", "250 ACL rules are managed here.");
     await page.getByRole("link", { name: "Next page ›" }).click();
     await sees(page, "td", "user:meter-1249");
     await confirm(page, "Add a rule…", { "Topic filter": "plant/payroll/#", User: "meter-1007" });
@@ -237,7 +237,7 @@ export const CHECKS = {
     await page.keyboard.press("Escape");
     await giveAll([]);
     await visit(page, "access", { tab: "rules", find: "meter-1007" });
-    await sees(page, "h1", "1 access rule is managed here.");
+    await sees(page, "h1", "1 ACL rule is managed here.");
     await confirm(page, "Remove…");
     await page.keyboard.press("Escape");
   },
@@ -256,8 +256,8 @@ export const CHECKS = {
     const node = all.start("gate", { rest: source("old") + source("accounts") });
     await node.ready();
     await page.goto(`${node.url}#/access?tab=sources`);
-    await sees(page, "h1", "2 identity sources are configured.");
-    await confirm(page, "Try a login…", { User: "fin", "Password or token": "feather", Topic: "plant/fin/flow" });
+    await sees(page, "h1", "2 auth sources are configured.");
+    await confirm(page, "Test a login…", { User: "fin", "Password or token": "feather", Topic: "plant/fin/flow" });
     await sees(page, "dialog", /login is allowed.*accounts.*<b>ops<\/b>.*publish is allowed/);
     await photograph("sources-trial");
     await page.keyboard.press("Escape");
@@ -280,16 +280,16 @@ export const CHECKS = {
     await sees(page, "h1", `All ${nodes.length} nodes live.`);
     await photograph("flock-before", 70);
     doomed.process.kill("SIGKILL");
-    await sees(watcher, ".banner", /plover does not answer.*Ask heron/);
+    await sees(watcher, ".banner", /plover does not respond.*Try heron/);
     await watcher.close();
-    await sees(page, "h1", new RegExp(`${nodes.length - 1} of ${nodes.length} nodes live. All .*back`));
+    await sees(page, "h1", new RegExp(`${nodes.length - 1} of ${nodes.length} nodes live. All .*reconnected`));
     await sees(page, ".key", "that came from plover");
-    await sees(page, "[aria-label=Events] td", "plover goes silent");
+    await sees(page, "[aria-label=Events] td", "plover stops responding");
     await photograph("flock", 25);
     await visit(page, "alarms");
     await sees(page, ".alarm", /critical.*plover/);
     await visit(page, "clients");
-    await sees(page, ".note", "plover did not answer, its clients are missing");
+    await sees(page, ".note", "plover did not respond, its clients are missing");
     await visit(page, "why", { topic: SCENE });
     await sees(page, "h1", "plover");
     await visit(page, "node", { node: "plover" });
@@ -337,13 +337,13 @@ export const CHECKS = {
     const { port } = /** @type {import("node:net").AddressInfo} */ (proxy.address());
     const httpCredentials = { username: "val", password: "a long password" };
     const page = await openTab(browser, `http://127.0.0.1:${port}/mqtt/`, { httpCredentials, reducedMotion: "reduce" });
-    await sees(page, "h1", "One node, alone and ready.");
+    await sees(page, "h1", "One standalone node, ready.");
     await visit(page, "clients");
     await sees(page, "h1", "No client is connected yet.");
     await visit(page, "topics");
     const publish = page.getByRole("button", { name: "Publish…" });
     assert.equal(await publish.getAttribute("aria-disabled"), "true");
-    assert.match((await publish.getAttribute("title")) ?? "", /need the role operator/);
+    assert.match((await publish.getAttribute("title")) ?? "", /need the operator role/);
     await page.getByRole("button", { name: "More" }).click();
     await sees(page, "dialog", "Logged in as val");
     await page.getByRole("button", { name: "Use a token…" }).click();

@@ -95,7 +95,7 @@ export async function checkBridgeForms({ page, nodes, photograph }) {
   await fill(page, { url, timeout: "7s" });
   await save(page, 'webhook.yard.timeout = "7s"');
   await visit(page, "why", { topic: "yard/probe" });
-  await sees(page, ".hint", "Bridges that get it, unless their condition is false: yard");
+  await sees(page, ".hint", "Bridges that receive it, unless their condition is false: yard");
   await visit(page, "clients", { find: "$bridge/yard" });
   await sees(page, ".client-rows small", "queue of the bridge or stream yard");
 
@@ -145,7 +145,7 @@ export async function checkOtherForms({ page, nodes, photograph }) {
   await photograph("form-stream");
   await save(page, 'stream.yard.max_age = "2h"');
   await post(nodes[1], "publish", { topic: "yard/gate", payload: "open", qos: 1 });
-  await sees(page, "h1", "1 stream keeps 1 message.");
+  await sees(page, "h1", "1 stream stores 1 message.");
   await audit(page);
   await photograph("streams-managed");
   await press(page, "Remove…");
@@ -163,7 +163,7 @@ export async function checkOtherForms({ page, nodes, photograph }) {
   await sees(page, "dialog [role=status]", "request");
   await photograph("form-source");
   await save(page, "auth.source.portal.url");
-  await sees(page, "h1", "1 identity source is configured.");
+  await sees(page, "h1", "1 auth source is configured.");
   await press(page, "Remove…");
   await apply(page, "auth.source.portal.url");
   service.close();

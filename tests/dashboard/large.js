@@ -54,7 +54,7 @@ export const LARGE_CHECKS = {
 
   async "Why not? lists the one that waits before hundreds that get the message"({ page, photograph }) {
     await visit(page, "why", { topic: "all/clock" });
-    await sees(page, "h1", "200 of 201 get it now");
+    await sees(page, "h1", "200 of 201 receive it now");
     await sees(page, ".fates > li:first-child .fate:first-child", /lamp-3-07waits/);
     await photograph("why-many");
   },
@@ -74,10 +74,10 @@ export const LARGE_CHECKS = {
       `table inet partition { chain out { type filter hook output priority 0; ${drop(most, few)}; ${drop(few, most)}; }; }`,
     );
     await sees(page, "h1", "3 of 5 nodes");
-    await sees(page, ".note", /finch and swift have been silent.*partitioned/);
+    await sees(page, ".note", /finch and swift have been unresponsive.*partitioned/);
     await photograph("partition", 3);
     await visit(page, "nodes");
-    await sees(page, ".note", "finch and swift did not answer");
+    await sees(page, ".note", "finch and swift did not respond");
     await photograph("partition-nodes");
     await page.goto(`${nodes[4].url}#/flock?span=2m`);
     await sees(page, "h1", "2 of 5 nodes");

@@ -46,7 +46,7 @@ export const OPERATION_CHECKS = {
     await confirm(page, "Subscribe…", { "Topic filter": "valve/#" });
     valve.publish("valve/a\u202eb", "line\u202e", { qos: 1, retain: true });
     await until("the client gets its own message", () => valve.lastTopic === "valve/a\u202eb");
-    await sees(page, ".counters", "From it1 (7 B)To it1Dropped0");
+    await sees(page, ".counters", "Received1 (7 B)Sent1Dropped0");
     await sees(page, "td", "valve/#");
     await photograph("client-will");
     await confirm(page, "Remove…");
@@ -78,7 +78,7 @@ export const OPERATION_CHECKS = {
     await sees(page, "dialog", "There is no data directory");
     await photograph("doctor");
     await page.keyboard.press("Escape");
-    await download(page, "Doctor's bundle…", join(all.directory, "bundle.tar.gz"));
+    await download(page, "Support bundle…", join(all.directory, "bundle.tar.gz"));
     assert.match(
       execFileSync("tar", ["tzf", "bundle.tar.gz"], { cwd: all.directory, encoding: "utf8" }),
       /doctor\.json/,

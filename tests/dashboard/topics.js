@@ -113,13 +113,13 @@ export const TOPIC_CHECKS = {
     const below = Array.from({ length: isThorough ? 4999 : 2 }, (_, index) => `old/${index}/state`);
     await retainAll(cast.panel, ["old", "older", ...below]);
     await visit(page, "topics", { topic: "old" });
-    await page.getByRole("button", { name: "Remove branch…" }).click();
+    await page.getByRole("button", { name: "Remove subtree…" }).click();
     await sees(page, "dialog h2", isThorough ? /Remove 5\s000 retained/ : "Remove 3 retained messages?");
     await photograph("topic-branch");
     await page.getByRole("button", { name: "Cancel" }).click();
     await page.locator("dialog").waitFor({ state: "detached" });
     assert.equal((await nodes[0].get("retained/tree?under=old")).topics, below.length);
-    await confirm(page, "Remove branch…");
+    await confirm(page, "Remove subtree…");
     await until("no node has the branch", async () => {
       const { retained, unreachable } = await nodes[1].get("retained?filter=old/%23");
       return retained.length + unreachable.length === 0;

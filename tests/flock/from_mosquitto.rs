@@ -405,5 +405,5 @@ fn an_expired_revocation_list_is_missing_until_a_newer_one_follows_it() {
     let import = || terminal.run("flockmq import mosquitto m.conf 2>&1");
     assert_has(&import(), "crlfile: a revocation list has expired");
     terminal.run("cat revoked.pem >>old.pem");
-    assert!(!import().contains("out of date"));
+    assert!(!import().contains("has expired"));
 }

@@ -64,7 +64,7 @@ fn a_reload_applies_a_limit_together_with_a_new_listener() {
     edit(&flock, &flock.nodes[0], |it| it + "[mqtt]\nmax_qos = 1\n[[listener]]\nbind = '127.0.0.1:0'");
     let said = terminal_at(&flock.nodes[0]).run("flockmq reload");
     assert_has(&said, "applied: listener.1.bind, mqtt.max_qos");
-    assert!(!said.contains("next start"), "{said}");
+    assert!(!said.contains("needs a restart"), "{said}");
 }
 
 #[test]

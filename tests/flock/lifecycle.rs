@@ -61,7 +61,10 @@ fn dead_node_is_forgotten_by_all_and_rejoins_as_a_new_incarnation() {
     for n in [0, 2] {
         flock.wait_state(n, "node2", &["down"]);
     }
-    failed(&cluster(&flock.nodes[0], &["verify"]), &["node2 could not be queried: it is down", "2 agree"]);
+    failed(
+        &cluster(&flock.nodes[0], &["verify"]),
+        &["node2 could not be queried: it is down", "2 are in sync"],
+    );
     succeeded(&cluster(&flock.nodes[0], &["forget", "node2"]), &["node2", "is forgotten"]);
     for n in [0, 2] {
         let node = &flock.nodes[n];

@@ -205,7 +205,10 @@ fn reload_applies_a_listeners_limits_and_moves_its_address() {
     let mut early = Client::connect(door.at[0], &options("early"));
     let (is_done, said) =
         door.reload(&[("max_connections = 9", "max_connections = 1"), ("rate = 0", "rate = 5")]);
-    assert!(is_done && said.contains("listener.1.max_connections") && !said.contains("next start"), "{said}");
+    assert!(
+        is_done && said.contains("listener.1.max_connections") && !said.contains("needs a restart"),
+        "{said}"
+    );
     assert!(Client::try_connect(door.at[0], &options("late")).is_err());
     early.publish_many("x", 8);
     assert!(0.0 < door.node().metric_of("flockmq_throttled_total", "messages"));
@@ -214,7 +217,7 @@ fn reload_applies_a_listeners_limits_and_moves_its_address() {
         ("ADDRESS0", "ADDRESS1"),
         ("rate = 5", "rate = 5\n[listener.auth]\nallow_anonymous = false"),
     ]);
-    assert!(is_done && !said.contains("next start") && said.contains("listener.1.bind"), "{said}");
+    assert!(is_done && !said.contains("needs a restart") && said.contains("listener.1.bind"), "{said}");
     assert!(early.wait_closed(PATIENCE), "anonymous clients are no longer allowed");
     let refusal = || Client::try_connect(door.at[1], &options("late")).err().map(|it| it.kind());
     assert!(refusal().is_some_and(|it| it != std::io::ErrorKind::ConnectionRefused));

@@ -162,5 +162,5 @@ fn a_first_secret_needs_a_restart() {
     let flock =
         Flock::start_with(1, |_, spec| (spec.secret, spec.cluster_lines) = (None, PATIENT.to_owned()));
     let said = reload_with(&flock, &flock.nodes[0], Some(NEW), "");
-    assert!(said.ends_with("needs a restart: cluster.secret\n") && !said.contains("in force"), "{said}");
+    assert!(said.ends_with("needs a restart: cluster.secret\n") && !said.contains("applied"), "{said}");
 }

@@ -139,5 +139,5 @@ fn doctor_probes_sources_and_bridges_and_notes_dead_letters() {
     assert_has(&node.log(), "can read the failed messages of hook");
     let without_node = terminal.output(&format!("flockmq doctor --json --node 127.0.0.1:{closed} -c {file}"));
     let report: Value = serde_json::from_slice(&without_node.stdout).unwrap();
-    assert_has(&report["findings"].to_string(), "away fails");
+    assert_has(&report["findings"].to_string(), "away is failing");
 }

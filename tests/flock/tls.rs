@@ -232,7 +232,10 @@ fn reload_under_load_disconnects_nobody_and_loses_nothing() {
             sent += 1;
         }
         let (is_done, said) = reload.join().expect("the command ran");
-        assert!(is_done && said.contains("listener.1.tls.cert") && !said.contains("next start"), "{said}");
+        assert!(
+            is_done && said.contains("listener.1.tls.cert") && !said.contains("needs a restart"),
+            "{said}"
+        );
         publisher.publish("all", &[sent], 1);
         sent
     });

@@ -25,5 +25,7 @@ for (const [query, answers = ""] of rows) {
   missed += 1;
   process.stdout.write(`${query}: found ${sections.join(" ")}\n`);
 }
-process.stdout.write(`${rows.length - missed} of ${rows.length} questions are answered by one of the first three hits\n`);
+process.stdout.write(
+  `${rows.length - missed} of ${rows.length} questions are answered by one of the first three hits\n`,
+);
 process.exitCode = missed === 0 && rows.length >= 20 ? 0 : 1;

@@ -1,4 +1,4 @@
-//! Exceptions to the guarantees for takeovers during a partition (docs/guarantees.md).
+//! Exceptions to the guarantees for takeovers during a partition (docs/exceptions.md).
 
 use super::facts::{Facts, Met, Published, Subscription};
 use crate::history::{Client, Nanos, SECOND};

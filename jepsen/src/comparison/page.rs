@@ -25,7 +25,7 @@ pub(crate) fn page(
          A dagger (†) marks a fault outside the system's promise.\n"
     ));
     lines.push(
-        "| system | fault | QoS | faults | acknowledged | owed | lost | doubled | disordered |".to_owned(),
+        "| system | fault | QoS | faults | acknowledged | owed | lost | duplicated | reordered |".to_owned(),
     );
     lines.push("|---|---|--:|--:|--:|--:|--:|--:|--:|".to_owned());
     let mut remarks: Vec<String> = notes.iter().map(|note| format!("- Skipped {note}")).collect();

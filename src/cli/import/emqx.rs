@@ -14,7 +14,7 @@ use crate::config;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  flockmq import emqx /etc/emqx/emqx.conf --archive emqx-export.tar.gz --to /var/lib/flockmq/imported
+  flockmq import emqx /etc/emqx/emqx.conf --archive export.tar.gz --to /var/lib/flockmq/imported
   flockmq import emqx conf-show.hocon --env-file emqx.env --to imported
 
 base.hocon, cluster.hocon, acl.conf, bootstrap files and certificates are found from CONFIG, and the EMQX_* \

@@ -37,7 +37,7 @@ pub struct Hop {
     pub routes: Vec<HopRoute>,
     /// Number of matching routes omitted from the list.
     pub unlisted: usize,
-    /// Whether a copy would be queued for the node.
+    /// Whether a delivery would be queued for the node.
     pub forwarded: bool,
     /// Whether the message would be spooled for the node's persistent sessions until it returns.
     pub spooled: bool,
@@ -273,7 +273,13 @@ mod tests {
         check(node("down", "down", 0, 0), matches(false, &[true]), false, false, &["QoS 0", "not spooled"]);
         check(node("live", "up", 0, 0), matches(true, &[]), false, false, &["no matching subscription"]);
         let lagging = "3 changes of its routes have not arrived";
-        check(node("live", "up", 3, 0), matches(true, &[]), false, false, &["no subscription", lagging]);
+        check(
+            node("live", "up", 3, 0),
+            matches(true, &[]),
+            false,
+            false,
+            &["no matching subscription", lagging],
+        );
         let one = "1 change of its routes has not arrived";
         check(
             node("live", "up", 1, 1),

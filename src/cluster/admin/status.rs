@@ -51,7 +51,7 @@ pub struct Status {
     pub partition_suspected: bool,
     /// Names used by more than one node. Commands must identify those nodes by id.
     pub shared_names: Vec<String>,
-    /// The copies of this node's sessions.
+    /// The replicas of this node's sessions.
     pub copies: CopiesStatus,
     /// This node first, then its peers by name.
     pub nodes: Vec<NodeStatus>,

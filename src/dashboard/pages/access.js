@@ -43,7 +43,10 @@ const users = (answer, done) => ({
       "Users",
       [["User"], ["Password set", "w3 wide-only"], ["Change", "w3 right"], ["Remove", "w2 right"]],
       answer.users.map((user) => [
-        [name(user.name), user.in_file && h("span", { class: "ink2" }, " is also in the password file, which takes precedence")],
+        [
+          name(user.name),
+          user.in_file && h("span", { class: "ink2" }, " is also in the password file, which takes precedence"),
+        ],
         clock(local(user.changed_ms)),
         action("Set password…", () => setPassword(user.name, done), "small"),
         action("Remove…", () => removeEntry("users", user.name, done), "small danger"),

@@ -81,7 +81,8 @@ const refresh = (done) =>
       const outcome = `The caches of ${count(nodes.length, "node")} are cleared.`;
       const failed = sum(nodes.map((node) => node.failed ?? 0));
       const notes = [
-        failed > 0 && note("warn", `${count(failed, "client keeps", "clients keep")} previous permissions: a source is failing.`),
+        failed > 0 &&
+          note("warn", `${count(failed, "client keeps", "clients keep")} previous permissions: a source is failing.`),
         nodes.some((node) => node.failed === null) && note("warn", "Some permissions are still being fetched."),
         ...unreachable.map((node) => note("warn", name(node.name), `: ${node.reason}.`)),
       ].filter(Boolean);

@@ -230,7 +230,8 @@ function section(bridge, keys, refresh) {
       ]),
     table(`Workers of ${bridge.name}`, COLUMNS, rows),
     errors(bridge.workers),
-    bridge.differs.length > 0 && note("warn", "It is missing or configured differently on ", names(bridge.differs), "."),
+    bridge.differs.length > 0 &&
+      note("warn", "It is missing or configured differently on ", names(bridge.differs), "."),
     bridge.type === "removed" && hint("No node runs this bridge. Configure it again to send its backlog, or purge it."),
     deadLetters(bridge, refresh),
   );

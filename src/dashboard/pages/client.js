@@ -95,7 +95,10 @@ function verdict({ sessions: [session], history }) {
       [behind, full || "The next ones are sent as soon as it acknowledges or reads more."],
     ];
   }
-  return [[" is connected to ", name(session.node), "."], full || (queued ? waiting : "No messages are queued for it.")];
+  return [
+    [" is connected to ", name(session.node), "."],
+    full || (queued ? waiting : "No messages are queued for it."),
+  ];
 }
 
 /** @param {Session} session */

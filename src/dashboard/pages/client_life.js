@@ -91,14 +91,7 @@ export function life(signal) {
   const [title, asTable] = [h("div"), h("div", { class: "as-table" })];
   const strip = h("div", { class: "life", role: "img" });
   const queue = chart(signal, { hasTimeAxis: true, isLow: true });
-  const element = h(
-    "section",
-    title,
-    strip,
-    hint("Queue depth (5-minute maximum)"),
-    queue.element,
-    asTable,
-  );
+  const element = h("section", title, strip, hint("Queue depth (5-minute maximum)"), queue.element, asTable);
 
   /**
    * @param {ClientHistory | null} history

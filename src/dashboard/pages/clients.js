@@ -71,15 +71,15 @@ function summary(found) {
   const { connected, away, slow, refused } = found.counts;
   if (found.total === 0 && refused === 0) {
     const command = `flockmq sub -h ${location.hostname}:1883 -t 'hello/#'`;
-    return [
-      sentence("No client is connected yet."),
-      hint("Connect one:"),
-      h("pre", { class: "command" }, command),
-    ];
+    return [sentence("No client is connected yet."), hint("Connect one:"), h("pre", { class: "command" }, command)];
   }
   const which = parameter("find") && [" with ", name(parameter("find"))];
   return [
-    sentence(count(connected, "client"), which, ` ${connected === 1 ? "is" : "are"} connected, ${number(away)} offline.`),
+    sentence(
+      count(connected, "client"),
+      which,
+      ` ${connected === 1 ? "is" : "are"} connected, ${number(away)} offline.`,
+    ),
     hint(
       slow ? `${count(slow, "is", "are")} slow. ` : "None is slow. ",
       refused

@@ -100,9 +100,7 @@ export function story(status, nodes) {
   const members = nodes.filter((node) => node.state !== "left");
   const serving = nodes.filter(isServing);
   const clients = `${count(sum(serving.map((node) => node.clients)), "client")} connected. `;
-  const agreement = status.converged
-    ? "Routes are in sync."
-    : "The nodes are still exchanging routes.";
+  const agreement = status.converged ? "Routes are in sync." : "The nodes are still exchanging routes.";
   const facts = hint(flock.history && clients, serving.length > 1 && agreement);
   const silent = nodes.filter(isSilent);
   const [draining, joining, forgotten] = ["draining", "joining", "forgotten"].map((state) =>
@@ -156,6 +154,8 @@ export function story(status, nodes) {
     ];
   }
   const alarms = flock.alarms?.alarms.length;
-  const verdict = alarms ? `${count(alarms, "alarm needs", "alarms need")} attention.` : alarms === 0 && "The cluster is healthy.";
+  const verdict = alarms
+    ? `${count(alarms, "alarm needs", "alarms need")} attention.`
+    : alarms === 0 && "The cluster is healthy.";
   return [sentence(`All ${members.length} nodes live. `, h("span", verdict)), facts, alarmNote() ?? joinButton];
 }

@@ -106,11 +106,7 @@ export function mount(root, signal) {
 
   function render() {
     const { value, failure } = vitals;
-    const actions = [
-      button("Run the doctor", runDoctor),
-      action("Support bundle…", bundle),
-      action("Backup…", backUp),
-    ];
+    const actions = [button("Run the doctor", runDoctor), action("Support bundle…", bundle), action("Backup…", backUp)];
     const said = h(
       "div",
       sentence(value ? verdict(value.nodes) : "Nodes"),

@@ -64,7 +64,8 @@ function section(stream, keys, done) {
       ["Retention", !source ? "–" : ageMax < UNLIMITED_SECONDS ? duration(ageMax) : "unlimited"],
       ["Readers", number(stream.readers)],
     ]),
-    stream.differs.length > 0 && note("warn", "It is missing or configured differently on ", names(stream.differs), "."),
+    stream.differs.length > 0 &&
+      note("warn", "It is missing or configured differently on ", names(stream.differs), "."),
     !source && hint("No node has this stream any more. Add it again to read its messages, or purge it."),
   );
 }

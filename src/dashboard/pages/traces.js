@@ -148,7 +148,11 @@ function oneTrace(reading, changed) {
 function allTraces(traces) {
   const running = traces?.filter((trace) => trace.running).length;
   const said =
-    running === undefined ? "Traces" : running ? `${count(running, "trace is running", "traces are running")}.` : "No trace is running.";
+    running === undefined
+      ? "Traces"
+      : running
+        ? `${count(running, "trace is running", "traces are running")}.`
+        : "No trace is running.";
   const about = flock.rights.may_change
     ? "A trace follows one client or topic across all nodes. It can be read for an hour after its end."
     : prose(capital(flock.rights.reason ?? ""));

@@ -142,7 +142,8 @@ const PROPERTIES = [
 
 /** @param {Record<string, string>} values The fields of `PROPERTIES`. */
 function propertiesOf({ expiry, user, ...texts }) {
-  if (!/^\d{0,9}$/.test(expiry)) throw new Error("the Message Expiry must be a number of seconds, with at most nine digits");
+  if (!/^\d{0,9}$/.test(expiry))
+    throw new Error("the Message Expiry must be a number of seconds, with at most nine digits");
   const pairs = user
     .split(/\r?\n/)
     .filter(Boolean)

@@ -109,8 +109,7 @@ function silence() {
     mark("critical"),
     h("strong", asked ? name(asked.name) : "The node", failure.status ? " cannot be reached. " : " does not respond. "),
     failure.status > 0 && [prose(capital(failure.message)), " "],
-    heardMs > 0 &&
-      h("span", { "aria-hidden": true }, `This view is ${duration((Date.now() - heardMs) / 1000)} old. `),
+    heardMs > 0 && h("span", { "aria-hidden": true }, `This view is ${duration((Date.now() - heardMs) / 1000)} old. `),
     others?.slice(0, 6).map((node) => {
       const href = failure.status ? to(currentPage(), { at: node.id }) : dashboardOf(node.http);
       return h("a", { href }, "Try ", name(node.name));

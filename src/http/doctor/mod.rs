@@ -68,7 +68,7 @@ pub struct ExaminedNode {
     pub node: String,
     /// The node's id.
     pub node_id: NodeId,
-    /// The version of its program.
+    /// The version of its binary.
     pub version: String,
     /// Its clock before the checks, in Unix milliseconds.
     pub began_ms: u64,

@@ -78,7 +78,7 @@ struct HistoryNode {
     delivered: Vec<Option<u32>>,
     /// Connections that were refused in each step.
     refused: Vec<Option<u32>>,
-    /// The most copies that waited in queues.
+    /// The most deliveries that waited in queues.
     queued: Vec<Option<u32>>,
     /// Connected clients at the end of each step.
     connected: Vec<Option<u32>>,
@@ -86,7 +86,7 @@ struct HistoryNode {
     away: Vec<Option<u32>>,
     /// Slow subscribers at the end of each step.
     slow: Vec<Option<u32>>,
-    /// Dropped copies in each step, by reason.
+    /// Dropped deliveries in each step, by reason.
     losses: BTreeMap<String, Vec<u32>>,
     /// Clients that connected in each step, by the id of the node at which they were before.
     arrivals: BTreeMap<String, Vec<u32>>,

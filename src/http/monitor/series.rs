@@ -56,7 +56,7 @@ pub(super) struct Sample {
     pub(super) delivered: u32,
     /// Connections that were refused.
     pub(super) refused: u32,
-    /// The most copies that waited in queues.
+    /// The most deliveries that waited in queues.
     pub(super) queued: u32,
     /// Connected clients at the end.
     pub(super) connected: u32,
@@ -64,7 +64,7 @@ pub(super) struct Sample {
     pub(super) away: u32,
     /// Slow subscribers at the end.
     pub(super) slow: u32,
-    /// Dropped copies, as pairs of reason and count.
+    /// Dropped deliveries, as pairs of reason and count.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<Vec<serde_json::Value>>)]
     pub(super) losses: Vec<(String, u32)>,

@@ -42,7 +42,7 @@ struct TracePage {
     steps: Vec<TraceStep>,
     /// The `cursor` for the next request.
     cursor: String,
-    /// Whether further steps are ready now.
+    /// Whether more steps are ready now.
     more: bool,
     /// Whether the trace has ended and this page has its last steps.
     done: bool,

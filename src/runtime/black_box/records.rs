@@ -23,21 +23,21 @@ pub struct NodeRecords {
     pub node: String,
     /// The node's id.
     pub node_id: String,
-    /// The time since which the node has all records, in microseconds since 1970; null if its black box is off.
+    /// The time since which the node has all records, in microseconds since 1970; null if recording is off.
     pub since_us: Option<u64>,
     /// The results of a search, newest first.
     pub found: Vec<FoundMessage>,
     /// The steps of the messages themselves.
     pub messages: Vec<MessageRecord>,
-    /// The steps of the copies for clients.
+    /// The steps of the deliveries for clients.
     pub clients: Vec<CopyRecord>,
-    /// The steps of the copies for other nodes.
+    /// The steps of the deliveries for other nodes.
     pub peers: Vec<CopyRecord>,
-    /// The further ids of the messages.
+    /// The additional IDs of the messages.
     pub renamings: Vec<Renaming>,
     /// The times at which unacknowledged messages for other nodes were given up.
     pub link_losses: Vec<LinkLoss>,
-    /// Whether copies are left out because there are too many.
+    /// Whether deliveries are left out because there are too many.
     pub truncated: bool,
 }
 
@@ -73,7 +73,7 @@ pub struct MessageRecord {
     pub payload: Option<String>,
 }
 
-/// The steps of a message's copies for one client or one node.
+/// The steps of a message's deliveries for one client or one node.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct CopyRecord {
     /// The message.
@@ -95,7 +95,7 @@ pub struct TimedStep {
     pub at_us: u64,
 }
 
-/// A further id of a message.
+/// An additional ID of a message.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Renaming {
     /// The earlier id.

@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 pub struct Explanation {
     /// The response in one line, as this node sees it.
     pub verdict: String,
-    /// The Topic Name that was asked about.
+    /// The Topic Name of the query.
     pub topic: String,
     /// The topic that subscribers would see; none if the message would be refused.
     pub published_as: Option<String>,
@@ -25,7 +25,7 @@ pub struct Explanation {
     pub qos: u8,
     /// Client Identifier of the publisher, when that was given.
     pub publisher: Option<String>,
-    /// The client that was asked about.
+    /// The client of the query.
     pub client: Option<ClientReport>,
     /// The topic's retained message on this node.
     pub retained: Option<RetainedReport>,
@@ -35,7 +35,7 @@ pub struct Explanation {
     pub unlisted: usize,
     /// Whether any matching subscriptions are unlisted.
     pub truncated: bool,
-    /// The asked client's other subscriptions.
+    /// The queried client's other subscriptions.
     pub not_matching: Vec<NotMatching>,
     /// The other nodes, as this node sees them.
     pub nodes: Vec<Hop>,
@@ -75,7 +75,7 @@ pub struct GroupNode {
     pub full: u32,
 }
 
-/// A client that was asked about.
+/// The client of the query.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct ClientReport {
     /// Its Client Identifier.
@@ -125,20 +125,20 @@ pub struct RetainedReport {
     pub expires_in_seconds: Option<u32>,
 }
 
-/// One copy, or why there is none, of a client whose subscription matches.
+/// One delivery, or why there is none, of a client whose subscription matches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct CopyReport {
     /// Its Client Identifier.
     pub client: String,
-    /// The matching subscriptions that bring this copy.
+    /// The matching subscriptions that bring this delivery.
     pub filters: Vec<String>,
     /// Whether it is connected.
     pub connected: bool,
-    /// The QoS of the copy.
+    /// The QoS of the delivery.
     pub qos: u8,
     /// The predicted outcome.
     pub outcome: Outcome,
-    /// A machine-readable reason; for a dropped copy, the label in `flockmq_messages_dropped_total`.
+    /// A machine-readable reason; for a dropped delivery, the label in `flockmq_messages_dropped_total`.
     pub reason: &'static str,
     /// Number of older messages that would be dropped from the client's queue to make room.
     pub displaced: usize,
@@ -146,7 +146,7 @@ pub struct CopyReport {
     pub why: String,
 }
 
-/// The predicted outcome of a copy.
+/// The predicted outcome of a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = CopyOutcome)]
@@ -173,7 +173,7 @@ impl Outcome {
     }
 }
 
-/// A subscription of the asked client that does not match.
+/// A subscription of the queried client that does not match.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct NotMatching {
     /// The Topic Filter, including any prefix.

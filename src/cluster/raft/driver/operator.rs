@@ -60,7 +60,7 @@ pub struct RaftNode {
     pub is_linked: bool,
     /// The number of entries that the member lacks; known to the leader only.
     pub lag: Option<u64>,
-    /// The node that has adopted its sessions.
+    /// The node that has taken over its sessions.
     pub adopter: Option<NodeId>,
 }
 

@@ -38,7 +38,7 @@ pub(super) struct Patience {
     pub(super) bytes_max: usize,
 }
 
-/// The copies of this node's sessions.
+/// The replicas of this node's sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct CopiesStatus {
     /// `sessions.copies`.
@@ -49,7 +49,7 @@ pub struct CopiesStatus {
     pub sessions: i64,
     /// This node's delayed messages.
     pub delayed: i64,
-    /// Silent nodes whose sessions this node keeps for an adoption. It may have their last copy.
+    /// Unresponsive nodes whose sessions this node keeps for a failover. It may have their last replica.
     pub adopting: usize,
     /// The standbys.
     pub standbys: Vec<StandbyStatus>,

@@ -47,7 +47,7 @@ pub struct MessageVerdict {
     pub refused: Option<&'static str>,
     /// The subscribers by state, including those that are not listed.
     pub counts: CopyCounts,
-    /// Whether every node on its way still has its records. Otherwise further clients may have it, or may have lost it.
+    /// Whether every node on its way still has its records. Otherwise other clients may have it, or may have lost it.
     pub complete: bool,
     /// Whether subscribers are left out because there are too many.
     pub truncated: bool,

@@ -10,7 +10,7 @@ use super::millis;
 use crate::black_box::Step;
 use crate::black_box::records::{CopyRecord, NodeRecords, TimedStep};
 
-/// The state of a copy, from the worst to the best.
+/// The state of a delivery, from the worst to the best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum CopyState {
@@ -31,7 +31,7 @@ pub enum CopyState {
 /// The fate of a message for one subscriber.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct SubscriberVerdict {
-    /// The Client Identifier; the filter of a shared subscription if no member got a copy.
+    /// The Client Identifier; the filter of a shared subscription if no member got the message.
     pub client: String,
     /// The node of the deciding step.
     pub node: String,
@@ -39,10 +39,10 @@ pub struct SubscriberVerdict {
     pub node_id: String,
     /// The state.
     pub state: CopyState,
-    /// `queued` or `unacknowledged` for a waiting copy; the reason of a drop; `rejected` for an acknowledgement with an
+    /// `queued` or `unacknowledged` for a pending delivery; the reason of a drop; `rejected` for an acknowledgement with an
     /// error code; otherwise null.
     pub reason: Option<&'static str>,
-    /// Whether the copy may have reached the client.
+    /// Whether the delivery may have reached the client.
     pub was_sent: bool,
     /// The time of the deciding step, in milliseconds since 1970.
     pub at_ms: f64,
@@ -52,7 +52,7 @@ pub struct SubscriberVerdict {
     pub steps: Vec<CopyStep>,
 }
 
-/// One step of a copy.
+/// One step of a delivery.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct CopyStep {
     /// The node's name.

@@ -41,7 +41,10 @@ fn logs_in(node: &Node, user: &str, password: &str) -> bool {
 /// Whether a client with the password `feather` gets each of the subscriptions.
 fn may<const N: usize>(node: &Node, client: &str, user: &str, filters: [&str; N]) -> [bool; N] {
     let mut client = Client::connect(node.mqtt(), &login(client, user, "feather"));
-    filters.map(|filter| client.try_subscribe(filter, 0) != NOT_AUTHORIZED)
+    let verdicts = filters.map(|filter| client.try_subscribe(filter, 0) != NOT_AUTHORIZED);
+    // The client ID belongs to this user until the node has closed the connection.
+    client.disconnect();
+    verdicts
 }
 
 fn column(node: &Node, listing: &str, field: &str) -> Vec<String> {

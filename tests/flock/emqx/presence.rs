@@ -218,6 +218,10 @@ fn clients_that_move_during_a_pause_of_any_length_have_their_events_in_order() {
         });
         let mut events = vec![Vec::new(); 8];
         while let Some(message) = watcher.message(Duration::from_secs(4)) {
+            // The watcher's own event can be published after its SUBSCRIBE.
+            if message.topic.ends_with("/watcher/connected") {
+                continue;
+            }
             let levels = Vec::from_iter(message.topic.split('/'));
             events[levels[4][1..].parse::<usize>().unwrap()].push(format!("{} {}", levels[2], levels[5]));
         }

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import NamedTuple
 
+from tests.harness.checks import wait
 from tests.system.plant.network import between, filtering
 from tests.system.plant.site import Member, Site
 
@@ -26,11 +27,14 @@ def power_loss(_: Site, node: Member) -> Iterator[None]:
 
 
 @contextmanager
-def disk_loss(_: Site, node: Member) -> Iterator[None]:
+def disk_loss(site: Site, node: Member) -> Iterator[None]:
+    """The node returns with a new ID, and the operator forgets the old one."""
+    old_id = node.api("cluster")["id"]
     node.kill()
     shutil.rmtree(node.data)
     yield
     node.start()
+    wait(lambda: site.nodes[0].command("cluster", "forget", old_id).returncode == 0, pause_s=1, goal="it is forgotten")
 
 
 @contextmanager

@@ -68,13 +68,13 @@ impl Kind {
     pub fn name(self) -> &'static str {
         match self {
             Self::Refused => "refused",
-            Self::CutOff => "truncated",
+            Self::CutOff => "cut off",
             Self::MessageRefused => "message refused",
             Self::SubscriptionRefused => "subscription refused",
-            Self::OddTopic => "unusual topic retained",
+            Self::OddTopic => "odd topic retained",
             Self::LargeMessage => "large message published",
             Self::Slow => "slow",
-            Self::SharedName => "its connections keep taking over from each other",
+            Self::SharedName => "its connections take the name from each other",
         }
     }
 

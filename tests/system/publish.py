@@ -14,6 +14,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from tests.harness import ROOT, script, tools
+from tests.harness.certificates import self_signed
 from tests.harness.checks import expect
 from tests.harness.ports import free_port, is_listening
 from tests.harness.process import scratch, spawn
@@ -26,8 +27,7 @@ def run(*command: str | Path) -> str:
 def start_registry(stack: ExitStack) -> str:
     """Returns the address of a registry with TLS, whose certificate the tools trust."""
     directory, port = scratch(stack), free_port()
-    request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=registry -addext subjectAltName=IP:127.0.0.1"
-    subprocess.run(f"{request} -keyout key -out crt".split(), cwd=directory, check=True, capture_output=True)
+    self_signed(directory / "key", directory / "crt", "registry", "IP:127.0.0.1")
     http = {"addr": f"127.0.0.1:{port}", "tls": {"certificate": "crt", "key": "key"}}
     config = {"version": 0.1, "storage": {"filesystem": {"rootdirectory": str(directory / "data")}}, "http": http}
     (directory / "config.yml").write_text(json.dumps(config))

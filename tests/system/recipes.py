@@ -17,6 +17,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from tests.harness import ROOT, TIMEOUT_S, mqtt, script, tools
+from tests.harness.certificates import self_signed
 from tests.harness.checks import expect, wait
 from tests.harness.client import dial, expect_bytes
 from tests.harness.node import start_node
@@ -56,8 +57,7 @@ class Machine:
         server.wait_until(lambda: is_listening(port))
 
     def certify(self, key: str, certificate: str, name: str, alternative: str) -> None:
-        request = f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={name} -addext subjectAltName={alternative}"
-        self.run(f"{request} -keyout {key} -out {certificate}")
+        self_signed(self.root / self.local(key), self.root / self.local(certificate), name, alternative)
 
 
 def fenced(language: str) -> list[str]:

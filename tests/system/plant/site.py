@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.harness import web
+from tests.harness.certificates import P256, self_signed
 from tests.harness.client import Client, Refused, dial
 from tests.harness.ports import free_port, is_listening
 from tests.harness.process import Process, spawn
@@ -149,9 +150,7 @@ class Site:
         (directory / "secret").write_text(secrets.token_hex(32))
         (directory / "secret").chmod(0o600)
         names = ",".join(f"IP:{it}" for it in ["127.0.0.1", *(node.address for node in self.nodes)])
-        request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 -subj /CN=site"
-        request += f" -addext subjectAltName={names} -keyout site.key -out site.crt"
-        subprocess.run(request.split(), cwd=directory, check=True, capture_output=True)
+        self_signed(directory / "site.key", directory / "site.crt", "site", names, P256, days=365)
         (directory / "site.pem").write_text((directory / "site.crt").read_text() + (directory / "site.key").read_text())
         self.tls = ssl.create_default_context(cafile=directory / "site.crt")
         self.token = self.run("passwd", f"{directory}/api-users", "cli", "--role", "operator", "--token").stdout.strip()

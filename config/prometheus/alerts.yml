@@ -165,7 +165,7 @@ groups:
           summary: >-
             {{ $labels.instance }} is dropping messages ({{ $labels.reason }}).
           remedy: >-
-            See docs/alarms.md for the reason. For queue_full, `flockmq sessions` shows the full queues; raise mqtt.max_queue or
+            The manual's page on alarms explains the reason. For queue_full, `flockmq sessions` shows the full queues; raise mqtt.max_queue or
             speed up the client.
 
       - alert: FlockmqDeadLetters
@@ -256,7 +256,7 @@ groups:
           severity: critical
         annotations:
           summary: >-
-            {{ $labels.instance }} cannot reach the identity source {{ $labels.source }}.
+            {{ $labels.instance }} cannot reach the auth source {{ $labels.source }}.
           remedy: >-
             Restore the source. `flockmq auth status` shows the cause.
 

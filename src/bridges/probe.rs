@@ -129,7 +129,7 @@ pub(crate) async fn check(
                 }
             };
             checks.push(async move {
-                let failed = |it: ProbeFailure| format!("the step {} failed: {}", it.step.name(), it.cause);
+                let failed = |it: ProbeFailure| format!("the {} step failed: {}", it.step.name(), it.cause);
                 let outcome = within(limit, attempt).await.and_then(|it| it.map_err(failed));
                 ServerCheck {
                     bridge: settings.name.clone(),

@@ -313,6 +313,10 @@ pub(super) async fn ask(
             AskError::Connect(error) => format!(
                 "cannot reach a node at {address}: {error}; is it running? Use --node HOST:PORT for another node"
             ),
+            // rustls reports a self-signed certificate by this name if it is marked as a CA.
+            AskError::Tls(error) if error.to_string().contains("CaUsedAsEndEntity") => {
+                format!("the certificate of {address} is self-signed: pass it with --cafile FILE")
+            }
             AskError::Tls(error) => format!(
                 "no TLS connection to {address}: {error}; the node needs [http.tls], --cafile FILE must be its CA, \
                  and --node needs a name that is in its certificate"

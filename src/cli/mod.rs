@@ -236,8 +236,10 @@ fn not_understood(error: &clap::Error) -> ExitCode {
 fn usage_error(rendered: &str) -> String {
     let lines = rendered.lines().map(str::trim).filter(|line| !line.is_empty());
     let is_advice = |line: &str| line.starts_with("Usage:") || line.starts_with("For more information");
-    let said: Vec<&str> = lines.take_while(|line| !is_advice(line)).collect();
-    let said = said.join(" ");
+    // clap suggests passing an unknown flag as a value, which is rarely what was meant.
+    let is_wanted = |line: &&str| !line.starts_with("tip: to pass");
+    let said: Vec<&str> = lines.take_while(|line| !is_advice(line)).filter(is_wanted).collect();
+    let said = said.join(" ").replace(" tip: ", "; ");
     format!("{}; see --help", said.strip_prefix("error: ").unwrap_or(&said).trim_end_matches('.'))
 }
 
@@ -295,7 +297,8 @@ mod tests {
             }
         };
         check(&["flockmq", "serve", "--confg", "x"], &["--confg", "--config", "; see --help"]);
-        check(&["flockmq", "sreve"], &["sreve", "serve"]);
+        check(&["flockmq", "sreve"], &["'sreve'; ", "serve"]);
+        check(&["flockmq", "check-config", "--config"], &["'--config' found; see --help"]);
         check(&["flockmq", "pub", "-m", "x"], &["--topic"]);
         check(&["flockmq", "pub", "-t", "a", "-m", "x", "-q", "3"], &["3", "--qos"]);
         check(&["flockmq", "pub", "-t", "a"], &["--message"]);

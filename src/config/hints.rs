@@ -113,6 +113,8 @@ pub(super) fn counterpart(section: &str, key: &str) -> Option<&'static str> {
         ("cluster.k8s", "apiserver") => "cluster.k8s.server",
         ("cluster.mcast", "addr" | "ports") => r#"cluster.node_address = ["mcast:ADDRESS:PORT"]"#,
         ("cluster.mcast", "iface") => "cluster.mcast.interface",
+        ("mqtt", "max_queued_messages" | "max_mqueue_len") => "mqtt.max_queue",
+        ("mqtt", "max_inflight_messages") => "mqtt.max_inflight",
         _ => return None,
     })
 }

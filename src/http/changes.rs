@@ -393,9 +393,8 @@ fn check_can_drain(state: &State, cluster: &Cluster) -> Result<(), String> {
 pub(super) fn check_majority_survives_stop(state: &State) -> Result<(), String> {
     match state.cluster.as_ref().and_then(|it| it.standby().majority()) {
         Some(majority) if !majority.survives_stop => Err(format!(
-            "the other nodes would lose their majority, since only {} of {} members are reachable, and exactly \
-             half is enough only with the lowest node id: start the nodes that `flockmq cluster status` shows as down, \
-             or remove them with `flockmq cluster forget`",
+            "the other nodes would lose their majority, since only {} of {} members are reachable: start the \
+             nodes that `flockmq cluster status` shows as down, or remove them with `flockmq cluster forget`",
             majority.reachable, majority.members
         )),
         _ => Ok(()),

@@ -170,7 +170,7 @@ fn trouble(state: &State, id: &str, has_session: bool) -> Option<Value> {
     let (node, remedy) = (&state.identity.name, remedy(reason));
     let ago = humantime::format_duration(Duration::from_secs(seconds_ago));
     let because = if detail.is_empty() { reason.to_owned() } else { format!("{reason} ({detail})") };
-    let mut text = format!("{subject}{} {ago} ago on {node}: {because}", kind.name());
+    let mut text = format!("{subject}{} {ago} ago on {node}: {because}", kind.phrase());
     if !remedy.is_empty() {
         text.extend([": ", remedy]);
     }

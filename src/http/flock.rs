@@ -262,7 +262,8 @@ impl Found {
         if unreachable.is_empty() {
             let told: Vec<String> =
                 troubles.iter().filter_map(|it| it["text"].as_str().map(str::to_owned)).collect();
-            let told = if told.is_empty() { String::new() } else { format!("; {}", told.join("; ")) };
+            let told =
+                if told.is_empty() { String::new() } else { format!("; last incident: {}", told.join("; ")) };
             let mut answer = json!({ "error": format!("there is no {thing}{told}"), UNKNOWN: true });
             if !troubles.is_empty() {
                 answer[TROUBLES] = troubles.into();

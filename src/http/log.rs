@@ -186,7 +186,7 @@ fn answer(state: &State, own: Option<LogOfNode>, replies: (Vec<Reply>, Vec<Unrea
     let (nodes, unreachable) =
         rows_by_node(own.map(|own| json!(own)), replies, "show or change its log level");
     let (id, name) = (state.identity.id, state.identity.name.clone());
-    Json(LogLevels { id, name, nodes, modules: levels::MODULES.to_vec(), unreachable })
+    Json(LogLevels { id, name, nodes, modules: levels::modules(), unreachable })
 }
 
 /// Ends each override when its time is over, until the node stops.

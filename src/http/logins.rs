@@ -301,7 +301,7 @@ impl IntoResponse for Denial {
         match self {
             Self::Missing => challenge(
                 basic,
-                "this node needs a login: a user of http.users_file (--user NAME) or a token (--token-file FILE)",
+                "this node needs a login: a user of http.users_file (--login NAME) or a token (--token-file FILE)",
             ),
             Self::WrongToken => challenge("Bearer", "the token does not match http.token_file"),
             Self::WrongKey => challenge("Bearer", "the API key is unknown, revoked or expired"),

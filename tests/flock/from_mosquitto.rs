@@ -240,10 +240,7 @@ fn the_page_works_as_printed() {
     terminal.run(&directory);
     let node = machine.start_node(&take_over);
     assert!(!is_running(&mut mosquitto));
-    assert_has(
-        &terminal.read("new.log"),
-        "imported 1 retained messages, 1 sessions, 1 subscriptions, 1 queued",
-    );
+    assert_has(&terminal.read("new.log"), "imported 1 retained message, 1 session, 1 subscription, 1 queued");
     machine.stop(node);
 
     let waiting = "get -p PORT1 -u bob -P secret -c -i reader -t none -C 1 => lamp=on ok";

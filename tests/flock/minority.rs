@@ -174,7 +174,7 @@ fn node_on_which_the_majority_depends_is_neither_drained_nor_restarted() {
         let is_refused = |it: &Result<_, String>| it.as_ref().is_err_and(|error| error.contains(reason));
         _ = wait_until(reason, PATIENCE, || cluster_command(node, command), is_refused);
     }
-    assert!(json(node, "/api/v1/doctor")["findings"].to_string().contains("would end the majority"));
+    assert!(json(node, "/api/v1/doctor")["findings"].to_string().contains("the others have no majority"));
     cluster_command(node, &["forget", &names[0]]).unwrap();
     wait_for("a restart is allowed", PATIENCE, || cluster_command(node, &["restart", "--dry-run"]).ok());
 }

@@ -289,7 +289,7 @@ fn clients_of_comqtt_find_their_sessions_queues_and_retained_messages() {
         check_command(&import, false, &["no comqtt data"]);
         fill_as_comqtt(&redis, is_cluster, &ids);
         let report = [
-            "1 retained messages, 1 sessions, 1 subscriptions",
+            "1 retained message, 1 session, 1 subscription",
             "1 expired",
             "1 Wills",
             "1 malformed",

@@ -122,7 +122,7 @@ fn doctor_probes_sources_and_bridges_and_notes_dead_letters() {
     let expected = [
         ("critical source", "away is failing: cannot connect"),
         ("critical source", "jwt is failing: jwks_url: the status is 401"),
-        ("warning bridge", "the step login failed: HTTP 401"),
+        ("warning bridge", "the login step failed: HTTP 401"),
         ("warning bridge", &format!("cloud cannot use 127.0.0.1:{closed}")),
         ("note dead_letter", warning),
     ];

@@ -138,7 +138,7 @@ def check_single_sign_on(machine: Machine, program: str) -> None:
     machine.save("node.toml", f'[[listener]]\nbind = "127.0.0.1:1999"\n[http]\n{http}{tls}')
     machine.serve(f"{program} serve --config node.toml", 8080)
     machine.env |= {"FLOCKMQ_TOKEN_FILE": "cli.token", "FLOCKMQ_HTTP_CAFILE": "etc/nginx/flockmq-http.crt"}
-    machine.run("flockmq cluster wait --ready\n" + commands("flockmq keys create"))
+    machine.run("flockmq cluster wait --ready\n" + commands("umask"))
 
     provider, server = oidc.Provider(machine.stack), fenced("nginx")[0]
     flags = " ".join(re.findall(r"`(--[\w=-]+)`", PAGE[PAGE.index("Run oauth2-proxy") :]))

@@ -33,7 +33,7 @@ pub(super) fn check_empty(parts: &Parts, registry: &AccessRegistry, at: Moment) 
     match found.is_empty() {
         true => Ok(()),
         false => {
-            Err(format!("it is not empty, but has {}; a restore needs an empty cluster", found.join(", ")))
+            Err(format!("it is not empty: it has {}; a restore needs an empty cluster", found.join(", ")))
         }
     }
 }

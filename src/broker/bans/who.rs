@@ -51,7 +51,9 @@ impl Banned {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BannedError {
     /// The text has none of the known forms.
-    #[error("expected client:ID, user:NAME, address:ADDRESS, client-of:USER:ID or client-at:ADDRESS:ID")]
+    #[error(
+        "expected a prefix, as in client:ID, user:NAME, address:ADDRESS, client-of:USER:ID or client-at:ADDRESS:ID"
+    )]
     Form,
     /// The text after `address:` is not an address or network.
     #[error("expected an IP address such as 10.0.0.7, or a network such as 10.0.0.0/8")]

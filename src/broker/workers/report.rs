@@ -156,7 +156,7 @@ impl Workers {
             fill_percent: bridge.map_or(0, |it| it.fill_percent(session)),
             oldest_seconds: oldest_ns.map_or(0, |ns| clock::unix_ms().saturating_sub(ns / 1_000_000) / 1_000),
             last_error: status.map_or_else(
-                || Some("the configuration of its node lacks this worker".to_owned()),
+                || Some("this worker is no longer configured on its node".to_owned()),
                 |it| it.last_error,
             ),
         }

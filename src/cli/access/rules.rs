@@ -182,7 +182,8 @@ fn show(answer: &Value) -> Result<(), Failure> {
     let acl_file = if answer["acl_file"] == true { " and auth.acl_file" } else { "" };
     let (configured, no_match) = (&answer["file_rules"], text(&answer["no_match"]));
     complain(&format!(
-        "then this node checks {configured} of [[auth.rule]]{acl_file}; without a match: {no_match}"
+        "this node then checks its own [[auth.rule]] sections ({configured}){acl_file}; if no rule matches, the result \
+         is {no_match}"
     ));
     Ok(())
 }

@@ -42,7 +42,7 @@ pub(super) fn list(arguments: &Arguments, name: &str, limit: u16) -> Result<(), 
         return say_json(&value);
     }
     let Listing { messages, total, unreachable } = parse(&address, value)?;
-    let (shown, header) = (messages.len(), ["id", "age", "way", "client", "topic", "payload", "error"]);
+    let (shown, header) = (messages.len(), ["id", "age", "direction", "client", "topic", "payload", "error"]);
     say_list(&header, messages.into_iter().map(row).collect(), "there are no dead letters")?;
     if shown < total {
         say(format!("These are the oldest {shown} of {total}."))?;

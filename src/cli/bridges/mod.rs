@@ -161,7 +161,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             order(arguments, bridge, "retry", detail, |count| format!("retries {count} of its dead letters"))
         }
         Some(Command::Skip(bridge)) => order(arguments, bridge, "skip", None, |_| {
-            "dead-letters the messages that are failing".to_owned()
+            "will dead-letter the messages that are failing".to_owned()
         }),
         Some(Command::Unpin(bridge)) => {
             order(arguments, bridge, "unpin", None, |_| "is rebalanced automatically".to_owned())

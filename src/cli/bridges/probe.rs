@@ -66,7 +66,7 @@ pub(super) fn run(arguments: &Arguments, target: &Target, as_json: bool) -> Resu
     };
     let failure = report.steps.iter().find_map(|it| {
         let place = it.server.as_ref().map(|server| format!(" at {server}")).unwrap_or_default();
-        Some(format!("the step {} failed{place}: {}", it.step, it.error.as_ref()?))
+        Some(format!("the {} step failed{place}: {}", it.step, it.error.as_ref()?))
     });
     if as_json {
         let record: Value = report.record.into_iter().collect();

@@ -79,8 +79,9 @@ async fn diagnose(target: &Target, bundle: Option<&mut Bundle>) -> Diagnosis {
     }
     let mut findings = examine_without_node(config.as_ref()).await;
     let text = format!("Only this machine was checked: {reason}.");
-    let remedy = "Start the node, or give its address with --node and a login if it needs one. With --config FILE, \
-                  its configuration, disk, certificates and seeds are checked without it.";
+    let remedy = "If the node is starting, try again when it is ready. Otherwise start it, or give its address with \
+                  --node and a login if it needs one. With --config FILE, its configuration, disk, certificates and \
+                  seeds are checked without it.";
     findings.push(Finding::new("node", Severity::Critical, text, remedy));
     Diagnosis::new(Vec::new(), findings)
 }

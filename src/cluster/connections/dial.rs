@@ -145,7 +145,7 @@ async fn run_connection(
     };
     let error = tokio::select! {
         biased;
-        () = life.cancelled() => return "the peer's incarnation ended".to_owned(),
+        () = life.cancelled() => return "one of the two nodes stopped, restarted or was declared down".to_owned(),
         error = ended => error,
         error = lease.hold_dialed(&connections.context, address) => error,
     };

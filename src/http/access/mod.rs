@@ -174,7 +174,7 @@ fn obstacle(peer: &NodeStatus, confirmation: Confirmation) -> Option<String> {
         (Confirmation::Awaited, "down") => "it is down, and gets the change when it returns".to_owned(),
         (Confirmation::Awaited, "left") => "it has left, and gets the change if it returns".to_owned(),
         (Confirmation::Awaited, _) => format!(
-            "it did not confirm within {} s: it is slow, is unreachable or cannot write, and gets the change later",
+            "it did not confirm within {} s, and gets the change when it is reachable and can write",
             CONFIRMATION_TIME_MAX.as_secs()
         ),
     })

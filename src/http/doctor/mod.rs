@@ -213,10 +213,10 @@ fn examine_minority_wait(state: &State) -> Option<Finding> {
 fn examine_majority(state: &State) -> Option<Finding> {
     let majority = state.cluster.as_ref()?.standby().majority().filter(|it| !it.survives_loss)?;
     let text = format!(
-        "This node's failure would end the majority: {} of {} members are reachable.",
+        "If this node fails, the others have no majority and stop serving: {} of {} members are reachable.",
         majority.reachable, majority.members
     );
-    let remedy = "Run at least three nodes, and remove lost ones with `flockmq cluster forget`.";
+    let remedy = "Keep at least three nodes running, and remove lost ones with `flockmq cluster forget`.";
     Some(Finding::new("majority", Severity::Warning, text, remedy))
 }
 

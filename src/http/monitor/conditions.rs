@@ -316,7 +316,7 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
             }
             _ => format!("{name} may have the last replica of an unresponsive node's sessions."),
         };
-        let remedy = "Do not stop another node. Bring the missing one back, start a new one, or give the others more \
+        let remedy = "Do not stop another node. Start the missing node or a new one, or give the others more \
              disk space or a higher `sessions.max_copy_bytes`.";
         found.push(Condition::warning("copies_below", own, text, remedy).after(SETTLING));
     }
@@ -459,8 +459,9 @@ fn of_bridge(
             worker.last_error.as_deref().unwrap_or("it has not connected yet")
         );
         let remedy = format!(
-            "Its messages are being queued. `flockmq bridges test {name}` shows the cause; add `--config FILE` if it \
-             is defined in a file."
+            "Its messages are being queued. `flockmq bridges test {name}` checks the connection; add `--config FILE` \
+             if the bridge is defined in a file. If that passes, read the target's log. `flockmq bridges skip {name}` \
+             dead-letters the messages that are failing."
         );
         found.push(
             Condition::warning("bridge_down", own, text, remedy).about(name).critical().after(SETTLING),

@@ -45,8 +45,15 @@ pub struct Tally {
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { retained, sessions, subscriptions, waiting, expired, qos_0, invalid } = *self;
-        write!(f, "{retained} retained messages, {sessions} sessions, ")?;
-        write!(f, "{subscriptions} subscriptions, {waiting} queued messages")?;
+        let counts = [
+            (retained, "retained message"),
+            (sessions, "session"),
+            (subscriptions, "subscription"),
+            (waiting, "queued message"),
+        ];
+        let counts =
+            counts.map(|(count, noun)| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }));
+        f.write_str(&counts.join(", "))?;
         let left_out =
             [(expired, "expired entries"), (qos_0, "QoS 0 messages"), (invalid, "invalid entries")];
         left_out

@@ -63,7 +63,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// A short human-readable name.
+    /// The value of the JSON field `kind`, on which programs match.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -75,6 +75,18 @@ impl Kind {
             Self::LargeMessage => "large message published",
             Self::Slow => "slow",
             Self::SharedName => "its connections take the name from each other",
+        }
+    }
+
+    /// Completes "the client's last incident: …".
+    #[doc(hidden)]
+    #[must_use]
+    pub fn phrase(self) -> &'static str {
+        match self {
+            Self::CutOff => "disconnected by the broker",
+            Self::OddTopic => "unusual topic retained",
+            Self::SharedName => "taken over repeatedly",
+            _ => self.name(),
         }
     }
 
@@ -351,6 +363,12 @@ mod tests {
 
     fn who(client: &str) -> Who<'_> {
         Who { client, user: Some("fin"), address: None }
+    }
+
+    #[test]
+    fn kinds_keep_their_released_json_values() {
+        let names = [Kind::CutOff, Kind::OddTopic, Kind::SharedName].map(Kind::name);
+        assert_eq!(names, ["cut off", "odd topic retained", "its connections take the name from each other"]);
     }
 
     #[test]

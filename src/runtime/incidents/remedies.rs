@@ -16,8 +16,8 @@ pub fn remedy(reason: &str) -> &'static str {
         "UnsupportedProtocolVersion" => "set the client to MQTT 3.1, 3.1.1 or 5.0",
         "BadAuthenticationMethod" => "use a user name and a password, or SCRAM-SHA-256",
         "NotAuthorized" => {
-            "the user or the request is not allowed: `flockmq users` lists users, `flockmq explain` shows the ACL \
-             rule; a filter that covers a denied topic needs auth.subscribe = filter"
+            "`flockmq users` lists the users, and `flockmq auth try --user USER --topic TOPIC` shows the deciding ACL \
+             rule; a subscription whose filter covers a denied topic needs auth.subscribe = filter"
         }
         "shared_name" => "give each device a unique client ID",
         "Banned" => "`flockmq bans` lists and removes bans",

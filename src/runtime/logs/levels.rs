@@ -1,6 +1,6 @@
 //! The levels of the log: `log.level`, and the overrides that operators lay over it for a while.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::Instant;
 
@@ -8,9 +8,11 @@ use parking_lot::{Mutex, MutexGuard};
 
 /// The levels, from silent to verbose.
 pub const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
-/// The modules of FlockMQ that write to the log.
+/// Modules of FlockMQ that write to the log; [`modules`] returns all of them.
 pub const MODULES: [&str; 11] =
     ["auth", "broker", "cli", "cluster", "http", "incidents", "node", "server", "storage", "tasks", "tls"];
+/// The length of [`MODULES`] is part of its released type, so the rest is listed here.
+const MORE_MODULES: [&str; 3] = ["bridges", "databases", "redis_store"];
 /// The libraries that write to the log.
 const LIBRARIES: [&str; 4] = ["chitchat", "fjall", "lsm_tree", "openraft"];
 
@@ -58,6 +60,13 @@ pub fn level(text: &str) -> Result<&'static str, String> {
     known.ok_or_else(|| format!("unknown level {text:?}; the levels are: {}", LEVELS.join(", ")))
 }
 
+/// Returns the modules of FlockMQ that write to the log, in alphabetical order.
+#[doc(hidden)]
+#[must_use]
+pub fn modules() -> Vec<&'static str> {
+    BTreeSet::from_iter(MODULES.into_iter().chain(MORE_MODULES)).into_iter().collect()
+}
+
 /// Checks the name of a module, such as `cluster` or `flockmq::cluster::raft`, and returns its full path.
 ///
 /// # Errors
@@ -69,10 +78,10 @@ pub fn module(text: &str) -> Result<String, String> {
     };
     let is_path = text.len() <= MODULE_BYTES_MAX && path.split("::").all(is_name);
     match path.split("::").next().unwrap_or_default() {
-        first if is_path && MODULES.contains(&first) => Ok(format!("flockmq::{path}")),
+        first if is_path && modules().contains(&first) => Ok(format!("flockmq::{path}")),
         first if is_path && LIBRARIES.contains(&first) => Ok(path.to_owned()),
         "audit" => Err("the level of the audit log is set only in log.level".to_owned()),
-        _ => Err(format!("unknown module {text:?}; the modules are: {}", MODULES.join(", "))),
+        _ => Err(format!("unknown module {text:?}; the modules are: {}", modules().join(", "))),
     }
 }
 
@@ -194,6 +203,7 @@ mod tests {
     fn a_module_name_cannot_add_directives() {
         assert_eq!(module("cluster::raft").as_deref(), Ok("flockmq::cluster::raft"));
         assert_eq!(module("flockmq::http").as_deref(), Ok("flockmq::http"));
+        assert_eq!(module("bridges::health").as_deref(), Ok("flockmq::bridges::health"));
         assert_eq!(module("openraft").as_deref(), Ok("openraft"));
         for wrong in
             ["", "clutser", "audit", "flockmq", "cluster::", "cluster::a,flockmq::audit", "cluster::a[b]"]

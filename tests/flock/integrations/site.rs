@@ -91,7 +91,7 @@ pub(super) fn check_probes(door: &Door, config: &str, arguments: &[&str], cases:
     for [right, wrong, step, words] in cases {
         let (has_passed, output) = probe(door, &config.replace(right, wrong), arguments);
         let verdict = output.lines().last().unwrap_or_default();
-        let is_named = verdict.contains(&format!("the step {step} ")) && verdict.contains(words);
+        let is_named = verdict.contains(&format!("the {step} step ")) && verdict.contains(words);
         assert!(!has_passed && is_named && !output.contains("s3cret"), "{wrong}: {output}");
     }
 }

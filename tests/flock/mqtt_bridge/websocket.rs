@@ -27,7 +27,7 @@ fn both_directions_work_over_websocket() {
     for (url, cause) in [(format!("{of_node}/other?s3cret"), "404"), (hub.at.to_string(), "mqtt://")] {
         hub.terminal.save("node.toml", &bridge(hub.at, &format!("servers = ['ws://{url}']\n{UP_AND_DOWN}")));
         let verdict = hub.terminal.fail("flockmq bridges test hub --config node.toml");
-        assert_has(&verdict, "the step WebSocket ");
+        assert_has(&verdict, "the WebSocket step ");
         assert!(verdict.contains(cause) && !verdict.contains("s3cret"), "{verdict}");
     }
 }

@@ -48,7 +48,7 @@ pub enum ForgetError {
     #[error("{0} is the queried node, and cannot forget itself; use leave instead")]
     Own(String),
     /// The node is not down.
-    #[error("{name} is {state}, not down: stop it first, or use force")]
+    #[error("{name} is {state}, not down: stop it first, or use --force")]
     Alive {
         /// The node's name.
         name: String,

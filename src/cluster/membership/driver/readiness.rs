@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use flockmq_runtime::net::clock::{now, unix_ms};
-use flockmq_runtime::{error, warn};
+use flockmq_runtime::warn;
 
 use super::MembershipDriver;
 use crate::membership::frame::FEATURE_PAST;
@@ -144,7 +144,11 @@ impl MembershipDriver {
     pub(crate) fn start_anew(&self, renewal: Renewal) {
         let is_first = self.renewal.send_if_modified(|known| known.replace(renewal).is_none());
         if is_first {
-            error!(?renewal, "this node is restarting to rejoin its cluster");
+            let reason = match renewal {
+                Renewal::LaterLife { .. } => "its peers have declared it down",
+                Renewal::OtherNode { .. } => "another running node has its node ID",
+            };
+            warn!(reason, "this node is restarting automatically to rejoin its cluster");
         }
     }
 

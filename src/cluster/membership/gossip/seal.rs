@@ -61,7 +61,7 @@ pub enum Refused {
     #[error("unknown version")]
     Version,
     /// Not sealed with this cluster's key, or altered on the way.
-    #[error("not encrypted with the cluster's key")]
+    #[error("not encrypted with the cluster's key: give all nodes the same cluster.secret and cluster.name")]
     Unsealed,
     /// Seen before, or too old to tell.
     #[error("replayed")]

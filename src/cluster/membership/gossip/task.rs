@@ -28,8 +28,7 @@ use crate::seed_list::SeedList;
 const GRACES_BEFORE_WARNING: u32 = 30;
 
 /// The reason for which a node is not ready after a stop of its whole flock.
-pub const LAST_PEERS_OBSTACLE: &str =
-    "the peers from this node's last run may have newer sessions: waiting up to 30 s for them";
+pub const LAST_PEERS_OBSTACLE: &str = "this node is starting, and waits up to 30 s for the peers from its last run, which may have newer sessions";
 
 /// Maximum number of changes in one gossiped delta; each takes at least 3 bytes.
 const CHANGES_PER_DELTA_MAX: usize = RECENT_BYTES_MAX / 3;

@@ -157,7 +157,7 @@ impl Adopter {
             owner = self.context.name_of(owner.0),
             sessions,
             delayed = delayed.len(),
-            "failover started: taking over the sessions of a failed node"
+            "failover started: taking over the sessions of a node that has failed or left"
         );
         let ticket = host.begin_adoption(owner.0, seq, delayed);
         let (missing, delayed_through) = (replica.missing(), replica.delayed_through());

@@ -210,8 +210,8 @@ impl Resumption {
                 warn!(
                     adopter = self.context.name_of(seal.adopter),
                     %reason,
-                    "this node is restarting because it was fenced, and cannot tell which work the new owner of its \
-                     sessions has done"
+                    "this node is restarting because it was fenced: its sessions failed over while it was \
+                     unresponsive"
                 );
                 self.is_superseded.store(true, Ordering::Release);
                 host.and_then(|host| host.log()).inspect(|log| log.on_superseded(seal.position.seq));

@@ -150,7 +150,7 @@ fn messages_that_a_node_cannot_keep_are_counted() {
     for (key, qos) in [(1, 1), (1, 0), (2, 1), (6, 1)] {
         file.delivery("c", key, 1, [qos, QUEUED, 1]);
     }
-    let expected = "1 retained messages, 1 sessions, 0 subscriptions, 1 queued messages; 1 expired entries \
+    let expected = "1 retained message, 1 session, 0 subscriptions, 1 queued message; 1 expired entries \
      skipped; 1 QoS 0 messages skipped; 3 invalid entries skipped";
     assert_eq!(file.import(None).0.to_string(), expected);
 }

@@ -4,11 +4,13 @@ import os
 import shutil
 import subprocess
 import sys
+from pathlib import Path
+from typing import NoReturn
 
 from tests.harness import ROOT
 
 
-def skip(reason: str) -> None:
+def skip(reason: str) -> NoReturn:
     print(f"SKIPPED: {reason}")
     sys.exit(0)
 
@@ -22,16 +24,17 @@ def need_debian(program: str, package: str) -> None:
     subprocess.run(install, check=True, env=os.environ | {"DEBIAN_FRONTEND": "noninteractive"})
 
 
-def need_conda(program: str, package: str) -> None:
-    """Installs the package from conda-forge below target/tools, and adds it to PATH."""
-    prefix = ROOT / "target/tools" / package.replace("=", "-")
+def need_conda(program: str, *packages: str) -> Path:
+    """Installs the packages from conda-forge below target/tools, and returns the directory that it adds to PATH."""
+    prefix = ROOT / "target/tools" / packages[0].replace("=", "-")
     os.environ["PATH"] = f"{prefix}/bin:{os.environ['PATH']}"
     if (prefix / "bin" / program).exists():
-        return
+        return prefix / "bin"
     if not (installer := shutil.which("micromamba") or shutil.which("conda")):
-        return skip(f"{program} comes from conda-forge, and neither micromamba nor conda is installed")
+        skip(f"{program} comes from conda-forge, and neither micromamba nor conda is installed")
     options = ["--yes", "--quiet", "--prefix", str(prefix), "--override-channels", "-c", "conda-forge"]
-    subprocess.run([installer, "create", *options, package], check=True)
+    subprocess.run([installer, "create", *options, *packages], check=True)
+    return prefix / "bin"
 
 
 def isolate(*namespaces: str) -> None:
@@ -43,5 +46,5 @@ def isolate(*namespaces: str) -> None:
     else:
         # No proxy is reachable from there, and no setting of the caller's nodes applies.
         env = {key: value for key, value in os.environ.items() if not key.lower().endswith("_proxy")}
-        env = {key: value for key, value in env.items() if not key.startswith("FLOCKMQ")} | {"IS_ISOLATED": "1"}
+        env = {key: value for key, value in env.items() if not key.startswith("FLOCKMQ_")} | {"IS_ISOLATED": "1"}
         os.execvpe("unshare", ["unshare", *namespaces, *sys.orig_argv], env)

@@ -14,7 +14,6 @@ import resource
 import signal
 import socket
 import socketserver
-import subprocess
 import sys
 import threading
 import time
@@ -25,7 +24,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
-from tests.harness import ROOT, mqtt, script, web
+from tests.harness import ROOT, certificates, mqtt, script, web
 from tests.harness.checks import wait
 from tests.harness.client import Client, connect, dial
 from tests.harness.mqtt import Message
@@ -166,9 +165,8 @@ class Stage:
         return client
 
     def certificate(self, days: int) -> None:
-        command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost"
-        command += f" -keyout key.pem -out cert.pem -days {days}"
-        subprocess.run(command.split(), cwd=self.directory, check=True, capture_output=True)
+        key, certificate = self.directory / "key.pem", self.directory / "cert.pem"
+        certificates.self_signed(key, certificate, "localhost", "DNS:localhost", certificates.P256, days)
 
     def tls_node(self) -> None:
         self.certificate(365)

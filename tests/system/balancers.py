@@ -5,7 +5,6 @@
 Each balancer runs with one node in a network namespace of its own, which needs root. The check takes about a minute.
 """
 
-import argparse
 import socket
 import ssl
 import subprocess
@@ -14,7 +13,7 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.harness import ROOT, mqtt, script
+from tests.harness import ROOT, certificates, mqtt, script, tools
 from tests.harness.checks import wait
 from tests.harness.client import dial, expect_bytes
 from tests.harness.node import Node, start_node
@@ -31,26 +30,23 @@ PUBLISHES_FROM_S = {"publisher": 0, "late-publisher": 14, "listener": float("inf
 
 def main() -> None:
     parser = script.parser(__doc__)
-    parser.add_argument("--inside", choices=BALANCERS, help=argparse.SUPPRESS)
+    parser.add_argument("--only", choices=BALANCERS, help="check this load balancer only")
     options = parser.parse_args()
-    if options.inside:
+    tools.need_debian("nft", "nftables")
+    if options.only:
+        tools.isolate("--net")
         with ExitStack() as stack:
-            check(stack, options.program, options.inside)
-    elif subprocess.call(["unshare", "--net", "nft", "list", "tables"], stderr=subprocess.DEVNULL):
-        print("SKIPPED the load balancers: they need nft, and root with the right to create namespaces")
+            check(stack, options.program, options.only)
     else:
-        command = ["unshare", "--net", *sys.orig_argv, "--inside"]
-        checks = [subprocess.Popen([*command, balancer]) for balancer in BALANCERS]
+        checks = [subprocess.Popen([*sys.orig_argv, "--only", balancer]) for balancer in BALANCERS]
         sys.exit(sum(process.wait() != 0 for process in checks))
 
 
 def check(stack: ExitStack, program: str, balancer: str) -> None:
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     directory = scratch(stack)
     lines = 'auth.allow_anonymous = true\nlog.level = "error"'
     node = start_node(stack, program, lines, 'proxy_protocol_from = ["127.0.0.1"]')
-    request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -keyout server.key -out server.crt"
-    subprocess.run(request.split(), cwd=directory, check=True, capture_output=True)
+    certificates.self_signed(directory / "server.key", directory / "server.crt", "localhost", "DNS:localhost")
     command = set_up_haproxy(directory, node) if balancer == "haproxy" else set_up_nginx(directory, node)
     spawn(stack, *command)
     wait(lambda: bool(stack.enter_context(connect(directory, "first"))))

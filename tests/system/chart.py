@@ -3,8 +3,8 @@
     tests/system/run chart [CASE...]
 
 The cases are values, gossip-dns, gossip-k8s, raft-dns and raft-k8s; all run by default. The program is $FLOCKMQ, or
-target/debug/flockmq. The script needs root, for namespaces from which no network can be reached. It installs its servers
-from conda-forge below target/servers/kubernetes, and leaves its logs in target/check-chart.
+target/debug/flockmq. The script needs root, for namespaces from which no network can be reached. It installs its
+servers from conda-forge below target/tools, and leaves its logs in target/check-chart.
 """
 
 import base64
@@ -12,13 +12,12 @@ import json
 import os
 import shutil
 import ssl
-import subprocess
 import sys
 import time
 from pathlib import Path
 from typing import Any
 
-from tests.harness import ROOT, script, web
+from tests.harness import ROOT, certificates, script, tools, web
 from tests.harness.checks import Failure, expect
 from tests.harness.client import Client, dial
 from tests.system.kubernetes.control_plane import PACKAGES, ControlPlane, run, wait
@@ -26,11 +25,9 @@ from tests.system.kubernetes.kubelet import Kubelet, Pod
 from tests.system.kubernetes.steady_load import PASSWORD, USER, Load
 
 CHART = ROOT / "packaging/helm/flockmq"
-SERVERS = ROOT / "target/servers/kubernetes"
 CASES = ["values", "gossip-dns", "gossip-k8s", "raft-dns", "raft-k8s"]
 # The script becomes the first process of its namespaces, so everything that it starts ends with it.
-ISOLATE = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
-IS_ISOLATED = "CHECK_CHART_IS_ISOLATED"
+NAMESPACES = ("--net", "--pid", "--mount-proc", "--kill-child")
 
 
 class Release:
@@ -182,8 +179,7 @@ def check_values(release: Release) -> None:
     """Runs one pod without a volume, with TLS, the user's own Secret, and settings in `config` and `env`."""
     check_refusals(release.plane)
     cert, key = release.plane.directory / "tls.crt", release.plane.directory / "tls.key"
-    request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=flock.test -addext subjectAltName=DNS:flock.test"
-    run("openssl", *request.split(), "-out", cert, "-keyout", key)
+    certificates.self_signed(key, cert, "flock.test", "DNS:flock.test")
     release.kubectl("create", "secret", "tls", "certificate", f"--cert={cert}", f"--key={key}")
     keys = [f"cluster-secret={os.urandom(16).hex()}", f"api-token={os.urandom(16).hex()}", "api-users="]
     release.kubectl("create", "secret", "generic", "own", *(f"--from-literal={it}" for it in keys))
@@ -210,19 +206,6 @@ def check_values(release: Release) -> None:
     print("values: as documented", flush=True)
 
 
-def isolate() -> None:
-    """Installs the servers, and runs this script again in its own namespaces. Returns only if that cannot be done."""
-    if os.geteuid() != 0 or subprocess.run([*ISOLATE, "true"], check=False, capture_output=True).returncode:
-        print("SKIPPED the Helm chart: its namespaces need root")
-        return
-    if not all((SERVERS / "bin" / name).exists() for name in ("etcd", "helm", "kubectl", "kube-apiserver")):
-        if not (installer := shutil.which("micromamba") or shutil.which("conda")):
-            print("SKIPPED the Helm chart: neither micromamba nor conda is installed")
-            return
-        run(installer, "create", "--yes", "--prefix", SERVERS, "--override-channels", "-c", "conda-forge", *PACKAGES)
-    os.execvpe(ISOLATE[0], [*ISOLATE, *sys.orig_argv], os.environ | {IS_ISOLATED: "1"})
-
-
 def main() -> None:
     parser = script.parser(__doc__, takes_program=False)
     parser.add_argument("cases", nargs="*")
@@ -232,14 +215,14 @@ def main() -> None:
     program = Path(os.environ.get("FLOCKMQ", ROOT / "target/debug/flockmq")).resolve()
     if not program.is_file():
         raise Failure(f"there is no program {program}: build it, or set FLOCKMQ")
-    if IS_ISOLATED not in os.environ or os.getpid() != 1:
-        return isolate()
+    servers = tools.need_conda("kube-apiserver", *PACKAGES)
+    tools.isolate(*NAMESPACES)
     os.umask(0o022)
     run("mount", "-t", "tmpfs", "tmpfs", "/run")
     directory = ROOT / "target/check-chart"
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
-    plane = ControlPlane(SERVERS / "bin", directory)
+    plane = ControlPlane(servers, directory)
     plane.start()
     kubelet = Kubelet(plane, program)
     for case in cases:

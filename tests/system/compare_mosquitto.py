@@ -8,7 +8,6 @@ reported as `missing`, or if it reports something for more than a third of the c
 
 from __future__ import annotations
 
-import argparse
 import itertools
 import json
 import os
@@ -17,14 +16,13 @@ import shutil
 import socket
 import ssl
 import subprocess
-import sys
 import tempfile
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from functools import cache
 from pathlib import Path
 
-from tests.harness import ROOT, TIMEOUT_S, mqtt, script, websocket
+from tests.harness import ROOT, TIMEOUT_S, mqtt, script, tools, websocket
 from tests.harness.checks import Failure
 from tests.harness.client import Client, dial
 from tests.harness.process import Process, spawn
@@ -316,14 +314,11 @@ def main() -> int:
     parser = script.parser(__doc__)
     parser.add_argument("--seeds", type=int, default=30, help="the number of configurations")
     parser.add_argument("--first", type=int, default=0, help="the first seed")
-    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
-    if not arguments.inside:
-        rights = [] if os.geteuid() == 0 else ["--map-root-user"]
-        os.execvp("unshare", ["unshare", "--net", *rights, *sys.orig_argv, "--inside"])
+    tools.isolate("--net", *([] if os.geteuid() == 0 else ["--map-root-user"]))
     failed = reported = 0
     with tempfile.TemporaryDirectory() as directory:
-        prepare = 'ip link set lo up; source "$0"; make_passwords; make_certificates; make_chains'
+        prepare = 'source "$0"; make_passwords; make_certificates; make_chains'
         subprocess.run(["bash", "-ec", prepare, FILES / "probes.bash"], cwd=directory, check=True, capture_output=True)
         for seed in range(arguments.first, arguments.first + arguments.seeds):
             os.makedirs(f"{directory}/{seed}/conf.d")

@@ -27,7 +27,7 @@ import confluent_kafka.admin  # type: ignore[import-not-found]
 import paho.mqtt.client as mqtt  # type: ignore[import-not-found, import-untyped]
 import pulsar  # type: ignore[import-not-found]
 
-from tests.harness import ROOT, TIMEOUT_S, script, web
+from tests.harness import ROOT, TIMEOUT_S, certificates, script, web
 from tests.harness.checks import wait
 from tests.harness.cluster import Cluster
 from tests.harness.node import Node, start_node
@@ -94,9 +94,7 @@ class Server(ABC):
         self.process = Process(stack, command, directory, str(self.port), log=directory / "log")
 
     def make_certificate(self, cert: str, key: str) -> None:
-        command = f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -out {cert} -keyout {key} -addext"
-        command += " subjectAltName=DNS:localhost,IP:127.0.0.1"
-        subprocess.run(command.split(), cwd=self.directory, check=True, capture_output=True)
+        certificates.self_signed(self.directory / key, self.directory / cert, "localhost", "DNS:localhost,IP:127.0.0.1")
 
     def start(self, lines: str = "") -> None:
         (self.directory / "extra.conf").write_text(self.settings() + lines)

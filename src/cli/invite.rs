@@ -18,7 +18,7 @@ use super::serve::runtime;
 The invitation works once. Keep it private until then, because its holder gets the cluster's settings and \
 secret. You may add --listen, --cluster-listen, --http, --name and --data-dir to the command.")]
 pub(super) struct Arguments {
-    /// How long the invitation is valid, at most 24h
+    /// Validity period of the invitation, at most 24h
     #[arg(long = "for", value_name = "TIME", default_value = "15m", value_parser = humantime::parse_duration)]
     lifetime: Duration,
     /// Print the contents of /etc/flockmq/flockmq.toml for the packaged service, instead of the command

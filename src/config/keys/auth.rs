@@ -92,11 +92,12 @@ pub(super) const SECTIONS: &[Section] = sections! {
         timeout: Duration(ms(1), secs(600)), example(r#""3s""#);
         /// Maximum number of pending requests; 1024 if not set. Additional clients are told that the server is busy.
         max_pending: Integer(1, 1_000_000), example("1024");
-        /// How long a response is cached; 1m if not set, and "0s" for no cache. A refusal is cached for 5s at most.
+        /// Time for which a response is cached; 1m if not set, and "0s" for no cache. A refusal is cached for 5s at
+        /// most.
         cache: Duration(secs(0), hours(7 * 24)), example(r#""1m""#);
-        /// How much longer a cached login is accepted while the source is failing; not at all if not set.
+        /// Additional time for which a cached login is accepted while the source is failing; not at all if not set.
         stale: Duration(secs(0), hours(7 * 24)), example(r#""0s""#);
-        /// What happens to a login when the source fails: "deny" (default) refuses it, and "ignore" tries the next
+        /// Policy for a login when the source fails: "deny" (default) refuses it, and "ignore" tries the next
         /// source.
         on_error: Word(&["deny", "ignore"]), example(r#""deny""#);
         /// The CA certificates for verifying the source. If not set, the system's CAs.

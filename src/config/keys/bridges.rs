@@ -134,7 +134,7 @@ const CONNECTION: &[Key] = keys! {
     alpn: List, example(r#"["mqtt"]"#);
     /// The HTTP proxy, with user:password@ if it needs a login, or "env" for http_proxy, https_proxy and no_proxy.
     proxy: Text, example(r#""http://proxy.example.org:3128""#).secrecy(Url);
-    /// How long an attempt may make no progress; 10s if not set.
+    /// Timeout for an attempt that makes no progress; 10s if not set.
     timeout: Duration(ms(1), hours(24)), example(r#""10s""#);
     /// Maximum backoff between attempts; 30s if not set.
     max_retry_delay: Duration(ms(1), hours(24)), example(r#""30s""#);
@@ -154,7 +154,7 @@ const CONNECTION: &[Key] = keys! {
     /// The topic for messages that cannot be delivered. The bridge keeps those that no persistent subscriber receives
     /// there. Anyone who may subscribe to it can read them, regardless of the ACL for their original topics.
     dead_letter: Text, example(r#""rejected/cloud""#);
-    /// How long after the node's start [[bridge.in]] begins to receive messages; 5s if not set.
+    /// Delay after the node's start before [[bridge.in]] begins to receive messages; 5s if not set.
     start_delay: Duration(secs(0), hours(24)), example(r#""5s""#);
 };
 

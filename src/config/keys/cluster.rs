@@ -43,7 +43,7 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// A peer that is silent for this long is declared down, and its routes are ignored until it returns. Must be
         /// at least twice gossip_interval and twice heartbeat_interval.
         dead_after: Duration(ms(100), hours(1)), default(r#""2500ms""#);
-        /// How long a node without a majority disconnects its clients and acknowledges nothing, or "forever".
+        /// Time for which a node without a majority disconnects its clients and acknowledges nothing, or "forever".
         /// Afterwards it serves alone. Use "60s" for three or more nodes, to prevent split brain. With "0s", both sides
         /// of a partition keep serving, and can lose or duplicate messages. Use the same value on all nodes.
         minority_wait: Forever(&Duration(ms(0), hours(10_000))), default(r#""0s""#);
@@ -87,7 +87,7 @@ pub(super) const SECTIONS: &[Section] = sections! {
         max_spool_disk_bytes: Auto(&Size(0, 1 << 50)), default(r#""auto""#);
         /// Maximum time that a spooled message waits before it is dropped and counted.
         max_spool_age: Duration(secs(1), hours(10_000)), default(r#""24h""#);
-        /// How many of its own route changes the node keeps, so that a lagging peer can catch up without a full
+        /// Number of its own route changes that the node keeps, so that a lagging peer can catch up without a full
         /// snapshot. About twice as many are kept for all peers together, but up to 4096 for each in any case.
         route_log: Integer(16, 1 << 30), default("65536");
         /// Remove a peer and its routes after it has been down or gone for this long, or "never". The peer may still
@@ -118,7 +118,7 @@ pub(super) const SECTIONS: &[Section] = sections! {
 
     /// For etcd: seeds. Each node keeps its address in the key PREFIX/CLUSTER_NAME/nodes/NODE_ID.
     "cluster.etcd": form(Optional) {
-        /// How long the key outlives a failed node: 1s to 24h. It is renewed after a third of that, and removed at
+        /// Time to live (TTL) of a node's key: 1s to 24h. It is renewed after a third of that, and removed at
         /// shutdown.
         ttl: Duration(secs(1), hours(24)), default(r#""1m""#);
         /// A user who may read and write the keys below the prefix.
@@ -171,7 +171,7 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// Instead of `voters`: the names of the nodes that bootstrap the group, for seeds that do not name each node.
         /// The leader then chooses the voters among all nodes. The key has no effect once the group exists.
         founders: List, default("[]").scope(InheritedNode);
-        /// What happens to the connected clients of a node without a lease: "serve" keeps them, and "close" disconnects
+        /// Policy for the connected clients of a node without a lease: "serve" keeps them, and "close" disconnects
         /// them.
         isolated: Word(&["serve", "close"]), default(r#""serve""#);
         /// Timeout of a SUBACK's wait for all nodes, and of a `flockmq cluster raft` command.

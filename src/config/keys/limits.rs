@@ -21,8 +21,8 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// The message that a full queue drops: "newest" or "oldest". With "never", its publishers are refused on all
         /// nodes.
         queue_drop: Word(&["newest", "oldest", "never"]), default(r#""newest""#);
-        /// How long a CONNECT waits for a failed auth source, a Raft lease or an unreachable session, counted from the
-        /// start of its connection. 0 refuses it immediately.
+        /// Maximum time that a CONNECT waits for a failed auth source, a Raft lease or an unreachable session, counted
+        /// from the start of its connection. 0 refuses it immediately.
         max_connect_hold: Duration(secs(0), secs(600)), default(r#""6s""#);
         /// The response to a CONNECT that fails for a transient reason. "refuse" sends a CONNACK. "close" closes the
         /// connection without one, after which every common client library retries.
@@ -169,7 +169,7 @@ pub(super) const SECTIONS: &[Section] = sections! {
     }
 
     "shared": form(Plain) {
-        /// How messages are load-balanced over a shared subscription's members, on all nodes. Offline and busy members
+        /// Strategy for load balancing over a shared subscription's members, on all nodes. Offline and busy members
         /// come last. Use the same strategy on all nodes.
         ///
         /// "random": any member.

@@ -31,7 +31,7 @@ pub(super) const SECTIONS: &[Section] = sections! {
         allowed_origins: List, example(r#"["https://app.example.org"]"#);
         /// For ws and wss: the networks of the HTTP proxies whose X-Forwarded-For or Forwarded header names the client.
         forwarded_from: List, default("[]");
-        /// Which of these two headers the proxies set. If not set, both are read and must agree.
+        /// The header that the proxies set: "X-Forwarded-For" or "Forwarded". If not set, both are read and must agree.
         forwarded_header: Word(&["X-Forwarded-For", "Forwarded"]), example(r#""X-Forwarded-For""#);
         /// For tls and wss: the maximum size of a TLS record to a client, from 256 to 16384 bytes. For devices with a
         /// small buffer that do not request small records themselves.

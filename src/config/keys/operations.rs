@@ -55,8 +55,8 @@ pub(super) const SECTIONS: &[Section] = sections! {
         messages: Integer(1, 1_000_000_000), default("1000000");
         /// Memory for the records. Messages with many subscribers reach this limit first.
         max_bytes: Auto(&Size(1 << 20, u64::MAX)), default(r#""auto""#);
-        /// How many leading bytes of each payload to record, so that a message can be found by them. Only operators see
-        /// them; 0 records none.
+        /// Number of leading bytes of each payload to record, so that a message can be found by them. Only operators
+        /// see them; 0 records none.
         payload_bytes: Size(0, 1_024), default("32");
     }
 

@@ -23,7 +23,7 @@ from tests.harness.node import Node
 FILTERS_PER_CLIENT = 5_000
 SITES = 100
 SITE_PREFIXES = [f"site/{site}/device/" for site in range(SITES)]
-LINK_EVENT = re.compile(r"^(\S+) .*: (peer known|no link|peer down) .*", re.MULTILINE)
+LINK_EVENT = re.compile(r"^(\S+) .*: (peer discovered|no link|peer down) .*", re.MULTILINE)
 # A node that hears of a peer twice at once closes the first connection. A missed heartbeat takes longer to show.
 FIRST_CONTACT = timedelta(seconds=0.5)
 

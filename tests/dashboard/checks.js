@@ -156,7 +156,7 @@ export const CHECKS = {
   ...TOPIC_CHECKS,
   ...OPERATION_CHECKS,
 
-  async "Why not? tells each fate, now and from the black box"({ page, cast }) {
+  async "Delivery shows each outcome, now and from the black box"({ page, cast }) {
     await visit(page, "why", { topic: SCENE, from: "panel-hall", client: "lamp-2-07" });
     await sees(page, "h1", /lamp-3-13 does not: its queue is full/);
     for (const fate of [/wall-panel-1sent/, /lamp-3-07waits/, /lamp-3-13droppedqueue_full/, /logger-.passed over/])

@@ -41,6 +41,8 @@ fn the_first_day_ends_with_three_guarded_nodes_a_bridge_and_alerts() {
     machines.wait_output(GATEWAY, &format!("{publish} -u app -P secret 2>&1"), "failed: Not authorized");
     let without_login = "FLOCKMQ_HTTP_CAFILE=/etc/flockmq/http.crt flockmq cluster status";
     machines.wait_output(1, &format!("! {without_login} 2>&1"), "needs a login");
+    let without_ca = "env -u FLOCKMQ_HTTP_CAFILE flockmq cluster status --node https://10.0.0.2:8080";
+    machines.wait_output(1, &format!("! {without_ca} 2>&1"), "is self-signed");
     machines.wait_output(
         1,
         "FLOCKMQ_HTTP_PASSWORD=secret flockmq users --user ann --cafile /etc/flockmq/http.crt",

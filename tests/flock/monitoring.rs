@@ -75,7 +75,9 @@ fn metrics_after_faults() -> String {
     let (server, file) = ("tls".to_owned(), "cert.pem".to_owned());
     metrics.tls.files_broken.get_or_create(&ServerLabel { server: server.clone() }).set(1);
     metrics.tls.days_left.get_or_create(&CertificateLabels { server, file }).set(3.5);
-    broker.bridge_dead_letters.get_or_create(&[("bridge", "hook".to_owned())]).set(1);
+    for gauge in [&broker.bridge_dead_letters, &broker.bridge_queued_messages] {
+        gauge.get_or_create(&[("bridge", "hook".to_owned())]).set(1);
+    }
     let alarm = ["name", "severity", "node", "subject"].map(|label| (label, "any".to_owned()));
     HttpMetrics::new(&metrics).alarm.get_or_create(&alarm).set(1);
     let source = vec![("source", "http".to_owned())];

@@ -615,7 +615,7 @@ def a_proxy_carries_both_directions_with_and_without_tls(site: Site, server: Ser
     advertised = [f"127.0.0.1:{server.port + 1}"] * is_kafka
     for address in (server.plain, server.secure, *advertised):
         assert f"CONNECT {address} " in proxy.output(), address
-    site.check_probes(plain, [(plain.replace("site7:s3cret@", ""), "step proxy", "407")])
+    site.check_probes(plain, [(plain.replace("site7:s3cret@", ""), "the proxy step failed", "407")])
 
     proxy.kill()
     client.publish("out/a", [b"later"])
@@ -632,26 +632,34 @@ def wrong_setups_are_named(site: Site, server: Server) -> None:
     login = "user = 'flock'\npassword = 'secret'\n" + ("sasl = 'scram-sha-512'" if is_kafka else "")
     right = site.bridge(topic, topic, f"{tls}\n{login}", address=server.secure)
     cases = [
-        (site.bridge(topic, address=f"127.0.0.1:{free_port()}"), "step TCP", "refused"),
-        (right.replace("cert.pem", "other.pem"), "step TLS", "certificate"),
-        (right.replace(server.secure, server.plain), "step TLS", ""),
-        (right.replace("'secret'", "'s3cret'"), "step login", "credentials" if is_kafka else "refused the login"),
-        (site.bridge(topic, address=server.secure), "step login", "needs TLS" if is_kafka else "pulsar+ssl"),
-        (site.bridge("absent"), "step target", "absent"),
-        (site.bridge(source="absent"), "step target", "absent"),
+        (site.bridge(topic, address=f"127.0.0.1:{free_port()}"), "the TCP step failed", "refused"),
+        (right.replace("cert.pem", "other.pem"), "the TLS step failed", "certificate"),
+        (right.replace(server.secure, server.plain), "the TLS step failed", ""),
+        (
+            right.replace("'secret'", "'s3cret'"),
+            "the login step failed",
+            "credentials" if is_kafka else "refused the login",
+        ),
+        (site.bridge(topic, address=server.secure), "the login step failed", "needs TLS" if is_kafka else "pulsar+ssl"),
+        (site.bridge("absent"), "the target step failed", "absent"),
+        (site.bridge(source="absent"), "the target step failed", "absent"),
     ]
     if is_kafka:
         cases += [
-            (right.replace(login, ""), "step login", "needs sasl"),
-            (site.bridge(topic, keys=login), "step login", "remove sasl"),
-            (site.bridge(topic, keys=tls, address=f"localhost:{server.port + 3}"), "the step", "cert and key"),
+            (right.replace(login, ""), "the login step failed", "needs sasl"),
+            (site.bridge(topic, keys=login), "the login step failed", "remove sasl"),
+            (site.bridge(topic, keys=tls, address=f"localhost:{server.port + 3}"), "step failed", "cert and key"),
             (site.bridge("a/${clientid}"), "target", "letters, digits"),
             (site.bridge(source="a/b"), "source", "letters, digits"),
         ]
     else:
         cases += [
-            (site.bridge(topic, address=f"127.0.0.1:{server.port + 1}"), "step login", "this port is Pulsar's"),
-            (site.bridge("persistent://no/such/topic"), "step target", "its namespace does not exist"),
+            (
+                site.bridge(topic, address=f"127.0.0.1:{server.port + 1}"),
+                "the login step failed",
+                "this port is Pulsar's",
+            ),
+            (site.bridge("persistent://no/such/topic"), "the target step failed", "its namespace does not exist"),
             (site.bridge(topic, keys="compression = 'snappy'"), "compression", "use lz4"),
         ]
     site.check_probes(right, cases)

@@ -1,4 +1,4 @@
-// The page Why not?: who gets a message, who does not, and where it stops.
+// The Delivery page: who gets a message, who does not, and where it stops.
 
 import { amend, here, onAddress, parameter, to } from "../core/address.js";
 import { get, segment } from "../core/api.js";

@@ -104,4 +104,5 @@ export async function audit(page) {
   const found = violations.map(({ id, nodes }) => `${id}: ${nodes[0].html} ${nodes[0].failureSummary}`);
   assert.deepEqual(found, [], `${page.url()} is not accessible`);
   assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${page.url()} is too wide`);
+  assert.doesNotMatch(await page.locator("body").innerText(), /\b(NaN|undefined)\b/, `${page.url()} lacks a value`);
 }

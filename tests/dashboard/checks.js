@@ -19,7 +19,7 @@ export const VIEWS = [
   ["node", { node: "wren" }, "h1", /wren is live/],
   ["clients", { find: "lamp-3", client: "lamp-3-07" }, "td", "glass/3/lamp/07/set"],
   ["topics", { topic: CLIMATE, live: "glass/3/#" }, "[aria-selected=true]", "temperature"],
-  ["why", { topic: SCENE, from: "panel-hall", client: "lamp-2-07" }, ".below:has(.levels) td", /ha(s|ve) it/],
+  ["why", { topic: SCENE, from: "panel-hall", client: "lamp-2-07" }, ".below:has(.levels) td", /sent to \d/],
   ["subscriptions", { client: "l" }, "td", "$share/log/glass/+/lamp/all/#"],
   ["bridges", {}, "h1", "No bridge is set up."],
   ["streams", {}, "h1", "No stream is set up."],
@@ -67,6 +67,14 @@ export const CHECKS = {
         await audit(page);
       }
       await page.setViewportSize(DESKTOP);
+    }
+  },
+
+  async "the tabs of the Clients page filter by state"({ page }) {
+    await visit(page, "clients");
+    for (const title of ["Offline", "Connected"]) {
+      await page.getByRole("link", { name: new RegExp(`^${title} \\d`) }).click();
+      await sees(page, ".rows li:first-child .sr", title.toLowerCase());
     }
   },
 
@@ -159,7 +167,7 @@ export const CHECKS = {
   async "Delivery shows each outcome, now and from the black box"({ page, cast }) {
     await visit(page, "why", { topic: SCENE, from: "panel-hall", client: "lamp-2-07" });
     await sees(page, "h1", /lamp-3-13 does not: its queue is full/);
-    for (const fate of [/wall-panel-1sent/, /lamp-3-07waits/, /lamp-3-13droppedqueue_full/, /logger-.passed over/])
+    for (const fate of [/wall-panel-1sent/, /lamp-3-07queued/, /lamp-3-13droppedqueue_full/, /logger-.skipped/])
       await sees(page, ".fate", fate);
     await sees(page, ".levels .parts", /^Set$/);
     cast.panel.publish(SCENE, "night", { qos: 1 });

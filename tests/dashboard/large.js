@@ -55,7 +55,7 @@ export const LARGE_CHECKS = {
   async "Delivery lists the one that waits before hundreds that get the message"({ page, photograph }) {
     await visit(page, "why", { topic: "all/clock" });
     await sees(page, "h1", "200 of 201 receive it now");
-    await sees(page, ".fates > li:first-child .fate:first-child", /lamp-3-07waits/);
+    await sees(page, ".fates > li:first-child .fate:first-child", /lamp-3-07queued/);
     await photograph("why-many");
   },
 

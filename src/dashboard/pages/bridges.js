@@ -20,7 +20,7 @@ import { hint, missing, name, names, nodeLink, note, problem, prose, sentence } 
 /** The states that need a look, the worst first, each with its words for one bridge and for several. */
 const TROUBLES = [
   ["retrying", "is not connected", "are not connected"],
-  ["unknown", "lacks a worker", "lack a worker"],
+  ["unknown", "is missing a worker", "are missing a worker"],
   ["paused", "is paused", "are paused"],
   ["removed", "is removed, but has a queue", "are removed, but have queues"],
 ];
@@ -138,7 +138,7 @@ function orders(bridge, refresh) {
       }),
     options.length > 0 &&
       order("Move", "is moved", {
-        text: "Its workers take their queues along. Messages in flight may be sent twice. They stay there, and are no longer rebalanced.",
+        text: "Its workers move with their queues, and are no longer rebalanced. Messages in flight may be sent twice.",
         fields: [{ name: "node", label: "Target node", options }],
       }),
     order("Purge", "is purged", {

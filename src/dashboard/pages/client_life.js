@@ -109,7 +109,7 @@ export function life(signal) {
       .map((stay) => ({ ...stay, from: Math.max(stay.from, startMs) }));
     const connected = duration(sum(stays.map((stay) => stay.to - stay.from)) / 1000);
     const summary = `connected ${connected}, on ${count(new Set(stays.map((stay) => stay.node)).size, "node")}`;
-    show(title, heading(`Its last ${seconds === 86_400 ? "24 hours" : duration(seconds)}`, summary));
+    show(title, heading(`Last ${seconds === 86_400 ? "24 hours" : duration(seconds)}`, summary));
     strip.setAttribute("aria-label", `The client was ${summary}.`);
     const width = strip.clientWidth;
     show(

@@ -6,7 +6,7 @@ import { classes, h, show } from "../core/dom.js";
 import { count, figure, number, words } from "../core/format.js";
 import { watch } from "../core/watch.js";
 import { field, meter, pager, tabs } from "../parts/controls.js";
-import { mark } from "../parts/marks.js";
+import { labelOf, mark } from "../parts/marks.js";
 import { highlighted, hint, missing, name, problem, sentence } from "../parts/text.js";
 import { clientView } from "./client.js";
 import { busiestView } from "./clients_busiest.js";
@@ -14,7 +14,7 @@ import { busiestView } from "./clients_busiest.js";
 /** @typedef {{client: string, user?: string | null, address?: string | null, node: string, state: string, queued: number, queued_max: number, reason: string | null}} Row */
 /** @typedef {{total: number, counts: Record<string, number>, clients: Row[], next: string | null, unreachable: import("../core/types.js").Unreachable[]}} Found */
 
-const STATES = ["Connected", "Offline", "Slow", "Refused"];
+const STATES = { connected: "Connected", away: "Offline", slow: "Slow", refused: "Refused" };
 
 /** @returns {Promise<Found>} */
 const search = () =>
@@ -53,7 +53,7 @@ function rowOf({ client, user, address, node, state, queued, queued_max: queuedM
       { class: "row", href: here({ client }), "aria-current": client === parameter("client"), "data-item": true },
       mark(state),
       identity({ client, user, address }),
-      h("span", { class: "sr" }, state),
+      h("span", { class: "sr" }, labelOf(state)),
       h("code", { class: classes("at-node cut", state === "away" && "ink2") }, state === "away" ? "offline" : node),
       reason
         ? h("span", { class: "waiting", title: reason }, h("span", { class: "cut ink2" }, words(reason)))
@@ -127,9 +127,9 @@ export function mount(root, signal) {
     split.classList.toggle("chosen", isChosen);
     show(tally, value && `${number(value.counts.all)} of ${number(value.total)}`);
     /** @type {[string, string][]} */
-    const states = STATES.map((title) => [
-      title.toLowerCase(),
-      `${title} ${value ? number(value.counts[title.toLowerCase()]) : ""}`,
+    const states = Object.entries(STATES).map(([state, title]) => [
+      state,
+      `${title} ${value ? number(value.counts[state]) : ""}`,
     ]);
     show(filters, tabs("state", [["", "All"], ...states]), problem(failure), missing(value?.unreachable, "clients"));
     show(

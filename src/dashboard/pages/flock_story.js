@@ -111,7 +111,7 @@ export function story(status, nodes) {
   if (silent.length) return lossStory(nodes, silent, facts);
   if (draining) {
     return [
-      sentence(name(draining.name), " drains: ", drainProgress(draining)),
+      sentence(name(draining.name), " is draining: ", drainProgress(draining)),
       hint("New clients go to other nodes. It stops automatically when it is empty."),
       h("div", { class: "actions" }, showNode(draining)),
     ];

@@ -25,7 +25,7 @@ const chosen = (nodes) => nodes.find((node) => [node.id, node.name].includes(par
  */
 function verdict(node, nodes) {
   const { state, status } = node;
-  if (state === "draining") return ` drains: ${drainProgress(node)}`;
+  if (state === "draining") return ` is draining: ${drainProgress(node)}`;
   if (state === "live") return ` is live, with ${count(node.clients ?? 0, "client")}.`;
   if (state === "down")
     return ` has been unresponsive for ${duration(status.seen_ms_ago / 1000)}. ${whoIsBack(nodes, [node])}`;

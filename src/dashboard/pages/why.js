@@ -139,7 +139,7 @@ function aboutClient({ journey: { topic }, about }) {
 function pastRow({ id, at_ms: atMs, subscribers, counts }) {
   // The answer lists the subscribers that lack the message first.
   const marks = subscribers.slice(0, 10).map(({ state }) => mark(state));
-  const have = counts.delivered + counts.sent;
+  const sent = counts.delivered + counts.sent;
   return [
     h(
       "a",
@@ -147,7 +147,7 @@ function pastRow({ id, at_ms: atMs, subscribers, counts }) {
       h("code", atMs ? clock(local(atMs), true) : id),
     ),
     h("span", { class: "tally" }, marks),
-    `${number(have)} ${have === 1 ? "has" : "have"} it`,
+    `sent to ${number(sent)}`,
   ];
 }
 

@@ -70,7 +70,7 @@ function copyRow(copy) {
     "span",
     { class: "reason", title: why },
     isLost(copy) && reason && [h("code", reason), ": "],
-    why.replace(/^(waits|its queue is full): /, ""),
+    why.replace(/^(queued|its queue is full): /, ""),
   );
   return {
     line: { move: "move dashed", ink2: "ink2 thin" }[tone] ?? tone,
@@ -91,7 +91,7 @@ function rowsOf({ way, why, copies, unlisted }, wanted, onlyLacking) {
     return [
       {
         line: way === "kept" ? "move dashed" : null,
-        cells: remark([way === "kept" && [marked("kept"), ": "], prose(why)]),
+        cells: remark([way === "kept" && [marked("kept", "spooled"), ": "], prose(why)]),
       },
     ];
   }

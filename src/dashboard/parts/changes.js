@@ -190,7 +190,7 @@ export const drain = (node) =>
     danger: true,
     async run() {
       await post(`cluster/drain/${node.id}`, {});
-      return [name(node.name), " drains."];
+      return [name(node.name), " is draining."];
     },
   });
 

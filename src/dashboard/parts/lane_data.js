@@ -86,7 +86,7 @@ export function lossBars(nodes, times, spanSeconds, stepSeconds) {
 /** The mark, the words and the rank of each event. Of labels that would overlap, the lowest rank is shown. @type {Record<string, [string, string, number]>} */
 const EVENTS = {
   node_down: ["down", "stops responding", 0],
-  drain_begun: ["draining", "drains", 1],
+  drain_begun: ["draining", "is draining", 1],
   node_left: ["left", "left", 2],
   node_back: ["live", "is back", 2],
   node_suspect: ["suspect", "is unreachable", 3],

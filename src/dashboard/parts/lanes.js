@@ -235,7 +235,7 @@ export function lanes(signal, nodeId) {
       readouts[2],
       h("h2", "Clients"),
       reading("connected", value(data.connected, number)),
-      reading("away, kept", value(data.away, number)),
+      reading("offline", value(data.away, number)),
       reading(
         time === null ? `refused in ${duration(spanSeconds())}` : "refused",
         value(data.refused, number, sum(data.refused)),

@@ -54,6 +54,19 @@ const STATES = {
   own: "arrow",
 };
 
+/** The labels of states that the API names differently. @type {Record<string, string>} */
+const LABELS = {
+  away: "offline",
+  waits: "queued",
+  waiting: "queued",
+  kept: "queued",
+  passed_over: "skipped",
+  passed_on: "redirected",
+};
+
+/** @param {string} state */
+export const labelOf = (state) => LABELS[state] ?? state.replaceAll("_", " ");
+
 /** @param {string} state */
 const shapeOf = (state) => SHAPES[STATES[state] ?? state] ?? SHAPES.unknown;
 
@@ -79,4 +92,4 @@ export function mark(state) {
  * @param {string} state
  * @param {string} [word]
  */
-export const marked = (state, word = state.replaceAll("_", " ")) => h("span", { class: "marked" }, mark(state), word);
+export const marked = (state, word = labelOf(state)) => h("span", { class: "marked" }, mark(state), word);

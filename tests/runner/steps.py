@@ -69,8 +69,8 @@ def packages(arch: str) -> list[Step]:
     ]
 
 
-def cells(name: str, parts: int, about: str, command: str, build: str) -> list[Step]:
-    return [check(f"{name}-{at}", about, f"{command} --part {at}/{parts}", build) for at in range(1, parts + 1)]
+def cells(name: str, parts: int, about: str, command: str, *needs: str) -> list[Step]:
+    return [check(f"{name}-{at}", about, f"{command} --part {at}/{parts}", *needs) for at in range(1, parts + 1)]
 
 
 def simulation(name: str, command: str) -> Step:
@@ -109,6 +109,7 @@ NO_FEATURES = """
     cargo test --locked --no-default-features --test flock without_the_feature
 """
 FAULTS = f'FLOCKMQ_OTHER="$PWD/target/released/{RELEASES[-1]}/flockmq" jepsen/run all'
+BRIDGE_FAULTS = 'tests/system/run bridge-faults "$FLOCKMQ"'
 SOAK = 'tests/system/run soak "$CHECK_DIR"/dist/flockmq_*_amd64.deb --minutes 14'
 CONTROLS = 'FLOCKMQ_SEEDED="$TARGET_DIR/debug/flockmq-seeded" jepsen/run controls'
 
@@ -125,7 +126,7 @@ STEPS = [
     Step("install", "cargo install --git, of the last commit", INSTALL, ("libs",)),
     load("first-run", "the demo, and mosquitto's clients on three nodes", 'tests/system/run first-run "$INSTALLED"'),
     check("kafka-pulsar", "bridges to Kafka and Pulsar", 'tests/system/run kafka-pulsar "$FLOCKMQ"'),
-    check("bridge-faults", "each bridge under each error of its server", 'tests/system/run bridge-faults "$FLOCKMQ"'),
+    *cells("bridge-faults", 2, "half of the bridges under each error of their server", BRIDGE_FAULTS),
     check("brokers", "the brokers of the comparison", "tests/system/run brokers"),
     check("balancers", "load balancers and a lost machine", 'tests/system/run balancers "$FLOCKMQ"'),
     check("reconnects", "client libraries come back after faults", 'tests/system/run reconnects "$FLOCKMQ"'),

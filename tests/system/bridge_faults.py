@@ -321,8 +321,11 @@ def passes(program: str, target: Target, test: Callable[..., None], *faults: Seq
 def main() -> None:
     parser = script.parser(__doc__)
     parser.add_argument("filters", nargs="*", default=[""])
+    parser.add_argument("--part", choices=["1/2", "2/2"], help="only half of the bridge types")
     arguments, outcomes = parser.parse_args(), []
     systems: Sequence[Any] = (Webhook, InfluxDb, Postgres, Mosquitto, Kafka, Pulsar)
+    if arguments.part:
+        systems = systems[arguments.part == "2/2" :: 2]
     for system in systems:
         tests: list[Any] = [*BY_ERROR, *OUTBOUND, *(INBOUND if issubclass(system, Source) else ())]
         tests = [it for it in tests if any(part in f"{system.kind}.{it.__name__}" for part in arguments.filters)]

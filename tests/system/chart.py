@@ -217,6 +217,7 @@ def main() -> None:
         raise Failure(f"there is no program {program}: build it, or set FLOCKMQ")
     servers = tools.need_conda("kube-apiserver", *PACKAGES)
     tools.isolate(*NAMESPACES)
+    expect("the process ID in the new namespaces", os.getpid(), 1)
     os.umask(0o022)
     run("mount", "-t", "tmpfs", "tmpfs", "/run")
     directory = ROOT / "target/check-chart"

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use flockmq_runtime::net::ask::{Access, Answer, AskError, Method, ask_with};
+use flockmq_runtime::tls::is_self_signed;
 use hyper::StatusCode;
 use hyper::body::Bytes;
 use serde::Deserialize;
@@ -313,8 +314,7 @@ pub(super) async fn ask(
             AskError::Connect(error) => format!(
                 "cannot reach a node at {address}: {error}; is it running? Use --node HOST:PORT for another node"
             ),
-            // rustls reports a self-signed certificate by this name if it is marked as a CA.
-            AskError::Tls(error) if error.to_string().contains("CaUsedAsEndEntity") => {
+            AskError::Tls(error) if is_self_signed(&error) => {
                 format!("the certificate of {address} is self-signed: pass it with --cafile FILE")
             }
             AskError::Tls(error) => format!(

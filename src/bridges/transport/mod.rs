@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use flockmq_runtime::net::http_client::{HttpClient, dial_tcp};
 use flockmq_runtime::net::{Stream, dial_tls_over};
+use flockmq_runtime::tls::is_untrusted;
 pub use progress::Progress;
 use rustls::ClientConfig;
 
@@ -101,9 +102,7 @@ impl Transport {
         let Some(config) = self.tls.clone() else { return Ok(connection) };
         let stream = dial_tls_over(config, &self.server.to_string(), connection).await;
         let explained = |error: std::io::Error| {
-            let is_untrusted =
-                ["UnknownIssuer", "CaUsedAsEndEntity"].iter().any(|it| error.to_string().contains(it));
-            let hint = if is_untrusted {
+            let hint = if is_untrusted(&error) {
                 "; set cafile to the server's CA, or to its self-signed certificate"
             } else {
                 ""

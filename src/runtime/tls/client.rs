@@ -1,12 +1,13 @@
 //! The TLS configuration of a client.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{CertificateError, ClientConfig, OtherError, RootCertStore};
 
 use super::files::{self, FileError};
 use super::settings::KeyPairSettings;
@@ -50,6 +51,26 @@ pub fn without_name_check(config: &ClientConfig, ca: &Path) -> Result<Arc<Client
     // A session must not pass between two ways of verifying.
     config.resumption = Resumption::default();
     Ok(Arc::new(config))
+}
+
+/// Whether a handshake has failed because the client trusts neither the server's certificate nor its issuer.
+#[must_use]
+pub fn is_untrusted(handshake: &io::Error) -> bool {
+    matches!(certificate_error(handshake), Some(CertificateError::UnknownIssuer)) || is_self_signed(handshake)
+}
+
+/// Whether a handshake has failed on a server certificate that is marked as a CA, as `openssl req -x509` makes them.
+#[must_use]
+pub fn is_self_signed(handshake: &io::Error) -> bool {
+    let Some(CertificateError::Other(OtherError(cause))) = certificate_error(handshake) else { return false };
+    matches!(cause.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
+}
+
+fn certificate_error(handshake: &io::Error) -> Option<&CertificateError> {
+    match handshake.get_ref()?.downcast_ref()? {
+        rustls::Error::InvalidCertificate(error) => Some(error),
+        _ => None,
+    }
 }
 
 /// Reads the usable CAs of the system.

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 pub use certificates::{Certificates, Loaded};
 pub use chain::{Bundle, has_lapsed_issuer, is_root};
-pub use client::{client_config, without_name_check};
+pub use client::{client_config, is_self_signed, is_untrusted, without_name_check};
 pub use files::FileError;
 pub use names::user_name;
 pub use nodes::{NodeConfig, explain_to_node};

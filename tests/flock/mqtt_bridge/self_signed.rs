@@ -33,4 +33,11 @@ fn certificates_as_openssl_makes_them_are_trusted_by_their_bytes() {
         &hub.terminal.run(&format!("! {}", publish("127.0.0.1", forms[0].1, "unnamed"))),
         "certificate",
     );
+    // With another cafile the issuer is unknown. With the system's CAs, the mark of a CA is rejected first.
+    for trust in ["cafile = 'unnamed.crt'", ""] {
+        let keys = format!("servers = ['mqtts://127.0.0.1:{}']\n{trust}\n{UP_AND_DOWN}", forms[0].1);
+        hub.terminal.save("node.toml", &bridge(hub.at, &keys));
+        let output = hub.terminal.run("! flockmq bridges test hub --config node.toml");
+        assert_has(&output, "set cafile to the server's CA, or to its self-signed certificate");
+    }
 }

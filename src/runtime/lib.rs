@@ -10,6 +10,7 @@ pub mod logs;
 pub mod memory;
 pub mod metrics;
 pub mod net;
+pub mod plural;
 pub mod secret;
 #[cfg(feature = "simulation")]
 pub mod simulated;

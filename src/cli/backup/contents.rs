@@ -4,6 +4,7 @@ use std::fmt;
 
 use flockmq_auth::managed::{KEY, USER, rules_in, split_key};
 use flockmq_broker::backup::BackupRecord;
+use flockmq_runtime::plural::counted;
 use serde::Serialize;
 
 /// The result of a command.
@@ -77,7 +78,7 @@ impl fmt::Display for Contents {
             (self.keys, "key"),
             (self.bans, "ban"),
         ];
-        let words = |(count, name)| format!("{count} {name}{}", if count == 1 { "" } else { "s" });
+        let words = |(count, name)| counted(count, name);
         f.write_str(
             &counts.into_iter().filter(|(count, _)| 0 < *count).map(words).collect::<Vec<_>>().join(", "),
         )

@@ -45,6 +45,7 @@ function identity({ client, user, address }) {
 /** @param {Row} row */
 function rowOf({ client, user, address, node, state, queued, queued_max: queuedMax, reason }) {
   const fill = queued / Math.max(1, queuedMax);
+  const isOffline = state === "away";
   return h(
     "li",
     { "data-key": `${node} ${client}` },
@@ -54,7 +55,7 @@ function rowOf({ client, user, address, node, state, queued, queued_max: queuedM
       mark(state),
       identity({ client, user, address }),
       h("span", { class: "sr" }, labelOf(state)),
-      h("code", { class: classes("at-node cut", state === "away" && "ink2") }, state === "away" ? "offline" : node),
+      h("code", { class: classes("at-node cut", isOffline && "ink2") }, isOffline ? labelOf(state) : node),
       reason
         ? h("span", { class: "waiting", title: reason }, h("span", { class: "cut ink2" }, words(reason)))
         : h("span", { class: "waiting" }, figure(queued), queued > 0 && meter(fill, fill >= 1 ? "down" : "warn")),

@@ -8,6 +8,7 @@ use flockmq_broker::{BridgeReport, Streams, WorkerState};
 use flockmq_cluster::{NodeId, NodeStatus, SeedStatus, Status};
 use flockmq_runtime::incidents::remedy;
 use flockmq_runtime::metrics::{Fullness, ReasonLabel};
+use flockmq_runtime::plural::counted;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -175,7 +176,7 @@ impl Conditions {
             let name = &peer.name;
             let waiting = match peer.unacked {
                 0 => String::new(),
-                count => format!(" {} has spooled {} for it.", status.name, several(count, "message")),
+                count => format!(" {} has spooled {} for it.", status.name, counted(count, "message")),
             };
             if peer.state == "down" {
                 let short = peer.id.short();
@@ -368,7 +369,7 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
     if difference != 0 {
         let text = format!(
             "The ledger of {name} cannot account for {}.",
-            several(difference.unsigned_abs(), "message")
+            counted(difference.unsigned_abs(), "message")
         );
         let remedy = "This is a bug. Please report it with the output of `flockmq ledger --json`.";
         found.push(Condition::warning("ledger_difference", own, text, remedy).critical());
@@ -379,7 +380,7 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
         let shown = |name: &String| format!("`{}`", name.chars().take(NAME_CHARS_MAX).collect::<String>());
         let names = names.iter().map(shown).collect::<Vec<_>>().join(", ");
         let more = if NAMED_MAX < slow as usize { " and others" } else { "" };
-        let text = format!("{name} has {}: {names}{more}.", several(slow, "slow subscriber"));
+        let text = format!("{name} has {}: {names}{more}.", counted(slow, "slow subscriber"));
         let remedy = "`flockmq clients --slow` lists them. Make them read faster, or spread their messages over a \
                       shared subscription.";
         found.push(Condition::warning("slow_subscribers", own, text, remedy));
@@ -396,7 +397,7 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
         });
         let text = format!(
             "{name} has {} near or above the limit: {names}{more}.{excess}",
-            several(filling as u64, "queue")
+            counted(filling, "queue")
         );
         let remedy = "Reconnect those clients, delete their sessions if they will not return, or raise the limits: \
              `mqtt.max_queue` and `mqtt.max_queue_bytes` if you have set them, and otherwise \
@@ -470,7 +471,7 @@ fn of_bridge(
     if let Some(worker) = workers.iter().filter(|it| 50 <= it.fill_percent).max_by_key(|it| it.fill_percent) {
         let text = format!(
             "{lead} has a queue with {}, {} % of its limit.",
-            several(worker.queued, "message"),
+            counted(worker.queued, "message"),
             worker.fill_percent
         );
         let remedy =
@@ -478,7 +479,7 @@ fn of_bridge(
         found.push(Condition::warning("bridge_backlog", own, text, remedy).about(name));
     }
     if 0 < *failed {
-        let text = format!("{lead} has dead-lettered {}.", several(*failed, "message"));
+        let text = format!("{lead} has dead-lettered {}.", counted(*failed, "message"));
         let remedy = format!(
             "`flockmq bridges failed {name}` shows their errors. Retry them with `flockmq bridges retry {name}`, or \
              drop them with `flockmq bridges purge {name} --failed`."
@@ -489,7 +490,7 @@ fn of_bridge(
         workers.iter().filter(|it| *configured_workers <= it.number).map(|it| it.queued).sum();
     if 0 < orphaned {
         let text =
-            format!("{lead} has {} in a queue without a configured worker.", several(orphaned, "message"));
+            format!("{lead} has {} in a queue without a configured worker.", counted(orphaned, "message"));
         let remedy = format!(
             "Configure the bridge and its `workers` as before until the queue is empty, or drop it with \
              `flockmq bridges purge {name}`."
@@ -518,7 +519,7 @@ fn of_streams(streams: &Streams, own: &NodeStatus, found: &mut Vec<Condition>) {
         if streams.is_orphaned(&stream) {
             let text = format!(
                 "{lead} is not configured on any node, and still uses {}.",
-                several(stream.bytes, "byte")
+                counted(stream.bytes, "byte")
             );
             let remedy =
                 format!("Configure it again and reload, or delete it with `flockmq streams purge {name}`.");
@@ -553,11 +554,8 @@ fn of_loss(own: &NodeStatus, reason: &str, count: u32) -> Option<Condition> {
         "peer_malformed" => (true, "a peer sends invalid messages: please report it"),
         _ => return None,
     };
-    let text = format!(
-        "{} has dropped {} in the last minute: `{reason}`.",
-        own.name,
-        several(count.into(), "message")
-    );
+    let text =
+        format!("{} has dropped {} in the last minute: `{reason}`.", own.name, counted(count, "message"));
     Some(
         Condition::warning("messages_dropped", own, text, sentence(advice))
             .about(reason)
@@ -575,8 +573,4 @@ fn sentence(clause: &str) -> String {
     let mut letters = clause.chars();
     let first = letters.next().map(|letter| letter.to_ascii_uppercase());
     first.into_iter().chain(letters).chain((!clause.ends_with(['.', '?'])).then_some('.')).collect()
-}
-
-fn several(count: u64, thing: &str) -> String {
-    format!("{count} {thing}{}", if count == 1 { "" } else { "s" })
 }

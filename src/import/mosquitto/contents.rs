@@ -12,6 +12,7 @@ use flockmq_mqtt::message::{Message, Publication, Tag};
 use flockmq_mqtt::session::{Change, ClientId, Expiry, Queued, Snapshot, Subscription};
 use flockmq_mqtt::topic::{FilterIndex, SubscriptionFilter, TopicName, TopicRef};
 use flockmq_runtime::net::clock;
+use flockmq_runtime::plural::counted;
 use flockmq_runtime::workers::Event;
 use flockmq_storage::{self as storage, Away, Head, Moment, Stamp, Write};
 
@@ -51,8 +52,7 @@ impl fmt::Display for Tally {
             (subscriptions, "subscription"),
             (waiting, "queued message"),
         ];
-        let counts =
-            counts.map(|(count, noun)| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }));
+        let counts = counts.map(|(count, noun)| counted(count, noun));
         f.write_str(&counts.join(", "))?;
         let left_out =
             [(expired, "expired entries"), (qos_0, "QoS 0 messages"), (invalid, "invalid entries")];

@@ -25,8 +25,6 @@ from tests.system.plant.fleet import Fleet
 from tests.system.plant.resources import Resources
 from tests.system.plant.site import Member, Site
 
-# Every fault ends within cluster.minority_wait.
-FAULT_S = (1, 45)
 CALM_S = (5, 30)
 RECOVERY_TIMEOUT_S = 180
 # Until then, the black box and the stream are still filling.
@@ -54,6 +52,8 @@ class Soak:
         self.ordered = {"neighbours": fleet.neighbours, "stream": fleet.history}
         self.ordered |= {"MQTT bridge": site.hub.tally, "webhook": site.webhook.tally}
         self.consumers = self.ordered | {"shared subscription": fleet.backend}
+        # For each fault that may reorder messages, the numbers that each device has published during it.
+        self.unordered: list[dict[int, range]] = []
         wait(fleet.are_subscribed, goal="all clients have subscribed")
         expect("warnings at startup", [it for node in site.nodes for it in warnings(node)], [])
         fleet.is_publishing, fleet.is_churn_paused = True, False
@@ -67,9 +67,10 @@ class Soak:
 
     def inject(self, fault: Fault) -> None:
         victim = self.chance.choice(self.site.nodes[fault.ends_process :])
-        seconds = self.chance.uniform(*FAULT_S)
+        seconds = self.chance.uniform(*fault.seconds)
         log(f"{fault.name}{f' of {victim.name}' if fault.has_victim else ''} for {seconds:.0f} s")
         self.counts[fault.name] += 1
+        before = self.fleet.acknowledged()
         with fault.during(self.site, victim):
             ends = time.monotonic() + seconds
             time.sleep(seconds / 2)
@@ -77,6 +78,9 @@ class Soak:
             if seconds > 10:
                 self.change(self.chance.choice([it for it in self.site.nodes if it is not victim]), may_fail=True)
             time.sleep(max(0, ends - time.monotonic()))
+        if not fault.keeps_order:
+            self.site.wait_until_healthy()
+            self.unordered.append({it: range(before[it], end + 1) for it, end in self.fleet.acknowledged().items()})
 
     def check(self) -> None:
         self.site.wait_until_healthy()
@@ -96,7 +100,8 @@ class Soak:
             owed = for_neighbours if tally is self.fleet.neighbours else acknowledged
             expect_none(f"(device, message) missing at the {name}", lambda: tally.missing(owed))  # noqa: B023
         for name, tally in self.ordered.items():
-            expect(f"messages out of order at the {name}", tally.reordered, 0)
+            late = [(device, at) for device, at in tally.late if not any(at in it[device] for it in self.unordered)]
+            expect(f"(device, message) out of order at the {name}", late, [])
         twice = [it.name for it in self.fleet.devices if it.qos == 2 and self.fleet.neighbours.duplicated[it.number]]
         expect("devices with a duplicated QoS 2 message", twice, [])
         if self.fleet.is_publishing:
@@ -124,9 +129,9 @@ class Soak:
 
     def report(self) -> None:
         print(f"\n{sum(self.fleet.acknowledged().values()):,} acknowledged messages\n")
-        print(f"{'consumer':<24}{'received':>12}{'duplicated':>12}")
+        print(f"{'consumer':<24}{'received':>12}{'duplicated':>12}{'reordered':>12}")
         for name, tally in self.consumers.items():
-            print(f"{name:<24}{tally.received:>12,}{sum(tally.duplicated.values()):>12,}")
+            print(f"{name:<24}{tally.received:>12,}{sum(tally.duplicated.values()):>12,}{len(tally.late):>12,}")
         print()
         for name, count in sorted(self.counts.items()) + sorted(self.site.endpoint.events.items()):
             print(f"{name:<36}{count:>12,}")

@@ -69,6 +69,9 @@ class Fault(NamedTuple):
     # Whether it hits one node, and whether that node's process ends.
     has_victim: bool = True
     ends_process: bool = False
+    # Every fault ends within cluster.minority_wait.
+    seconds: tuple[float, float] = (1, 45)
+    keeps_order: bool = True
 
 
 FAULTS = (
@@ -78,7 +81,9 @@ FAULTS = (
     Fault("shutdown", shutdown, ends_process=True),
     Fault("pause", lambda _, node: node.paused()),
     Fault("isolation", isolation),
-    Fault("stalled-link", stalled_link),
+    # Nodes wait 30 s for a link to recover. After that, clients move ahead of their messages (docs/exceptions.md).
+    Fault("stalled-link", stalled_link, seconds=(1, 25)),
+    Fault("long-stalled-link", stalled_link, seconds=(31, 45), keeps_order=False),
     Fault("database-outage", lambda site, _: unreachable(site.database.port), has_victim=False),
     Fault("hub-outage", lambda site, _: unreachable(site.hub.port), has_victim=False),
     Fault("webhook-errors", webhook_errors, has_victim=False),

@@ -18,7 +18,8 @@ class Tally:
         self.gaps: set[tuple[int, int]] = set()
         self.received = 0
         self.duplicated: defaultdict[int, int] = defaultdict(int)
-        self.reordered = 0
+        # (device, number) of each message that came after a newer one.
+        self.late: list[tuple[int, int]] = []
 
     def add(self, payload: bytes) -> None:
         device, number = map(int, payload.split()[:2])
@@ -28,7 +29,7 @@ class Tally:
             self.next[device] = number + 1
         elif (device, number) in self.gaps:
             self.gaps.remove((device, number))
-            self.reordered += 1
+            self.late.append((device, number))
         else:
             self.duplicated[device] += 1
             return

@@ -205,10 +205,9 @@ fn clean_group_below_qos_2_loses_no_message_with_a_node() {
     let mut workers = [0, 1].map(|at| {
         Client::connect(flock.nodes[at].mqtt(), &Options::new(Version::V5, &format!("worker{at}")))
     });
-    workers.iter_mut().for_each(|worker| worker.subscribe("$share/workers/jobs", 1));
     let mut office = Client::connect(flock.nodes[1].mqtt(), &Options::new(Version::V5, "office"));
-    // The load of the members, and with it their QoS, is reported after each change.
-    std::thread::sleep(Duration::from_secs(1));
+    // The node hangs right after its SUBACK, before it has sampled the load of its members.
+    workers.iter_mut().rev().for_each(|worker| worker.subscribe("$share/workers/jobs", 1));
     flock.nodes[0].pause();
     (0..4).for_each(|job| office.publish("jobs", &[job], 2));
     flock.nodes[0].kill();

@@ -254,7 +254,7 @@ impl SubscribeHandler {
         });
         let Some(durable) = durable else { return Err(ReasonCode::UnspecifiedError) };
         let durable = durable.ok_or(ReasonCode::QuotaExceeded)?;
-        let added = self.subscriptions.add(client, subscription, durable);
+        let added = self.add_to_index(client, subscription, durable);
         let subscription = &added.map_err(|Held| ReasonCode::QuotaExceeded)?;
         let filter = &subscription.filter;
         let retain_handling = subscription.options.retain_handling;
@@ -290,6 +290,20 @@ impl SubscribeHandler {
             self.count_subscription(filter, 1);
         }
         Ok(self.align_routes(filter)[usize::from(durable)])
+    }
+
+    /// Adds a subscription to the index, and tells the peers of a new member of a group.
+    fn add_to_index(
+        &self,
+        client: &Arc<Client>,
+        subscription: &Subscription,
+        durable: bool,
+    ) -> Result<Subscription, Held> {
+        let added = self.subscriptions.add(client, subscription, durable)?;
+        if let (Some(cluster), Some(_)) = (&self.context.cluster, added.filter.share()) {
+            cluster.shared().on_joined(&added.filter, client.member_load().acknowledged, added.options.qos);
+        }
+        Ok(added)
     }
 
     pub(super) fn on_unsubscribe(
@@ -466,7 +480,7 @@ impl SubscribeHandler {
         let durable = client.with_state(|state| state.session.is_persistent());
         let mut position = None;
         for subscription in subscriptions {
-            let add = || self.subscriptions.add(client, subscription, durable).ok();
+            let add = || self.add_to_index(client, subscription, durable).ok();
             let made = if is_foreign(client, subscription) { None } else { add() };
             let (is_made, subscription) = (made.is_some(), made.as_ref().unwrap_or(subscription));
             let is_kept = client.with_state(|state| {

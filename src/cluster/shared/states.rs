@@ -1,6 +1,6 @@
 //! The known member load of each group, by node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use flockmq_mqtt::message::{Qos, Room};
 use flockmq_mqtt::topic::SubscriptionFilter;
@@ -41,6 +41,8 @@ pub struct States {
     version: u64,
     /// The local groups by the version of their last change, including groups that no longer have members.
     changes: BTreeMap<u64, SubscriptionFilter>,
+    /// The groups that a member has joined since the last sample began, which may therefore lack it.
+    joined: BTreeSet<SubscriptionFilter>,
 }
 
 #[derive(Debug, Default)]
@@ -57,7 +59,39 @@ impl States {
     /// Creates an empty table.
     #[must_use]
     pub fn new(me: NodeId) -> Self {
-        Self { me, groups: BTreeMap::new(), version: 0, changes: BTreeMap::new() }
+        Self { me, groups: BTreeMap::new(), version: 0, changes: BTreeMap::new(), joined: BTreeSet::new() }
+    }
+
+    /// Notes a new local member ahead of the next sample, because its QoS decides whether peers may redispatch a
+    /// message when this node fails. Returns whether peers need an update.
+    pub(super) fn on_joined(
+        &mut self,
+        unix_ms: u64,
+        share: &SubscriptionFilter,
+        room: Room,
+        qos: Qos,
+    ) -> bool {
+        self.joined.insert(share.clone());
+        let nodes = &mut self.groups.entry(share.clone()).or_default().nodes;
+        let is_repeatable =
+            qos != Qos::ExactlyOnce && nodes.get(&self.me).is_none_or(|own| own.is_repeatable);
+        match nodes.get_mut(&self.me).filter(|own| 0 < own.members()) {
+            Some(own) if own.is_repeatable == is_repeatable => return false,
+            Some(own) => own.is_repeatable = false,
+            None => {
+                let mut own = GroupState { is_repeatable, ..GroupState::default() };
+                own.add(room, 0);
+                own.since = if own.connected() == 0 { 0 } else { unix_ms.max(1) };
+                nodes.insert(self.me, own);
+            }
+        }
+        self.note_change(share);
+        true
+    }
+
+    /// Call before the members are sampled for [`Self::set_own`].
+    pub(super) fn begin_sample(&mut self) {
+        self.joined.clear();
     }
 
     /// Sets the states of all groups with local members. Returns the version, which changes when peers need
@@ -69,6 +103,7 @@ impl States {
             .groups
             .iter()
             .filter(|(share, group)| group.nodes.contains_key(&me) && !present.contains_key(*share))
+            .filter(|(share, _)| !self.joined.contains(*share))
             .map(|(share, _)| share.clone())
             .collect();
         for share in vanished {
@@ -80,7 +115,14 @@ impl States {
         let mut members = 0;
         for (share, mut state) in present {
             let group = self.groups.entry(share.clone()).or_default();
-            let since = group.nodes.get(&me).map_or(0, |known| known.since);
+            let known = group.nodes.get(&me);
+            if self.joined.contains(&share) {
+                state.is_repeatable &= known.is_some_and(|known| known.is_repeatable);
+                if state.members() == 0 {
+                    continue;
+                }
+            }
+            let since = known.map_or(0, |known| known.since);
             state.since = match (state.connected(), since) {
                 (0, _) => 0,
                 (_, 0) => unix_ms.max(1),

@@ -58,6 +58,32 @@ fn seen(states: &States, nodes: &[u128]) -> BTreeMap<u128, GroupState> {
 }
 
 #[test]
+fn qos_of_a_new_member_is_reported_at_once_and_outlasts_an_older_sample() {
+    let (mut states, jobs) = (States::new(node(1)), share("$share/g/a"));
+    let reported = |states: &States| states.changes_since(0, usize::MAX, usize::MAX).0[0].1;
+    let at_qos_1 = GroupState { since: 7, is_repeatable: true, ..ready(1) };
+    let sample = || vec![(jobs.clone(), at_qos_1)];
+
+    states.begin_sample();
+    assert!(states.on_joined(7, &jobs, Room::Now, Qos::AtLeastOnce));
+    assert!(!states.on_joined(8, &jobs, Room::Now, Qos::AtMostOnce), "no news");
+    states.set_own(9, Vec::new());
+    assert_eq!(reported(&states), at_qos_1);
+
+    states.begin_sample();
+    assert!(states.on_joined(10, &jobs, Room::Now, Qos::ExactlyOnce));
+    assert!(!states.on_joined(11, &jobs, Room::Now, Qos::AtLeastOnce), "no news");
+    states.set_own(12, sample());
+    assert!(!reported(&states).is_repeatable);
+
+    states.begin_sample();
+    states.set_own(13, sample());
+    assert_eq!(reported(&states), at_qos_1);
+    states.set_own(14, Vec::new());
+    assert_eq!(reported(&states).members(), 0);
+}
+
+#[test]
 fn member_load_of_a_peer_is_kept_until_it_is_gone() {
     let mut states = States::new(node(1));
     assert_eq!(seen(&states, &[2]), BTreeMap::from([(2, GroupState::UNKNOWN)]));

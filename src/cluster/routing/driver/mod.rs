@@ -108,7 +108,7 @@ impl RoutingDriver {
     }
 
     /// Has the links send this node's latest changes.
-    fn push(&self) {
+    pub(crate) fn push(&self) {
         if self.context.links.by_index().len() < PACED_NODES_MIN {
             self.context.links.wake_control();
         } else {

@@ -101,6 +101,15 @@ impl SharedDriver {
         !group.nodes.is_empty() && self.groups.lock().has_connected(group)
     }
 
+    /// Reports a new local member with this availability and QoS. Call before its route is advertised, so that peers
+    /// know the QoS when they acknowledge the route.
+    pub fn on_joined(&self, share: &SubscriptionFilter, room: Room, qos: Qos) {
+        let has_changed = self.groups.lock().on_joined(unix_ms(), share, room, qos);
+        if has_changed {
+            self.routing.push();
+        }
+    }
+
     /// Resends a group's local load after a refusal, which shows that the sender's view is stale.
     pub fn retell(&self, share: &SubscriptionFilter) {
         self.groups.lock().retell(share);
@@ -348,6 +357,7 @@ impl SharedDriver {
             let Some(members) = self.context.inbound().and_then(|inbound| inbound.members()) else {
                 continue;
             };
+            self.groups.lock().begin_sample();
             let states = members.states();
             let version = self.groups.lock().set_own(unix_ms(), states);
             if version != told {

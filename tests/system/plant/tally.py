@@ -1,4 +1,4 @@
-"""Compares what a consumer has received with what was acknowledged, in constant memory."""
+"""Compares what a consumer has received with what was acknowledged. Only missing and late messages take memory."""
 
 from collections import defaultdict
 from collections.abc import Mapping

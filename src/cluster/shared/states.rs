@@ -72,21 +72,13 @@ impl States {
         qos: Qos,
     ) -> bool {
         self.joined.insert(share.clone());
-        let nodes = &mut self.groups.entry(share.clone()).or_default().nodes;
-        let is_repeatable =
-            qos != Qos::ExactlyOnce && nodes.get(&self.me).is_none_or(|own| own.is_repeatable);
-        match nodes.get_mut(&self.me).filter(|own| 0 < own.members()) {
-            Some(own) if own.is_repeatable == is_repeatable => return false,
-            Some(own) => own.is_repeatable = false,
-            None => {
-                let mut own = GroupState { is_repeatable, ..GroupState::default() };
-                own.add(room, 0);
-                own.since = if own.connected() == 0 { 0 } else { unix_ms.max(1) };
-                nodes.insert(self.me, own);
-            }
+        let known = self.own(share);
+        let mut own = known.unwrap_or_default();
+        if own.members() == 0 {
+            own.add(room, 0);
         }
-        self.note_change(share);
-        true
+        own.is_repeatable = qos != Qos::ExactlyOnce && known.is_none_or(|known| known.is_repeatable);
+        self.store_own(unix_ms, share, own)
     }
 
     /// Call before the members are sampled for [`Self::set_own`].
@@ -114,29 +106,40 @@ impl States {
         }
         let mut members = 0;
         for (share, mut state) in present {
-            let group = self.groups.entry(share.clone()).or_default();
-            let known = group.nodes.get(&me);
             if self.joined.contains(&share) {
-                state.is_repeatable &= known.is_some_and(|known| known.is_repeatable);
+                state.is_repeatable &= self.is_repeatable(&share, me);
                 if state.members() == 0 {
                     continue;
                 }
             }
-            let since = known.map_or(0, |known| known.since);
-            state.since = match (state.connected(), since) {
-                (0, _) => 0,
-                (_, 0) => unix_ms.max(1),
-                (_, since) => since,
-            };
-            if group.nodes.insert(me, state) != Some(state) {
-                self.note_change(&share);
-            }
+            self.store_own(unix_ms, &share, state);
             members += 1;
         }
         if GONE_MAX < self.changes.len() - members {
             self.drop_gone();
         }
         self.version
+    }
+
+    fn own(&self, share: &SubscriptionFilter) -> Option<GroupState> {
+        self.groups.get(share)?.nodes.get(&self.me).copied()
+    }
+
+    /// Stores the local state of a group and returns whether it changed. `since` keeps its value for as long as
+    /// any member is connected.
+    fn store_own(&mut self, unix_ms: u64, share: &SubscriptionFilter, mut state: GroupState) -> bool {
+        let nodes = &mut self.groups.entry(share.clone()).or_default().nodes;
+        let since = nodes.get(&self.me).map_or(0, |known| known.since);
+        state.since = match (state.connected(), since) {
+            (0, _) => 0,
+            (_, 0) => unix_ms.max(1),
+            (_, since) => since,
+        };
+        let is_changed = nodes.insert(self.me, state) != Some(state);
+        if is_changed {
+            self.note_change(share);
+        }
+        is_changed
     }
 
     fn note_change(&mut self, share: &SubscriptionFilter) {
@@ -149,7 +152,7 @@ impl States {
 
     /// Resends the local state of a group, because a peer's view of it is stale.
     pub fn retell(&mut self, share: &SubscriptionFilter) {
-        if self.groups.get(share).is_some_and(|group| group.nodes.contains_key(&self.me)) {
+        if self.own(share).is_some() {
             self.note_change(share);
         }
     }
@@ -183,9 +186,7 @@ impl States {
                 break;
             }
             bytes += share.text_len();
-            let group = self.groups.get(share);
-            let state = group.and_then(|group| group.nodes.get(&self.me)).copied().unwrap_or_default();
-            states.push((share.clone(), state));
+            states.push((share.clone(), self.own(share).unwrap_or_default()));
             told = *version;
         }
         (states, told)

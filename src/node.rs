@@ -52,12 +52,14 @@ use flockmq_runtime::{info, warn};
 use flockmq_server as server;
 use flockmq_spans::Exporter;
 use flockmq_storage::{self as storage, EngineError, Moment, Store};
+use futures_util::FutureExt as _;
 pub use hooks::{AccessRequest, Decision, HookError, LoginRequest};
 pub(crate) use invitation::Invited;
 #[cfg(feature = "redis")]
 pub(crate) use redis::redis_server;
 pub use reload::{Process, Reloader};
 pub(crate) use stopped_store::StoppedStore;
+use tokio::task::coop;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, ConfigError};
@@ -90,6 +92,7 @@ pub struct Node {
     restart: CancellationToken,
     drain: Arc<DrainOrder>,
     reloader: Option<Reloader>,
+    chain: identity_sources::ChainInForce,
     /// Closed when nothing is to be written any more.
     store: Option<Arc<Store>>,
     /// Held until the node has stopped.
@@ -275,10 +278,12 @@ impl Node {
             store.close();
         }
         info!("stopping: tasks");
-        let has_ended = self.tasks.shutdown(STOP_GRACE).await;
-        // A writer that still runs would take the freed sessions for ended ones.
-        if has_ended && self.cluster.as_ref().is_some_and(|cluster| cluster.standby().is_superseded()) {
-            self.broker.free_superseded(clock::now());
+        // A writer that still runs would take the freed sessions for ended ones, and a login would miss its sources.
+        if self.tasks.shutdown(STOP_GRACE).await {
+            self.chain.close(&self.broker);
+            if coop::unconstrained(self.renewal()).now_or_never().is_some() {
+                self.broker.free_superseded(clock::now());
+            }
         }
         info!("stopped");
         !self.tasks.failed()

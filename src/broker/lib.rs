@@ -403,8 +403,8 @@ impl Broker {
         coming
     }
 
-    /// Frees the large tables of a superseded node after its stop. The broker and the cluster refer to each other, so
-    /// neither is ever dropped, and the process goes on with the next incarnation.
+    /// Frees the large tables of a stopped node whose process goes on with the next incarnation. The broker and the
+    /// cluster refer to each other, so neither is ever dropped.
     pub fn free_superseded(&self, now: Instant) {
         self.clients.all().iter().for_each(|client| self.takeover.give_up(now, client));
         self.delayed.give_up();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use flockmq_auth::Authenticator;
+use flockmq_broker::Broker;
 use flockmq_identity::{Chain, IdentityMetrics, OpenedSources};
 use flockmq_runtime::metrics::Metrics;
 use parking_lot::Mutex;
@@ -32,6 +33,12 @@ impl ChainInForce {
         if !chain.is_empty() {
             authenticator.set_chain(chain);
         }
+    }
+
+    /// Drops the sources of a stopped node, which closes their connections. A cluster's broker is never dropped.
+    pub(super) fn close(&self, broker: &Broker) {
+        broker.admin().access_reload.drop_credentials();
+        *self.0.lock() = Arc::default();
     }
 
     pub(super) fn get(&self) -> Arc<Chain> {

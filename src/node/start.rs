@@ -160,6 +160,7 @@ impl Node {
             restart,
             drain,
             reloader,
+            chain: base.chain,
             store,
             backing: base.backing,
         })

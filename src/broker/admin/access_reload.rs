@@ -59,6 +59,11 @@ impl AccessReload {
         ChangedUsers { earlier, by_listener: BTreeMap::new() }
     }
 
+    /// Drops the password files and the sources of a stopped node.
+    pub fn drop_credentials(&self) {
+        self.access.set_authenticator(Authenticator::with_credentials(false, None));
+    }
+
     /// Sets the users of the API, once, before the node takes clients.
     pub fn set_managed_users(&self, users: &Arc<ManagedUsers>) {
         self.access.set_managed_users(users);

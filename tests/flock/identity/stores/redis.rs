@@ -4,8 +4,9 @@ use super::{
     HASH, ODD_NAMES, REFUSED, Site, UNAVAILABLE, check_filtered_deliveries, example, may_publish, uncached,
     with,
 };
-use crate::support::PATIENCE;
+use crate::support::flock::Flock;
 use crate::support::servers::{Product, Server};
+use crate::support::{PATIENCE, wait_until};
 
 #[test]
 fn redis_serves_users_and_rules_in_all_layouts_through_outages() {
@@ -39,6 +40,30 @@ fn redis_serves_users_and_rules_in_all_layouts_through_outages() {
     site.check_outages(&mut server, config);
     site.check_revocation(&server, config, ["DEL mqtt_acl:fin", "DEL mqtt_user:fin"]);
     site.check_secrecy(config);
+}
+
+/// A node rejoins its cluster within the same process, so the kernel does not close its old connections.
+#[test]
+fn a_node_that_restarts_to_rejoin_closes_its_old_connections() {
+    let (emqx, site) = (example("Redis with EMQX's keys"), Site::new());
+    let mut server = Server::prepare(Product::Redis, &site.door.path("a"));
+    server.start();
+    server.run(&emqx.data);
+    let config = emqx.config.replace("/run/secrets", "DIR").replace(":6379", &format!(":{}", server.port));
+    let flock = Flock::start_with(3, |_, spec| spec.auth_lines = site.door.fill(&config));
+    let connections = || server.run("CLIENT LIST").lines().filter(|it| !it.contains("cmd=client")).count();
+    let log_in = || crate::identity::wait_login(&flock.nodes[2], "fin", "feather", None);
+    log_in();
+    assert_eq!(connections(), 1);
+
+    flock.nodes[2].pause();
+    flock.wait_state(0, "node3", &["down"]);
+    crate::workers::command(&flock.nodes[0], &["cluster", "forget", "node3"]);
+    flock.nodes[2].resume();
+    flock.wait_converged(3);
+    wait_until("the old connection is closed", PATIENCE, connections, |it| *it == 0);
+    log_in();
+    assert_eq!(connections(), 1);
 }
 
 fn check_emqx(site: &Site, server: &Server, config: &str) {

@@ -57,6 +57,7 @@ class Soak:
         wait(fleet.are_subscribed, goal="all clients have subscribed")
         expect("warnings at startup", [it for node in site.nodes for it in warnings(node)], [])
         fleet.is_publishing, fleet.is_churn_paused = True, False
+        self.first_incarnation = site.nodes[0].incarnation()
         self.resources = Resources(stack, site, site.directory / "resources.csv")
 
     def change(self, node: Member, may_fail: bool) -> None:
@@ -66,7 +67,7 @@ class Soak:
             raise Failure(f"{result.args}: {result.stdout}{result.stderr}")
 
     def inject(self, fault: Fault) -> None:
-        victim = self.chance.choice(self.site.nodes[fault.ends_process :])
+        victim = self.chance.choice(self.site.nodes[fault.may_restart :])
         seconds = self.chance.uniform(*fault.seconds)
         log(f"{fault.name}{f' of {victim.name}' if fault.has_victim else ''} for {seconds:.0f} s")
         self.counts[fault.name] += 1
@@ -88,6 +89,7 @@ class Soak:
         self.check_messages()
         for node in self.site.nodes:
             expect_none(f"devices with a wrong status at {node.name}", lambda: self.wrong_presence(node))  # noqa: B023
+            expect_none(f"surplus database connections of {node.name}", node.surplus_database_connections)
         expect("whether the clients are running", self.fleet.thread.is_alive(), True)
         expect("clients that have lost their session", self.site.endpoint.lost_sessions, [])
         self.fleet.is_churn_paused = False
@@ -122,6 +124,7 @@ class Soak:
         expect_none("devices that stay offline", lambda: [it.name for it in self.fleet.devices if not it.is_online])
         self.check()
         first = self.site.nodes[0]
+        expect("the incarnation of the node that is never restarted", first.incarnation(), self.first_incarnation)
         for words in (["ledger"], ["config", "diff", "--cluster"]):
             result = first.command(*words)
             expect(f"the exit code of {words} with {result.stdout}{result.stderr}", result.returncode, 0)

@@ -66,21 +66,21 @@ def webhook_errors(site: Site, _: Member) -> Iterator[None]:
 class Fault(NamedTuple):
     name: str
     during: Callable[[Site, Member], AbstractContextManager[None]]
-    # Whether it hits one node, and whether that node's process ends.
+    # Whether it hits one node, and whether that node may restart. One that was fenced restarts within its process.
     has_victim: bool = True
-    ends_process: bool = False
+    may_restart: bool = False
     # Every fault ends within cluster.minority_wait.
     seconds: tuple[float, float] = (1, 45)
     keeps_order: bool = True
 
 
 FAULTS = (
-    Fault("crash", crash, ends_process=True),
-    Fault("power-loss", power_loss, ends_process=True),
-    Fault("disk-loss", disk_loss, ends_process=True),
-    Fault("shutdown", shutdown, ends_process=True),
-    Fault("pause", lambda _, node: node.paused()),
-    Fault("isolation", isolation),
+    Fault("crash", crash, may_restart=True),
+    Fault("power-loss", power_loss, may_restart=True),
+    Fault("disk-loss", disk_loss, may_restart=True),
+    Fault("shutdown", shutdown, may_restart=True),
+    Fault("pause", lambda _, node: node.paused(), may_restart=True),
+    Fault("isolation", isolation, may_restart=True),
     # Nodes wait 30 s for a link to recover. After that, clients move ahead of their messages (docs/exceptions.md).
     Fault("stalled-link", stalled_link, seconds=(1, 25)),
     Fault("long-stalled-link", stalled_link, seconds=(31, 45), keeps_order=False),

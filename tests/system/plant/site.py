@@ -22,6 +22,8 @@ from tests.system.plant.session import PASSWORD, Endpoint
 
 MQTT_PORT, HTTP_PORT = 1883, 8080
 COMMAND_TIMEOUT_S = 300
+# The default of `connections` in an auth source.
+POOL_SIZE = 8
 NODE = """
 data_dir = "{data}"
 node.name = "{name}"
@@ -83,7 +85,8 @@ class Member(Process):
     def __init__(self, stack: ExitStack, site: "Site", machine: Machine) -> None:
         self.site, self.name, self.address = site, machine.name, machine.address
         self.data, self.config, log = (site.directory / f"{self.name}{it}" for it in ("", ".toml", ".log"))
-        super().__init__(stack, *machine.enter.split(), site.program, "serve", "--config", self.config, log=log)
+        self.enter = machine.enter.split()
+        super().__init__(stack, *self.enter, site.program, "serve", "--config", self.config, log=log)
 
     def write_config(self, max_connections: int = 100_000) -> None:
         site, seeds = self.site, json.dumps([f"{it.address}:7946" for it in self.site.nodes])
@@ -110,6 +113,15 @@ class Member(Process):
         are_live = [it["state"] for it in status["nodes"]] == ["live"] * len(self.site.nodes)
         is_replicated = status["copies"]["present"] == 2 == 1 + len(status["copies"]["standbys"])
         return bool(are_live and is_replicated and status["ready"] and status["converged"])
+
+    def incarnation(self) -> int:
+        status = self.api("cluster")
+        return int(next(it["incarnation"] for it in status["nodes"] if it["id"] == status["id"]))
+
+    def surplus_database_connections(self) -> list[str]:
+        port = f":{self.site.database.port}"
+        command = [*self.enter, "ss", "--tcp", "--numeric", "--no-header", "state", "established", "dport", port]
+        return subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()[POOL_SIZE:]
 
     def retained(self, topic_filter: str, count: int) -> dict[str, bytes]:
         """Returns what a new subscriber gets from this node. Raises TimeoutError if that is less than `count`."""

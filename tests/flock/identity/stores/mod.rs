@@ -103,12 +103,17 @@ impl Site {
         fs::set_permissions(self.door.path(name), fs::Permissions::from_mode(0o600)).expect("our file");
     }
 
-    fn lines(&self, config: &str) -> String {
+    /// Points the paths and ports of an example at this site.
+    fn localise(&self, config: &str) -> String {
         let mut config = config.replace("/run/secrets", "DIR").replace("path = \"", "path = \"DIR/");
         for (usual, end) in [(5432, '/'), (3306, '/'), (6379, '/'), (389, '"')] {
             config = config.replace(&format!(":{usual}{end}"), &format!(":{}{end}", self.port));
         }
-        format!("{HEAD}{config}")
+        config
+    }
+
+    fn lines(&self, config: &str) -> String {
+        format!("{HEAD}{}", self.localise(config))
     }
 
     /// Replaces the sources, and returns whether the reload succeeded and its output.

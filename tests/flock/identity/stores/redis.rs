@@ -49,8 +49,9 @@ fn a_node_that_restarts_to_rejoin_closes_its_old_connections() {
     let mut server = Server::prepare(Product::Redis, &site.door.path("a"));
     server.start();
     server.run(&emqx.data);
-    let config = emqx.config.replace("/run/secrets", "DIR").replace(":6379", &format!(":{}", server.port));
-    let flock = Flock::start_with(3, |_, spec| spec.auth_lines = site.door.fill(&config));
+    let site = Site { port: server.port, ..site };
+    let flock =
+        Flock::start_with(3, |_, spec| spec.auth_lines = site.door.fill(&site.localise(&emqx.config)));
     let connections = || server.run("CLIENT LIST").lines().filter(|it| !it.contains("cmd=client")).count();
     let log_in = || crate::identity::wait_login(&flock.nodes[2], "fin", "feather", None);
     log_in();

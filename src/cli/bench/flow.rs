@@ -364,7 +364,7 @@ impl Outcome {
     pub(super) fn say(&self) -> Result<(), Failure> {
         let Self { sent, refused, expected, arrivals, latencies, cost, .. } = self;
         let Summary { p50_ms, p99_ms, p999_ms, max_ms } = latencies;
-        let header = ["sent", "refused", "arrived", "lost", "doubled", "out of order", "per second"];
+        let header = ["sent", "refused", "arrived", "lost", "duplicated", "out of order", "per second"];
         let times = [if *expected == 0 { "acknowledged p50" } else { "latency p50" }, "p99", "p99.9", "max"];
         let header: Vec<&str> = header.into_iter().chain(times).chain(Cost::HEADER).collect();
         let counts = [*sent, *refused, arrivals.came, self.lost(), arrivals.doubled, arrivals.late]

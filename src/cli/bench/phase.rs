@@ -134,7 +134,7 @@ pub(super) fn say(mut about: Value, phases: &[Phase], is_json: bool) -> Result<(
         about["phases"] = phases.iter().map(Phase::json).collect();
         return say_json(&about);
     }
-    let header = ["phase", "messages", "lost", "doubled", "out of order", "time", "per second"];
+    let header = ["phase", "messages", "lost", "duplicated", "out of order", "time", "per second"];
     let header: Vec<&str> = header.into_iter().chain(Cost::HEADER).collect();
     say_table(&header, phases.iter().map(Phase::row))
 }

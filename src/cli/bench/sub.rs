@@ -70,7 +70,7 @@ async fn measure(arguments: &Arguments) -> Result<(), Failure> {
             "out_of_order": late, "not_numbered": strange, "cost": cost.json(came),
         }));
     }
-    let header = ["clients", "arrived", "per second", "doubled", "out of order", "not numbered"];
+    let header = ["clients", "arrived", "per second", "duplicated", "out of order", "not numbered"];
     let header: Vec<&str> = header.into_iter().chain(Cost::HEADER).collect();
     let counts = [u64::from(*clients), came, per_second as u64, doubled, late, strange];
     say_table(&header, [counts.map(|it| it.to_string()).into_iter().chain(cost.cells(came)).collect()])

@@ -21,5 +21,7 @@ build_program() {
 
 # build_seeded TARGET_DIR [OPTION...]: builds debug/flockmq-seeded, which has the seeded bugs, from the same libraries.
 build_seeded() {
+    # Cargo's output is a hard link, so an unchanged build is the same file as the last copy, which mv refuses.
+    rm -f "$1/debug/flockmq-seeded"
     build_program "${@:2}" --features seeded-bugs && mv "$1/debug/flockmq" "$1/debug/flockmq-seeded" && build_program "${@:2}"
 }

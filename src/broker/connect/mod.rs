@@ -143,6 +143,10 @@ impl Connector {
         epoch: Option<Stamp>,
         burst: &mut Burst,
     ) -> Result<Attached, ReasonCode> {
+        if let Some(cluster) = &self.context.cluster {
+            // The old node may have died during the claim, and the new connection would cancel its record.
+            cluster.wills().on_presence_claim(&negotiated.client_id, cluster.identity().id);
+        }
         let terms = Terms { has_claimed: true, epoch, hears: None };
         loop {
             match self.connect_by(now, negotiated, wire, terms, burst) {

@@ -167,6 +167,26 @@ fn each_client_of_a_dead_node_gets_one_disconnect_and_none_after_its_next_connec
 }
 
 #[test]
+fn a_client_whose_node_dies_during_the_takeover_gets_its_disconnect_first() {
+    let mut flock = start(3, "");
+    let mut watcher = watch(&flock, 0, "watcher", ALL);
+    let options = Options::new(Version::V5, "device");
+    let _old = connect(&flock, 2, &options);
+    assert_eq!(brief(&mut watcher), "node3 connected");
+    let held = || flock.nodes[1].metric("flockmq_held_wills");
+    wait_until("the records are replicated", PATIENCE, held, |it| *it == 2.0);
+    flock.nodes[2].pause();
+    let at = flock.nodes[1].mqtt();
+    let new = thread::spawn(move || Client::connect(at, &options));
+    // The claim begins while the old node is linked, and the node dies before it counts as silent.
+    thread::sleep(Duration::from_millis(100));
+    flock.nodes[2].kill();
+    let _new = new.join().unwrap();
+    assert_eq!(brief(&mut watcher), "node3 internal_error");
+    assert_eq!(brief(&mut watcher), "node2 connected");
+}
+
+#[test]
 fn a_paused_node_adds_no_late_disconnect() {
     let flock = start(3, "");
     let mut watcher = watch(&flock, 0, "watcher", ALL);

@@ -80,6 +80,8 @@ fn a_full_dead_letter_queue_drops_nothing() {
         sensor.publish("t/1", b"bad", 1);
         wait_letters(&flock.nodes[0], &["bad"; 2][..count]);
     }
+    // The next PUBACK then confirms that both have left the stored queue. A kill before that repeats the second.
+    wait_worker(&flock.nodes[0], |it| it["queued"] == 0);
     sensor.publish("t/1", b"bad too", 1);
     let is_held = |it: &Value| {
         it["state"] == "retrying"

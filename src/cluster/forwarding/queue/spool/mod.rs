@@ -137,6 +137,8 @@ impl Next<'_> {
 
 /// Maximum bytes reserved for redispatch at a time. The first message may exceed it.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
+/// The number of entries for which even an empty spool keeps its allocation.
+const CAPACITY_KEPT: usize = 1_024;
 
 /// The messages that entered and left a spool since the last [`Spool::take_flow`], for the ledger.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -465,7 +467,7 @@ impl Spool {
         }
     }
 
-    /// Drops what is too old or has expired.
+    /// Drops what is too old or has expired, and frees the capacity that an earlier backlog needed.
     pub(crate) fn sweep(&mut self, now: Instant) {
         let (mut expired, mut too_old) = (0, 0);
         self.remove_all(|entry| {
@@ -478,6 +480,7 @@ impl Spool {
         self.gone.expired += expired;
         self.gone.too_old += too_old;
         self.flow.dropped += (expired + too_old) as usize;
+        self.entries.shrink_to(CAPACITY_KEPT.max(2 * self.entries.len()));
     }
 
     /// Removes all entries for which there is a step that ends them, in a single pass.

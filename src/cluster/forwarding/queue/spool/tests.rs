@@ -396,3 +396,16 @@ fn busy_spool_stops_writing_through_when_the_peer_has_caught_up() {
     spool.on_kept(position(1));
     assert!(spool.has_stored() && !spool.writes_through(|| due));
 }
+
+#[test]
+fn sweep_frees_the_memory_of_a_drained_backlog() {
+    let now = clock::now();
+    let mut spool = filled(now, 1..=100_000);
+    spool.open(LogPosition::NONE);
+    assert_eq!(sent(&mut spool, now).len(), 100_000);
+    spool.on_kept(position(99_998));
+    spool.sweep(now);
+    assert!(spool.entries.capacity() <= CAPACITY_KEPT, "{}", spool.entries.capacity());
+    spool.open(position(99_998));
+    assert_eq!(sent(&mut spool, now), [(99_999, 0), (100_000, 99_999)]);
+}

@@ -54,6 +54,7 @@ class Soak:
         self.consumers = self.ordered | {"shared subscription": fleet.backend}
         # For each fault that may reorder messages, the numbers that each device has published during it.
         self.unordered: list[dict[int, range]] = []
+        self.is_reload_pending = False
         wait(fleet.are_subscribed, goal="all clients have subscribed")
         expect("warnings at startup", [it for node in site.nodes for it in warnings(node)], [])
         fleet.is_publishing, fleet.is_churn_paused = True, False
@@ -65,6 +66,16 @@ class Soak:
         self.counts["refused changes" if result.returncode else "changes"] += 1
         if result.returncode and not may_fail:
             raise Failure(f"{result.args}: {result.stdout}{result.stderr}")
+        if result.returncode and "reload" in result.args:
+            self.is_reload_pending = True
+
+    def repeat_refused_reload(self) -> None:
+        """The files have already changed, so until then only the nodes that restart would use the new values."""
+        if self.is_reload_pending:
+            log("repeating the refused reload")
+            result = self.site.nodes[0].command("reload", "--all")
+            expect(f"the exit code of the reload with {result.stdout}{result.stderr}", result.returncode, 0)
+            self.is_reload_pending = False
 
     def inject(self, fault: Fault) -> None:
         victim = self.chance.choice(self.site.nodes[fault.may_restart :])
@@ -160,6 +171,7 @@ def run(stack: ExitStack, options: argparse.Namespace) -> None:
             soak.chance.shuffle(faults)
         soak.inject(faults.pop())
         soak.check()
+        soak.repeat_refused_reload()
     soak.finish()
     soak.report()
     if options.minutes >= LEVELS_OFF_FROM_MINUTES:

@@ -44,6 +44,11 @@ def expect_none(subject: str, find: Callable[[], Sized]) -> None:
         raise Failure(f"{subject} ({len(found)}): {found!r:.1000}")
 
 
+def expect_success(node: Member, *words: str) -> None:
+    result = node.command(*words)
+    expect(f"the exit code of {words} with {result.stdout}{result.stderr}", result.returncode, 0)
+
+
 class Soak:
     def __init__(self, stack: ExitStack, options: argparse.Namespace) -> None:
         self.chance, self.counts = random.Random(options.seed), Counter[str]()
@@ -73,8 +78,7 @@ class Soak:
         """The files have already changed, so until then only the nodes that restart would use the new values."""
         if self.is_reload_pending:
             log("repeating the refused reload")
-            result = self.site.nodes[0].command("reload", "--all")
-            expect(f"the exit code of the reload with {result.stdout}{result.stderr}", result.returncode, 0)
+            expect_success(self.site.nodes[0], "reload", "--all")
             self.is_reload_pending = False
 
     def inject(self, fault: Fault) -> None:
@@ -136,9 +140,8 @@ class Soak:
         self.check()
         first = self.site.nodes[0]
         expect("the incarnation of the node that is never restarted", first.incarnation(), self.first_incarnation)
-        for words in (["ledger"], ["config", "diff", "--cluster"]):
-            result = first.command(*words)
-            expect(f"the exit code of {words} with {result.stdout}{result.stderr}", result.returncode, 0)
+        expect_success(first, "ledger")
+        expect_success(first, "config", "diff", "--cluster")
         expect_none("alarms", lambda: first.api("alarms")["alarms"])
 
     def report(self) -> None:

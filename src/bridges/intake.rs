@@ -3,6 +3,7 @@
 //! A rejected message is set aside at once. The other system may drop what a bridge leaves unacknowledged, and a
 //! changed rule has the dead letters retried before anything new comes in.
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
@@ -64,6 +65,22 @@ impl<'a> Intake<'a> {
     /// Waits for `start_delay`, and publishes the dead letters that the rules now make something else of.
     pub(crate) async fn start(&self) -> Result<(), SessionClosed> {
         self.worker.start_delay().await;
+        self.retry_changed().await
+    }
+
+    /// Does the same as [`Self::start`] for the dead letters that arrive later. The worker on the other side of a
+    /// partition may have lacked a rule that this one has.
+    pub(crate) async fn retry_arrivals(&self) -> Result<Infallible, SessionClosed> {
+        let mut arrived = self.session.dead_letters_arrived();
+        self.worker.start_delay().await;
+        loop {
+            arrived.await;
+            arrived = self.session.dead_letters_arrived();
+            self.retry_changed().await?;
+        }
+    }
+
+    async fn retry_changed(&self) -> Result<(), SessionClosed> {
         if self.worker.context.settings.incoming.is_empty() {
             return Ok(());
         }

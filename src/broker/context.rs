@@ -7,10 +7,12 @@ use std::time::Instant;
 use flockmq_cluster::{self as cluster, Cluster, NodeId, RaftDriver, Stamp};
 use flockmq_mqtt::codec::PublishProperties;
 use flockmq_mqtt::message::{MessageId, Publication, Step, Tag};
+use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::metrics::Traced;
 use flockmq_runtime::metrics::{DropReason, Metrics};
-use flockmq_runtime::workers::{Event, EventKind};
+use flockmq_runtime::workers::{Event, EventKind, WORKER_PREFIX};
 use flockmq_storage::{self as storage, Store, Ticket, Turn};
+use tokio::sync::Notify;
 
 use super::long_queues::LongQueues;
 use crate::backup_watch::BackupWatch;
@@ -26,6 +28,8 @@ pub(super) struct Context {
     /// The events that bridges want. Clients reach the queue through `metrics`, which saves each a pointer.
     pub(super) events: Arc<EventQueue>,
     pub(super) backup_watch: Arc<BackupWatch>,
+    /// Notified when a worker's queue or dead-letter queue arrives from another node, or is merged with one.
+    pub(super) worker_session_arrived: Arc<Notify>,
     /// The ticket of the last [`Context::note_unrepeatable`].
     unrepeatable: Arc<AtomicU64>,
     /// `None` on a node that stands alone.
@@ -51,10 +55,19 @@ impl Context {
             counters: Arc::new(BrokerMetrics::new(&metrics)),
             events: Arc::clone(&metrics.extension::<Recorders>().events),
             backup_watch: Arc::default(),
+            worker_session_arrived: Arc::default(),
             unrepeatable: Arc::default(),
             metrics,
             cluster,
             store,
+        }
+    }
+
+    /// Notes that a session, or a part of one, has come from another node.
+    pub(super) fn on_session_arrived(&self, client: &ClientId) {
+        self.backup_watch.on_arrived(client);
+        if client.as_str().starts_with(WORKER_PREFIX) {
+            self.worker_session_arrived.notify_waiters();
         }
     }
 

@@ -168,7 +168,8 @@ async fn failed(
         let (lists, silent) =
             parse_replies::<FailedList>(audience.ask(&Method::GET, &path).await, "keep dead letters");
         messages.extend(lists.into_iter().flat_map(|list| list.messages));
-        unreachable.extend(silent);
+        // These include the nodes that were left out above.
+        unreachable = silent;
         if audience.is_here {
             messages.extend(state.broker.workers().dead_letters(&name, limit).await);
         }

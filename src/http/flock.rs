@@ -368,6 +368,10 @@ async fn ask_over_http(
     if status == StatusCode::MISDIRECTED_REQUEST {
         return Err(why(peer, "another node responds at that address"));
     }
+    // Nodes have no logins for each other. The peer's text would send the user looking for one.
+    if status == StatusCode::UNAUTHORIZED {
+        return Err("there is no link to it that can carry the request".to_owned());
+    }
     let value = serde_json::from_slice(&body);
     Ok((status, value.map_err(|_| why(peer, "does not look like a FlockMQ node"))?))
 }

@@ -42,6 +42,8 @@ pub(crate) struct Spec {
     pub(crate) cluster_lines: String,
     /// Lines that are added under `[[listener]]`.
     pub(crate) listener_lines: String,
+    /// Lines that are added under `[http]`.
+    pub(crate) http_lines: String,
     /// Lines that are added under `[auth]`; may end with further sections.
     pub(crate) auth_lines: String,
     /// Whether the node has peers at all.
@@ -72,6 +74,7 @@ impl Spec {
             seeds: Vec::new(),
             cluster_lines: String::new(),
             listener_lines: String::new(),
+            http_lines: String::new(),
             auth_lines: String::new(),
             in_cluster: true,
             in_memory: false,
@@ -87,7 +90,7 @@ impl Spec {
 
     /// The config file's text.
     pub(crate) fn config(&self, data_dir: &Path) -> String {
-        let Self { name, host, mqtt_port, http_port, listener_lines, auth_lines, .. } = self;
+        let Self { name, host, mqtt_port, http_port, listener_lines, http_lines, auth_lines, .. } = self;
         let cluster = if self.in_cluster { self.cluster_section() } else { String::new() };
         let data_dir = if self.in_memory {
             String::new()
@@ -108,7 +111,7 @@ impl Spec {
              {listener_lines}\n\
              [http]\n\
              bind = \"{host}:{http_port}\"\n\
-             \n\
+             {http_lines}\n\
              [auth]\n\
              allow_anonymous = true\n\
              {auth_lines}"

@@ -106,7 +106,7 @@ impl Takeover {
                 return known.with_state(|state| state.epoch);
             }
         }
-        self.context.backup_watch.on_arrived(id);
+        self.context.on_session_arrived(id);
         self.end_arrival(now, id, true);
         adopted.with_state(|state| state.pin(false));
         if let Some(cluster) = &self.context.cluster {

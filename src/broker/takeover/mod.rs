@@ -546,7 +546,7 @@ impl Takeover {
             return Err(NotInstalled);
         }
         client.with_state(ClientState::on_listed);
-        self.context.backup_watch.on_arrived(id);
+        self.context.on_session_arrived(id);
         if let Some(cluster) = &self.context.cluster {
             cluster.session_registry().note_session(id, epoch);
         }
@@ -599,7 +599,7 @@ impl Takeover {
             if staged.is_some() {
                 client.before_staged_merge(state);
             }
-            self.context.backup_watch.on_arrived(client.id());
+            self.context.on_session_arrived(client.id());
             let sent = ids_in_snapshot(state).filter(|_| staged.is_none());
             if awaits_tail && sent.is_none() {
                 state.outdate_departure();

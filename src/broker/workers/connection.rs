@@ -248,6 +248,11 @@ impl WorkerSession for WorkerConnection {
         })
     }
 
+    fn dead_letters_arrived(&self) -> BoxFuture<'_, ()> {
+        // The future counts every notification from its creation on.
+        Box::pin(self.context().worker_session_arrived.notified())
+    }
+
     fn is_rule_elsewhere(&self, rule: Option<u64>, origin: &str) -> bool {
         FlockView::new(self.context(), &self.runner.workers.capture).may_have_rule(
             &self.runner.bridge,

@@ -12,12 +12,17 @@ pub(super) struct FlockView<'a> {
     cluster: Option<&'a Cluster>,
     capture: &'a Capture,
     pub(super) peers: Vec<PeerStanding>,
+    /// Whether a member from before this node's restart is missing from `peers`.
+    has_unmet_members: bool,
 }
 
 impl<'a> FlockView<'a> {
     pub(super) fn new(context: &'a Context, capture: &'a Capture) -> Self {
         let cluster = context.cluster.as_deref();
-        Self { cluster, capture, peers: cluster.map_or_else(Vec::new, |it| it.membership().standings()) }
+        // In this order, a member that is met in between counts at least once.
+        let has_unmet_members = cluster.is_some_and(|it| it.standby().has_unmet_members());
+        let peers = cluster.map_or_else(Vec::new, |it| it.membership().standings());
+        Self { cluster, capture, peers, has_unmet_members }
     }
 
     /// The peers that have a route for this topic, and are neither down nor have left.
@@ -84,19 +89,30 @@ impl<'a> FlockView<'a> {
     /// Whether a peer may have a rule that this node lacks. The routes of a peer that is down are not known for certain.
     /// One that has left has none, and counts only if it is the `origin` of the message.
     pub(super) fn may_have_rule(&self, bridge: &ConfiguredBridge, rule: Option<u64>, origin: &str) -> bool {
+        let Some(cluster) = self.cluster else { return false };
+        // An incoming message without a rule is skipped for good, whereas an outgoing one becomes a dead letter. So the
+        // members that only the data directory knows count for the former.
+        if rule.is_none() && self.has_unmet_members {
+            return true;
+        }
+        // This is read before the routes, so that routes which appear in between are not taken for missing.
+        let is_unknown = |peer: &PeerStanding| match peer.state {
+            PeerState::Left => peer.name == origin,
+            PeerState::Down | PeerState::Joining => true,
+            PeerState::Suspect if rule.is_none() => true,
+            PeerState::Live | PeerState::Suspect => cluster.forwarding().hides_routes_of(peer.id),
+        };
+        if self.peers.iter().any(is_unknown) {
+            return true;
+        }
         let holders = |topic: &ExactTopic| self.capture.queues.holders(topic);
         let candidates = match rule {
             Some(rule) => ExactTopic::of_rule(bridge.name(), rule).map_or_else(Vec::new, |it| holders(&it)),
             None => holders(&bridge.presence),
         };
         let alike = holders(&bridge.version);
-        // After a power cut, the node with the rule may not be back yet, and is no peer so far.
-        self.cluster.is_some_and(|cluster| cluster.standby().lacks_last_peers())
-            || self.peers.iter().any(|peer| match peer.state {
-                PeerState::Left => peer.name == origin,
-                PeerState::Down | PeerState::Joining => true,
-                _ => candidates.contains(&peer.id) && !alike.contains(&peer.id),
-            })
+        let mut present = self.peers.iter().filter(|peer| peer.state != PeerState::Left);
+        present.any(|peer| candidates.contains(&peer.id) && !alike.contains(&peer.id))
     }
 
     /// Whether this peer is live, and has this node's configuration of the bridge.

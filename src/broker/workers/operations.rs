@@ -93,6 +93,7 @@ impl Workers {
                 IncomingRules { workers: self, bridge: &configured, address: &address, client: &client }
                     .forget_lacking();
             }
+            self.context.cluster.iter().for_each(|cluster| cluster.standby().forget_unmet_members());
         }
         let (sessions, mut count) = (self.dead_letters.sessions_of(bridge), 0);
         for (address, _) in &sessions {

@@ -43,7 +43,12 @@ pub(super) fn list(arguments: &Arguments, name: &str, limit: u16) -> Result<(), 
     }
     let Listing { messages, total, unreachable } = parse(&address, value)?;
     let (shown, header) = (messages.len(), ["id", "age", "direction", "client", "topic", "payload", "error"]);
-    say_list(&header, messages.into_iter().map(row).collect(), "there are no dead letters")?;
+    let none = if unreachable.is_empty() {
+        "there are no dead letters"
+    } else {
+        "the responding nodes have no dead letters; the others may have some"
+    };
+    say_list(&header, messages.into_iter().map(row).collect(), none)?;
     if shown < total {
         say(format!("These are the oldest {shown} of {total}."))?;
     }

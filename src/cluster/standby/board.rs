@@ -122,9 +122,9 @@ impl Board {
         bytes
     }
 
-    /// Encodes the records for the store, followed by the running peers and the displaced records.
-    pub(super) fn encode_stored(&self, peers: &BTreeSet<NodeId>) -> Vec<u8> {
-        let rest = (peers, Vec::from_iter(self.displaced.values()));
+    /// Encodes the records for the store, followed by the running peers, the displaced records and all members.
+    pub(super) fn encode_stored(&self, peers: &BTreeSet<NodeId>, members: &BTreeSet<NodeId>) -> Vec<u8> {
+        let rest = (peers, Vec::from_iter(self.displaced.values()), members);
         [self.encode(Vec::new()), postcard::to_stdvec(&rest).unwrap_or_default()].concat()
     }
 
@@ -145,6 +145,12 @@ impl Board {
     /// Reads the peers of [`Board::encode_stored`]. The store of an earlier release has none.
     pub(super) fn decode_peers(bytes: &[u8]) -> BTreeSet<NodeId> {
         postcard::from_bytes::<(Self, BTreeSet<NodeId>)>(bytes).map(|(_, peers)| peers).unwrap_or_default()
+    }
+
+    /// Reads the members of [`Board::encode_stored`]. The store of an earlier release has only the running peers.
+    pub(super) fn decode_members(bytes: &[u8]) -> BTreeSet<NodeId> {
+        let stored = postcard::from_bytes::<(Self, BTreeSet<NodeId>, Vec<Adopted>, BTreeSet<NodeId>)>(bytes);
+        stored.map_or_else(|_| Self::decode_peers(bytes), |(_, _, _, members)| members)
     }
 
     /// Encodes the records, with these owners as pending.
@@ -265,7 +271,11 @@ mod tests {
     fn running_peers_follow_the_stored_board_and_an_older_store_has_none() {
         let (mut board, peers) = (Board::default(), BTreeSet::from([1, 2].map(NodeId::new)));
         board.add(adopted(1, 5, 10));
-        let bytes = board.encode_stored(&peers);
+        let members = [7, 8, 9].map(NodeId::new).into();
+        let bytes = board.encode_stored(&peers, &members);
+        assert_eq!(Board::decode_members(&bytes), members);
+        let released = postcard::to_stdvec(&(&board, &peers, Vec::<Adopted>::new())).unwrap();
+        assert_eq!(Board::decode_members(&released), peers);
         assert_eq!((Board::decode(&bytes), Board::decode_peers(&bytes)), (board.clone(), peers));
         assert!(
             Board::decode_peers(&board.encode(Vec::new())).is_empty() && Board::decode_peers(&[]).is_empty()
@@ -289,7 +299,7 @@ mod tests {
         let (mut board, oldest) = (Board::default(), adopted(0, 5, 0));
         (0..100).for_each(|owner| assert!(board.add(adopted(owner, 5, owner as u64))));
         let mut restarted = Board::default();
-        restarted.merge(&Board::decode_stored(&board.encode_stored(&BTreeSet::new())));
+        restarted.merge(&Board::decode_stored(&board.encode_stored(&BTreeSet::new(), &BTreeSet::new())));
         let gossip = |starting| Board::decode(&restarted.with_first(&starting).encode(Vec::new()));
         let mut owners = gossip(BTreeSet::new());
         assert_eq!(owners.get(oldest.owner), None);

@@ -8,6 +8,7 @@ pub mod frame;
 mod host;
 mod inherited;
 mod location;
+mod members;
 mod origins;
 mod room;
 mod seal;

@@ -63,6 +63,11 @@ pub trait WorkerSession: Send + Sync + 'static {
         is_due: &'a (dyn Fn(&DeadLetter) -> bool + Sync),
     ) -> BoxFuture<'a, Result<(), SessionClosed>>;
 
+    /// Returns when dead letters may have arrived from another node since this call, as they do after a partition.
+    fn dead_letters_arrived(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
+    }
+
     /// Whether another member of the cluster may have a rule that this node lacks. `None` stands for any rule.
     /// `origin` is the name of the node that has selected the message.
     fn is_rule_elsewhere(&self, rule: Option<u64>, origin: &str) -> bool;

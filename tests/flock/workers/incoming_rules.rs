@@ -1,9 +1,12 @@
 //! A worker that moves to a node which lacks one of its rules `in`.
 
+use std::collections::BTreeSet;
+
 use super::{alone, client, command, flock_with, json, reconfigure, wait_worker};
+use crate::network::{Network, Traffic};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
-use crate::support::node::Node;
+use crate::support::node::{Node, Spec};
 use crate::support::{PATIENCE, wait_until};
 
 const OLD: &str = "[[bridge.in]]\nsource = 'commands/#'\n";
@@ -137,4 +140,54 @@ fn purging_the_dead_letters_gives_up_the_rule_of_a_node_that_never_returns() {
     command(site.other(), &["bridges", "purge", "hook", "--failed"]);
     site.order(3);
     site.wait_skipped(3);
+}
+
+/// The hub gives its session to the two sides of a partition in turn. Only one side has the rule that was added meanwhile,
+/// and the other restarts, so that it lists no peer at all.
+#[test]
+fn a_node_that_restarts_during_a_partition_loses_no_message_of_a_new_rule() {
+    const ORDER_COUNT: u32 = 20;
+    let Some(network) = Network::new(3) else { return };
+    let mut hub = Flock::empty();
+    let mut spec = Spec { in_cluster: false, ..Spec::new("hub") };
+    network.place(2, &mut spec);
+    hub.spawn(spec);
+    hub.nodes[0].wait_ready();
+    let flock = Flock::start_with(2, |node, spec| {
+        network.place(node, spec);
+        spec.http_lines = "allow_changes = true".to_owned();
+        spec.auth_lines = bridge(&hub, OLD);
+    });
+    let changed = wait_worker(&flock.nodes[0], |worker| worker["state"] == "connected");
+    let mut site = Site { hub, flock, changed, other: 1 - changed };
+    let options = Options::new(Version::V5, "reader").persistent();
+    let mut reader = Client::connect(site.flock.nodes[changed].mqtt(), &options);
+    reader.subscribe("orders/#", 1);
+
+    network.cut(Traffic::All, &[site.other], &[changed, 2]);
+    site.flock.wait_state(site.other, &site.flock.nodes[changed].spec.name, &["down"]);
+    site.configure(changed, &[OLD, ORDERS].concat());
+    let probe = || {
+        client(&site.hub.nodes[0], "office").publish("orders/probe", b"", 0);
+        reader.message(PATIENCE / 100)
+    };
+    wait_until("the new rule works", PATIENCE, probe, Option::is_some);
+    site.flock.nodes[site.other].terminate();
+    site.flock.nodes[site.other].wait_exit();
+    network.heal();
+    network.cut(Traffic::All, &[changed], &[site.other, 2]);
+    site.flock.nodes[site.other].restart();
+    site.flock.nodes[site.other].wait_ready();
+    site.wait_worker_on_other_node();
+    site.order(ORDER_COUNT);
+    site.wait_dead_letters(ORDER_COUNT);
+
+    // The worker that has the rule keeps running, and gets the dead letters after the heal.
+    reconfigure(&site.flock, site.other, "");
+    network.heal();
+    let mut orders = BTreeSet::new();
+    while orders.len() < ORDER_COUNT as usize {
+        let message = reader.expect_message();
+        orders.extend((message.topic == "orders/7").then_some(message.payload));
+    }
 }

@@ -321,10 +321,18 @@ impl ForwardingDriver {
                 holders.extend(table.node(node).filter(|_| is_exact));
             });
         }
+        holders.retain(|peer| !self.hides_routes_of(*peer));
+        holders
+    }
+
+    /// Whether [`Self::holders`] leaves out this peer, because its sessions were adopted. After a partition this goes on
+    /// for a moment although the peer is live.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn hides_routes_of(&self, peer: NodeId) -> bool {
         let is_adopted =
             |link: Arc<Link>| link.queue.is_adopted.load(Ordering::Acquire) || self.has_adopted_routes(&link);
-        holders.retain(|peer| !self.context.links.get(*peer).is_some_and(is_adopted));
-        holders
+        self.context.links.get(peer).is_some_and(is_adopted)
     }
 
     /// Whether the peer's routes are still those of an incarnation whose sessions are at an adopter.

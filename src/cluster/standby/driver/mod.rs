@@ -11,6 +11,7 @@ mod merges;
 mod questions;
 mod records;
 mod relay;
+mod remembered;
 mod replicas;
 mod resumption;
 mod sealer;
@@ -324,21 +325,6 @@ impl StandbyDriver {
         self.records.delayed.cancelled().await;
     }
 
-    /// Stores which peers are running.
-    pub(crate) fn remember_peers(&self) {
-        let settings = &self.context.settings;
-        if settings.copies == 1 && !settings.join_required && settings.minority_wait.is_zero() {
-            return;
-        }
-        let membership = &self.membership;
-        // A starting node has not met its peers yet, and a stopping one takes nothing over from those that leave.
-        let is_serving = membership.has_been_ready() && !membership.is_draining() && !membership.is_leaving();
-        let mut running = membership.running_peers();
-        running.retain(|peer| self.context.links.get(*peer).is_some_and(|link| link.is_greeted()));
-        let may_shrink = is_serving && (settings.minority_wait.is_zero() || !self.context.is_frozen());
-        self.records.remember_peers(running, may_shrink);
-    }
-
     /// Finds out whether a replica of this node with at least this position has been adopted. Call before
     /// [`crate::Cluster::start`].
     pub async fn await_verdict(&self, covered_from: LogPosition) -> Option<Verdict> {
@@ -542,13 +528,6 @@ impl StandbyDriver {
     /// Operator advice after a start without the peers of the last run; otherwise empty.
     pub(crate) fn start_advice(&self) -> String {
         self.records.advice()
-    }
-
-    /// Whether this node has started without a peer from its last run, and that peer is still missing.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn lacks_last_peers(&self) -> bool {
-        self.records.has_missing_peers()
     }
 
     pub(crate) fn on_round(&self, members: &[Member]) {

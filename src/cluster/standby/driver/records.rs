@@ -17,6 +17,7 @@ use crate::context::Context;
 use crate::membership::gossip::{Advertised, Member, Membership};
 use crate::node_id::NodeId;
 use crate::standby::board::{Adopted, Board, ReplicaSize};
+use crate::standby::members::Members;
 use crate::takeover::awaited::WAIT_MAX;
 
 /// Fewest rounds of gossip after which a starting node assumes that it has heard of every running node.
@@ -73,6 +74,8 @@ pub(super) struct Records {
     board: Mutex<Board>,
     /// The running peers as the store has them. Lock order: after the board.
     peers: Mutex<BTreeSet<NodeId>>,
+    /// Lock order: after `peers`.
+    members: Mutex<Members>,
     last_peers: Mutex<LastPeers>,
     /// The peers of the last run for which the start has waited in vain, until they have a link.
     missing: Mutex<BTreeSet<NodeId>>,
@@ -101,6 +104,7 @@ impl Records {
             board,
             replica_size: Mutex::default(),
             peers: Mutex::default(),
+            members: Mutex::default(),
             last_peers: Mutex::default(),
             missing: Mutex::default(),
             starting: Mutex::default(),
@@ -119,6 +123,20 @@ impl Records {
         *self.own.lock() = stored.remove(self.context.me());
         self.board.lock().merge(&stored);
         *self.peers.lock() = Board::decode_peers(bytes);
+        *self.members.lock() = Members::recover(Board::decode_members(bytes));
+    }
+
+    /// Stores the members. See [`Members::update`].
+    pub(super) fn remember_members(&self, listed: BTreeSet<NodeId>, departed: &BTreeSet<NodeId>) {
+        self.change(|_| self.members.lock().update(listed, departed));
+    }
+
+    pub(super) fn has_unmet_members(&self) -> bool {
+        self.members.lock().has_unmet()
+    }
+
+    pub(super) fn forget_unmet_members(&self) {
+        self.change(|_| self.members.lock().forget_unmet());
     }
 
     pub(super) fn stored_peers(&self) -> BTreeSet<NodeId> {
@@ -191,10 +209,6 @@ impl Records {
             self.delayed.cancel();
         }
         matches!(*state, LastPeers::Awaited { .. })
-    }
-
-    pub(super) fn has_missing_peers(&self) -> bool {
-        !self.missing.lock().is_empty()
     }
 
     /// Operator advice while this node may have an old state; otherwise empty.
@@ -274,7 +288,7 @@ impl Records {
     fn change(&self, is_changed: impl FnOnce(&mut Board) -> bool) {
         let mut board = self.board.lock();
         if is_changed(&mut board) {
-            let bytes = board.encode_stored(&self.peers.lock());
+            let bytes = board.encode_stored(&self.peers.lock(), &self.members.lock().to_store());
             self.context.standby_host().inspect(|host| host.keep_adoptions(bytes));
         }
     }

@@ -39,7 +39,7 @@ flockmq_runtime::metrics! {
         suback_timeouts: Counter = "cluster_suback_timeouts",
             "Routes that a live peer had not acknowledged within `cluster.suback_timeout`";
         subscriptions_unconfirmed: Counter = "cluster_subscriptions_unconfirmed",
-            "Subscriptions of persistent sessions that ended their wait without a SUBACK";
+            "Subscriptions that a running peer did not confirm within four times `cluster.dead_after`";
         takeovers_failed: Family<ReasonLabel, Counter> = "takeovers_failed",
             "Failed takeovers. The reason is `timeout` (a peer was silent for `cluster.session_timeout`; without \
              replication, the client was accepted and the rest merges later), `peer_down` (either node failed or \

@@ -40,6 +40,7 @@ pub(super) fn fill(section: &mut Section, settings: &mut Settings) -> Result<(),
     let drops = &[("newest", (false, false)), ("oldest", (true, false)), ("never", (false, true))];
     section.fill("queue_drop", word(drops), &mut drop)?;
     (settings.queue_drops_oldest, settings.queue_never_drops) = drop;
+    section.set("queue_qos0", &mut settings.queue_qos0)?;
     section.set("queue_expiry", &mut settings.queue_expiry)?;
     section.set("max_outbox_bytes", &mut settings.outbox_bytes_max)?;
     section.set("max_connect_hold", &mut settings.connect_hold_max)?;

@@ -96,10 +96,26 @@ pub enum Bug {
     MinorityWills,
     /// A node without a majority keeps serving, whatever `cluster.minority_wait` says.
     MinorityServes,
+    /// A PUBLISH does not wait for the routes of its connection's earlier SUBSCRIBE.
+    RequestOvertakes,
+    /// Retained messages for a new subscription use the whole outbox.
+    ReplayFillsOutbox,
+    /// A node that was declared down keeps the subscribers that have missed messages.
+    GapUnreported,
+    /// A publisher stays connected although other nodes have missed its messages.
+    PublisherKept,
+    /// After a pause, a node reads the old connection of a client that has moved.
+    MovedClientRead,
+    /// Subscribers are not told of retained messages that a repair changes.
+    RetainedUncorrected,
+    /// A client's return to another node cancels a Will without a delay.
+    WillCancelled,
+    /// A session stays at its owner although it has expired at its adopter.
+    ExpiredResumed,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 44] = [
+pub const BUGS: [(Bug, &str); 52] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -144,6 +160,14 @@ pub const BUGS: [(Bug, &str); 44] = [
     (Bug::WillOutlived, "will_outlived"),
     (Bug::MinorityWills, "minority_wills"),
     (Bug::MinorityServes, "minority_serves"),
+    (Bug::RequestOvertakes, "request_overtakes"),
+    (Bug::ReplayFillsOutbox, "replay_fills_outbox"),
+    (Bug::GapUnreported, "gap_unreported"),
+    (Bug::PublisherKept, "publisher_kept"),
+    (Bug::MovedClientRead, "moved_client_read"),
+    (Bug::RetainedUncorrected, "retained_uncorrected"),
+    (Bug::WillCancelled, "will_cancelled"),
+    (Bug::ExpiredResumed, "expired_resumed"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

@@ -39,6 +39,9 @@ pub(super) struct Connection {
     activity: Activity,
 }
 
+/// The slowest upload that counts as activity: 125 bytes a second, a tenth of the slowest mobile networks' rate.
+const MS_PER_BYTE_MAX: u64 = 8;
+
 /// The idle timeout has expired, or the server is stopping.
 const OVERDUE: u8 = 1;
 /// The connection was evicted from its handshake slot.
@@ -223,6 +226,13 @@ impl Connection {
     /// Records client activity, which restarts the idle timeout.
     pub(super) fn on_heard(&self, now_ms: u64) {
         self.heard_ms.store(now_ms, Ordering::Relaxed);
+    }
+
+    /// Records the arrival of a part of a packet. Each byte postpones the idle timeout a little, so that an upload on a
+    /// slow line goes on, and one that trickles below [`MS_PER_BYTE_MAX`] does not.
+    pub(super) fn on_progress(&self, now_ms: u64, bytes: usize) {
+        let heard_ms = self.heard_ms.load(Ordering::Relaxed) + MS_PER_BYTE_MAX * bytes as u64;
+        self.heard_ms.fetch_max(heard_ms.min(now_ms), Ordering::Relaxed);
     }
 
     /// Sets whether reading is paused. Returns true if it is or was paused; the client then counts as active.

@@ -510,12 +510,15 @@ impl Conversation {
         if self.tail.is_empty() {
             let used = self.on_bytes(now, read, burst)?;
             self.tail.extend_from_slice(&read[used..]);
-            return self.note_unfinished();
+        } else {
+            // The buffer grows with the bytes received, never with an announced length.
+            let mut bytes = std::mem::take(&mut self.tail);
+            bytes.extend_from_slice(read);
+            self.on_all_bytes(now, bytes, burst)?;
         }
-        // The buffer grows with the bytes received, never with an announced length.
-        let mut bytes = std::mem::take(&mut self.tail);
-        bytes.extend_from_slice(read);
-        self.on_all_bytes(now, bytes, burst)?;
+        if !self.tail.is_empty() && self.attached().is_some() {
+            self.connection.on_progress(self.shared.ms(now), read.len());
+        }
         self.note_unfinished()
     }
 
@@ -574,8 +577,7 @@ impl Conversation {
                 Ok(Some(header)) if used + header.total_len <= bytes.len() && !burst.is_spent() => header,
                 Ok(header) => {
                     self.has_backlog = header.is_some_and(|header| used + header.total_len <= bytes.len());
-                    // Only complete packets count as activity: trickling bytes does not restart the timeout,
-                    // and nothing does before the client is admitted.
+                    // Only a complete packet restarts the timeout, and nothing does before the client is admitted.
                     if used > 0 && self.attached().is_some() {
                         self.connection.on_heard(self.shared.ms(now));
                     }

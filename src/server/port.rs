@@ -13,6 +13,10 @@ use super::socket::Socket;
 /// Whether an accepted socket has the `TCP_NODELAY` of the listening one, which saves a system call for each.
 const INHERITS_NODELAY: bool = cfg!(target_os = "linux");
 
+/// The most bytes that wait in a client's socket and are not yet in transit. The rest waits in the outbox, where a PINGRESP
+/// can overtake it.
+const UNSENT_BYTES_MAX: u32 = 32 << 10;
+
 /// A port that accepts connections until it is dropped.
 pub(super) enum Port {
     Tcp(TcpListener),
@@ -38,12 +42,13 @@ impl Port {
                 let own: Vec<_> = same_port
                     .filter_map(|it| if let Self::Tcp(it) = &**it { Some(it) } else { None })
                     .collect();
-                if own.is_empty() {
-                    net::listen_in(bind, is_split)
+                let socket = if own.is_empty() {
+                    net::listen_in(bind, is_split)?
                 } else {
-                    net::listen_over(&own, bind, is_split)
-                }
-                .map(Self::Tcp)
+                    net::listen_over(&own, bind, is_split)?
+                };
+                net::limit_unsent_of_accepted(&socket, UNSENT_BYTES_MAX);
+                Ok(Self::Tcp(socket))
             }
             #[cfg(unix)]
             (Carrier::Unix { path, mode }, _) => unix::Port::bind(path, *mode).map(Self::Unix),
@@ -156,5 +161,15 @@ mod tests {
         let _client = TcpStream::connect(socket.local_addr().unwrap()).await.unwrap();
         let (stream, _) = accept(&socket).await.unwrap().unwrap();
         assert!(stream.nodelay().unwrap());
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn accepted_connection_has_the_listeners_limit_for_unsent_bytes() {
+        let socket = net::listen(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+        net::limit_unsent_of_accepted(&socket, UNSENT_BYTES_MAX);
+        let _client = TcpStream::connect(socket.local_addr().unwrap()).await.unwrap();
+        let (stream, _) = accept(&socket).await.unwrap().unwrap();
+        assert_eq!(socket2::SockRef::from(&stream).tcp_notsent_lowat().unwrap(), UNSENT_BYTES_MAX);
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::message::Message;
 use flockmq_mqtt::session::Change;
@@ -105,6 +106,12 @@ pub enum Write {
 }
 
 impl Write {
+    /// Whether the sync of this write may wait for a few seconds. Nobody is promised anything for a retained message at
+    /// QoS 0, and a sync for each value of a sensor wears out an SD card.
+    pub(super) fn may_defer_sync(&self) -> bool {
+        matches!(self, Self::Retained { message: Some(message), .. } if message.qos() == Qos::AtMostOnce)
+    }
+
     /// Whether this write needs no read of the store and may overtake writes that do.
     pub(super) fn is_independent(&self) -> bool {
         match self {

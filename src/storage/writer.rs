@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use flockmq_mqtt::session::Absent;
 use flockmq_runtime::tasks::Batching;
@@ -22,6 +22,9 @@ use super::write::Write;
 /// Retry interval while the disk is failing or has no space for new messages.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
+/// The time after which a commit without a sync gets one. It leaves half a second of the promised five to the disk.
+const SYNC_DELAY: Duration = Duration::from_millis(4_500);
+
 /// Performs a [`Store`]'s writes and reads. Blocks, so it runs on a dedicated thread.
 pub struct Writer {
     store: Arc<Store>,
@@ -36,6 +39,10 @@ pub struct Writer {
     ticket: u64,
     /// The size of the pending writes.
     load: Load,
+    /// Whether the batch has more than [writes whose sync may wait](Write::may_defer_sync).
+    needs_sync: bool,
+    /// The time at which the commits without a sync get one.
+    sync_at: Option<Instant>,
     is_failing: bool,
     condition: Condition,
     redating: Redating,
@@ -60,6 +67,8 @@ impl Writer {
             batch: Batch::default(),
             ticket: 0,
             load: Load::default(),
+            needs_sync: false,
+            sync_at: None,
             is_failing: false,
             condition: Condition::default(),
             redating: Redating::new(clock()),
@@ -102,15 +111,18 @@ impl Writer {
         };
         let until = (self.clock)().now + pause;
         loop {
+            let until = self.sync_at.filter(|_| !self.is_failing).map_or(until, |at| at.min(until));
             let left = until.saturating_duration_since((self.clock)().now);
             let mut open = self.store.open.lock();
             let is_behind = self.store.committed() < self.ticket;
-            let flight = self.scribe.flights.pause((self.clock)().now);
+            let now = (self.clock)().now;
+            let until_sync = self.sync_at.map(|at| at.saturating_duration_since(now));
+            let timer = self.scribe.flights.pause(now).into_iter().chain(until_sync).min();
             let has_work = is_behind
                 || self.is_failing
                 || self.condition.is_busy
                 || !open.writes.is_empty()
-                || flight.is_some_and(|pause| pause.is_zero());
+                || timer.is_some_and(|pause| pause.is_zero());
             let is_time = left.is_zero() || !self.is_failing && self.store.backlog.is_due();
             match (open.is_closed, is_time) {
                 (true, _) => return true,
@@ -125,7 +137,7 @@ impl Writer {
                         return false;
                     }
                 }
-                (false, true) => match flight {
+                (false, true) => match timer {
                     Some(pause) => _ = self.store.arrived.wait_for(&mut open, pause),
                     None => self.store.arrived.wait(&mut open),
                 },
@@ -201,8 +213,11 @@ impl Writer {
         self.load += load;
         self.ticket = ticket;
         let moment = (self.clock)();
+        let len = self.batch.len();
         let mut added = self.redating.look(&mut *self.engine, moment, &mut self.batch);
+        self.needs_sync |= is_closed || self.batch.len() != len;
         for write in std::mem::take(&mut self.writes).into_iter().chain(writes) {
+            self.needs_sync |= !write.may_defer_sync();
             // After a read error, defer only the writes that depend on reading the store, which are few.
             if added.is_ok() || write.is_independent() {
                 match self.scribe.add(&mut *self.engine, moment, &write, &mut self.batch) {
@@ -214,7 +229,9 @@ impl Writer {
         }
         // On shutdown, persist all in-flight deliveries without the usual delay.
         let late = moment.now + if is_closed { flights::WRITTEN_AFTER } else { Duration::ZERO };
+        let len = self.batch.len();
         self.scribe.add_flights(late, &mut self.batch);
+        self.needs_sync |= self.batch.len() != len;
         for reading in readings {
             match &added {
                 Ok(()) => self.read(reading),
@@ -316,14 +333,20 @@ impl Writer {
     }
 
     fn commit(&mut self) -> Result<(), EngineError> {
-        if self.batch.is_empty() && !self.is_failing && self.doubted.is_empty() {
+        let (now, is_probe) = ((self.clock)().now, self.is_failing || !self.doubted.is_empty());
+        let must_sync = self.needs_sync || is_probe || self.sync_at.is_some_and(|at| at <= now);
+        if self.batch.is_empty() && !is_probe && !(must_sync && self.sync_at.is_some()) {
+            self.needs_sync = false;
             return Ok(()); // The changes cancelled each other out.
         }
-        let outcome = self.engine.commit(&self.batch, self.store.syncs());
+        let outcome = self.engine.commit(&self.batch, must_sync && self.store.syncs());
         if outcome.is_err() {
             self.batch.on_doubt();
             return outcome;
         }
+        let is_deferred = !must_sync && self.store.syncs();
+        self.sync_at = is_deferred.then(|| self.sync_at.unwrap_or(now + SYNC_DELAY));
+        self.needs_sync = false;
         self.store.counters.storage_commits.inc();
         self.store.counters.storage_writes.inc_by(self.batch.len() as u64);
         self.redating.on_commit(&self.batch);

@@ -308,7 +308,7 @@ fn a_takeover_that_is_not_safe_leaves_mosquitto_running() {
     let take_over = format!("{IMPORT} --to new --take-over");
     let mut mosquitto = machine.start_mosquitto("mosquitto.conf");
     assert_has(&terminal.fail(&take_over), "without `persistence true`");
-    terminal.save("mosquitto.conf", &format!("{base}persistence true\nqueue_qos0_messages true\n"));
+    terminal.save("mosquitto.conf", &format!("{base}persistence true\nupgrade_outgoing_qos true\n"));
     assert_has(&terminal.fail(&take_over), "clients would notice");
     terminal.run("cp mosquitto.conf other.conf");
     assert_has(

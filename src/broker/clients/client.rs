@@ -3,7 +3,7 @@
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Instant;
 
 use flockmq_auth::Rights;
@@ -127,6 +127,8 @@ pub struct Client {
     pub(crate) is_held: AtomicBool,
     /// Spilled messages are being read from disk for the client: see `Clients::send_read`.
     pub(crate) is_reading: AtomicBool,
+    /// The number of live [`UnconfirmedRoute`](super::UnconfirmedRoute) values.
+    pub(super) unconfirmed_routes: AtomicU32,
     /// The checkpoint that covers the client's latest publish to other nodes; 0 if there is none. See
     /// `Clients::last_publishes`.
     pub(super) covered_by: AtomicU64,
@@ -227,6 +229,7 @@ impl Client {
             is_called: AtomicBool::new(false),
             is_held: AtomicBool::new(false),
             is_reading: AtomicBool::new(false),
+            unconfirmed_routes: AtomicU32::new(0),
             covered_by: AtomicU64::new(0),
             load_cell: LoadCell::default(),
             state: Mutex::new(state),
@@ -538,7 +541,11 @@ impl Client {
                     let was_last = state.closing && state.outbox.is_empty();
                     // The outbox was full, so messages may be queued with no acknowledgement due to trigger
                     // them. The connection task sends them, as it does after a full socket.
-                    let was_full = !state.closing && state.session.outbox_bytes_max() <= state.outbox.len();
+                    let bytes_max = match self.has_replays.load(Ordering::Relaxed) {
+                        true => state.session.settings().replay_bytes_max(),
+                        false => state.session.outbox_bytes_max(),
+                    };
+                    let was_full = !state.closing && bytes_max <= state.outbox.len();
                     state.outbox.on_written();
                     state.output = if was_full { Output::Blocked } else { Output::Idle };
                     was_last || was_full

@@ -14,6 +14,7 @@ mod rare;
 pub(super) mod readers;
 mod replays;
 mod roster;
+mod route_wait;
 pub(crate) mod shedding;
 mod state;
 mod table;
@@ -44,6 +45,7 @@ pub(super) use replays::Replay;
 #[cfg(test)]
 pub(super) use replays::TURN_VISITS_MAX;
 pub(super) use roster::Roster;
+pub(super) use route_wait::UnconfirmedRoute;
 pub(super) use state::{ClientState, PendingWill};
 use table::ClientTable;
 pub(super) use table::Walk;

@@ -127,6 +127,10 @@ impl Backpressure {
         generation: Generation,
         publish: &Publish<'_>,
     ) -> bool {
+        if client.waits_for_routes(generation) {
+            self.context.metrics.throttled.get_or_create(&ReasonLabel { reason: "route" }).inc();
+            return true;
+        }
         let Some(bottleneck) = self.bottleneck(client, generation, publish) else { return false };
         let is_waiting = self.pause(now, client, generation, bottleneck);
         // The bottleneck may have cleared before this publisher was registered.

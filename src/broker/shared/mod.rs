@@ -1,5 +1,7 @@
-//! Dispatches each shared subscription message to one member, and redispatches it if that member leaves.
+//! Dispatches each shared subscription message to one member, and redispatches it if that member leaves or
+//! falls behind.
 
+mod backlog;
 mod redispatch;
 mod remote;
 
@@ -8,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 use std::time::Instant;
 
+use backlog::BacklogWatch;
 use flockmq_cluster::Rejections;
 use flockmq_mqtt::message::{Qos, Receipt};
 use flockmq_mqtt::session::{ClientId, Copies, Delivery, Returned, Room};
@@ -52,6 +55,7 @@ pub(super) struct Dispatcher {
     redispatches: Mutex<Vec<Redispatch>>,
     /// Offline members that keep their messages for now.
     deferred: Mutex<BTreeMap<ClientId, DeferredMember>>,
+    backlogs: Mutex<BacklogWatch>,
 }
 
 impl Dispatcher {
@@ -68,6 +72,7 @@ impl Dispatcher {
             clients: Arc::clone(clients),
             catch_up: Arc::clone(catch_up),
             deferred: Mutex::default(),
+            backlogs: Mutex::default(),
         }
     }
 

@@ -22,6 +22,9 @@ pub(super) struct Redispatch {
     /// meanwhile.
     left: usize,
     answer: Option<ReadSlot>,
+    /// Set if the member stays, and only shares its backlog: the position of its last spilled message at the start. It
+    /// gets a part of the messages back, which must not be moved again.
+    backlog_through: Option<u64>,
 }
 
 /// An offline member of whose session another node may have a second copy. A merge removes the duplicates only within
@@ -44,17 +47,36 @@ impl Dispatcher {
         let mut redispatch = self.redispatches.lock();
         let is_it = |it: &&mut Redispatch| Arc::ptr_eq(&it.client, client) && it.share.as_ref() == share;
         if let Some(known) = redispatch.iter_mut().find(is_it) {
-            known.left = known.left.max(left);
+            (known.left, known.backlog_through) = (known.left.max(left), None);
             return;
         }
         let (client, share) = (Arc::clone(client), share.cloned());
-        redispatch.push(Redispatch { client, share, left, answer: None });
+        redispatch.push(Redispatch { client, share, left, answer: None, backlog_through: None });
+    }
+
+    /// Like [`Dispatcher::redispatch_later`], for a member that stays in the group.
+    pub(super) fn redispatch_backlog(
+        &self,
+        client: &Arc<Client>,
+        share: &SubscriptionFilter,
+        left: usize,
+        spilled_through: u64,
+    ) {
+        let (client, share, backlog_through) =
+            (Arc::clone(client), Some(share.clone()), Some(spilled_through));
+        self.redispatches.lock().push(Redispatch { client, share, left, answer: None, backlog_through });
+    }
+
+    pub(super) fn is_redispatching(&self, client: &Arc<Client>, share: &SubscriptionFilter) -> bool {
+        let is_it = |it: &Redispatch| Arc::ptr_eq(&it.client, client) && it.share.as_ref() == Some(share);
+        self.redispatches.lock().iter().any(is_it)
     }
 
     /// Redispatches the next batch of each member and starts further reads. Returns true if more is ready
     /// now.
     pub(crate) fn continue_redispatch(&self, now: Instant, burst: &mut Burst) -> bool {
         self.release_deferred(now, burst);
+        self.share_backlogs(now, burst);
         let under_way = std::mem::take(&mut *self.redispatches.lock());
         let mut has_more = false;
         for mut redispatch in under_way {
@@ -68,7 +90,7 @@ impl Dispatcher {
 
     /// Redispatches one batch. Returns false when nothing is left.
     fn give_piece(&self, now: Instant, redispatch: &mut Redispatch, burst: &mut Burst) -> bool {
-        let Redispatch { client, share, left, answer } = redispatch;
+        let Redispatch { client, share, left, answer, backlog_through } = redispatch;
         let copies = match answer {
             Some(read) => match read.lock().take() {
                 Some(copies) => copies,
@@ -81,13 +103,15 @@ impl Dispatcher {
             let is_member = client.with_state(|state| state.session.has_subscription(share));
             self.has_connected(share) || !is_member && self.has_members(share)
         });
+        // A backlog on the disk can be long, so it is read only for as long as somebody waits for it.
+        let may_read = backlog_through.is_none() || share.as_ref().is_some_and(|share| self.has_idle(share));
         let (messages, goes_on) = client.with_state(|state| {
             // A member that has reconnected or is moving keeps its messages.
             let is_given = state.is_redispatching
                 || is_wanted
                     && state.rare.moving.is_none()
                     && !state.is_reserved
-                    && !state.has_joined(share.as_ref());
+                    && (backlog_through.is_some() || !state.has_joined(share.as_ref()));
             if !is_given {
                 return (Vec::new(), false);
             }
@@ -103,7 +127,8 @@ impl Dispatcher {
                 note_returned(state, &messages);
                 return (messages, true);
             }
-            let places = session.spilled_of(share.as_ref(), PIECE_BYTES);
+            let mut places = session.spilled_of(share.as_ref(), PIECE_BYTES);
+            places.retain(|place| may_read && backlog_through.is_none_or(|through| *place <= through));
             let goes_on = !places.is_empty();
             if let Some((store, number)) = state.stored().filter(|_| goes_on) {
                 let read = ReadSlot::default();

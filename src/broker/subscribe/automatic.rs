@@ -1,7 +1,8 @@
 //! Subscriptions that every client is given when it connects: `[[auto_subscribe]]`.
 //!
 //! The subscriptions are added after the CONNACK and behave like the client's own: they count against limits,
-//! are advertised to peers and end with UNSUBSCRIBE. The SUBACK barrier does not apply.
+//! are advertised to peers and end with UNSUBSCRIBE. The CONNACK does not wait for their routes, but the client's
+//! first PUBLISH does.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ use parking_lot::Mutex;
 use super::SubscribeHandler;
 use super::replay::Replayer;
 use crate::access::{may_have, to_keep};
-use crate::clients::{Attached, Burst, Client};
+use crate::clients::{Attached, Burst, Client, UnconfirmedRoute};
 use crate::context::Context;
 use crate::settings::AutoSubscription;
 use crate::shared::Dispatcher;
@@ -63,7 +64,7 @@ impl AutoSubscriber {
     pub(crate) fn subscribe(&self, now: Instant, attached: &Attached, burst: &mut Burst) {
         let Attached { client, generation } = attached;
         let mut refused = None;
-        let mut made = Vec::new();
+        let (mut made, mut known_at) = (Vec::new(), None);
         for automatic in self.templates.load().iter() {
             let subscription = match self.automatic_subscription(attached, automatic) {
                 Ok(Some(subscription)) => subscription,
@@ -73,7 +74,9 @@ impl AutoSubscriber {
                     continue;
                 }
             };
-            match self.subscribe.add_subscription(client, *generation, &subscription) {
+            let added = self.subscribe.add_subscription(client, *generation, &subscription);
+            known_at = known_at.max(added.ok().flatten());
+            match added {
                 Ok(_) if subscription.filter.share().is_some() => {
                     self.dispatcher.on_joined(now, &subscription.filter, burst);
                 }
@@ -88,6 +91,11 @@ impl AutoSubscriber {
                 }
                 Err(_) => return, // The connection is gone already.
             }
+        }
+        if let Some((cluster, position)) = self.context.cluster.as_ref().zip(known_at) {
+            let (detours, unconfirmed) = (Arc::clone(cluster.detours()), UnconfirmedRoute::new(client));
+            let done = move |_| detours.keep_until_confirmed(position, unconfirmed);
+            cluster.routing().reach(position, Box::new(done));
         }
         self.replayer.start(now, client, *generation, &made);
         if let Some(problem) = refused {

@@ -16,6 +16,7 @@ use flockmq_auth::Rights;
 use flockmq_cluster::{Reach, RouteKey, Spread, Unconfirmed};
 use flockmq_mqtt::codec::{PacketId, ProtocolVersion, Qos, ReasonCode, RetainHandling, SubscribeOptions};
 use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::Subscription;
 use flockmq_mqtt::topic::{SubscriptionFilter, SubscriptionKind, TopicFilter};
 use flockmq_runtime::incidents::Kind;
@@ -26,7 +27,7 @@ pub(super) use replay::Replayer;
 
 use super::access::to_keep;
 use super::clients::readers::ReaderName;
-use super::clients::{Burst, Client, ClientState, Clients, Generation, client_events};
+use super::clients::{Burst, Client, ClientState, Clients, Generation, UnconfirmedRoute, client_events};
 use super::context::Context;
 use super::events::is_of_worker;
 use super::shared::Dispatcher;
@@ -159,12 +160,15 @@ impl SubscribeHandler {
         };
         let (detours, subscriber) = (Arc::clone(cluster.detours()), Arc::clone(client));
         let is_persistent = client.state.lock().session.is_persistent();
+        let unconfirmed = (!seeded_bugs::has(Bug::RequestOvertakes)).then(|| UnconfirmedRoute::new(client));
         // Raft has not waited for a node without a lease, which may still serve its publishers.
         let confirm = move |by_raft: Option<Spread>| match by_raft {
             Some(spread) if spread == Spread::Failed || !is_persistent => {
-                acknowledge(Reach::default(), spread)
+                acknowledge(Reach::default(), spread);
+                detours.keep_until_confirmed(position, unconfirmed);
             }
             _ => {
+                let later = Arc::clone(&detours);
                 let done = move |reach: Result<Reach, Unconfirmed>| {
                     // Clients do not repeat a SUBSCRIBE after a failure code, but they do after a reconnect.
                     if reach.is_err() {
@@ -173,6 +177,7 @@ impl SubscribeHandler {
                     }
                     let reach = reach.ok().filter(|_| by_raft.is_none()).unwrap_or_default();
                     acknowledge(reach, by_raft.unwrap_or(Spread::Prompt));
+                    later.keep_until_confirmed(position, unconfirmed);
                 };
                 detours.confirm(position, is_persistent, Box::new(done));
             }

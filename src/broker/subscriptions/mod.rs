@@ -327,6 +327,22 @@ impl Subscriptions {
         self.with_groups(share, |groups, name| groups.for_each_connected(name, act));
     }
 
+    /// Returns each shared subscription that has connected members without room, with those members.
+    pub(super) fn busy_members(&self) -> Vec<(SubscriptionFilter, Vec<Arc<Client>>)> {
+        let is_busy = |client: &&Arc<Client>| {
+            let member_load = client.member_load();
+            member_load.is_connected && member_load.acknowledged != Room::Now
+        };
+        let shares: Vec<SubscriptionFilter> = self.shares.lock().iter().cloned().collect();
+        let with_busy = |share: SubscriptionFilter| {
+            let busy: Vec<Arc<Client>> = self.with_members(&share, |members| {
+                members.iter().map(|member| &member.client).filter(is_busy).cloned().collect()
+            });
+            (!busy.is_empty()).then_some((share, busy))
+        };
+        shares.into_iter().filter_map(with_busy).collect()
+    }
+
     /// Returns the offline members of a shared subscription that have pending messages.
     pub(super) fn away_with_messages(&self, share: &SubscriptionFilter) -> Vec<Arc<Client>> {
         let is_wanted = |client: &Client| {

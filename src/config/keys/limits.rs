@@ -21,6 +21,9 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// The message that a full queue drops: "newest" or "oldest". With "never", its publishers are refused on all
         /// nodes.
         queue_drop: Word(&["newest", "oldest", "never"]), default(r#""newest""#);
+        /// Whether QoS 0 messages are queued for an offline client with a persistent session. They use at most half of
+        /// the queue, and never displace another message.
+        queue_qos0: Boolean, default("false");
         /// Time after which a message in a client's queue expires, unless it has a Message Expiry Interval of its own:
         /// a duration, or "never". Retained messages, bridges and streams are not affected.
         queue_expiry: Never(&Duration(secs(1), secs(u32::MAX as u64))), default(r#""never""#);

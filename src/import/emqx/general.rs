@@ -14,7 +14,7 @@ type Convert = fn(&str) -> Option<Value>;
 
 /// The keys of `mqtt` that have a counterpart, each with EMQX's default. A default is written only where it is
 /// `is_kept`: elsewhere FlockMQ's own default admits at least as much.
-const MQTT: [(&str, &str, bool, &str, Convert); 17] = [
+const MQTT: [(&str, &str, bool, &str, Convert); 18] = [
     ("max_packet_size", "1MB", false, "max_packet_size", size),
     ("max_clientid_len", "65535", true, "max_client_id_len", number),
     ("max_topic_levels", "128", false, "max_topic_levels", number),
@@ -31,6 +31,7 @@ const MQTT: [(&str, &str, bool, &str, Convert); 17] = [
     ("message_expiry_interval", "infinity", false, "queue_expiry", |text| {
         Some(if text == "infinity" { "never".into() } else { duration(text).into() })
     }),
+    ("mqueue_store_qos0", "true", true, "queue_qos0", flag),
     ("retain_available", "true", false, "retain_available", flag),
     ("wildcard_subscription", "true", false, "wildcard_available", flag),
     ("shared_subscription", "true", false, "shared_available", flag),
@@ -84,10 +85,8 @@ pub(super) fn write(draft: &mut Draft<'_>, root: &Node) {
             draft.set(root.nearest(key), own, value);
         }
     }
-    let text =
-        "QoS 0 messages are not queued for offline clients, and persistent MQTT 3 sessions do not expire";
     root.text("mqtt.session_expiry_interval");
-    draft.remark(root.nearest("mqtt"), text);
+    draft.remark(root.nearest("mqtt"), "persistent MQTT 3 sessions do not expire");
     for (section, text) in [("retainer", "retained messages are kept"), ("delayed", "$delayed/ works")] {
         if let Some(node) = root.get(section).filter(|it| !it.is_enabled()) {
             draft.missing(node, format!("this cannot be turned off: {text}"));

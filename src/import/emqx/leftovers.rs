@@ -36,7 +36,7 @@ const AGREEING: &str = "ignore_loop_deliver=false upgrade_qos=false mqueue_prior
     stop_publish_clear_msg=false type=built_in_database enable=true enable_crl_check=false ignore_sys_message=true \
     client_subscribed=false client_unsubscribed=false disconnect_after_expire=true direct_dispatch=false \
     bridge_mode=false mode=cluster_shareload partial_chain=false timestamp=${.timestamp} timestamp=${timestamp} \
-    max_delayed_messages=0 mqueue_store_qos0=false include_mountpoint=false depth=10 max_frame_size=infinity \
+    max_delayed_messages=0 include_mountpoint=false depth=10 max_frame_size=infinity \
     fail_if_no_subprotocol=true clientid_override=disabled peer_cert_as_clientid=disabled";
 
 /// Features that FlockMQ lacks, and that need no other key than `enable`.

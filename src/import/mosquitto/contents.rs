@@ -251,6 +251,9 @@ impl<'a> Builder<'a> {
         match (delivery.stage, id, copy) {
             (Stage::Released, Some(id), _) => session.add_sent(id, None),
             (Stage::Released | Stage::Incoming | Stage::Completed, ..) | (_, _, None) => {}
+            (Stage::Queued, _, Some(copy)) if copy.qos == Qos::AtMostOnce => {
+                session.queue.push(copy.at_qos0())
+            }
             _ if delivery.qos == Qos::AtMostOnce => self.tally.qos_0 += 1,
             (Stage::Sent, Some(id), copy) => session.add_sent(id, copy),
             (Stage::Sent | Stage::Queued, _, Some(copy)) => session.queue.push(copy),

@@ -92,6 +92,7 @@ fn client_limits(draft: &mut Draft<'_>, options: &Options) -> Result<Keys, Impor
     let mut keys: Keys =
         numbers.into_iter().filter_map(|(key, value)| Some((key, value?.to_string()))).collect();
     keys.insert("refuse_control_characters", true.to_string());
+    keys.extend(options.on("queue_qos0_messages")?.map(|_| ("queue_qos0", true.to_string())));
     if let Some(is_available) = options.flag("retain_available")? {
         keys.insert("retain_available", is_available.to_string());
         keys.extend((!is_available).then(|| ("refuse_unavailable_retain", true.to_string())));

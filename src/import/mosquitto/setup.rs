@@ -14,7 +14,7 @@ pub(super) const PARTS_MAX: usize = 1_000;
 pub(super) const GENERAL: &str = "allow_duplicate_messages clientid_prefixes connection_messages global_max_clients \
     global_max_connections max_inflight_bytes max_inflight_messages max_keepalive max_packet_size max_queued_bytes \
     max_queued_messages message_size_limit per_listener_settings persistence persistence_file persistence_location \
-    persistent_client_expiration retain_available sys_interval";
+    persistent_client_expiration queue_qos0_messages retain_available sys_interval";
 /// The options of the listener above them.
 pub(super) const OF_LISTENER: &str = "accept_protocol_versions bind_interface cafile capath certfile ciphers ciphers_tls1.3 \
     crlfile dhparamfile enable_proxy_protocol keyfile max_connections max_qos max_topic_alias max_topic_alias_broker \
@@ -175,11 +175,6 @@ impl Setup {
                 options: Options::default(),
                 topics: Vec::new(),
             }),
-            "queue_qos0_messages" => {
-                // Bridges follow this option, and the sessions of clients do not.
-                self.general.set(option, line);
-                self.notes.extend(unsupported::explain(line)?);
-            }
             "listener" => {
                 let host = line.value.split_ascii_whitespace().nth(1).filter(|host| !host.starts_with('#'));
                 cursor.listener = self.listeners.len();

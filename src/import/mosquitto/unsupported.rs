@@ -34,7 +34,6 @@ pub(super) const REMARKS: &[(&[&str], &str)] = &[
 /// Switches: the value that a node behaves as, and the consequence of the other one.
 pub(super) const SWITCHES: &[(&str, bool, &str)] = &[
     ("upgrade_outgoing_qos", false, "a message is never delivered above the QoS of its publisher"),
-    ("queue_qos0_messages", false, "QoS 0 messages are not queued for offline clients"),
     ("enable_control_api", false, "FlockMQ has an HTTP API instead of $CONTROL topics"),
     ("disable_client_cert_date_checks", false, "expired client certificates are refused"),
     (

@@ -297,7 +297,7 @@ impl Session {
             }
             Packet::Subscribe(subscribe) => return self.on_subscribe(subscribe),
             Packet::Unsubscribe(unsubscribe) => return Ok(on_unsubscribe(unsubscribe, &self.settings)),
-            Packet::PingReq => self.push(out, &Packet::PingResp),
+            Packet::PingReq => out.push_ping_response(),
             Packet::Disconnect(disconnect) => return self.on_disconnect(disconnect),
             Packet::Auth(auth) => match &mut connected.authentication {
                 Some(authentication) => return authentication.on_auth(auth),

@@ -8,6 +8,7 @@ mod moving;
 mod observing;
 mod pending;
 mod prospects;
+mod qos0_queue;
 mod spilled;
 mod spilling;
 mod stub_block;
@@ -102,6 +103,8 @@ pub(super) struct Outbound {
     pub(super) is_held: bool,
     /// Whether QoS 1 and 2 messages stay in the queue, because older ones from a stream go first.
     pub(super) awaits_replay: bool,
+    /// Whether the queue has not been empty since the client connected. New QoS 0 messages must not overtake queued ones.
+    has_offline_backlog: bool,
     /// Total number of messages ever queued.
     enqueued: u64,
     aliases: Aliases,
@@ -150,6 +153,7 @@ impl Outbound {
     /// A new connection: everything unacknowledged is sent again, in the original order [MQTT5-4.4.0-1].
     pub(super) fn on_connected(&mut self, aliases_max: u16) {
         self.collects = false;
+        self.has_offline_backlog = true;
         self.aliases = Aliases::new(aliases_max);
         self.inflight.iter_mut().for_each(|entry| entry.sent = false);
         self.sent = 0;
@@ -200,8 +204,12 @@ impl Outbound {
             return self.park(now, copies, delivery, window, settings, out);
         }
         if qos == Qos::AtMostOnce {
-            self.deliver_at_most_once(now, copies, delivery, window, settings, out);
-            return;
+            return match self.qos0_queue_max(window.is_some(), settings, out) {
+                Some(max) if delivery.share.is_none() => {
+                    self.enqueue_qos0(copies, delivery, &max, settings, out)
+                }
+                _ => self.deliver_at_most_once(now, copies, delivery, window, settings, out),
+            };
         }
         let Some(window) = window.filter(|window| self.is_open(window, settings, out)) else {
             let own = Delivery { receipt: delivery.receipt.filter(|_| window.is_some()), ..*delivery };
@@ -381,9 +389,12 @@ impl Outbound {
         settings: &Settings,
         out: &Outbox,
     ) -> bool {
+        if !out.has_room(settings.replay_bytes_max()) {
+            return false;
+        }
         match qos {
             // Do not overtake queued messages, which may be older ones on the same topic.
-            Qos::AtMostOnce => self.has_sent_all() && out.has_room(settings.outbox_bytes_max),
+            Qos::AtMostOnce => self.has_sent_all(),
             Qos::AtLeastOnce | Qos::ExactlyOnce => self.is_open(window, settings, out),
         }
     }
@@ -410,13 +421,20 @@ impl Outbound {
             self.queue_bytes -= pending.bytes();
             self.start(now, window, pending, out);
         }
+        if self.has_offline_backlog {
+            let is_drained = self.queue.back().is_none_or(|it| it.is_parked) && self.spilled.is_empty();
+            self.has_offline_backlog = self.is_held || !is_drained;
+        }
         if self.queue.is_empty() && self.queue.capacity() > 64 {
             self.queue = VecDeque::new();
         }
     }
 
-    /// Sends a QoS 1 or 2 message for the first time.
+    /// Sends a queued or retained message for the first time.
     fn start(&mut self, now: Instant, window: &Window, mut pending: Pending, out: &mut Outbox) {
+        if pending.message.qos() == Qos::AtMostOnce {
+            return self.start_qos0(now, window, pending, out);
+        }
         let id = self.next_id();
         let step = pending.send(now, window, Some(id), false, &mut self.aliases, out);
         self.note(&pending, step);

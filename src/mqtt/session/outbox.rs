@@ -64,6 +64,10 @@ pub struct Traffic {
 /// Maximum capacity that an outbox reserves in advance.
 const ROOM_MAX: usize = 32 << 10;
 
+/// The first byte of a CONNACK, and a whole PINGRESP. Both are the same in all versions of MQTT.
+const CONNACK: u8 = 0x20;
+const PINGRESP: [u8; 2] = [0xD0, 0];
+
 /// Counts of the packets appended since the counts were last taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
@@ -110,6 +114,10 @@ pub struct Outbox {
     taken: u32,
     /// Number of bytes being written.
     writing: u32,
+    /// The first bytes, which belong to a packet that the socket has taken in part.
+    rest_of_packet: u32,
+    /// Whether the socket is full, and no PINGRESP has gone to the front since it last took bytes.
+    may_overtake: bool,
     /// Whether new messages are refused: the client is not reading and the node-wide limit on pending output
     /// is reached.
     is_closed: bool,
@@ -143,6 +151,8 @@ impl Outbox {
             packets,
             taken: _,
             writing: 0,
+            rest_of_packet: 0,
+            may_overtake: false,
             is_closed: false,
             queue_room: QueueRoom::Plenty,
             is_overflow_full: false,
@@ -187,7 +197,6 @@ impl Outbox {
     #[doc(hidden)]
     #[must_use]
     pub fn starts_with_connack(&self) -> bool {
-        const CONNACK: u8 = 0x20;
         self.packets.first_byte() == Some(CONNACK)
     }
 
@@ -213,6 +222,7 @@ impl Outbox {
 
     /// Takes all bytes and leaves an empty outbox without memory of its own.
     pub fn take(&mut self) -> Vec<u8> {
+        (self.rest_of_packet, self.may_overtake) = (0, false);
         self.take_all().into_bytes()
     }
 
@@ -282,7 +292,7 @@ impl Outbox {
 
     /// Records that the bytes taken last have been written.
     pub fn on_written(&mut self) {
-        self.writing = 0;
+        (self.writing, self.rest_of_packet, self.may_overtake) = (0, 0, false);
     }
 
     /// Puts unwritten bytes back, ahead of those appended meanwhile.
@@ -293,8 +303,27 @@ impl Outbox {
             held.free += more;
             held.ends.iter_mut().for_each(|end| end.at += more);
         }
-        self.writing = 0;
+        let rest = unwritten.rest_of_packet(self.rest_of_packet as usize, written);
+        // No packet is longer than 256 MiB.
+        (self.writing, self.rest_of_packet) = (0, u32::try_from(rest).unwrap_or(u32::MAX));
         self.packets.put_back(unwritten, written);
+        // Nothing may precede the CONNACK [MQTT5-3.2.0-1].
+        self.may_overtake = !self.packets.is_empty() && (0 < rest || !self.starts_with_connack());
+    }
+
+    /// Adds a PINGRESP. If the socket is full, it overtakes the whole packets that wait, because a client on a slow line
+    /// would otherwise take its connection for dead. Only one does so for each write, which bounds the cost of a flood.
+    pub(super) fn push_ping_response(&mut self) {
+        self.contents.packets += 1;
+        if self.writing != 0 || !std::mem::take(&mut self.may_overtake) {
+            return self.bytes_mut().extend_from_slice(&PINGRESP);
+        }
+        let at = self.rest_of_packet as usize;
+        self.packets.insert(at, &PINGRESP);
+        if let Some(held) = &mut self.held {
+            held.free += if at <= held.free { PINGRESP.len() } else { 0 };
+            held.ends.iter_mut().for_each(|end| end.at += PINGRESP.len());
+        }
     }
 
     /// The number of QoS 2 messages at the end of the output, of which no byte has been taken.
@@ -306,7 +335,7 @@ impl Outbox {
     /// Forgets all bytes: their connection is gone.
     pub fn clear(&mut self) {
         (self.held, self.exactly_once) = (None, 0);
-        self.writing = 0;
+        self.on_written();
         self.packets = Packets::default();
         self.contents = Contents::default();
     }
@@ -406,6 +435,42 @@ mod tests {
         outbox.on_publish(Qos::AtMostOnce, 7);
         outbox.clear();
         assert_eq!(outbox.take_contents(), Contents::default());
+    }
+
+    /// The socket takes the bytes in pieces of every size, and a PINGREQ arrives after each piece.
+    #[test]
+    fn a_ping_response_overtakes_whole_packets_and_splits_none() {
+        let packet = |first: u8, len: u8| [vec![first, len], vec![0xD0; len.into()]].concat();
+        let packets = [packet(CONNACK, 2), packet(0x30, 9), packet(0x30, 3), packet(0x30, 20)];
+        for piece in 1..packets.concat().len() {
+            let (mut outbox, mut line) = (Outbox::default(), Vec::new());
+            outbox.bytes_mut().extend(packets.concat());
+            let mut pings_at = Vec::new();
+            for written in [0, piece, piece, usize::MAX] {
+                let taken = outbox.take_free(|_| true);
+                let written = written.min(taken.len());
+                let slices = taken.next_slices(0);
+                line.extend(slices.as_slice().iter().flat_map(|it| it.iter()).take(written));
+                if written == taken.len() {
+                    outbox.on_written();
+                    break;
+                }
+                outbox.restore(taken, written);
+                outbox.push_ping_response();
+                pings_at.push(line.len());
+            }
+            let (mut rest, mut arrived) = (line.as_slice(), Vec::new());
+            while let [_, len, ..] = rest {
+                let (packet, later) = rest.split_at(2 + usize::from(*len));
+                arrived.push((line.len() - rest.len(), packet.to_vec()));
+                rest = later;
+            }
+            let (pings, others): (Vec<_>, Vec<_>) = arrived.iter().partition(|(_, it)| *it == PINGRESP);
+            assert_eq!(Vec::from_iter(others.iter().map(|(_, it)| it.clone())), packets);
+            assert_eq!((others[0].0, pings.len()), (0, pings_at.len()));
+            let next_packet = arrived.iter().find(|(start, _)| pings_at[1] <= *start);
+            assert_eq!(next_packet.map(|(_, it)| it.as_slice()), Some(&PINGRESP[..]), "pieces of {piece}");
+        }
     }
 
     #[test]

@@ -8,7 +8,11 @@ use super::client_id::{ASSIGNED_PREFIX, ClientId};
 use super::mountpoint::Mountpoint;
 use super::outbox::QueueRoom;
 use crate::codec::{Connect, ProtocolVersion, Qos, ReasonCode};
+use crate::seeded_bugs::{self, Bug};
 use crate::topic::{SubscriptionFilter, TopicName, TopicRef};
+
+/// The most retained bytes in an outbox. Live messages wait behind them, and more would not make a replay faster.
+const REPLAY_BYTES_MAX: usize = 256 << 10;
 
 /// Limits of one session. All sizes are in bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +43,9 @@ pub struct Settings {
     pub queue_never_drops: bool,
     /// Whether a full queue drops its oldest message instead of the new one.
     pub queue_drops_oldest: bool,
+    /// Whether messages at QoS 0 are queued while the client is offline.
+    #[doc(hidden)]
+    pub queue_qos0: bool,
     /// Encoded packets that may wait for a socket; beyond it QoS 0 is dropped and QoS 1 and 2 wait in the
     /// queue.
     pub outbox_bytes_max: usize,
@@ -133,6 +140,7 @@ impl Default for Settings {
             queue_overflow_bytes: 0,
             queue_never_drops: false,
             queue_drops_oldest: false,
+            queue_qos0: false,
             connect_hold_max: Duration::from_secs(6),
             closes_when_unavailable: false,
             outbox_bytes_max: 4 << 20,
@@ -179,6 +187,17 @@ impl Default for Settings {
 const REMAINING_LEN_MAX: u32 = 268_435_455;
 
 impl Settings {
+    /// The part of the outbox that retained messages for a new subscription may fill. They can wait, whereas a live
+    /// message at QoS 0 is dropped if it finds the outbox full.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn replay_bytes_max(&self) -> usize {
+        if seeded_bugs::has(Bug::ReplayFillsOutbox) {
+            return self.outbox_bytes_max;
+        }
+        self.outbox_bytes_max.div_ceil(4).min(REPLAY_BYTES_MAX)
+    }
+
     /// The largest packet that MQTT can express, with its fixed header.
     pub const PACKET_SIZE_MAX: u32 = REMAINING_LEN_MAX + 5;
 

@@ -86,9 +86,18 @@ fn open_listener(address: SocketAddr, is_split: bool, is_shared: bool) -> io::Re
 
 /// Has writes wait while a socket has this many unsent bytes. Only Linux does so.
 pub fn limit_unsent(socket: &TcpStream, bytes_max: u32) {
-    // A kernel without the option only hides the progress of an upload.
+    set_unsent_limit(&SockRef::from(socket), bytes_max);
+}
+
+/// Like [`limit_unsent`], for each connection that the listener accepts from now on.
+pub fn limit_unsent_of_accepted(listener: &TcpListener, bytes_max: u32) {
+    set_unsent_limit(&SockRef::from(listener), bytes_max);
+}
+
+fn set_unsent_limit(socket: &SockRef<'_>, bytes_max: u32) {
+    // On a kernel without the option, more bytes wait in the socket, as on other systems.
     #[cfg(target_os = "linux")]
-    drop(SockRef::from(socket).set_tcp_notsent_lowat(bytes_max));
+    drop(socket.set_tcp_notsent_lowat(bytes_max));
     #[cfg(not(target_os = "linux"))]
     let _ = (socket, bytes_max);
 }

@@ -17,7 +17,7 @@ use crate::frame::{ControlFrame, Kinds};
 use crate::link::handshake::Hello;
 use crate::link::{Link, LinkError};
 use crate::membership::driver::MembershipDriver;
-use crate::membership::peers::{PEERS_MAX, PeerState};
+use crate::membership::peers::{PEERS_MAX, PeerState, Peers};
 use crate::node_id::NodeId;
 use crate::routing::driver::RoutingDriver;
 use crate::routing::suback_barrier::Reach;
@@ -94,9 +94,7 @@ impl DetourDriver {
     /// `position` or is down. The error says that the limit of this wait has come first.
     pub fn confirm(self: &Arc<Self>, position: LogPosition, is_persistent: bool, done: Done) {
         let settings = &self.context.settings;
-        let is_strict = settings.suback == SubackMode::Reachable
-            && settings.persistent_suback_waits
-            && 1 < settings.copies;
+        let is_strict = self.outwaits_timeout() && 1 < settings.copies;
         if !is_persistent
             || !is_strict
             || seeded_bugs::has(Bug::EarlySuback)
@@ -107,6 +105,24 @@ impl DetourDriver {
         let (this, until) = (Arc::clone(self), now() + WAIT_FACTOR * settings.dead_after);
         self.routing
             .reach(position, Box::new(move |_| this.wait(Waiting { position, until, done: Some(done) })));
+    }
+
+    /// Drops `guard` once each peer has acknowledged `position` or is down, and at the latest at the limit of
+    /// [`Self::confirm`]. Call after the SUBACK's own wait.
+    #[doc(hidden)]
+    pub fn keep_until_confirmed(&self, position: LogPosition, guard: impl Send + 'static) {
+        let is_behind =
+            |peers: &Peers| peers.iter().any(|(_, peer)| peer.acked < position && peer.may_have_publishers());
+        if self.outwaits_timeout() && self.membership.with_peers(is_behind) {
+            let until = now() + WAIT_FACTOR * self.context.settings.dead_after;
+            self.wait(Waiting { position, until, done: Some(Box::new(move |_| drop(guard))) });
+        }
+    }
+
+    /// Whether the operator has left the wait for routes to this node. An explicit setting keeps its meaning.
+    fn outwaits_timeout(&self) -> bool {
+        let settings = &self.context.settings;
+        settings.suback == SubackMode::Reachable && settings.persistent_suback_waits
     }
 
     /// Sends the routes up to `position` around the links that have not delivered them, for a caller that waits by itself.

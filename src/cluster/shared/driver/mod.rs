@@ -101,6 +101,14 @@ impl SharedDriver {
         !group.nodes.is_empty() && self.groups.lock().has_connected(group)
     }
 
+    /// Whether any of the other nodes is believed to have a member that takes a message at once.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_idle(&self, group: &RemoteGroup) -> bool {
+        let snapshot = self.peek_snapshot(group, false, 0);
+        snapshot.views.iter().any(|view| view.state.best(Qos::AtLeastOnce) == Room::Now)
+    }
+
     /// Reports a new local member with this availability and QoS. Call before its route is advertised, so that peers
     /// know the QoS when they acknowledge the route.
     pub fn on_joined(&self, share: &SubscriptionFilter, room: Room, qos: Qos) {

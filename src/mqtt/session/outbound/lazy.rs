@@ -32,6 +32,7 @@ pub(in crate::session) fn shrink(lazy: &mut LazyOutbound) {
             collects: false,
             is_held: false,
             awaits_replay: false,
+            has_offline_backlog: false,
             enqueued: 0,
             aliases,
             keeps_names: false,

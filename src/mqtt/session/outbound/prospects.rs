@@ -42,6 +42,12 @@ impl Outbound {
         settings: &Settings,
         out: &Outbox,
     ) -> Outlook {
+        if qos == Qos::AtMostOnce
+            && let Some(max) = self.qos0_queue_max(window.is_some(), settings, out)
+        {
+            let wait = if window.is_some() { Wait::Behind } else { Wait::Away };
+            return self.outlook_of_queue(bytes, ahead, wait, false, &max);
+        }
         let is_outbox_full = !out.has_room(settings.outbox_bytes_max);
         let sent = self.sent + ahead.sent;
         let is_behind = !self.has_sent_all() || !ahead.queued.is_empty();

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::sync::Arc;
 
+use crate::codec;
 use crate::message::Message;
 
 /// Minimum size of a shared payload. Copying a smaller one costs no more than a separate chunk, and is
@@ -176,6 +177,40 @@ impl Packets {
             taken.end = std::mem::replace(&mut self.end, rest);
         }
         taken
+    }
+
+    /// Returns the bytes from the offset `from` up to the end of the packet that it lies in; 0 at the start of a packet.
+    /// A packet is known to start at the offset `first`.
+    pub(super) fn rest_of_packet(&self, first: usize, from: usize) -> usize {
+        let front = self.front.iter().flat_map(|front| front.slices());
+        let mut slices = front.chain([self.end.as_slice()]);
+        let (mut slice, mut slice_start, mut start): (&[u8], _, _) = (&[], 0, first);
+        while start < from {
+            while slice_start + slice.len() <= start {
+                slice_start += slice.len();
+                let Some(next) = slices.next() else { return 0 };
+                slice = next;
+            }
+            // No fixed header is split between two chunks.
+            let Ok(Some(header)) = codec::peek(&slice[start - slice_start..], u32::MAX) else {
+                return self.len() - from;
+            };
+            start += header.total_len;
+        }
+        start.min(self.len()) - from
+    }
+
+    /// Inserts a packet at an offset that lies between two packets.
+    pub(super) fn insert(&mut self, at: usize, packet: &[u8]) {
+        let mut before = self.take_first(at);
+        before.end.extend_from_slice(packet);
+        // Only the first chunk can have bytes that are gone, and this one is about to become a later one.
+        if let Some(front) = &mut self.front
+            && let Some(Piece::Packets(bytes)) = front.pieces.front_mut()
+        {
+            bytes.drain(..std::mem::take(&mut front.gone));
+        }
+        self.put_back(before, 0);
     }
 
     /// Prepends `packets`, without their first `gone` bytes.

@@ -24,7 +24,7 @@ use super::staging::StagedQueue;
 use super::will::Will;
 use super::{ClientId, Mountpoint, Session, Subscription};
 use crate::codec::{PacketId, Qos};
-use crate::message::{Message, MessageId};
+use crate::message::{Message, MessageId, Publication};
 use crate::seeded_bugs::{self, Bug};
 use crate::topic::{SubscriptionFilter, TopicName};
 
@@ -127,6 +127,14 @@ impl Queued {
     #[must_use]
     pub fn bytes(&self) -> usize {
         queued_bytes(&self.message, &self.subscription_ids)
+    }
+
+    /// Makes this the queue's entry for a copy that is sent at QoS 0: a QoS 1 copy of a QoS 0 message.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn at_qos0(self) -> Self {
+        let message = Publication { qos: Qos::AtMostOnce, ..self.message.publication() }.to_message();
+        Self { message, qos: Qos::AtLeastOnce, ..self }
     }
 }
 

@@ -4,7 +4,8 @@
 //! changed rule has the dead letters retried before anything new comes in.
 
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use flockmq_runtime::metrics::DropReason;
@@ -23,6 +24,11 @@ use crate::rules::{filter_of, overlap};
 use crate::settings::BridgeSettings;
 use crate::template::Scope;
 use crate::worker::Worker;
+
+/// The error of a dead letter that only waits until the rules of the other nodes are known.
+const UNMATCHED: &str = "no rule of this node matches it, but another node may have one";
+/// The time between two checks whether the rules of all nodes are known.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A message as it came in.
 #[derive(Debug)]
@@ -54,12 +60,20 @@ pub(crate) struct Intake<'a> {
     rejections: AtomicUsize,
     /// The sources of the rules that the worker has had on another node, and that this node lacks.
     lacking_sources: Mutex<Vec<String>>,
+    /// Whether there may be dead letters with the error [`UNMATCHED`].
+    has_unmatched: AtomicBool,
 }
 
 impl<'a> Intake<'a> {
     pub(crate) fn new(worker: &'a Worker, session: &'a dyn WorkerSession) -> Self {
         let lacking_sources = Mutex::new(session.reconcile_incoming_rules());
-        Self { worker, session, rejections: AtomicUsize::new(0), lacking_sources }
+        Self {
+            worker,
+            session,
+            rejections: AtomicUsize::new(0),
+            lacking_sources,
+            has_unmatched: AtomicBool::new(true),
+        }
     }
 
     /// Waits for `start_delay`, and publishes the dead letters that the rules now make something else of.
@@ -68,15 +82,51 @@ impl<'a> Intake<'a> {
         self.retry_changed().await
     }
 
+    /// Looks after the dead letters for as long as the worker runs.
+    pub(crate) async fn review_dead_letters(&self) -> Result<Infallible, SessionClosed> {
+        if self.worker.context.settings.incoming.is_empty() {
+            return std::future::pending().await;
+        }
+        tokio::select! {
+            ended = self.retry_arrivals() => ended,
+            never = self.discard_unmatched() => Ok(never),
+        }
+    }
+
     /// Does the same as [`Self::start`] for the dead letters that arrive later. The worker on the other side of a
     /// partition may have lacked a rule that this one has.
-    pub(crate) async fn retry_arrivals(&self) -> Result<Infallible, SessionClosed> {
+    async fn retry_arrivals(&self) -> Result<Infallible, SessionClosed> {
         let mut arrived = self.session.dead_letters_arrived();
         self.worker.start_delay().await;
         loop {
             arrived.await;
             arrived = self.session.dead_letters_arrived();
+            self.has_unmatched.store(true, Ordering::Relaxed);
             self.retry_changed().await?;
+        }
+    }
+
+    /// Skips the messages that were kept for a rule of another node, once it is known that no node has one.
+    async fn discard_unmatched(&self) -> Infallible {
+        let is_unwanted = |letter: &DeadLetter| {
+            let decision = || decide(&self.worker.context, &letter.event, letter.key.as_deref());
+            letter.is_incoming && letter.error == UNMATCHED && matches!(decision(), Decision::Skip(_))
+        };
+        let mut was_known = false;
+        loop {
+            tokio::time::sleep(REVIEW_INTERVAL).await;
+            let is_known = !self.session.is_incoming_rule_elsewhere()
+                && self.has_unmatched.load(Ordering::Relaxed)
+                && self.session.reconcile_incoming_rules().is_empty();
+            // After a heal, the worker's session from the other side may name more rules. The second check gives it the
+            // time to arrive.
+            if was_known && is_known {
+                self.has_unmatched.store(false, Ordering::Relaxed);
+                for _ in 0..self.session.discard(&is_unwanted).await {
+                    self.skip(Skip::NoRule);
+                }
+            }
+            was_known = is_known;
         }
     }
 
@@ -97,9 +147,8 @@ impl<'a> Intake<'a> {
         match decide(&self.worker.context, &incoming.event, incoming.key.as_deref()) {
             Decision::Publish(message) => Admission::Publish(message, incoming),
             Decision::Skip(reason) if self.may_match_elsewhere(reason, &incoming.event) => {
-                let rejection =
-                    Rejection::new("no rule of this node matches it, but another node may have one");
-                Admission::Rejected(self.reject(incoming, &rejection, None))
+                self.has_unmatched.store(true, Ordering::Relaxed);
+                Admission::Rejected(self.set_aside(incoming, &Rejection::new(UNMATCHED), None))
             }
             Decision::Skip(reason) => {
                 self.skip(reason);
@@ -122,7 +171,7 @@ impl<'a> Intake<'a> {
             let sources = self.session.reconcile_incoming_rules();
             *self.lacking_sources.lock() = sources;
         }
-        is_lacking() || (reason == Skip::NoRule && self.session.is_rule_elsewhere(None, &event.node))
+        is_lacking() || (reason == Skip::NoRule && self.session.is_incoming_rule_elsewhere())
     }
 
     /// Counts a message that is neither published nor set aside.
@@ -146,15 +195,24 @@ impl<'a> Intake<'a> {
     /// Makes the dead letter of a message that the rules have failed for, or that this broker has refused as `local`.
     pub(crate) fn reject(
         &self,
+        incoming: Incoming,
+        rejection: &Rejection,
+        local: Option<&Content>,
+    ) -> SetAside {
+        if self.rejections.fetch_add(1, Ordering::Relaxed) + 1 == RUN_MAX {
+            self.worker.health.set_stalled(Direction::In, true);
+        }
+        self.set_aside(incoming, rejection, local)
+    }
+
+    fn set_aside(
+        &self,
         Incoming { mut event, key }: Incoming,
         rejection: &Rejection,
         local: Option<&Content>,
     ) -> SetAside {
         self.worker.counters.skip(Direction::In, Skip::Rejected);
         self.worker.health.on_rejection(rejection);
-        if self.rejections.fetch_add(1, Ordering::Relaxed) + 1 == RUN_MAX {
-            self.worker.health.set_stalled(Direction::In, true);
-        }
         if event.id.is_empty() {
             event.id = format!("{:014x}", rand::random::<u64>() >> 8);
         }

@@ -528,6 +528,13 @@ impl Cluster {
         self.membership.readiness_changed.come_true(|| self.has_retained() || is_parting()).await;
     }
 
+    /// Whether every seed has been reached, or is this node itself.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn seeds_are_known(&self) -> bool {
+        self.rounds.seeds_are_known()
+    }
+
     /// The freshness of a user, rule or API key, by the key of its entry.
     #[must_use]
     pub fn access_freshness(&self, key: &str) -> Freshness {

@@ -79,7 +79,7 @@ impl MqttBridge {
         let mut connecting = pin!(self.connect_after(Duration::ZERO).fuse());
         let intake = relay.local.intake;
         let (mut starting, mut errands) = (pin!(intake.start().fuse()), Errands::new(worker, session));
-        let mut retrying = pin!(intake.retry_arrivals());
+        let mut retrying = pin!(intake.review_dead_letters());
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         let (mut publishing, mut replaying) = (Fuse::terminated(), Fuse::terminated());
         let (mut scanning, mut storing) = (pin!(Fuse::terminated()), pin!(Fuse::terminated()));

@@ -57,7 +57,7 @@ async fn run(
         _ = dispatch(session, publisher, sender) => {}
         _ = outgoing.run(deliveries) => {}
         _ = incoming::run(connector, worker, &intake, publisher), if has_incoming => {}
-        _ = intake.retry_arrivals(), if has_incoming => {}
+        _ = intake.review_dead_letters() => {}
     }
 }
 

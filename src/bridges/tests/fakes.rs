@@ -29,6 +29,7 @@ use crate::worker::Worker;
 pub(super) struct Rig {
     pub(super) worker: Arc<Worker>,
     pub(super) state: Arc<Mutex<State>>,
+    pub(super) dead_letters_arrived: Arc<Notify>,
     has_steps: Arc<Notify>,
     batching: Batching,
 }
@@ -43,6 +44,9 @@ pub(super) struct State {
     pub(super) has_other_rules: bool,
     /// The sources of the rules `in` that the worker has had on another node.
     pub(super) lacking_sources: Vec<String>,
+    /// The number of calls that have retried dead letters, and of those that have discarded some.
+    pub(super) retries: usize,
+    pub(super) discards: usize,
     storing: Vec<oneshot::Sender<ReasonCode>>,
     journal: Vec<String>,
     steps: Vec<FromBroker>,
@@ -61,6 +65,7 @@ impl Rig {
         let rig = Self {
             worker: Arc::new(super::worker(settings)),
             state: Arc::default(),
+            dead_letters_arrived: Arc::default(),
             has_steps: Arc::default(),
             batching,
         };
@@ -180,7 +185,17 @@ impl WorkerSession for Rig {
         &'a self,
         _: &'a (dyn Fn(&DeadLetter) -> bool + Sync),
     ) -> BoxFuture<'a, Result<(), SessionClosed>> {
+        self.state.lock().retries += 1;
         Box::pin(async move { Ok(()) })
+    }
+
+    fn discard<'a>(&'a self, _: &'a (dyn Fn(&DeadLetter) -> bool + Sync)) -> BoxFuture<'a, usize> {
+        self.state.lock().discards += 1;
+        Box::pin(async { 0 })
+    }
+
+    fn dead_letters_arrived(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.dead_letters_arrived.notified())
     }
 
     fn is_rule_elsewhere(&self, _: Option<u64>, _: &str) -> bool {

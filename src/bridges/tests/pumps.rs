@@ -175,3 +175,23 @@ async fn a_template_that_fails_for_everything_keeps_the_queue() {
     rig.deliver(events("z", r#"{"tmep":"t"}"#));
     assert_eq!(rig.after(1).await.matches("publish dead {}").count(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn dead_letters_are_retried_when_they_arrive_and_discarded_only_when_all_rules_are_known() {
+    let rig =
+        rig(BridgeSettings { outgoing: Vec::new(), incoming: vec![rule_in("t", "in")], ..settings() }, &[]);
+    let calls_after_a_minute = async || {
+        rig.after(60).await;
+        let state = rig.state.lock();
+        (state.retries, state.discards)
+    };
+    rig.state.lock().has_other_rules = true;
+    assert_eq!(calls_after_a_minute().await, (1, 0));
+    rig.state.lock().lacking_sources = vec!["orders".to_owned()];
+    rig.state.lock().has_other_rules = false;
+    assert_eq!(calls_after_a_minute().await, (1, 0));
+    rig.state.lock().lacking_sources.clear();
+    assert_eq!(calls_after_a_minute().await, (1, 1));
+    rig.dead_letters_arrived.notify_waiters();
+    assert_eq!(calls_after_a_minute().await, (2, 2));
+}

@@ -261,9 +261,26 @@ impl WorkerSession for WorkerConnection {
         )
     }
 
+    fn is_incoming_rule_elsewhere(&self) -> bool {
+        self.incoming_rules().may_be_elsewhere()
+    }
+
     fn reconcile_incoming_rules(&self) -> Vec<String> {
-        let Runner { workers, bridge, address, .. } = &self.runner;
-        IncomingRules { workers, bridge, address, client: &self.attached.client }.reconcile()
+        self.incoming_rules().reconcile()
+    }
+
+    fn discard<'a>(&'a self, is_unwanted: &'a (dyn Fn(&DeadLetter) -> bool + Sync)) -> BoxFuture<'a, usize> {
+        Box::pin(async move {
+            // A standalone node may have been restored from a cluster's backup, and knows nothing of that cluster's rules.
+            if self.context().cluster.is_none() {
+                return 0;
+            }
+            self.runner
+                .workers
+                .dead_letters
+                .purge(&self.runner.worker().dead_letters, Some(is_unwanted))
+                .await
+        })
     }
 
     fn is_member(&self, node: &str) -> bool {
@@ -284,6 +301,11 @@ impl WorkerConnection {
 
     fn context(&self) -> &Context {
         &self.runner.workers.context
+    }
+
+    fn incoming_rules(&self) -> IncomingRules<'_> {
+        let Runner { workers, bridge, address, .. } = &self.runner;
+        IncomingRules { workers, bridge, address, client: &self.attached.client }
     }
 
     /// Does the work of a connection's task until the connection is to end.

@@ -12,17 +12,20 @@ pub(super) struct FlockView<'a> {
     cluster: Option<&'a Cluster>,
     capture: &'a Capture,
     pub(super) peers: Vec<PeerStanding>,
-    /// Whether a member from before this node's restart is missing from `peers`.
-    has_unmet_members: bool,
+    /// The members from before this node's restart that are missing from `peers`.
+    unmet_members: Vec<NodeId>,
 }
+
+/// Stands for the nodes behind the seeds, while this node has reached none of them.
+const UNREACHED_SEEDS: NodeId = NodeId::new(0);
 
 impl<'a> FlockView<'a> {
     pub(super) fn new(context: &'a Context, capture: &'a Capture) -> Self {
         let cluster = context.cluster.as_deref();
         // In this order, a member that is met in between counts at least once.
-        let has_unmet_members = cluster.is_some_and(|it| it.standby().has_unmet_members());
+        let unmet_members = cluster.map_or_else(Vec::new, |it| it.standby().unmet_members());
         let peers = cluster.map_or_else(Vec::new, |it| it.membership().standings());
-        Self { cluster, capture, peers, has_unmet_members }
+        Self { cluster, capture, peers, unmet_members }
     }
 
     /// The peers that have a route for this topic, and are neither down nor have left.
@@ -86,21 +89,13 @@ impl<'a> FlockView<'a> {
         first_nodes(1, worker.client_id(), peers.iter().copied().chain(me)).pop() == me
     }
 
-    /// Whether a peer may have a rule that this node lacks. The routes of a peer that is down are not known for certain.
-    /// One that has left has none, and counts only if it is the `origin` of the message.
+    /// Whether a peer may have an outgoing rule that this node lacks. `None` stands for any rule. The routes of a peer that
+    /// is down are not known for certain. One that has left has none, and counts only if it is the `origin` of the message.
     pub(super) fn may_have_rule(&self, bridge: &ConfiguredBridge, rule: Option<u64>, origin: &str) -> bool {
-        let Some(cluster) = self.cluster else { return false };
-        // An incoming message without a rule is skipped for good, whereas an outgoing one becomes a dead letter. So the
-        // members that only the data directory knows count for the former.
-        if rule.is_none() && self.has_unmet_members {
-            return true;
-        }
         // This is read before the routes, so that routes which appear in between are not taken for missing.
         let is_unknown = |peer: &PeerStanding| match peer.state {
             PeerState::Left => peer.name == origin,
-            PeerState::Down | PeerState::Joining => true,
-            PeerState::Suspect if rule.is_none() => true,
-            PeerState::Live | PeerState::Suspect => cluster.forwarding().hides_routes_of(peer.id),
+            _ => self.lacks_routes_of(peer),
         };
         if self.peers.iter().any(is_unknown) {
             return true;
@@ -113,6 +108,37 @@ impl<'a> FlockView<'a> {
         let alike = holders(&bridge.version);
         let mut present = self.peers.iter().filter(|peer| peer.state != PeerState::Left);
         present.any(|peer| candidates.contains(&peer.id) && !alike.contains(&peer.id))
+    }
+
+    fn lacks_routes_of(&self, peer: &PeerStanding) -> bool {
+        match peer.state {
+            PeerState::Left => false,
+            PeerState::Down | PeerState::Joining => true,
+            PeerState::Live | PeerState::Suspect => {
+                self.cluster.is_some_and(|cluster| cluster.forwarding().hides_routes_of(peer.id))
+            }
+        }
+    }
+
+    /// The nodes whose current configuration this node cannot know.
+    pub(super) fn unreachable_nodes(&self) -> Vec<NodeId> {
+        let is_unreachable =
+            |peer: &&PeerStanding| peer.state == PeerState::Suspect || self.lacks_routes_of(peer);
+        let mut nodes: Vec<NodeId> = self.peers.iter().filter(is_unreachable).map(|peer| peer.id).collect();
+        nodes.extend(&self.unmet_members);
+        // A node that has lost its data directory remembers no member.
+        if self.peers.is_empty() && self.cluster.is_some_and(|cluster| !cluster.seeds_are_known()) {
+            nodes.push(UNREACHED_SEEDS);
+        }
+        nodes
+    }
+
+    /// Whether a live peer has the bridge with another configuration.
+    pub(super) fn has_other_configuration(&self, bridge: &ConfiguredBridge) -> bool {
+        let holders = self.capture.queues.holders(&bridge.presence);
+        let alike = self.capture.queues.holders(&bridge.version);
+        let mut live = self.peers.iter().filter(|peer| peer.state == PeerState::Live);
+        live.any(|peer| holders.contains(&peer.id) && !alike.contains(&peer.id))
     }
 
     /// Whether this peer is live, and has this node's configuration of the bridge.

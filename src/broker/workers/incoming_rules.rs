@@ -18,6 +18,8 @@ use crate::clients::Client;
 
 /// The level of a mark's topic that follows the worker's Client Identifier.
 const LEVEL: &str = "in";
+/// The same for the mark `…/ignored/NODE`. It says that the operator does not want the rules of that unreachable node.
+const IGNORED_LEVEL: &str = "ignored";
 
 /// A rule `in`. Its other keys do not count, so editing `when` or a template does not make it another rule.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,8 +70,26 @@ impl IncomingRules<'_> {
         lacking
     }
 
-    /// Forgets the rules that this node lacks, so that their messages are skipped from now on.
+    /// Whether another node may have a rule that this node lacks, and that the worker has never had.
+    pub(super) fn may_be_elsewhere(&self) -> bool {
+        let view = FlockView::new(&self.workers.context, &self.workers.capture);
+        // This is read before the routes, so that routes which appear in between are not taken for missing.
+        let unreachable = view.unreachable_nodes();
+        let ignored = self.ignored_nodes();
+        for returned in ignored.iter().filter(|node| !unreachable.contains(node)) {
+            self.set_ignored(*returned, false);
+        }
+        unreachable.iter().any(|node| !ignored.contains(node)) || view.has_other_configuration(self.bridge)
+    }
+
+    /// Forgets the rules that this node lacks, and those that the unreachable nodes may have. Their messages are skipped
+    /// from now on.
     pub(super) fn forget_lacking(&self) {
+        if !self.bridge.bridge.incoming_sources().is_empty() {
+            for node in FlockView::new(&self.workers.context, &self.workers.capture).unreachable_nodes() {
+                self.set_ignored(node, true);
+            }
+        }
         let configured = self.configured();
         for mark in self.marks().iter().filter(|mark| !configured.contains(&mark.rule)) {
             self.set_mark(mark, false);
@@ -89,26 +109,42 @@ impl IncomingRules<'_> {
     }
 
     fn marks(&self) -> Vec<Mark> {
-        let prefix = format!("{}/{LEVEL}/", self.address.client_id().as_str());
-        let parse = |filter: &str| {
-            let mut levels = filter.strip_prefix(&prefix)?.split('/');
+        self.read_marks(LEVEL, |levels| {
+            let mut levels = levels.split('/');
             let node = levels.next()?.parse().ok()?;
             let repeat = levels.next()?.parse().ok()?;
             let source = String::from_utf8(URL_SAFE_NO_PAD.decode(levels.next()?).ok()?).ok()?;
             Some(Mark { node, rule: Rule { source, repeat } })
-        };
+        })
+    }
+
+    fn ignored_nodes(&self) -> Vec<NodeId> {
+        self.read_marks(IGNORED_LEVEL, |node| node.parse().ok())
+    }
+
+    /// Parses what follows `level` in the topics of the session's marks.
+    fn read_marks<T>(&self, level: &str, parse: impl Fn(&str) -> Option<T>) -> Vec<T> {
+        let prefix = format!("{}/{level}/", self.address.client_id().as_str());
         let state = self.client.state.lock();
         state
             .session
             .subscriptions()
-            .filter_map(|subscription| parse(subscription.filter.filter.as_str()))
+            .filter_map(|subscription| parse(subscription.filter.filter.as_str().strip_prefix(&prefix)?))
             .collect()
+    }
+
+    fn set_ignored(&self, node: NodeId, is_set: bool) {
+        self.write_mark(&format!("{IGNORED_LEVEL}/{node}"), is_set);
     }
 
     fn set_mark(&self, Mark { node, rule }: &Mark, is_set: bool) {
         // A source may have wildcards, which the topic of a mark must not have.
         let source = URL_SAFE_NO_PAD.encode(&rule.source);
-        let levels = format!("{}/{LEVEL}/{node}/{}/{source}", self.address.number, rule.repeat);
+        self.write_mark(&format!("{LEVEL}/{node}/{}/{source}", rule.repeat), is_set);
+    }
+
+    fn write_mark(&self, levels: &str, is_set: bool) {
+        let levels = format!("{}/{levels}", self.address.number);
         if let Some(topic) = ExactTopic::of_bridge(self.bridge.name(), &levels) {
             let _transaction = self.workers.context.transaction();
             self.workers.capture.queues.set_mark(&topic, self.client, is_set);

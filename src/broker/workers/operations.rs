@@ -93,11 +93,11 @@ impl Workers {
                 IncomingRules { workers: self, bridge: &configured, address: &address, client: &client }
                     .forget_lacking();
             }
-            self.context.cluster.iter().for_each(|cluster| cluster.standby().forget_unmet_members());
         }
         let (sessions, mut count) = (self.dead_letters.sessions_of(bridge), 0);
+        let is_named = |letter: &DeadLetter| Some(letter.event.id.as_str()) == id;
         for (address, _) in &sessions {
-            count += self.dead_letters.purge(address, id).await;
+            count += self.dead_letters.purge(address, id.map(|_| &is_named as _)).await;
         }
         self.stored(sessions).await;
         self.end_unused_dead_letter_queues(bridge);

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::api::{Target, Unreachable, get, parse, post};
-use super::console::{Failure, say, say_json, say_list, visible};
+use super::console::{Failure, complain, say, say_json, say_list, visible};
 use super::listing::span;
 use super::serve::runtime;
 
@@ -245,6 +245,12 @@ fn order(
             _ => "a queue is still moving between nodes".to_owned(),
         };
         return Err(Failure::new(format!("the command did not complete: {cause}; see flockmq bridges")));
+    }
+    if action == "retry" {
+        // The other side of a partition has a worker and dead letters of its own.
+        for node in &unreachable {
+            complain(&format!("{}; it may have more dead letters", no_answer(node)));
+        }
     }
     if let Some(("id", id)) = detail.filter(|_| purged + retried == 0) {
         return Err(Failure::new(visible(&format!(

@@ -40,9 +40,8 @@ impl Members {
         !self.unmet.is_empty()
     }
 
-    /// Returns whether there were any.
-    pub(super) fn forget_unmet(&mut self) -> bool {
-        !std::mem::take(&mut self.unmet).is_empty()
+    pub(super) fn unmet(&self) -> Vec<NodeId> {
+        self.unmet.iter().copied().collect()
     }
 
     pub(super) fn to_store(&self) -> BTreeSet<NodeId> {

@@ -72,6 +72,17 @@ pub trait WorkerSession: Send + Sync + 'static {
     /// `origin` is the name of the node that has selected the message.
     fn is_rule_elsewhere(&self, rule: Option<u64>, origin: &str) -> bool;
 
+    /// Whether another member of the cluster may have a rule `in` that this node lacks. This is so while a member is
+    /// unreachable, unless the operator has said that its rules are not wanted.
+    fn is_incoming_rule_elsewhere(&self) -> bool {
+        self.is_rule_elsewhere(None, "")
+    }
+
+    /// Drops the chosen dead letters, and returns their number.
+    fn discard<'a>(&'a self, _is_unwanted: &'a (dyn Fn(&DeadLetter) -> bool + Sync)) -> BoxFuture<'a, usize> {
+        Box::pin(async { 0 })
+    }
+
     /// Records this node's rules `in` in the session. Returns the sources of those that the worker has had on another
     /// node, that this node lacks, and that are not known to have been removed.
     fn reconcile_incoming_rules(&self) -> Vec<String>;

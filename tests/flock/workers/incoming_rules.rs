@@ -6,7 +6,7 @@ use super::{alone, client, command, flock_with, json, reconfigure, wait_worker};
 use crate::network::{Network, Traffic};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
-use crate::support::node::{Node, Spec};
+use crate::support::node::{Node, Spec, flockmq};
 use crate::support::{PATIENCE, wait_until};
 
 const OLD: &str = "[[bridge.in]]\nsource = 'commands/#'\n";
@@ -54,6 +54,14 @@ impl Site {
     fn wait_worker_on_other_node(&self) {
         let name = &self.other().spec.name;
         wait_worker(self.other(), |worker| worker["node"] == *name && worker["state"] == "connected");
+    }
+
+    /// A command shows that the worker has restarted with its new rules.
+    fn wait_rules_reloaded(&self) {
+        let mut reader = client(self.other(), "reader");
+        reader.subscribe("commands/#", 1);
+        client(&self.hub.nodes[0], "office").publish("commands/on", b"", 1);
+        reader.expect_message();
     }
 
     fn order(&self, count: u32) {
@@ -121,11 +129,7 @@ fn the_messages_of_a_rule_wait_for_a_node_that_is_late_after_a_power_cut() {
 fn the_messages_of_a_rule_that_was_removed_are_skipped() {
     let mut site = Site::start(OLD, ORDERS);
     site.configure(site.changed, OLD);
-    // A command shows that the worker has restarted without the rule.
-    let mut reader = client(site.other(), "reader");
-    reader.subscribe("commands/#", 1);
-    client(&site.hub.nodes[0], "office").publish("commands/on", b"", 1);
-    reader.expect_message();
+    site.wait_rules_reloaded();
     site.stop_changed_node();
     site.order(3);
     site.wait_skipped(3);
@@ -138,6 +142,36 @@ fn purging_the_dead_letters_gives_up_the_rule_of_a_node_that_never_returns() {
     site.order(2);
     site.wait_dead_letters(2);
     command(site.other(), &["bridges", "purge", "hook", "--failed"]);
+    site.order(3);
+    site.wait_skipped(3);
+}
+
+/// The rule was removed everywhere, but the worker cannot know that of a node which is down.
+fn site_with_a_removed_rule_and_a_dead_node() -> Site {
+    let mut site = Site::start(OLD, ORDERS);
+    site.configure(site.changed, OLD);
+    site.wait_rules_reloaded();
+    site.flock.nodes[site.changed].kill();
+    site.wait_worker_on_other_node();
+    site.order(2);
+    site.wait_dead_letters(2);
+    site
+}
+
+#[test]
+fn messages_that_were_kept_for_a_dead_node_are_skipped_when_it_returns_without_a_rule() {
+    let mut site = site_with_a_removed_rule_and_a_dead_node();
+    site.flock.nodes[site.changed].restart();
+    site.wait_dead_letters(0);
+    site.wait_skipped(2);
+}
+
+#[test]
+fn purging_the_dead_letters_gives_up_the_rules_of_a_dead_node() {
+    let site = site_with_a_removed_rule_and_a_dead_node();
+    // The command reports that the dead node may have more dead letters, and fails for that reason.
+    flockmq(&["bridges", "purge", "hook", "--failed", "--node", &site.other().http().to_string()]);
+    site.wait_dead_letters(0);
     site.order(3);
     site.wait_skipped(3);
 }

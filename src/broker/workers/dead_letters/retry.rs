@@ -127,16 +127,22 @@ impl DeadLetters {
         }
     }
 
-    /// Drops the letters that a queue has now, or only those with this id. Returns their number.
-    pub(in crate::workers) async fn purge(&self, address: &WorkerAddress, id: Option<&str>) -> usize {
+    /// Drops the letters that a queue has now, or only the chosen ones. Returns their number.
+    pub(in crate::workers) async fn purge(
+        &self,
+        address: &WorkerAddress,
+        is_chosen: Option<&(dyn Fn(&DeadLetter) -> bool + Sync)>,
+    ) -> usize {
         let _turn = self.turn(address.client_id()).await;
         let Some(letters) = self.at_rest(address) else { return 0 };
         let (mut left, mut after, mut count) = (letters.with_state(|state| state.session.pending()), 0, 0);
         while 0 < left
             && let Some(run) = pages::read(&self.context, &letters, after, PAGE_BYTES, |_| true).await
         {
-            let is_named =
-                |payload| id.is_none_or(|id| entry::decode(payload).is_some_and(|it| it.event.id == id));
+            let is_named = |payload| {
+                is_chosen
+                    .is_none_or(|is_chosen| entry::decode(payload).is_some_and(|letter| is_chosen(&letter)))
+            };
             let named = run.copies.iter().take(left).filter(|(_, copy)| is_named(copy.message.payload()));
             count += self.remove(&letters, &named.map(|(place, _)| *place).collect::<Vec<_>>());
             (left, after) =

@@ -135,8 +135,8 @@ impl Records {
         self.members.lock().has_unmet()
     }
 
-    pub(super) fn forget_unmet_members(&self) {
-        self.change(|_| self.members.lock().forget_unmet());
+    pub(super) fn unmet_members(&self) -> Vec<NodeId> {
+        self.members.lock().unmet()
     }
 
     pub(super) fn stored_peers(&self) -> BTreeSet<NodeId> {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::StandbyDriver;
 use crate::membership::peers::PeerState;
+use crate::node_id::NodeId;
 
 impl StandbyDriver {
     /// Stores which peers are members, and which of them are running.
@@ -33,24 +34,18 @@ impl StandbyDriver {
                 }
             }
         });
-        if self.has_unmet_members() {
+        if self.records.has_unmet_members() {
             let (_, forgotten) = self.membership.forgotten();
             departed.extend(forgotten.into_iter().map(|(id, _)| id));
         }
         self.records.remember_members(listed, &departed);
     }
 
-    /// Whether a member from an earlier run of this node has not been heard of in this run. It may be down, or on the
+    /// The members from earlier runs of this node that have not been heard of in this run. They may be down, or on the
     /// other side of a partition.
     #[doc(hidden)]
     #[must_use]
-    pub fn has_unmet_members(&self) -> bool {
-        self.records.has_unmet_members()
-    }
-
-    /// Stops counting the members of [`Self::has_unmet_members`]. They may still return.
-    #[doc(hidden)]
-    pub fn forget_unmet_members(&self) {
-        self.records.forget_unmet_members();
+    pub fn unmet_members(&self) -> Vec<NodeId> {
+        self.records.unmet_members()
     }
 }

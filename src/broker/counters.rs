@@ -14,6 +14,11 @@ flockmq_runtime::metrics! {
             "Connections closed for a client's protocol error. Label: `reason`";
         connections_outlived: Counter = "connections_closed_after_will",
             "Connections closed because another node had published their Will or ended their session";
+        closes_after_gap: Family<ReasonLabel, Counter> = "connections_closed_after_gap",
+            "Connections closed because a fault had made the cluster lose messages for them or from them. The `reason` is \
+             `subscriber`, `publisher`, `link_full` or `session_expired`";
+        retained_corrections: Counter = "retained_corrections",
+            "Retained messages and deletions sent to connected subscribers that had missed them during a fault";
         queue_overflow_bytes: Gauge = "queue_overflow_bytes", "Bytes of long queues beyond their automatic limits";
         queue_overflow_limit_bytes: Gauge = "queue_overflow_limit_bytes",
             "The part of `sessions.max_overflow_bytes` that long queues may use on this node";
@@ -58,5 +63,11 @@ flockmq_runtime::metrics! {
             "Messages that were replayed to readers. Label: `stream`";
         stream_missed: OfStream<Counter> = "stream_missed",
             "Messages that were removed before a reader reached them. Label: `stream`";
+    }
+}
+
+impl BrokerMetrics {
+    pub(crate) fn count_close_after_gap(&self, reason: &'static str) {
+        self.closes_after_gap.get_or_create(&ReasonLabel { reason }).inc();
     }
 }

@@ -66,6 +66,10 @@ impl Inbound for Broker {
         Some(&self.standby)
     }
 
+    fn continuity_host(&self) -> Option<&dyn cluster::ContinuityHost> {
+        Some(&self.continuity)
+    }
+
     fn raft_host(&self) -> Option<&dyn cluster::RaftHost> {
         Some(&self.takeover.strict_clients)
     }
@@ -247,7 +251,14 @@ impl InboundBurst for PeerBurst<'_> {
                     self.broker.fetcher.on_fetched_message(fetch, publication, stamp);
                 }
                 _ => {
-                    self.broker.retained.retain_from_peer(now, from, publication, stamp, arrival);
+                    self.broker.retained.retain_from_peer(
+                        now,
+                        from,
+                        publication,
+                        stamp,
+                        arrival,
+                        self.is_late,
+                    );
                     self.broker.wills.outlived.on_retained_elsewhere(now, publication, stamp);
                 }
             }

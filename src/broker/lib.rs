@@ -18,6 +18,7 @@ mod clock_jump;
 pub mod compat;
 mod connect;
 mod context;
+mod continuity;
 mod counters;
 mod event_queue;
 mod events;
@@ -73,6 +74,7 @@ pub use clients::{
 };
 pub use connect::{Admission, Candidate, Connector, Gatekeeper, NotYet};
 use context::Context;
+use continuity::{Continuity, Corrector};
 pub use counters::BrokerMetrics;
 pub use flockmq_auth::{Denied, PasswordCheck, Proof, UserName, external};
 use flockmq_cluster::Cluster;
@@ -134,6 +136,8 @@ pub struct Broker {
     dedup_window: Arc<DedupWindow>,
     late_messages: Arc<LateMessages>,
     takeover: Arc<Takeover>,
+    continuity: Continuity,
+    corrector: Corrector,
     standby: Standby,
     claims: Claims,
     gatekeeper: Gatekeeper,
@@ -342,7 +346,11 @@ impl Broker {
             let due = self.clients.pop_due(now);
             let due = due.or_else(|| self.wall_clock.pop_end_of_away(now));
             let Some((client, generation, due)) = due else { break };
-            self.lifecycle.on_due(now, &client, generation, due, &mut burst);
+            if !matches!(due, clients::Due::SessionEnd)
+                || self.continuity.may_expire(now, &client, generation)
+            {
+                self.lifecycle.on_due(now, &client, generation, due, &mut burst);
+            }
         }
         is_more_due |= self.dispatcher.continue_redispatch(now, &mut burst);
         // Until the node has caught up, delayed messages would miss remote subscribers.
@@ -350,6 +358,7 @@ impl Broker {
             is_more_due |= self.delayed.publish_due(now, &mut burst);
         }
         is_more_due |= self.wills.publish_last_wills(now, &mut burst);
+        self.corrector.on_tick(now, &mut burst);
         self.wills.close_outlived(now);
         is_more_due |= self.wills.presence.publish_deferred(now, &mut burst);
         is_more_due |= self.subscribe.remove_leftovers(subscribe::REMOVED_AT_ONCE);

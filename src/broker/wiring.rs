@@ -24,6 +24,7 @@ use super::clients::Clients;
 use super::clients::shedding::Shedding;
 use super::connect::{Connector, Gatekeeper};
 use super::context::Context;
+use super::continuity::{Continuity, Corrector};
 use super::grants::Grants;
 use super::persistence::{DiskSpool, WallClock};
 use super::publish::{Backpressure, Capacity, DelayedMessages, FanOut, PublishAdmission, PublishHandler};
@@ -82,6 +83,8 @@ impl Broker {
             standby: Standby::new(context, clients, delayed, &sessions.takeover, &delivery.dispatcher),
             streams: Arc::new(Streams::new(context, clients, topics, subscribe, &fan_out.capture, &workers)),
             workers,
+            continuity: continuity(&tables, &sessions),
+            corrector: Corrector::new(context, retained, fan_out, &sessions.wills),
             claims: Claims::new(context, access),
             gatekeeper: Gatekeeper::new(context, clients, bans, admission, access, &sessions.wills),
             connector: connector(&tables, &delivery, &sessions),
@@ -291,6 +294,17 @@ impl SessionKeeping {
             &late_messages,
         ));
         Self { wills, lifecycle, dedup_window, late_messages, takeover }
+    }
+}
+
+fn continuity(tables: &Tables, sessions: &SessionKeeping) -> Continuity {
+    Continuity {
+        context: tables.context.clone(),
+        clients: Arc::clone(&tables.clients),
+        access: Arc::clone(&tables.access),
+        wills: Arc::clone(&sessions.wills),
+        lifecycle: Arc::clone(&sessions.lifecycle),
+        takeover: Arc::clone(&sessions.takeover),
     }
 }
 

@@ -64,6 +64,7 @@ impl PeerObserver for Cluster {
             PeerEvent::Down { peer } => {
                 warn!(peer = name(peer), peer_id = peer.short(), "peer down");
                 self.routing.set_live(peer, false);
+                self.continuity.on_peer_down(peer);
                 self.forwarding.overflows().review();
                 self.takeover.on_peer_gone(peer, false);
                 self.shared.on_peer_gone(peer);
@@ -130,7 +131,7 @@ impl PeerObserver for Cluster {
 
 impl RegistryListener for Cluster {
     fn on_claim_seen(&self, client: &ClientId, epoch: Stamp, from: NodeId) {
-        self.wills.on_claim(client, epoch, from, None);
+        self.wills.on_waiting_claim(client, epoch, from, None);
         self.wills.on_presence_claim(client, from);
     }
 
@@ -184,6 +185,7 @@ impl Cluster {
                 looked_at = now();
                 self.late_messages.hear_out();
                 self.publish_order.keep_checkpoints();
+                self.continuity.on_tick();
             }
             self.publish_order.look_at_awaited_publishes();
             self.late_messages.on_tick(is_time);

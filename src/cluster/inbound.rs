@@ -18,6 +18,7 @@ use super::retained::{Arrival, RetainedStore};
 use super::shared::{GroupState, SharedDelivery};
 use super::stamp::Stamp;
 use super::standby::StandbyHost;
+use super::takeover::frame::Applicant;
 use super::takeover::sessions::Sessions;
 
 /// The cluster's callbacks for data that arrives for this node's clients. Implemented by the broker.
@@ -50,6 +51,12 @@ pub trait Inbound: Send + Sync + 'static {
 
     /// The sessions as standbys need them, where there are any.
     fn standby_host(&self) -> Option<&dyn StandbyHost> {
+        None
+    }
+
+    /// This node's clients, for closing them after a fault.
+    #[doc(hidden)]
+    fn continuity_host(&self) -> Option<&dyn ContinuityHost> {
         None
     }
 
@@ -208,4 +215,31 @@ pub trait RaftHost: Send + Sync {
 
     /// Closes the client's connection with 0x9C, without the output that still waits.
     fn close_isolated(&self, client: &ClientId);
+}
+
+/// The connections that have missed messages, or whose messages others have missed.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Gap {
+    /// Only connections with a lower epoch are affected.
+    pub before: Stamp,
+    /// The clients with a clean session or a subscription at QoS 0.
+    pub volatile_subscribers: bool,
+    /// All other subscribers.
+    pub persistent_subscribers: bool,
+    /// The clients that have published at or after this value of [`crate::ContinuityDriver::note_publish`].
+    pub publishers_since: Option<u32>,
+}
+
+/// The broker's side of [`crate::ContinuityDriver`].
+#[doc(hidden)]
+pub trait ContinuityHost: Send + Sync {
+    /// Closes the affected connections, at a limited rate.
+    fn close_after_gap(&self, now: Instant, gap: Gap);
+
+    /// Closes the client's connection unread, if it is older than one with this epoch that a peer has accepted.
+    fn close_moved(&self, now: Instant, client: &ClientId, epoch: Stamp, by: &Applicant);
+
+    /// Ends a session whose replica has failed over with this epoch, and has then expired.
+    fn end_expired(&self, now: Instant, client: &ClientId, epoch: Stamp);
 }

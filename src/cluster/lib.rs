@@ -15,6 +15,7 @@ pub mod bans;
 pub mod compat;
 mod connections;
 mod context;
+mod continuity;
 mod counters;
 mod events;
 mod feature;
@@ -76,6 +77,8 @@ use self::bans::driver::BanDriver;
 pub use self::bans::{BANNED_BYTES_MAX, Ban, Bans, REASON_BYTES_MAX};
 use self::connections::Connections;
 pub use self::context::Context;
+#[doc(hidden)]
+pub use self::continuity::driver::ContinuityDriver;
 pub use self::counters::{ClusterMetrics, CopiesMetrics, RaftMetrics};
 use self::feature::Feature;
 use self::forwarding::driver::ForwardingDriver;
@@ -83,6 +86,8 @@ pub use self::forwarding::driver::forward::Touched;
 pub use self::forwarding::queue::spool::{Purpose, SpooledMessage};
 pub use self::forwarding::run::PublishRun;
 pub use self::forwarding::spool_store::SpoolStore;
+#[doc(hidden)]
+pub use self::inbound::{ContinuityHost, Gap};
 pub use self::inbound::{Inbound, InboundBurst, Members, Presence, RaftHost, Takers};
 pub use self::keyring::Keyring;
 use self::link::Link;
@@ -148,6 +153,7 @@ pub struct Cluster {
     routing: Arc<RoutingDriver>,
     detours: Arc<DetourDriver>,
     forwarding: Arc<ForwardingDriver>,
+    continuity: Arc<ContinuityDriver>,
     bans: Arc<BanDriver>,
     access: Arc<AccessDriver>,
     shared: Arc<SharedDriver>,
@@ -197,6 +203,7 @@ impl Cluster {
         let routing = RoutingDriver::new(&context, &membership);
         let detours = DetourDriver::new(&context, &membership, &routing);
         let forwarding = ForwardingDriver::new(&context, &membership, &routing);
+        let continuity = ContinuityDriver::new(&context, &membership);
         let bans = BanDriver::new(&context);
         let access = AccessDriver::new(&context, &membership);
         let shared = SharedDriver::new(&context, &routing, &forwarding);
@@ -224,6 +231,7 @@ impl Cluster {
             &forwarding,
             &takeover,
             &wills,
+            &continuity,
             raft.clone(),
             &address,
         );
@@ -266,6 +274,7 @@ impl Cluster {
             queries.clone(),
             standby.clone(),
             takeover.clone(),
+            continuity.clone(),
         ];
         features.extend(raft.clone().map(|raft| raft as Arc<dyn Feature>));
         let connections = Connections::new(&context, &membership, &routing, &forwarding, features, tunnel);
@@ -275,6 +284,7 @@ impl Cluster {
             routing,
             detours,
             forwarding,
+            continuity,
             bans,
             access,
             shared,
@@ -330,6 +340,13 @@ impl Cluster {
     #[must_use]
     pub fn forwarding(&self) -> &ForwardingDriver {
         &self.forwarding
+    }
+
+    /// The closing of connections after a fault.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn continuity(&self) -> &ContinuityDriver {
+        &self.continuity
     }
 
     /// Shared subscriptions with members at other nodes.

@@ -522,6 +522,9 @@ impl World {
         let silent_since = self.silent_since.get(&node).copied().unwrap_or(self.now());
         self.devices.on_died(node, silent_since);
         self.apps.on_died(node, silent_since);
+        if keeps_disk && self.setup.has_disks {
+            self.apps.on_stored(node);
+        }
         let disk = if keeps_disk { "keeps its disk" } else { "leaves nothing" };
         self.journal.note(self.now(), None, format!("node{node} ends and {disk}"));
         self.sim.crash(name(node));
@@ -548,6 +551,9 @@ impl World {
         for (node, machine) in self.machines.iter().enumerate().filter(|(_, it)| it.must_restart()) {
             self.journal.note(self.now(), None, format!("node{node} starts anew"));
             *self.faults.entry("(started anew)".to_owned()).or_default() += 1;
+            if self.setup.has_disks {
+                self.apps.on_stored(node);
+            }
             self.sim.crash(name(node));
             machine.on_killed(self.setup.has_disks);
             self.sim.bounce(name(node));

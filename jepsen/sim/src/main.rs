@@ -74,9 +74,6 @@ struct Arguments {
     /// Sets cluster.minority_wait, or in Raft mode isolated = "close". Most seeds then cut a node off from its peers.
     #[arg(long, requires = "one_fault")]
     cuts: bool,
-    /// Adds clients with clean sessions and QoS 0 to --one-fault or --copies. The broker does not pass their checks yet.
-    #[arg(long)]
-    apps: bool,
     /// Gives every seed this fault.
     #[arg(long, requires = "one_fault")]
     fault: Option<copies::one_fault::Fault>,
@@ -157,7 +154,6 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
     command.args(arguments.long_queues.then_some("--long-queues"));
     command.args(arguments.one_fault.then_some("--one-fault"));
     command.args(arguments.cuts.then_some("--cuts"));
-    command.args(arguments.apps.then_some("--apps"));
     command.args(arguments.nodes.map(|nodes| format!("--nodes={nodes}")));
     if let Some(fault) = arguments.fault.and_then(|fault| fault.to_possible_value()) {
         command.args(["--fault", fault.get_name()]);
@@ -186,9 +182,6 @@ fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
             return ExitCode::FAILURE;
         };
         seeded_bugs::put_in(*bug);
-    }
-    if arguments.apps {
-        copies::apps::enable();
     }
     let outcome = run_fresh(seed, move || match () {
         () if one_fault => copies::one_fault::run(seed, raft, cuts, fault, nodes),

@@ -129,6 +129,8 @@ pub struct Client {
     pub(crate) is_reading: AtomicBool,
     /// The number of live [`UnconfirmedRoute`](super::UnconfirmedRoute) values.
     pub(super) unconfirmed_routes: AtomicU32,
+    /// The time of the client's latest publish, in a cluster; 0 if there is none. See `ContinuityDriver::note_publish`.
+    pub(crate) published_at: AtomicU32,
     /// The checkpoint that covers the client's latest publish to other nodes; 0 if there is none. See
     /// `Clients::last_publishes`.
     pub(super) covered_by: AtomicU64,
@@ -230,6 +232,7 @@ impl Client {
             is_held: AtomicBool::new(false),
             is_reading: AtomicBool::new(false),
             unconfirmed_routes: AtomicU32::new(0),
+            published_at: AtomicU32::new(0),
             covered_by: AtomicU64::new(0),
             load_cell: LoadCell::default(),
             state: Mutex::new(state),

@@ -32,6 +32,7 @@ pub use burst::Burst;
 pub use client::{Arrival, Attached, Client, Duty, Generation, Gone, Wire};
 pub(super) use client::{Offered, Prospect, Survey};
 pub use closing::{LastPackets, Newcomers};
+use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::hashing::HashMap;
 use flockmq_mqtt::session::{self, ClientId};
@@ -343,11 +344,11 @@ impl Clients {
         Some(LastPublishes { cluster, client })
     }
 
-    /// Records the checkpoint that covers the client's publish, if `burst` has forwarded anything to peers.
-    pub(super) fn note_publish(&self, client: &Client, burst: &mut Burst) {
-        if let Some(cluster) = &self.context.cluster
-            && !burst.links().is_empty()
-        {
+    /// Records the time of the client's publish, and the checkpoint that covers it if `burst` has forwarded anything.
+    pub(super) fn note_publish(&self, client: &Client, qos: Qos, burst: &mut Burst) {
+        let Some(cluster) = &self.context.cluster else { return };
+        client.published_at.store(cluster.continuity().note_publish(qos), Ordering::Relaxed);
+        if !burst.links().is_empty() {
             client.covered_by.store(cluster.publish_order().next_checkpoint(), Ordering::Relaxed);
         }
     }

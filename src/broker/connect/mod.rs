@@ -211,6 +211,9 @@ impl Connector {
         if known.is_none() && terms.hears.is_some() && self.must_claim(negotiated) {
             return Err(NotYet::OnItsWay); // It has left since the caller looked.
         }
+        if let Some(cluster) = self.context.cluster.as_ref().filter(|_| !negotiated.is_assigned()) {
+            cluster.wills().before_connect(&negotiated.client_id, negotiated.mountpoint());
+        }
         loop {
             let attached = match known {
                 Some(client) => self.take_over(now, &client, negotiated, wire, terms, burst)?,
@@ -243,6 +246,9 @@ impl Connector {
                     let epoch = attached.client.with_state(|state| state.epoch);
                     cluster.takeover().note_connected(&negotiated.client_id, epoch);
                     cluster.standby().note_connected(&negotiated.client_id, epoch);
+                    if !negotiated.is_assigned() {
+                        cluster.continuity().note_connected(&negotiated.client_id, epoch);
+                    }
                     self.wills.replicate(now, &negotiated.client_id);
                 }
                 if is_client {

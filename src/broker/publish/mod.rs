@@ -113,7 +113,7 @@ impl PublishHandler {
             }
             self.fan_out.publish_run(now, &publication, &sequels, &targets, burst).reason()
         };
-        self.clients.note_publish(client, burst);
+        self.clients.note_publish(client, incoming.qos, burst);
         if reason.is_error() {
             client.tell(Kind::MessageRefused, reason.name(), &publication.topic);
         } else if publication.retain && publication.topic.as_str().chars().any(char::is_control) {
@@ -134,6 +134,20 @@ impl PublishHandler {
                 }
                 client.keep_inbound(&mut state);
             }
+        }
+        if burst.links().take_gap() {
+            self.close_after_gap(sender);
+        }
+    }
+
+    /// Closes a publisher whose message has found no room on a link, so that no later one follows the gap. A bridge would
+    /// only send the same messages again.
+    #[cold]
+    fn close_after_gap(&self, Sender { client, generation, .. }: Sender<'_>) {
+        if !client.is_worker() {
+            self.context.counters.count_close_after_gap("link_full");
+            let detail = "the link to another node had no room for its message";
+            client.close_because(generation, ReasonCode::ServerBusy, &detail);
         }
     }
 

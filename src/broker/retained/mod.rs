@@ -3,6 +3,8 @@
 
 mod catch_up;
 mod copies;
+mod corrections;
+mod from_peer;
 mod late_will;
 mod outdated;
 mod readings;
@@ -15,8 +17,10 @@ use std::time::{Duration, Instant};
 use arc_swap::{ArcSwap, Guard};
 pub(super) use catch_up::CatchUp;
 use copies::RetainedCopies;
-use flockmq_cluster::retained::{Fetch, Lookup, News, Replica, RetainingClient};
-use flockmq_cluster::{Arrival, NodeId, RetainedStore, Stamp};
+use corrections::Corrections;
+pub(super) use corrections::{Audience, Correction};
+use flockmq_cluster::retained::{Fetch, Lookup, Replica, RetainingClient};
+use flockmq_cluster::{NodeId, RetainedStore, Stamp};
 use flockmq_mqtt::message::{
     Body, Message, Outline, Publication, ReadAhead, Reading, StoredMessage, Wanted, next_wanted,
     stays_in_memory,
@@ -25,6 +29,7 @@ use flockmq_mqtt::topic::{Step, TopicFilter, TopicIndex, TopicName, TopicRef};
 use flockmq_runtime::metrics::DropReason;
 use flockmq_runtime::warn;
 use flockmq_storage as storage;
+pub(super) use from_peer::Taken;
 pub(super) use late_will::LateWill;
 use outdated::Outdated;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
@@ -72,6 +77,7 @@ pub(super) struct Retained {
     context: Context,
     settings: ArcSwap<RetainedSettings>,
     store: RwLock<RetainedTable>,
+    pub(super) corrections: Corrections,
     /// The time of the last warning that the store is full.
     told_at: Mutex<Option<Instant>>,
 }
@@ -124,17 +130,6 @@ pub(super) struct RetainedEntry {
     pub(super) version: u64,
 }
 
-/// The result of applying a peer's retained message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Taken {
-    /// The message changed the store.
-    Changed,
-    /// The message is not newer than the stored state.
-    Unchanged,
-    /// The message is newer but exceeds the limits.
-    Refused,
-}
-
 /// The message does not fit the limits, so it is not kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Full;
@@ -165,7 +160,13 @@ impl Retained {
             outdated: Vec::new(),
         };
         let settings = ArcSwap::from_pointee(settings);
-        Self { context: context.clone(), settings, store: RwLock::new(store), told_at: Mutex::default() }
+        Self {
+            context: context.clone(),
+            settings,
+            store: RwLock::new(store),
+            corrections: Corrections::default(),
+            told_at: Mutex::default(),
+        }
     }
 
     /// Restores a topic's message or tombstone from disk.
@@ -298,7 +299,8 @@ impl Retained {
         let stamp = stamp(&store);
         if let Some(stamp) = stamp {
             let known = store.replica.as_ref().and_then(|replica| replica.get(publication.topic.as_str()));
-            if may_be_stale && known.is_some_and(|(known, _)| stamp < known) {
+            if let Some((newer, _)) = known.filter(|(known, _)| may_be_stale && stamp < *known) {
+                self.corrections.add(publication.topic, newer, Audience::Unspooled);
                 return Ok(Some(stamp));
             }
             store.copies.supersede(publication.topic, stamp);
@@ -347,78 +349,6 @@ impl Retained {
         if known.is_some_and(|(known, is_dead)| !is_dead && known < stamp) {
             self.context.backup_watch.on_displaced(topic);
             store.drop_message(topic);
-        }
-    }
-
-    /// Applies a peer's retained message or deletion. With `keeps_own` the peer stores the message itself,
-    /// and this node keeps no copy.
-    pub(super) fn take(
-        &self,
-        now: Instant,
-        publication: &Publication<'_>,
-        stamp: Stamp,
-        arrival: Arrival,
-        keeps_own: bool,
-    ) -> Taken {
-        let (topic, is_dead) = (publication.topic, publication.payload.is_empty());
-        let mut store = self.store.write();
-        store.copies.supersede(topic, stamp);
-        if arrival == Arrival::Live || is_dead {
-            store.tell_fetches(topic, stamp);
-        }
-        let Some(replica) = &mut store.replica else { return Taken::Unchanged };
-        match replica.judge(topic.as_str(), stamp, is_dead) {
-            News::Newer if is_dead => {
-                store.clear(now, topic, Some(stamp));
-                Taken::Changed
-            }
-            News::Newer if keeps_own => {
-                self.note_displaced(&store, topic);
-                store.drop_message(topic);
-                Taken::Changed
-            }
-            News::Newer => {
-                if store.check(publication, &self.settings()).is_err() {
-                    // The local message is superseded and must no longer be served.
-                    self.note_displaced(&store, topic);
-                    store.drop_message(topic);
-                    return Taken::Refused;
-                }
-                let version = match arrival {
-                    Arrival::Live => {
-                        store.version += 1;
-                        store.version
-                    }
-                    Arrival::Repair | Arrival::Fetched(_) => 0,
-                };
-                store.insert(publication.to_message(), version, Some(stamp));
-                Taken::Changed
-            }
-            News::Known => {
-                if arrival == Arrival::Live {
-                    // The message is now delivered live, so replays can skip it.
-                    store.version += 1;
-                    let version = store.version;
-                    if let Some(entry) = store.messages.get_mut(topic.as_str()) {
-                        entry.version = version;
-                    }
-                }
-                Taken::Unchanged
-            }
-            News::Deleted => {
-                let topic = TopicName::from(topic);
-                replica.bury(now, &topic, stamp);
-                store.keep_removal(&topic);
-                Taken::Unchanged
-            }
-            News::Older => Taken::Unchanged,
-        }
-    }
-
-    /// Tells a running backup that the topic's message, if it is here, is about to be dropped.
-    fn note_displaced(&self, store: &RetainedTable, topic: TopicRef<'_>) {
-        if store.messages.get(topic.as_str()).is_some() {
-            self.context.backup_watch.on_displaced(topic);
         }
     }
 
@@ -516,39 +446,6 @@ impl Retained {
         }
         self.update_gauges();
         kept.ok().flatten()
-    }
-
-    /// Stores a peer's retained message if it is newer than the local one.
-    pub(super) fn retain_from_peer(
-        &self,
-        now: Instant,
-        from: NodeId,
-        publication: &Publication<'_>,
-        stamp: Stamp,
-        arrival: Arrival,
-    ) {
-        let keeps_own = self.settings().is_fetched()
-            && self
-                .context
-                .cluster
-                .as_ref()
-                .is_some_and(|cluster| cluster.retained().keeps_own_retained(from));
-        let taken = self.take(now, publication, stamp, arrival, keeps_own);
-        let is_standby =
-            || self.context.cluster.as_ref().is_some_and(|it| it.retained().keeps_copies_for(from));
-        if keeps_own && !publication.payload.is_empty() && is_standby() {
-            self.keep_copy(now, from, publication, stamp);
-        }
-        match taken {
-            Taken::Changed if arrival == Arrival::Repair && !keeps_own => {
-                self.context.counters.retained_repaired.inc();
-            }
-            Taken::Changed | Taken::Unchanged => {}
-            Taken::Refused => {
-                self.context.metrics.retained_refused.inc();
-            }
-        }
-        self.update_gauges();
     }
 
     pub(super) fn update_gauges(&self) {

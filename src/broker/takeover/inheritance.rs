@@ -39,6 +39,18 @@ impl Inheritance {
         self.0.lock().values().any(|it| it.sessions.get(client).is_some_and(|(adopted, _)| *adopted == epoch))
     }
 
+    /// The node from which the client's session has failed over with this epoch, and whether that node has returned.
+    pub(crate) fn owner(&self, client: &ClientId, epoch: Stamp) -> Option<(NodeId, bool)> {
+        let has_it = |inherited: &Inherited| {
+            inherited.sessions.get(client).is_some_and(|(adopted, _)| *adopted == epoch)
+        };
+        self.0
+            .lock()
+            .iter()
+            .find(|(_, inherited)| has_it(inherited))
+            .map(|(owner, inherited)| (*owner, inherited.is_owner_alive))
+    }
+
     /// The owner's sessions, with their epochs at the adoption.
     pub(crate) fn sessions(&self, owner: NodeId) -> Vec<(ClientId, Stamp)> {
         let mut sessions: Vec<(ClientId, Stamp)> = Vec::new();

@@ -438,6 +438,12 @@ impl Sessions for Takeover {
         self.wills.outlived.on_reported(now, client, epoch);
     }
 
+    fn is_connected_after(&self, client: &ClientId, epoch: Stamp) -> bool {
+        self.clients
+            .find(client)
+            .is_some_and(|it| it.with_state(|state| state.is_connected() && epoch < state.epoch))
+    }
+
     fn held(&self) -> Vec<(ClientId, Stamp)> {
         self.walk_held().collect()
     }

@@ -13,6 +13,7 @@ use self::presence::Presence;
 use flockmq_cluster::{Cluster, Stamp};
 use flockmq_mqtt::session::{ClientId, Will};
 use last_wills::LastWills;
+pub(crate) use outlived::GapRole;
 use outlived::Outlived;
 use parking_lot::Mutex;
 

@@ -3,6 +3,8 @@
 //!
 //! The Will's holders and the session's adopter report that to the node of the connection. A retained Will also arrives as
 //! a retained message, at whichever node has the client by then.
+//!
+//! Connections with a gap in their messages close at the same limited rate, and each client only once for both causes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,8 +52,24 @@ struct Connection {
     generation: Generation,
     round: u64,
     due: Instant,
-    /// The retained Will, if that is the only sign. The connection stays if the topic has changed meanwhile.
-    retained: Option<(TopicName, Stamp)>,
+    causes: Causes,
+}
+
+/// The reasons for which a connection is to be closed.
+#[derive(Default)]
+struct Causes {
+    /// Another node has declared it over.
+    is_reported: bool,
+    /// Its Will is retained with this stamp. That no longer counts once the topic has changed.
+    retained_will: Option<(TopicName, Stamp)>,
+    gap: Option<GapRole>,
+}
+
+/// The end of a gap at which a connection is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GapRole {
+    Subscriber,
+    Publisher,
 }
 
 impl Outlived {
@@ -71,16 +89,21 @@ impl Outlived {
         now: Instant,
         client: Arc<Client>,
         generation: Generation,
-        retained: Option<(TopicName, Stamp)>,
+        add_cause: impl FnOnce(&mut Causes),
     ) {
         let mut state = self.state.lock();
-        let is_certain = |it: &Connection| it.generation == generation && it.retained.is_none();
-        if !state.connections.get(client.id()).is_some_and(is_certain) {
-            let (round, due) = (state.round + 1, now + GRACE);
-            state
-                .connections
-                .insert(client.id().clone(), Connection { client, generation, round, due, retained });
-        }
+        let earlier = state.connections.remove(client.id());
+        let is_same =
+            |earlier: &Connection| earlier.generation == generation && Arc::ptr_eq(&earlier.client, &client);
+        let mut connection = match earlier.filter(is_same) {
+            Some(earlier) if earlier.causes.is_reported => earlier,
+            earlier => {
+                let causes = earlier.map(|earlier| earlier.causes).unwrap_or_default();
+                Connection { client, generation, round: state.round + 1, due: now + GRACE, causes }
+            }
+        };
+        add_cause(&mut connection.causes);
+        state.connections.insert(connection.client.id().clone(), connection);
     }
 
     /// Takes the connections whose turn has come, at `cluster.drain_rate`.
@@ -123,7 +146,7 @@ impl Outlived {
             is_meant.then_some(state.generation)
         });
         if let Some(generation) = generation {
-            self.add(now, client, generation, None);
+            self.add(now, client, generation, |causes| causes.is_reported = true);
         }
     }
 
@@ -139,29 +162,59 @@ impl Outlived {
             is_same.then_some(state.generation)
         });
         if let Some(generation) = generation {
-            self.add(now, client, generation, Some((publication.topic.into(), stamp)));
+            self.add(now, client, generation, |causes| {
+                causes.retained_will = Some((publication.topic.into(), stamp))
+            });
         }
     }
 
-    /// Closes the next connections that have outlived their Will. No second Will is published for them.
+    /// Schedules the close of a connection that has missed messages, or whose messages others have missed.
+    pub(crate) fn on_gap(&self, now: Instant, client: Arc<Client>, generation: Generation, role: GapRole) {
+        self.add(now, client, generation, |causes| causes.gap = Some(role));
+    }
+
+    /// Closes the next connections. No second Will is published for those that have outlived theirs.
     pub(super) fn close_due(&self, now: Instant, on_disarmed: impl Fn(&ClientId)) {
         let Some(cluster) = &self.context.cluster else { return };
-        for Connection { client, generation, retained, .. } in self.take_due(now, cluster) {
-            let is_replaced =
-                retained.is_some_and(|(topic, stamp)| self.retained.read().stamp(&topic) != Some(stamp));
-            if is_replaced || seeded_bugs::has(Bug::WillOutlived) {
+        for Connection { client, generation, causes, .. } in self.take_due(now, cluster) {
+            let is_still_retained = |(topic, stamp)| self.retained.read().stamp(&topic) == Some(stamp);
+            let is_outlived = causes.is_reported || causes.retained_will.is_some_and(is_still_retained);
+            if is_outlived && seeded_bugs::has(Bug::WillOutlived) {
                 continue;
             }
-            let disarmed = client.with_connected(generation, |state| {
-                state.session.disarm_will();
-                state.on_other_head();
-            });
-            if disarmed.is_some() {
-                on_disarmed(client.id());
-                self.context.counters.connections_outlived.inc();
-                let detail = "another node has published its Will or ended its session";
-                client.close_because(generation, ReasonCode::ImplementationSpecificError, &detail);
+            if is_outlived {
+                self.close_without_will(&client, generation, &on_disarmed);
+            } else if let Some(role) = causes.gap {
+                self.close_after_gap(&client, generation, role);
             }
+        }
+    }
+
+    fn close_without_will(&self, client: &Client, generation: Generation, on_disarmed: impl Fn(&ClientId)) {
+        let disarmed = client.with_connected(generation, |state| {
+            state.session.disarm_will();
+            state.on_other_head();
+        });
+        if disarmed.is_some() {
+            on_disarmed(client.id());
+            self.context.counters.connections_outlived.inc();
+            let detail = "another node has published its Will or ended its session";
+            client.close_because(generation, ReasonCode::ImplementationSpecificError, &detail);
+        }
+    }
+
+    fn close_after_gap(&self, client: &Client, generation: Generation, role: GapRole) {
+        let (reason, detail) = match role {
+            GapRole::Subscriber => {
+                ("subscriber", "it may have missed messages while this node was out of reach")
+            }
+            GapRole::Publisher => {
+                ("publisher", "other nodes may have missed its messages while this node was cut off")
+            }
+        };
+        if client.with_connected(generation, |_| ()).is_some() {
+            self.context.counters.count_close_after_gap(reason);
+            client.close_because(generation, ReasonCode::ImplementationSpecificError, &detail);
         }
     }
 }

@@ -48,6 +48,10 @@ pub(crate) struct PeerQueue {
     pub(crate) is_adopted: AtomicBool,
     /// An adopted incarnation whose routes may still be in the table, although its successor has a link; otherwise 0.
     pub(crate) adopted_life: AtomicU64,
+    /// The peer does not respond to heartbeats.
+    pub(crate) is_silent: AtomicBool,
+    /// A message has found no room while the peer was silent, and [`crate::continuity`] has not seen that yet.
+    pub(crate) has_gap: AtomicBool,
     /// The peer is a standby of this node.
     pub(crate) is_standby: AtomicBool,
     /// The number of the stream in which the peer sends its log to this node; 0 if this node is not its standby.
@@ -90,6 +94,8 @@ impl PeerQueue {
             incoming: Arc::default(),
             is_adopted: AtomicBool::new(false),
             adopted_life: AtomicU64::new(0),
+            is_silent: AtomicBool::new(false),
+            has_gap: AtomicBool::new(false),
             is_standby: AtomicBool::new(false),
             log_stream: AtomicU64::new(0),
             looks: Mutex::default(),
@@ -120,6 +126,13 @@ impl PeerQueue {
         let number = queue.push(frame, self.volatile_congestion.grant(claim), is_message)?;
         self.volatile_congestion.on_level(queue.volatile_bytes());
         Ok(number)
+    }
+
+    /// Notes a message that has found no room. Returns true if the peer is silent, and so will be told of the gap.
+    pub(crate) fn note_gap(&self) -> bool {
+        let is_silent = self.is_silent.load(Ordering::Relaxed);
+        self.has_gap.fetch_or(is_silent, Ordering::Relaxed);
+        is_silent
     }
 
     /// Looks at the queue.

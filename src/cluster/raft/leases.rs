@@ -55,7 +55,12 @@ impl Leases {
     /// must have all that was committed then.
     pub(super) fn grant(&mut self, now: Instant, head: &Head, node: NodeId, request: LeaseRequest) -> bool {
         self.follow(now, head);
-        let is_late = self.holders.values().any(|other| !other.is_condemned && other.late.contains(&node));
+        // A node that waits for most others is itself the one that cannot receive. It loses its lease instead of them.
+        let node_count = self.holders.len();
+        let is_deaf = |late: &[NodeId]| node_count < 2 * late.len();
+        let waits_for_node =
+            |other: &Holder| !other.is_condemned && other.late.contains(&node) && !is_deaf(&other.late);
+        let is_late = is_deaf(&request.late) || self.holders.values().any(waits_for_node);
         let Some(holder) = self.holders.get_mut(&node).filter(|it| it.since == request.since) else {
             return false;
         };

@@ -163,6 +163,12 @@ pub trait Sessions: Send + Sync {
     /// Closes the client's connection, if it still has this epoch. Another node has published its Will or ended its session.
     fn close_outlived(&self, _now: Instant, _client: &ClientId, _epoch: Stamp) {}
 
+    /// Whether the client has a connection here that is newer than this epoch.
+    #[doc(hidden)]
+    fn is_connected_after(&self, _client: &ClientId, _epoch: Stamp) -> bool {
+        false
+    }
+
     /// The user that owns the client's local session.
     fn owner_of(&self, client: &ClientId) -> Applicant;
 

@@ -1,6 +1,6 @@
 //! Drives Will replication: sends frames to the links and publishes Wills through the broker.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,10 @@ use flockmq_runtime::metrics::ReasonLabel;
 use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 
-use super::frame::{FEATURE_PRESENCE, KINDS, PRESENCE_KINDS, PublishVote, ReplicaFrame, WillFrame};
+use super::frame::{
+    FEATURE_HANDOVER, FEATURE_PRESENCE, HAND_OVER, Handover, KINDS, PRESENCE_KINDS, PublishVote,
+    ReplicaFrame, WillFrame,
+};
 use super::{Action, Purpose, WillOutcome, WillReplica, Wills};
 use crate::context::Context;
 use crate::feature::Feature;
@@ -21,6 +24,7 @@ use crate::link::handshake::Hello;
 use crate::link::{Link, LinkError};
 use crate::membership::driver::MembershipDriver;
 use crate::membership::minority::MinorityGuard;
+use crate::membership::peers::{Peer, PeerState};
 use crate::node_id::{NodeId, first_number};
 use crate::stamp::Stamp;
 use crate::takeover::late_messages::driver::LateMessageDriver;
@@ -171,6 +175,67 @@ impl WillDriver {
         self.drive(|wills, _| wills.on_claim_by(now(), client, epoch, at, mountpoint));
     }
 
+    /// Like [`Self::on_claim`], for a client that waits for its CONNACK. Its Wills without a delay go to the claimant. Call
+    /// before the claim is answered.
+    pub(crate) fn on_waiting_claim(
+        &self,
+        client: &ClientId,
+        epoch: Stamp,
+        claimant: NodeId,
+        mountpoint: Option<&Mountpoint>,
+    ) {
+        let is_own = claimant == self.context.me();
+        let is_understood =
+            || is_own || self.context.links.get(claimant).is_some_and(|link| link.has(FEATURE_HANDOVER));
+        let is_held = self.wills.lock().holds(client);
+        let mut handovers = Vec::new();
+        if is_held && is_understood() && !seeded_bugs::has(Bug::WillCancelled) {
+            handovers = self.wills.lock().hand_over(now(), client, epoch, claimant, mountpoint);
+        }
+        self.on_claim(client, epoch, claimant, mountpoint);
+        for handover in handovers {
+            if is_own {
+                self.on_handover(handover);
+            } else {
+                self.context.links.send_or_reconnect(claimant, handover);
+            }
+        }
+    }
+
+    fn on_handover(&self, handover: Handover) {
+        // After the client's CONNACK, the Will would take back what the client has announced since.
+        let is_accepted = self
+            .context
+            .with_sessions(|sessions| sessions.is_connected_after(&handover.client, handover.epoch));
+        if handover.owner != self.context.me() && is_accepted != Some(true) {
+            let is_owner_gone = self.membership.with_peers(|peers| {
+                peers.get(handover.owner).is_none_or(|owner| owner.state() == PeerState::Down)
+            });
+            self.drive(|wills, out| wills.on_handover(now(), handover, is_owner_gone, out));
+        }
+    }
+
+    /// Publishes the Will of the client's previous connection, if that was to a node which has ended or is silent. Call
+    /// right before the client is accepted.
+    #[doc(hidden)]
+    pub fn before_connect(&self, client: &ClientId, mountpoint: Option<&Mountpoint>) {
+        if !self.wills.lock().holds(client) || seeded_bugs::has(Bug::WillCancelled) {
+            return;
+        }
+        let now = now();
+        let since = now.checked_sub(self.claim_wait() / 2).unwrap_or(now);
+        // If this node is the one that is cut off, the owner is serving, and publishes the Will itself.
+        let out_of_reach: Vec<NodeId> = self.membership.with_peers(|peers| {
+            let is_out_of_reach = |(id, peer): &(NodeId, &Peer)| {
+                peer.has_ended() || peer.last_sign <= since && !peers.is_minority_without(*id, since)
+            };
+            peers.iter().filter(is_out_of_reach).map(|(id, _)| id).collect()
+        });
+        self.drive(|wills, out| {
+            wills.before_connect(now, client, mountpoint, |owner| out_of_reach.contains(&owner), out)
+        });
+    }
+
     /// A peer is down.
     pub(crate) fn on_peer_down(&self, peer: NodeId) {
         let since = self.last_sign(peer);
@@ -211,6 +276,15 @@ impl WillDriver {
         if !self.wills.lock().claimed.is_empty() {
             let (silent, oldest) = (self.silent_peers(), now().checked_sub(self.claim_wait()));
             self.drive(|records, out| records.look_at_claimed(oldest, |it| silent.contains(&it), out));
+        }
+        if !self.wills.lock().handed_over.is_empty() {
+            let signs: BTreeMap<NodeId, Instant> = self
+                .membership
+                .with_peers(|peers| peers.iter().map(|(id, peer)| (id, peer.last_sign)).collect());
+            // An earlier sign may have been sent before the owner got the claim.
+            let is_heard_since =
+                |owner, at| signs.get(&owner).is_some_and(|sign| at + self.claim_wait() <= *sign);
+            self.wills.lock().review_handed_over(is_heard_since);
         }
         let is_idle = self.wills.lock().is_idle();
         if !is_idle && !self.context.is_fenced() {
@@ -253,7 +327,7 @@ impl WillDriver {
 
     fn drive(&self, act: impl FnOnce(&mut Wills, &mut Vec<Action>)) {
         let mut actions = Vec::new();
-        {
+        let retractions = {
             let mut wills = self.wills.lock();
             act(&mut wills, &mut actions);
             // Do this under the lock, so any later claim for the client's session is answered after the Will.
@@ -262,6 +336,10 @@ impl WillDriver {
                     self.publish_order.begin_parting(client);
                 }
             }
+            std::mem::take(&mut wills.retractions)
+        };
+        for (claimant, retraction) in retractions {
+            self.context.links.send_or_reconnect(claimant, retraction);
         }
         for action in actions {
             self.perform(action);
@@ -354,7 +432,11 @@ impl Feature for WillDriver {
     }
 
     fn on_control(&self, link: &Link, _: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
-        self.on_frame(link.peer, ReplicaFrame::decode(kind, body)?.1);
+        if kind == HAND_OVER {
+            self.on_handover(Handover::decode(kind, body)?);
+        } else {
+            self.on_frame(link.peer, ReplicaFrame::decode(kind, body)?.1);
+        }
         Ok(())
     }
 

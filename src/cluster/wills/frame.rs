@@ -10,7 +10,12 @@ use crate::node_id::NodeId;
 use crate::stamp::Stamp;
 
 /// The kinds of these frames.
-pub(super) const KINDS: &[Kinds] = &[Kinds::control(ENTRUST..=FIRE, "Will").needing(FEATURE_SESSIONS)];
+pub(super) const KINDS: &[Kinds] = &[
+    Kinds::control(ENTRUST..=FIRE, "Will").needing(FEATURE_SESSIONS),
+    Kinds::control(HAND_OVER..=HAND_OVER, "Will handover")
+        .needing(FEATURE_SESSIONS)
+        .announced_by(FEATURE_HANDOVER),
+];
 pub(super) const PRESENCE_KINDS: &[Kinds] =
     &[Kinds::control(ENTRUST + PRESENCE_OFFSET..=FIRE + PRESENCE_OFFSET, "presence")
         .needing(FEATURE_SESSIONS)
@@ -25,6 +30,9 @@ const _: () = assert!(WILL_BYTES_MAX + 65_535 + 1_024 < CONTROL_FRAME_LEN_MAX);
 /// The node holds the presence records of its peers' clients.
 pub(crate) const FEATURE_PRESENCE: u64 = 1 << 38;
 
+/// The node publishes the Will of a client's previous connection before it accepts the next.
+pub(crate) const FEATURE_HANDOVER: u64 = 1 << 40;
+
 /// The distance from the kinds of Wills to those of presence records, which have the same bodies.
 const PRESENCE_OFFSET: u8 = 0x83 - ENTRUST;
 
@@ -32,6 +40,7 @@ const ENTRUST: u8 = 0x38;
 const REVOKE: u8 = 0x39;
 const SWEEP: u8 = 0x3a;
 const FIRE: u8 = 0x3b;
+pub(super) const HAND_OVER: u8 = 0x8c;
 
 /// A Will replication frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,6 +110,38 @@ struct WireEntrust<'a> {
     wait_ms: u64,
     is_away: bool,
     bytes: &'a [u8],
+}
+
+/// A holder gives up a Will without a delay to the node that claims its client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Handover {
+    pub(crate) owner: NodeId,
+    pub(crate) client: ClientId,
+    pub(crate) epoch: Stamp,
+    pub(crate) holders: Vec<NodeId>,
+    /// Whether the owner's incarnation has ended.
+    pub(crate) is_orphan: bool,
+    /// See `session::Snapshot`. Without any, the frame takes a handover back, because the owner has revoked the Will.
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl ControlFrame for Handover {
+    fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
+        let Self { owner, client, epoch, holders, is_orphan, bytes } = self;
+        put(out, HAND_OVER, &(owner, client.as_str(), epoch, holders, is_orphan, bytes))
+    }
+
+    fn decode(kind: u8, body: &[u8]) -> Result<Self, FrameError> {
+        if kind != HAND_OVER {
+            return Err(FrameError::Kind(kind));
+        }
+        let (owner, client, epoch, holders, is_orphan, bytes) =
+            get::<(NodeId, &str, Stamp, Vec<NodeId>, bool, &[u8])>(body)?;
+        if HOLDERS_MAX < holders.len() || WILL_BYTES_MAX < bytes.len() {
+            return Err(FrameError::Body("too long a Will"));
+        }
+        Ok(Self { owner, client: client_id(client)?, epoch, holders, is_orphan, bytes: bytes.to_vec() })
+    }
 }
 
 /// A frame about a Will or about a presence record.

@@ -10,8 +10,11 @@
 //! veto, and two connected holders never both publish. A node that was only partitioned learns afterwards
 //! which Wills were published for it. A holder that hears no majority waits: see `membership::minority`.
 //!
-//! A second instance replicates *presence records*, which become `disconnected` events. A claim cancels a Will, but a
-//! connection has ended all the same. So a claim publishes the record of a node that is gone or silent, ahead of the
+//! A claim cancels only a Will with a delay. One without is due whenever its connection ends, so the holders hand it over to
+//! the claimant: see `held::handover`.
+//!
+//! A second instance replicates *presence records*, which become `disconnected` events. A connection has ended even
+//! if a claim cancels its Will. So a claim publishes the record of a node that is gone or silent, ahead of the
 //! client's next `connected`. Otherwise only the record of a newer connection cancels it, because the client may never
 //! get its CONNACK.
 
@@ -28,7 +31,7 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::session::ClientId;
 
 pub use self::frame::WILL_BYTES_MAX;
-use self::frame::{PublishVote, WillFrame};
+use self::frame::{Handover, PublishVote, WillFrame};
 use self::held::Held;
 use self::owned::{Owned, Placement};
 use super::node_id::NodeId;
@@ -181,6 +184,10 @@ pub struct Wills {
     held_bytes: usize,
     /// The presence records that this node must publish if their owners do not answer a claim, and the time of the claim.
     claimed: BTreeMap<(ClientId, NodeId), Instant>,
+    /// The replicas that were handed over to this node, and the time of that.
+    handed_over: BTreeMap<(ClientId, NodeId), Instant>,
+    /// The handovers to take back, each with its claimant. The driver takes them after each call.
+    retractions: Vec<(NodeId, Handover)>,
     /// Whether any replica may have a publication time, because its owner is gone.
     has_due: bool,
     /// The owners that may still be running, whose Wills wait although they are due.
@@ -228,6 +235,8 @@ impl Wills {
             held: BTreeMap::new(),
             held_bytes: 0,
             claimed: BTreeMap::new(),
+            handed_over: BTreeMap::new(),
+            retractions: Vec::new(),
             has_due: false,
             deferred: BTreeSet::new(),
             due_from: None,

@@ -47,6 +47,10 @@ pub(crate) const BROKER: Folders = Folders {
             "connect",
             &["takeover", "sessions", "wills", "publish", "subscribe", "shared", "access", "topics", "bans"],
         ),
+        folder(
+            "continuity",
+            &["takeover", "sessions", "wills", "publish", "subscriptions", "access", "retained"],
+        ),
         folder("takeover", &["sessions", "wills", "subscribe", "subscriptions", "access"]),
         folder("sessions", &["wills", "subscribe", "shared"]),
         folder("wills", &["publish", "capture", "topics", "retained"]),

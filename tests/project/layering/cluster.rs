@@ -64,6 +64,7 @@ const ROWS: &[Folder] = &[
             "raft::driver",
             "takeover::driver",
             "wills::driver",
+            "continuity::driver",
             "forwarding::driver",
             "routing::driver",
             "membership::driver",
@@ -123,6 +124,7 @@ const ROWS: &[Folder] = &[
     folder("takeover::session_registry::driver", &["takeover"]),
     folder("retained::driver", &["membership::driver", "retained", "forwarding", "membership"]),
     folder("shared::driver", &["forwarding::driver", "routing::driver", "shared", "forwarding"]),
+    folder("continuity::driver", &["membership::driver", "continuity", "membership"]),
     folder("bans::driver", &["bans"]),
     folder("access::driver", &["membership::driver", "access"]),
     folder(
@@ -151,6 +153,7 @@ const ROWS: &[Folder] = &[
     folder("locator", &["standby", "takeover"]),
     folder("raft", &[]),
     folder("standby", &["takeover"]),
+    folder("continuity", &["takeover"]),
     folder("takeover", &["wills"]),
     folder("wills", &[]),
     folder("membership", &["retained", "routing"]),

@@ -422,7 +422,7 @@ impl Machine {
         let shared = server::Shared::start(Arc::clone(&broker), Arc::clone(&metrics), &tasks);
         let mut session =
             session::Settings { connect_hold_max: self.connect_hold(), ..session::Settings::default() };
-        if self.setup.mode == Mode::OneFault && super::apps::is_enabled() {
+        if self.setup.mode == Mode::OneFault {
             session.outbox_bytes_max = super::apps::OUTBOX_BYTES_MAX;
         }
         let acceptor = Acceptor::new(shared, Listener::new(DEVICES_ADDRESS.into()), &Arc::new(session));

@@ -223,12 +223,20 @@ impl World {
         let has_majority = 3 <= nodes.len() && fault != Fault::Freeze;
         let closes_only_at = match fault {
             Fault::DestroyZone | Fault::FullStop => None,
+            // A node that cannot reach the leader loses its lease.
+            Fault::Stall if self.setup.raft.as_ref().is_some_and(|raft| raft.isolated == Isolated::Close) => {
+                Some(nodes[..2].to_vec())
+            }
             Fault::Stall => Some(Vec::new()),
             _ => Some(vec![nodes[0]]).filter(|_| 3 <= nodes.len()),
         };
+        let is_cut = matches!(fault, Fault::CutOff | Fault::Mute | Fault::Deaf);
+        // Messages that wait for a link can be overtaken by those of the client's next connection, at another node.
+        let delays_messages = is_cut || matches!(fault, Fault::Stall | Fault::DestroyZone);
         Demands {
-            order_across_connections: has_majority && !matches!(fault, Fault::Stall | Fault::DestroyZone),
+            order_across_connections: has_majority && !delays_messages,
             wills: has_majority && fault != Fault::DestroyZone,
+            cut_off: is_cut.then_some(nodes[0]),
             closes_only_at,
         }
     }

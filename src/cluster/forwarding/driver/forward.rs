@@ -42,6 +42,8 @@ pub struct Touched {
     live: NodeSet,
     /// The nodes for which the last message was spooled.
     spooled: NodeSet,
+    /// Whether the link to a responding peer had no room for the last message.
+    has_gap: bool,
     /// Determines how much queue capacity this publisher's messages may use.
     pub(crate) claim: Claim,
     /// The PUBLISH frame of the last run, without a payload; empty until a peer needs it.
@@ -118,6 +120,21 @@ impl Touched {
         self.interest.look_up(routing, publication.topic, publication.qos);
         self.durability_wait = DurabilityWait::default();
         self.live.clear();
+        self.has_gap = false;
+    }
+
+    /// Whether the last forwarded message was dropped for a peer that will not be told. Its publisher must be closed, or
+    /// the subscribers there would get its next message after a gap.
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_gap(&mut self) -> bool {
+        std::mem::take(&mut self.has_gap)
+    }
+
+    fn on_link_full(&mut self, link: &Link, tag: Tag) {
+        self.note(link.peer, tag, Step::LinkFull);
+        link.queue.volatile_congestion.on_dropped();
+        self.has_gap |= !link.queue.note_gap();
     }
 
     fn give_back_memory(&mut self) {
@@ -213,8 +230,7 @@ impl ForwardingDriver {
                 next += link.queue.push_run(&touched.frame, seq, &run.payloads[next..], touched.claim);
             }
             if next < len {
-                touched.note(link.peer, run.message(next).1.tag, Step::LinkFull);
-                link.queue.volatile_congestion.on_dropped();
+                touched.on_link_full(link, run.message(next).1.tag);
                 (next, dropped) = (next + 1, dropped + 1);
             }
         }
@@ -303,6 +319,7 @@ impl ForwardingDriver {
     fn on_spool_full(&self, link: &Link, tag: Tag, touched: &mut Touched) {
         touched.note(link.peer, tag, Step::SpoolFull);
         link.queue.durable_congestion.on_dropped();
+        link.queue.note_gap();
         self.context.metrics.dropped(DropReason::SpoolFull).inc();
     }
 
@@ -415,8 +432,7 @@ impl ForwardingDriver {
             let pushed = (!kept.is_empty()).then(|| link.queue.push(&kept, touched.claim).ok()).flatten();
             let Some(number) = pushed else {
                 if is_wanted {
-                    touched.note(link.peer, tag, Step::LinkFull);
-                    link.queue.volatile_congestion.on_dropped();
+                    touched.on_link_full(link, tag);
                     dropped += 1;
                 }
                 continue;

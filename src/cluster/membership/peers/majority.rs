@@ -105,6 +105,19 @@ impl Peers {
         is_majority(self.responses(since).chain([(self.me, true)]))
     }
 
+    /// Whether this node and the peers that have responded after `since` are less than half of the members. Members that
+    /// were gone before the peer `lost` fell silent do not count.
+    pub(crate) fn is_minority_without(&self, lost: NodeId, since: Instant) -> bool {
+        let lost_at = self.get(lost).map(|peer| peer.last_sign);
+        let (mut members, mut heard) = (1, 1);
+        for (id, peer) in self.members() {
+            let was_gone = id != lost && peer.gone_since.is_some() && peer.gone_since < lost_at;
+            members += usize::from(!was_gone);
+            heard += usize::from(id != lost && !peer.state().is_gone() && Some(since) < peer.responded_at);
+        }
+        2 * heard < members
+    }
+
     /// Predicts whether the peers would keep a majority without this node. Only responses after `since` count.
     pub(crate) fn majority_status(&self, since: Instant) -> MajorityStatus {
         let heard_peers = self.responses(since).filter(|(_, has_responded)| *has_responded).count();

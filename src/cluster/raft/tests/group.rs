@@ -163,6 +163,18 @@ fn node_is_out_only_after_its_lease_and_then_gets_no_other() {
 }
 
 #[test]
+fn node_that_waits_for_most_others_loses_its_own_lease() {
+    let mut table = Table::default();
+    (1..=3).for_each(|number| commit(&mut table, number, vec![join(true)]));
+    let (mut leases, now) = (Leases::new(Duration::from_secs(3)), clock::now());
+    let mut grant = |number: u8, late: &[u8]| {
+        let late = late.iter().copied().map(node).collect();
+        leases.grant(now, &table.head, node(number), LeaseRequest { since: number.into(), progress: 0, late })
+    };
+    assert_eq!([grant(3, &[1, 2]), grant(1, &[]), grant(2, &[])], [false, true, true]);
+}
+
+#[test]
 fn voters_are_spread_over_zones_and_then_stay() {
     let check = |roles: &str, zones: &str, voters: &[u64]| {
         let mut members = members(roles);

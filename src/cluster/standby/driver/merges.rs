@@ -25,7 +25,7 @@ impl StandbyDriver {
         let (settings, name) = (&self.context.settings, client.as_str().to_owned());
         let (question, awaits_adoptions) = (Question::Copy(name.clone()), self.expects_two_copies());
         if awaits_adoptions {
-            // A claim would cancel the Will, and the client must not lose that by waiting.
+            // A claim would cancel a delayed Will, and the client must not lose that by waiting.
             self.questions.tell(&self.questions.audience(), &Question::Connected(name, self.context.stamp()));
         }
         let (mut inquiry, mut merging_since) = (self.inquiry(), now());

@@ -53,6 +53,7 @@ use super::CopiesStatus;
 use super::failover::fencing::Fencing;
 use super::frame::{Answer, FEATURE_SEAL, FEATURE_STANDBY, FEATURE_ZONE, Progress, Question, StandbyFrame};
 use crate::context::{Context, Wakeup};
+use crate::continuity::driver::ContinuityDriver;
 use crate::feature::{ControlWriter, Feature};
 use crate::forwarding::driver::ForwardingDriver;
 use crate::forwarding::queue::spool::SpooledMessage;
@@ -121,6 +122,7 @@ impl StandbyDriver {
         forwarding: &Arc<ForwardingDriver>,
         takeover: &Arc<TakeoverDriver>,
         wills: &Arc<WillDriver>,
+        continuity: &Arc<ContinuityDriver>,
         raft: Option<Arc<RaftDriver>>,
         address: &str,
     ) -> Arc<Self> {
@@ -181,6 +183,7 @@ impl StandbyDriver {
                 questions: Arc::clone(&questions),
                 forwarding: Arc::clone(forwarding),
                 takeover: Arc::clone(takeover),
+                continuity: Arc::clone(continuity),
                 is_superseded: AtomicBool::new(false),
                 state: parking_lot::Mutex::new(ResumptionState::new(context)),
             });
@@ -618,7 +621,7 @@ impl Respondent for StandbyDriver {
             Question::Copy(text) => reply(client(&text).map_or(Answer::No, |it| self.adopter.find_copy(&it))),
             Question::Connected(text, epoch) => {
                 if let Some(client) = client(&text).filter(|_| self.context.observe(from, epoch)) {
-                    self.wills.on_claim(&client, epoch, from, None);
+                    self.wills.on_waiting_claim(&client, epoch, from, None);
                 }
             }
             Question::Adopter { life, watermarks } => {

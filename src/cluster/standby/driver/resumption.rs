@@ -16,6 +16,7 @@ use super::questions::Questions;
 use super::sender::LogSender;
 use super::settling::Settling;
 use crate::context::Context;
+use crate::continuity::driver::ContinuityDriver;
 use crate::forwarding::driver::ForwardingDriver;
 use crate::link::LinkError;
 use crate::link::endpoint::Connection;
@@ -38,6 +39,7 @@ pub(super) struct Resumption {
     pub(super) questions: Arc<Questions>,
     pub(super) forwarding: Arc<ForwardingDriver>,
     pub(super) takeover: Arc<TakeoverDriver>,
+    pub(super) continuity: Arc<ContinuityDriver>,
     /// Readable without the lock, which a transaction must not take.
     pub(super) is_superseded: AtomicBool,
     /// Held during a settlement, so that the node cannot thaw meanwhile.
@@ -130,7 +132,7 @@ impl Resumption {
         !is_waiting
     }
 
-    /// Whether this node has the routes of all peers that may be running.
+    /// Whether this node has the routes of all peers that may be running, and knows which clients have moved to them.
     fn is_in_sync(&self, fencing: &OwnerFence) -> bool {
         // A new lease begins only after the routes have arrived.
         if fencing.is_fenced() && self.sender.majority.lease().is_some() && !fencing.is_settled() {
@@ -138,11 +140,12 @@ impl Resumption {
         }
         // A firewall that rejects dials looks like an ended process.
         let trusts_refusals = !fencing.is_isolated();
-        self.membership.with_peers(|peers| {
+        let has_routes = self.membership.with_peers(|peers| {
             peers.iter().all(|(_, it)| {
                 it.state() == PeerState::Live || it.state().is_gone() || trusts_refusals && it.has_ended()
             })
-        })
+        });
+        has_routes && self.continuity.has_connects()
     }
 
     pub(super) fn serve_alone(self: &Arc<Self>) -> Result<(), ServeAloneError> {
@@ -174,6 +177,7 @@ impl Resumption {
         match action {
             OwnerAction::Freeze => {
                 self.context.pauses.freeze();
+                self.continuity.request_connects();
                 self.sender.on_answer();
             }
             OwnerAction::Probe => fencing.on_probe_sent(self.sender.probe()),

@@ -354,7 +354,7 @@ impl TakeoverDriver {
                     return self.turn_down(from, &frame);
                 }
                 if let SessionFrame::Req { client, epoch, joins: false, by, .. } = &frame {
-                    self.wills.on_claim(client, *epoch, from, by.mountpoint());
+                    self.wills.on_waiting_claim(client, *epoch, from, by.mountpoint());
                     self.wills.on_presence_claim(client, from);
                 }
                 let is_request = matches!(frame, SessionFrame::Req { .. });

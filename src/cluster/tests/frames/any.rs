@@ -3,6 +3,7 @@
 use crate::access::frame::AccessFrame;
 use crate::admin::remote_query::frame::QueryFrame;
 use crate::bans::frame::BanFrame;
+use crate::continuity::frame::ContinuityFrame;
 use crate::forwarding::frame::ForwardData;
 use crate::frame::heartbeat::Heartbeat;
 use crate::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, DATA_FRAME_LEN_MAX, FrameError, open};
@@ -14,7 +15,7 @@ use crate::shared::frame::{SharedData, SharedFrame};
 use crate::standby::frame::StandbyFrame;
 use crate::takeover::frame::SessionFrame;
 use crate::takeover::session_registry::frame::RegistryFrame;
-use crate::wills::frame::{ReplicaFrame, WillFrame};
+use crate::wills::frame::{Handover, ReplicaFrame, WillFrame};
 
 /// An enum of the frame types of one stream, and a function that reads whichever of them knows a frame's kind.
 macro_rules! any_frame {
@@ -46,10 +47,12 @@ any_frame!(Control, decode_control, CONTROL_FRAME_LEN_MAX, {
     Session(SessionFrame),
     Directory(RegistryFrame),
     Will(WillFrame),
+    Handover(Handover),
     Presence(ReplicaFrame),
     Question(QueryFrame),
     Standby(StandbyFrame),
     Detour(DetourFrame),
+    Continuity(ContinuityFrame),
 });
 
 any_frame!(Data<'a>, decode_data, DATA_FRAME_LEN_MAX, {
@@ -74,6 +77,8 @@ impl Control {
             Self::Will(frame) => frame.encode(out),
             Self::Presence(frame) => frame.encode(out),
             Self::Detour(frame) => frame.encode(out),
+            Self::Continuity(frame) => frame.encode(out),
+            Self::Handover(frame) => frame.encode(out),
             Self::Question(frame) => frame.encode(out),
         }
     }

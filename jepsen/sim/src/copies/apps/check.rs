@@ -2,7 +2,6 @@
 //! in order and without a gap, unless that connection has ended during a fault.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use flockmq_mqtt::codec::Qos;
 
@@ -21,6 +20,8 @@ pub struct Demands {
     pub order_across_connections: bool,
     /// Each due Will arrives once.
     pub wills: bool,
+    /// A node that is cut off. It publishes the Will of a connection that ends meanwhile, and cannot tell its peers.
+    pub cut_off: Option<NodeAt>,
     /// If set, no connection is closed except at these nodes.
     pub closes_only_at: Option<Vec<NodeAt>>,
 }
@@ -95,7 +96,8 @@ impl Pair<'_> {
         }
         for (number, connection) in self.source.connections.iter().enumerate() {
             self.check_gaps(number, connection)?;
-            if self.apps.demands.wills && self.source.has_will() && !is_session {
+            let is_cut_off = self.apps.demands.cut_off == Some(connection.node);
+            if self.apps.demands.wills && self.source.has_will() && !is_session && !is_cut_off {
                 self.check_will(number, connection)?;
             }
         }
@@ -136,12 +138,14 @@ impl Pair<'_> {
         }
         let of_connection = self.arrivals.iter().filter(|arrival| arrival.connection == number);
         let arrived: BTreeSet<usize> = of_connection.filter_map(|arrival| arrival.number).collect();
+        let Some(subscribed_at) = self.view.subscribed_at else { return Ok(()) };
+        // Messages from before the SUBACK may have followed the route of another subscriber.
+        let after_suback = connection.sent_at.iter().position(|sent_at| subscribed_at <= *sent_at);
         // A SUBACK during a fault does not wait for every node. The first message shows that the route is known.
-        let subscribed_at =
-            self.view.subscribed_at.filter(|at| self.apps.disturbed_at.is_none_or(|it| *at < it));
-        let is_due = |sent_at: &Duration| subscribed_at.is_some_and(|at| at <= *sent_at);
-        let first =
-            connection.sent_at.iter().position(is_due).into_iter().chain(arrived.first().copied()).min();
+        let first = match self.apps.disturbed_at.is_none_or(|at| subscribed_at < at) {
+            true => after_suback,
+            false => after_suback.and_then(|first| arrived.range(first..).next().copied()),
+        };
         let lost = first.and_then(|first| (first..connection.sent_at.len()).find(|it| !arrived.contains(it)));
         lost.map_or(Ok(()), |lost| {
             Err(format!("stays connected without {}", self.source.label(number, lost)))
@@ -153,7 +157,11 @@ impl Pair<'_> {
         let times = self.arrivals.iter().filter(|arrival| **arrival == will).count();
         let was_subscribed = self.view.subscribed_at.is_some_and(|at| at <= connection.accepted_at)
             && self.arrivals.iter().any(|arrival| arrival.connection <= number);
-        let is_due = connection.ended_at.is_some() && was_subscribed && !connection.may_lose_will;
+        // A return to the restarted node within `sessions.will_after_restart` cancels the Will.
+        let next = self.source.connections.get(number + 1);
+        let is_cancelled = connection.is_stored && next.is_some_and(|next| next.node == connection.node);
+        let is_due =
+            connection.ended_at.is_some() && was_subscribed && !connection.may_lose_will && !is_cancelled;
         match times {
             0 if is_due => Err(format!("lacks {}", self.name(will))),
             2.. => Err(format!("gets {} {times} times", self.name(will))),

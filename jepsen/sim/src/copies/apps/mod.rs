@@ -9,7 +9,6 @@ mod requests;
 mod source;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use flockmq_mqtt::codec::{Packet, PacketId, PubAck, Publish, Qos, ReasonCode};
@@ -37,18 +36,6 @@ const WITH_SLOW_LINE: f64 = 0.25;
 pub const OUTBOX_BYTES_MAX: usize = 128 << 10;
 const ARCHIVE_MESSAGES: usize = 48;
 const ARCHIVE_MESSAGE_BYTES: usize = 4 << 10;
-
-/// Each run has a process of its own.
-static IS_ENABLED: AtomicBool = AtomicBool::new(false);
-
-/// Gives this run its applications.
-pub fn enable() {
-    IS_ENABLED.store(true, Ordering::Relaxed);
-}
-
-pub fn is_enabled() -> bool {
-    IS_ENABLED.load(Ordering::Relaxed)
-}
 
 /// All applications of a run.
 pub struct Apps {
@@ -96,6 +83,11 @@ impl Apps {
         self.sources.iter_mut().for_each(|source| source.on_died(node, silent_since));
     }
 
+    /// Notes that a node ends now, and will restart with its disk.
+    pub fn on_stored(&mut self, node: NodeAt) {
+        self.sources.iter_mut().for_each(|source| source.on_stored(node));
+    }
+
     /// Goes on as far as it can without waiting.
     pub fn step(&mut self, step: Step, machines: &[Arc<Machine>]) -> Result<(), String> {
         for source in &mut self.sources {
@@ -116,9 +108,6 @@ impl Apps {
 impl World {
     /// Connects the applications. The dashboards come first, so that they see each Will.
     pub(super) fn add_apps(&mut self, may_have_slow_line: bool) -> Result<(), String> {
-        if !is_enabled() {
-            return Ok(());
-        }
         let (nodes, apps) = (self.machines.len(), &mut self.apps);
         let mut kinds = Vec::from_iter((0..nodes.min(WATCHED_NODES)).map(|node| (Kind::Clean, node)));
         kinds.extend([Kind::Persistent, Kind::Expiring].map(|kind| (kind, apps.rng.random_range(0..nodes))));

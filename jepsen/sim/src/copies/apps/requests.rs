@@ -69,10 +69,16 @@ impl Requests {
             }
             _ => {}
         })?;
-        let has_client_ended = self.client.receive(now, |_, packet| {
-            if let Packet::Publish(response) = packet {
-                numbers(response.payload).iter().for_each(|number| _ = self.owed.remove(number));
+        let has_client_ended = self.client.receive(now, |_, packet| match packet {
+            Packet::Publish(response) => {
+                numbers(response.payload).iter().for_each(|number| _ = self.owed.remove(number))
             }
+            // In Raft mode a node without a lease refuses subscriptions.
+            Packet::SubAck(answer) if answer.codes.iter().any(|code| code.is_error()) => {
+                self.first = self.next;
+                self.owed.clear();
+            }
+            _ => {}
         })?;
         for (dialer, has_ended) in
             [(&mut self.service, has_service_ended), (&mut self.client, has_client_ended)]

@@ -49,6 +49,8 @@ pub struct Connection {
     pub sent_at: Vec<Duration>,
     /// Whether its node has died before it could replicate the Will, or forward it. This loss is documented.
     pub may_lose_will: bool,
+    /// Whether its node has restarted with the Will on its disk.
+    pub is_stored: bool,
 }
 
 impl Source {
@@ -87,6 +89,12 @@ impl Source {
         }
     }
 
+    pub fn on_stored(&mut self, node: NodeAt) {
+        if let Some(connection) = self.connections.last_mut().filter(|connection| connection.node == node) {
+            connection.is_stored = true;
+        }
+    }
+
     pub fn step(&mut self, step: Step, machines: &[Arc<Machine>], rng: &mut SmallRng) -> Result<(), String> {
         let Step { now, manner, .. } = step;
         let is_over = self.dialer.receive(now, |dialer, packet| match packet {
@@ -96,6 +104,7 @@ impl Source {
                 ended_at: None,
                 sent_at: Vec::new(),
                 may_lose_will: false,
+                is_stored: false,
             }),
             Packet::PubAck(_) => self.unacknowledged = self.unacknowledged.saturating_sub(1),
             Packet::PingResp => self.gives_up_at = None,

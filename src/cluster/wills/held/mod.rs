@@ -1,5 +1,7 @@
 //! The holder's side of Will replication: stores other nodes' Wills and votes on who publishes them.
 
+mod handover;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -43,6 +45,10 @@ pub(super) struct Held {
     retry_at: Option<Instant>,
     /// Another holder, whose replica is from an earlier incarnation of the owner, was told to wait.
     is_awaited: bool,
+    /// The holders have given it up to this node, which therefore needs no vote.
+    is_handed_over: bool,
+    /// The claimant to which this node has given it up.
+    handed_to: Option<NodeId>,
 }
 
 impl Held {
@@ -71,6 +77,8 @@ impl Held {
             asked: None,
             retry_at: None,
             is_awaited: false,
+            is_handed_over: false,
+            handed_to: None,
         }
     }
 
@@ -148,7 +156,13 @@ impl Wills {
 
     /// Handles the owner's revocation of a Will.
     pub(super) fn on_revoked(&mut self, key: (ClientId, NodeId)) {
-        if let Some(held) = self.drop_held(&key).filter(|held| held.is_awaited) {
+        // A restarted owner revokes its stored Will when it sees the claim, and leaves the publication to the claimant.
+        if self.held.get(&key).is_some_and(|held| held.is_handed_over && held.is_orphan) {
+            return;
+        }
+        let Some(held) = self.drop_held(&key) else { return };
+        self.retract(&key, &held);
+        if held.is_awaited {
             // The waiting holder may ask again before it receives the revocation.
             let (client, owner) = key;
             let spent = Spent { epoch: held.epoch, by: None, is_sure: true, is_noted: false };
@@ -321,6 +335,9 @@ impl Wills {
         }
         if held.yields_to_owner(now) || !held.is_orphan && self.deferred.contains(&key.1) {
             return;
+        }
+        if held.is_handed_over {
+            return self.publish_will(key, out);
         }
         let epoch = held.epoch;
         if let Some((waiting, deadline)) = &mut held.asked {
@@ -495,7 +512,7 @@ impl Wills {
             return if spent.by == Some(from) { PublishVote::Yes } else { PublishVote::No };
         }
         let Some(held) = self.held.get_mut(key) else { return PublishVote::Yes };
-        if held.is_back || epoch < held.epoch {
+        if held.is_back || held.is_handed_over || epoch < held.epoch {
             return PublishVote::No;
         }
         if held.due.is_none() && !held.is_orphan {

@@ -1,0 +1,128 @@
+//! Sends connected subscribers the retained values that they have missed, as if those had just been published.
+
+use std::slice;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use flockmq_cluster::Cluster;
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::message::{Publication, StoredMessage, Tag};
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::session::Copies;
+use flockmq_mqtt::topic::TopicName;
+
+use crate::clients::Burst;
+use crate::context::Context;
+use crate::publish::{FanOut, heading};
+use crate::retained::{Audience, Correction, Retained};
+use crate::subscriptions::Target;
+use crate::wills::{GapRole, Wills};
+
+/// The limits of one tick, which keep a long list of corrections from filling the subscribers' outboxes.
+const TOPICS_PER_TICK: usize = 1_024;
+const BYTES_PER_TICK: usize = 256 << 10;
+/// The corrections that are taken from the list at once.
+const SLICE: usize = 16;
+
+/// Works off the store's [`Correction`]s.
+pub(crate) struct Corrector {
+    context: Context,
+    retained: Arc<Retained>,
+    fan_out: Arc<FanOut>,
+    wills: Arc<Wills>,
+    /// A repair can overtake the live copy of the same message. So a correction waits until everything has arrived that
+    /// the peers had queued at its time. These are the serial numbers up to which that is awaited, and is so.
+    awaited: AtomicU64,
+    arrived: Arc<AtomicU64>,
+}
+
+impl Corrector {
+    pub(crate) fn new(
+        context: &Context,
+        retained: &Arc<Retained>,
+        fan_out: &Arc<FanOut>,
+        wills: &Arc<Wills>,
+    ) -> Self {
+        Self {
+            context: context.clone(),
+            retained: Arc::clone(retained),
+            fan_out: Arc::clone(fan_out),
+            wills: Arc::clone(wills),
+            awaited: AtomicU64::new(0),
+            arrived: Arc::default(),
+        }
+    }
+
+    pub(crate) fn on_tick(&self, now: Instant, burst: &mut Burst) {
+        let Some(cluster) = &self.context.cluster else { return };
+        let Some(last_serial) = self.retained.corrections.last_serial() else { return };
+        self.await_arrivals(cluster, last_serial);
+        let mut bytes = 0;
+        for _ in 0..TOPICS_PER_TICK / SLICE {
+            let due = self.retained.corrections.take(self.arrived.load(Ordering::Acquire), SLICE);
+            let is_last = due.len() < SLICE;
+            for (topic, correction) in due.iter().filter(|_| !seeded_bugs::has(Bug::RetainedUncorrected)) {
+                bytes += self.send(now, topic, *correction, burst);
+            }
+            if is_last || BYTES_PER_TICK <= bytes {
+                return;
+            }
+        }
+    }
+
+    fn await_arrivals(&self, cluster: &Cluster, serial: u64) {
+        let arrived = self.arrived.load(Ordering::Acquire);
+        if arrived < serial
+            && self.awaited.compare_exchange(arrived, serial, Ordering::AcqRel, Ordering::Acquire).is_ok()
+        {
+            let arrived = Arc::clone(&self.arrived);
+            cluster.wills().when_received(Box::new(move || arrived.store(serial, Ordering::Release)));
+        }
+    }
+
+    /// Returns the size of the message, if anybody has got it.
+    fn send(&self, now: Instant, topic: &TopicName, correction: Correction, burst: &mut Burst) -> usize {
+        let deletion = heading(topic.as_ref(), Qos::AtMostOnce, true, None);
+        let find = || {
+            let table = self.retained.read();
+            let message = table.messages.get(topic.as_str()).map(|entry| entry.message.clone());
+            (table.stamp(topic) == Some(correction.stamp)).then_some(message)
+        };
+        let Some(message) = find() else { return 0 };
+        let publication = match &message {
+            Some(StoredMessage::InMemory(message)) => message.publication(),
+            Some(StoredMessage::OnDisk(_)) | None => deletion,
+        };
+        let mut targets = self.fan_out.look_up(&publication).plain;
+        targets.retain(|target| lacks(target, correction.audience, publication.qos));
+        if matches!(message, Some(StoredMessage::OnDisk(_))) {
+            // Subscribing again reads the value from the disk.
+            for Target { client, .. } in targets {
+                let generation = client.generation();
+                self.wills.outlived.on_gap(now, client, generation, GapRole::Subscriber);
+            }
+            return 0;
+        }
+        // A newer message is stored before it is delivered, so it cannot overtake this one while the lock is held.
+        let table = self.retained.read();
+        if targets.is_empty() || table.stamp(topic) != Some(correction.stamp) {
+            return 0;
+        }
+        let publication = Publication { retain: true, tag: Tag::NONE, ..publication };
+        let mut copies = Copies::new(publication, now, targets.len());
+        self.fan_out.copy_run(now, &targets, slice::from_mut(&mut copies), burst);
+        self.context.counters.retained_corrections.inc_by(targets.len() as u64);
+        topic.as_str().len() + publication.payload.len()
+    }
+}
+
+/// Whether a subscriber is connected, and belongs to the audience of a message with this QoS.
+fn lacks(target: &Target, audience: Audience, qos: Qos) -> bool {
+    let is_spooled = qos.min(target.options.qos) != Qos::AtMostOnce;
+    !target.client.is_worker()
+        && target.client.with_state(|state| {
+            let has_copy = state.session.is_persistent() && (audience == Audience::Clean || is_spooled);
+            state.is_connected() && !has_copy
+        })
+}

@@ -1,0 +1,208 @@
+//! Applies the retained messages and deletions of other nodes.
+
+use std::time::Instant;
+
+use flockmq_cluster::retained::News;
+use flockmq_cluster::{Arrival, NodeId, Stamp};
+use flockmq_mqtt::message::Publication;
+use flockmq_mqtt::topic::{TopicName, TopicRef};
+
+use super::{Audience, Retained, RetainedTable};
+
+/// The effect of a peer's retained message on the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Taken {
+    /// The message changed the store.
+    Changed,
+    /// The message is not newer than the stored state.
+    Unchanged,
+    /// The message is newer but exceeds the limits.
+    Refused,
+}
+
+/// The cases of [`Taken`] that matter to subscribers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcome {
+    /// The message changed the store.
+    Changed,
+    /// It is an expiry, or the deletion of a topic without a message.
+    Buried,
+    /// The store has this very message.
+    Known,
+    /// The same publisher's write with this stamp, or a deletion, is newer and has come first.
+    Overtaken(Stamp),
+    /// The message is otherwise not newer than the stored state.
+    Unchanged,
+    /// The message is newer but exceeds the limits.
+    Refused,
+}
+
+impl Retained {
+    /// Stores a peer's retained message if it is newer than the local one. A live message that `is_late` is delivered to
+    /// persistent sessions only.
+    pub(crate) fn retain_from_peer(
+        &self,
+        now: Instant,
+        from: NodeId,
+        publication: &Publication<'_>,
+        stamp: Stamp,
+        arrival: Arrival,
+        is_late: bool,
+    ) {
+        let keeps_own = self.settings().is_fetched()
+            && self
+                .context
+                .cluster
+                .as_ref()
+                .is_some_and(|cluster| cluster.retained().keeps_own_retained(from));
+        let outcome = self.apply(now, publication, stamp, arrival, keeps_own);
+        let is_standby =
+            || self.context.cluster.as_ref().is_some_and(|it| it.retained().keeps_copies_for(from));
+        if keeps_own && !publication.payload.is_empty() && is_standby() {
+            self.keep_copy(now, from, publication, stamp);
+        }
+        match outcome {
+            Outcome::Changed | Outcome::Buried if arrival == Arrival::Repair && !keeps_own => {
+                self.context.counters.retained_repaired.inc();
+            }
+            Outcome::Changed
+            | Outcome::Buried
+            | Outcome::Known
+            | Outcome::Overtaken(_)
+            | Outcome::Unchanged => {}
+            Outcome::Refused => {
+                self.context.metrics.retained_refused.inc();
+            }
+        }
+        if !keeps_own {
+            self.note_correction(publication.topic, stamp, arrival, is_late, outcome);
+        }
+        self.update_gauges();
+    }
+
+    /// Notes the subscribers that would otherwise be left with another value than the store.
+    fn note_correction(
+        &self,
+        topic: TopicRef<'_>,
+        stamp: Stamp,
+        arrival: Arrival,
+        is_late: bool,
+        outcome: Outcome,
+    ) {
+        // No subscriber has had a retained message while the node catches up.
+        let has_caught_up = || self.context.cluster.as_ref().is_some_and(|cluster| cluster.has_retained());
+        match (arrival, outcome) {
+            (Arrival::Repair, Outcome::Changed) if has_caught_up() => {
+                self.corrections.add(topic, stamp, Audience::Unspooled);
+            }
+            (Arrival::Live, Outcome::Changed) if is_late => {
+                self.corrections.add(topic, stamp, Audience::Clean)
+            }
+            (Arrival::Live, Outcome::Known) if is_late => self.corrections.narrow(topic, stamp),
+            (Arrival::Live, Outcome::Known) => self.corrections.cancel(topic, stamp),
+            (Arrival::Live, Outcome::Overtaken(newer)) => {
+                self.corrections.add(topic, newer, Audience::Unspooled)
+            }
+            _ => {}
+        }
+    }
+
+    /// Applies a peer's retained message or deletion. With `keeps_own` the peer stores the message itself,
+    /// and this node keeps no copy.
+    pub(crate) fn take(
+        &self,
+        now: Instant,
+        publication: &Publication<'_>,
+        stamp: Stamp,
+        arrival: Arrival,
+        keeps_own: bool,
+    ) -> Taken {
+        match self.apply(now, publication, stamp, arrival, keeps_own) {
+            Outcome::Changed | Outcome::Buried => Taken::Changed,
+            Outcome::Known | Outcome::Overtaken(_) | Outcome::Unchanged => Taken::Unchanged,
+            Outcome::Refused => Taken::Refused,
+        }
+    }
+
+    fn apply(
+        &self,
+        now: Instant,
+        publication: &Publication<'_>,
+        stamp: Stamp,
+        arrival: Arrival,
+        keeps_own: bool,
+    ) -> Outcome {
+        let (topic, is_dead) = (publication.topic, publication.payload.is_empty());
+        let mut store = self.store.write();
+        store.copies.supersede(topic, stamp);
+        if arrival == Arrival::Live || is_dead {
+            store.tell_fetches(topic, stamp);
+        }
+        let Some(replica) = &mut store.replica else { return Outcome::Unchanged };
+        match replica.judge(topic.as_str(), stamp, is_dead) {
+            News::Newer if is_dead => {
+                // An expiry keeps the message's stamp.
+                let has_message = store.messages.get(topic.as_str()).is_some();
+                let is_deletion = has_message && store.stamp(&topic.into()) != Some(stamp);
+                store.clear(now, topic, Some(stamp));
+                if is_deletion { Outcome::Changed } else { Outcome::Buried }
+            }
+            News::Newer if keeps_own => {
+                self.note_displaced(&store, topic);
+                store.drop_message(topic);
+                Outcome::Changed
+            }
+            News::Newer => {
+                if store.check(publication, &self.settings()).is_err() {
+                    // The local message is superseded and must no longer be served.
+                    self.note_displaced(&store, topic);
+                    store.drop_message(topic);
+                    return Outcome::Refused;
+                }
+                let version = match arrival {
+                    Arrival::Live => {
+                        store.version += 1;
+                        store.version
+                    }
+                    Arrival::Repair | Arrival::Fetched(_) => 0,
+                };
+                store.insert(publication.to_message(), version, Some(stamp));
+                Outcome::Changed
+            }
+            News::Known => {
+                if arrival == Arrival::Live {
+                    // The message is now delivered live, so replays can skip it.
+                    store.version += 1;
+                    let version = store.version;
+                    if let Some(entry) = store.messages.get_mut(topic.as_str()) {
+                        entry.version = version;
+                    }
+                }
+                Outcome::Known
+            }
+            News::Deleted => {
+                let topic = TopicName::from(topic);
+                replica.bury(now, &topic, stamp);
+                store.keep_removal(&topic);
+                Outcome::Unchanged
+            }
+            News::Older => {
+                // Two publishers have no common order, so either of their messages may come last.
+                let entry = store.messages.get(topic.as_str());
+                let is_overtaken =
+                    entry.is_none_or(|entry| entry.message.publisher() == publication.publisher);
+                store
+                    .stamp(&topic.into())
+                    .filter(|_| is_overtaken)
+                    .map_or(Outcome::Unchanged, Outcome::Overtaken)
+            }
+        }
+    }
+
+    /// Tells a running backup that the topic's message, if it is here, is about to be dropped.
+    fn note_displaced(&self, store: &RetainedTable, topic: TopicRef<'_>) {
+        if store.messages.get(topic.as_str()).is_some() {
+            self.context.backup_watch.on_displaced(topic);
+        }
+    }
+}

@@ -1,0 +1,138 @@
+use flockmq_runtime::net::clock;
+
+use super::*;
+use crate::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, open};
+use crate::takeover::frame::Applicant;
+
+const DEAD_AFTER: Duration = Duration::from_secs(2);
+const A: NodeId = NodeId::new(1);
+const B: NodeId = NodeId::new(2);
+const FRESH: Stamp = Stamp { time: 7, node: A };
+
+/// Two nodes in their first incarnations.
+struct Pair {
+    now: Instant,
+    a: Continuity,
+    b: Continuity,
+}
+
+impl Pair {
+    fn new() -> Self {
+        Self { now: clock::now(), a: Continuity::new(DEAD_AFTER), b: Continuity::new(DEAD_AFTER) }
+    }
+
+    fn lose_b(&mut self, is_minority: bool) {
+        self.tick_a(1, false, false);
+        self.a.on_outage(B, 1, Outage { since: self.now, is_minority, includes_persistent: false });
+    }
+
+    fn tick_a(&mut self, incarnation: u64, is_responding: bool, has_qos0: bool) {
+        let view = PeerView { id: B, incarnation, is_responding, has_ended: false };
+        self.a.on_tick(self.now, FRESH, &[view], |_| has_qos0);
+    }
+
+    /// Passes all frames of a new connection from A to B. Returns the connects among them.
+    fn connect_a_to_b(&mut self) -> Vec<Connect> {
+        pass(self.now, (A, &mut self.a), (B, &mut self.b))
+    }
+}
+
+fn pass(now: Instant, from: (NodeId, &mut Continuity), to: (NodeId, &mut Continuity)) -> Vec<Connect> {
+    let mut written = Written::default();
+    let mut connects = Vec::new();
+    loop {
+        let frames = from.1.next_frames((to.0, 1), &mut written);
+        if frames.is_empty() {
+            return connects;
+        }
+        for frame in frames {
+            let mut bytes = Vec::new();
+            frame.encode(&mut bytes).unwrap();
+            let (kind, body) = open(&bytes, CONTROL_FRAME_LEN_MAX).unwrap();
+            assert_eq!(ContinuityFrame::decode(kind, body).unwrap(), frame);
+            connects.extend(to.1.on_frame(now, FRESH, (from.0, 1), frame));
+        }
+    }
+}
+
+fn client(number: usize) -> ClientId {
+    ClientId::parse(&format!("c{number}"), 23).unwrap()
+}
+
+#[test]
+fn the_larger_side_reports_a_gap_once_and_closes_nobody() {
+    for has_qos0 in [false, true] {
+        let mut pair = Pair::new();
+        pair.lose_b(false);
+        pair.connect_a_to_b();
+        assert_eq!(pair.b.take_closing(pair.now, false), None, "the outage is not over");
+        pair.tick_a(1, true, has_qos0);
+        pair.connect_a_to_b();
+        assert_eq!(pair.b.take_closing(pair.now, true), None, "other peers may report too");
+        let closing = pair.b.take_closing(pair.now + DEAD_AFTER, true).unwrap();
+        assert!(closing.volatile_subscribers);
+        assert_eq!((closing.persistent_subscribers, closing.publishers_since), (has_qos0, None));
+        pair.connect_a_to_b();
+        assert_eq!(
+            (pair.a.take_closing(pair.now, false), pair.b.take_closing(pair.now, false)),
+            (None, None)
+        );
+    }
+}
+
+#[test]
+fn the_smaller_side_closes_its_own_publishers_even_after_it_has_removed_the_peer() {
+    let mut pair = Pair::new();
+    pair.lose_b(true);
+    pair.a.on_tick(pair.now, FRESH, &[], |_| true);
+    pair.tick_a(1, true, true);
+    pair.connect_a_to_b();
+    let closing = pair.a.take_closing(pair.now, false).unwrap();
+    assert_eq!((closing.volatile_subscribers, closing.publishers_since), (false, Some(pair.now)));
+    assert_eq!(pair.b.take_closing(pair.now, false), None);
+}
+
+#[test]
+fn a_restart_ends_the_outage_but_not_the_list_of_expired_sessions() {
+    let mut pair = Pair::new();
+    pair.lose_b(false);
+    pair.a.on_expired(B, client(0), FRESH);
+    pair.tick_a(2, true, true);
+    let frames = pair.a.next_frames((B, 2), &mut Written::default());
+    assert_eq!(frames, [ContinuityFrame::Expired { number: 1, client: client(0), epoch: FRESH }]);
+}
+
+#[test]
+fn an_expired_session_is_reported_once() {
+    let mut pair = Pair::new();
+    pair.lose_b(false);
+    (0..1_000).for_each(|number| pair.a.on_expired(B, client(number), FRESH));
+    pair.connect_a_to_b();
+    pair.connect_a_to_b();
+    assert_eq!(pair.b.take_expired().len(), 1_000);
+}
+
+#[test]
+fn a_paused_node_gets_the_connects_since_its_silence() {
+    let mut pair = Pair::new();
+    pair.tick_a(1, true, false);
+    assert!(!pair.a.logs_connects());
+    pair.tick_a(1, false, false);
+    let logins = [Applicant::Unsaid, Applicant::Anonymous, Applicant::User("anna".into())];
+    let connect = |(number, by)| Connect { client: client(number), epoch: FRESH, by };
+    let connects: Vec<Connect> = (0..1_000).zip(logins.into_iter().cycle()).map(connect).collect();
+    connects.iter().for_each(|connect| pair.a.on_connected(connect.clone()));
+    assert_eq!(pair.connect_a_to_b(), []);
+
+    pair.b.request_connects();
+    assert!(!pair.b.has_connects_of(A));
+    pass(pair.now, (B, &mut pair.b), (A, &mut pair.a));
+    assert_eq!(pair.connect_a_to_b(), connects);
+    assert!(pair.b.has_connects_of(A));
+
+    pair.tick_a(1, true, false);
+    pair.now += LINGER_FACTOR * DEAD_AFTER;
+    pair.tick_a(1, true, false);
+    assert!(!pair.a.logs_connects());
+    assert_eq!(pair.connect_a_to_b(), []);
+}

@@ -141,6 +141,7 @@ STEPS = [
     check("brokers", "the brokers of the comparison", "tests/system/run brokers"),
     check("balancers", "load balancers and a lost machine", 'tests/system/run balancers "$FLOCKMQ"'),
     check("reconnects", "client libraries come back after faults", 'tests/system/run reconnects "$FLOCKMQ"'),
+    check("sparkplug", "a Sparkplug library under faults", 'tests/system/run sparkplug "$FLOCKMQ"'),
     check("recipes", "certbot and single sign-on", 'tests/system/run recipes "$FLOCKMQ"'),
     check("chart", "the Helm chart under a control plane", "tests/system/run chart"),
     check("alerts", "Prometheus fires each alert", 'tests/system/run alerts "$FLOCKMQ"'),

@@ -137,6 +137,7 @@ impl Cell {
         let text = fs::read_to_string(path)?;
         let mut cell: Self = toml::from_str(&text).with_context(|| path.display().to_string())?;
         cell.name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+        cell.terms.is_raft = cell.is_raft();
         cell.validate().with_context(|| path.display().to_string())?;
         Ok(cell)
     }
@@ -213,6 +214,11 @@ impl Cell {
     /// Whether devices show their presence during the run. Other brokers are not held to that.
     pub(crate) fn has_beacons(&self) -> bool {
         self.broker == broker::Kind::Flockmq && self.in_cluster()
+    }
+
+    /// Whether ordinary applications run beside the workload. Older releases make no promise to them.
+    pub(crate) fn has_apps(&self) -> bool {
+        self.terms.one_fault && !self.from_other
     }
 }
 

@@ -1,4 +1,4 @@
-//! The command line: `list`, `cell`, `ci`, `all`, `controls`, `soak`, `report`.
+//! The command line: `list`, `cell`, `ci`, `all`, `single-faults`, `controls`, `soak`, `report`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,6 +23,7 @@ usage: jepsen/run COMMAND
   cell NAME [--seed S] [--seconds T]   one cell
   ci [--seed S]                        the cells of the gate: at least one for each promise
   all [--minutes M] [--seed S]         every cell once, or as many as fit
+  single-faults [--seed S]             every cell that checks the promise to ordinary applications, in both modes
   controls [--seed S]                  what has to fail: another broker under faults, bugs that are put in
   soak --hours H [--seed S] [PREFIX]   all cells, or those whose names begin so, again and again with new seeds
   report [--minutes M] [SYSTEM...]     one workload and the same faults for FlockMQ and other brokers, as a table
@@ -77,6 +78,10 @@ pub(crate) fn run(arguments: &[String]) -> Result<bool> {
         "cell" => one(&named(cells, &home, &options)?, &options),
         "ci" => several(&cells, &options, cell::GATE_TAG),
         "all" => several(&cells, &options, "soak"),
+        "single-faults" => {
+            let with_apps: Vec<Cell> = cells.into_iter().filter(Cell::has_apps).collect();
+            several(&with_apps, &options, "soak")
+        }
         "controls" => several(&cells, &options, "control"),
         "soak" => soak(&cells, &options),
         "report" => compare(&Plan::read(&home)?, &options),

@@ -4,7 +4,7 @@
 //! faults, and the watchers record the nodes' views of each other.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use serde::Serialize;
@@ -38,6 +38,10 @@ impl Message {
 
     pub(crate) fn publisher(self) -> Client {
         (self.0 >> 48) as Client
+    }
+
+    pub(crate) fn number(self) -> u64 {
+        self.0 & ((1 << 48) - 1)
     }
 }
 
@@ -112,6 +116,10 @@ pub(crate) enum What {
         retained: bool,
         sound: bool,
     },
+    /// A PUBLISH without a payload arrived: the deletion of a retained message.
+    Erased { connection: Connection, topic: Text },
+    /// An event of the ordinary applications, which only their own checks read.
+    App { event: Box<What> },
     /// The source of a bridge has acknowledged a message to its own client, since the last order to the remotes.
     Sourced { bridge: Text, message: Message },
     /// A message was read at the other end of a bridge, since the last order to the remotes.
@@ -209,7 +217,9 @@ impl Log {
 #[derive(Debug)]
 pub(crate) struct History {
     began: Instant,
-    inner: Mutex<Inner>,
+    inner: Arc<Mutex<Inner>>,
+    /// Whether this handle wraps each event in [`What::App`].
+    is_of_apps: bool,
 }
 
 #[derive(Debug, Default)]
@@ -221,7 +231,12 @@ struct Inner {
 
 impl History {
     pub(crate) fn new() -> Self {
-        Self { began: Instant::now(), inner: Mutex::default() }
+        Self { began: Instant::now(), inner: Arc::default(), is_of_apps: false }
+    }
+
+    /// A handle to the same history, for the ordinary applications.
+    pub(crate) fn of_apps(&self) -> Self {
+        Self { began: self.began, inner: Arc::clone(&self.inner), is_of_apps: true }
     }
 
     fn inner(&self) -> std::sync::MutexGuard<'_, Inner> {
@@ -235,6 +250,7 @@ impl History {
 
     /// Appends an event. The time is read under the lock, so that events are ordered by time.
     pub(crate) fn note(&self, what: What) -> Nanos {
+        let what = if self.is_of_apps { What::App { event: Box::new(what) } } else { what };
         let mut inner = self.inner();
         let at = self.now();
         inner.log.events.push(Event { at, what });

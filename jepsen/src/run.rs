@@ -21,7 +21,7 @@ use crate::net::Network;
 use crate::remotes::Remotes;
 use crate::watch::Watchers;
 use crate::workload::crowd::Crowd;
-use crate::workload::{self, Phase, World, beacons};
+use crate::workload::{self, Phase, World, apps, beacons};
 
 /// Timeout for convergence, at the start and at the end.
 const AGREE_PATIENCE: Duration = Duration::from_secs(60);
@@ -37,6 +37,9 @@ const DRAIN_PATIENCE: Duration = Duration::from_secs(40);
 
 /// Limit of the wait for redeliveries, in multiples of a cell's `redelivery_s`.
 const REDELIVERY_ROUNDS: u32 = 3;
+
+/// Timeout for the applications to get what they are owed. A late Will or a late close takes about 10 s.
+const APPS_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Timeout for a crowd to connect.
 const CROWD_PATIENCE: Duration = Duration::from_secs(90);
@@ -191,7 +194,7 @@ fn go_through(
     field.order("end")?;
     history.note(What::Calm);
     wait_crowd(history, brokers)?;
-    if 0 < cell.load.looked_at() {
+    if 0 < cell.load.looked_at() || cell.has_apps() {
         // The nodes' digests of retained messages rarely agree while clients write.
         phase.send_replace(Phase::Drain);
     }
@@ -206,6 +209,9 @@ fn go_through(
         wait_bridged(cell, history, remotes)?;
     }
     wait_redelivered(cell, history, brokers)?;
+    if cell.has_apps() {
+        wait_apps(cell, history, brokers)?;
+    }
     history.note(What::Drained);
     let looked_at = cell.load.looked_at();
     if 0 < looked_at {
@@ -231,7 +237,9 @@ fn go_through(
 
 /// Clients live on one thread of their own.
 fn start_clients(cell: &Cell, world: World) -> Result<JoinHandle<Result<()>>> {
-    let (load, has_beacons) = (cell.load.clone(), cell.has_beacons());
+    let load = cell.load.clone();
+    let has_beacons = cell.has_beacons();
+    let has_apps = cell.has_apps();
     let run = move || -> Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async move {
@@ -239,6 +247,9 @@ fn start_clients(cell: &Cell, world: World) -> Result<JoinHandle<Result<()>>> {
             workload::crowd(&world, &load, &mut tasks)?;
             if has_beacons {
                 tasks.spawn(beacons::run(world.clone()));
+            }
+            if has_apps {
+                tasks.spawn(apps::run(world.clone()));
             }
             let mut phases = world.phase.clone();
             // An error means that the run was given up.
@@ -351,6 +362,21 @@ fn wait_redelivered(cell: &Cell, history: &History, brokers: &mut Brokers) -> Re
             (fewest, since) = (missing, Instant::now());
         }
         std::thread::sleep(Duration::from_secs(3));
+    }
+    Ok(())
+}
+
+/// Waits while the checks of the applications fail, since a Will or the close of a connection may still be to come.
+fn wait_apps(cell: &Cell, history: &History, brokers: &mut Brokers) -> Result<()> {
+    let deadline = Instant::now() + APPS_TIMEOUT;
+    while Instant::now() < deadline {
+        brokers.assert_own()?;
+        // A copy, so that the clients do not wait for the check.
+        let verdicts = check::apps::judge(&history.read(Log::clone), &cell.terms);
+        if verdicts.iter().all(|verdict| verdict.violations == 0) {
+            break;
+        }
+        std::thread::sleep(Duration::from_secs(1));
     }
     Ok(())
 }

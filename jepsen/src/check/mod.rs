@@ -1,6 +1,7 @@
 //! Turns a history into verdicts. The checks are pure functions, so tests can run them on synthetic
 //! histories.
 
+pub(crate) mod apps;
 mod availability;
 pub(crate) mod bridges;
 mod calm;
@@ -57,6 +58,11 @@ pub(crate) struct Terms {
     pub(crate) overlap_ms: u64,
     /// Whether that limit also holds during faults.
     pub(crate) one_owner: bool,
+    /// Whether the nodes run in Raft mode, where they may refuse a SUBSCRIBE. Set from the cell's mode.
+    #[serde(skip)]
+    pub(crate) is_raft: bool,
+    /// Whether a node closes its clients when it loses its lease, as with `raft.isolated = "close"`.
+    pub(crate) closes_without_lease: bool,
     /// Whether a SUBACK must reach all peers or fail.
     pub(crate) always_reached: bool,
     /// Whether the SUBACK of a persistent session holds for all nodes, whatever it reports.
@@ -88,6 +94,8 @@ impl Default for Terms {
             gap_ms: 2_000,
             overlap_ms: 500,
             one_owner: false,
+            is_raft: false,
+            closes_without_lease: false,
             always_reached: false,
             persistent_suback_holds: false,
             visible_ms: 2_000,
@@ -169,6 +177,7 @@ pub(crate) fn judge(log: &Log, terms: &Terms) -> Vec<Verdict> {
     let wanted = NAMES.into_iter().filter(|name| terms.checks.iter().any(|wanted| wanted == name));
     let mut verdicts: Vec<Verdict> = wanted.map(|name| run(name, &facts)).collect();
     verdicts.extend(presence::is_true(log));
+    verdicts.extend(apps::judge(log, terms));
     verdicts.push(calm::whole(&facts));
     verdicts
 }

@@ -1,5 +1,6 @@
 //! Workloads: clients that run throughout a test and record their requests and responses in the history.
 
+pub(crate) mod apps;
 pub(crate) mod beacons;
 pub(crate) mod crowd;
 mod device;

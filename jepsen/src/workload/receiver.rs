@@ -78,7 +78,8 @@ impl Receiver {
         }
     }
 
-    fn note(&self, publish: &Publish) {
+    /// Records the arrival of a message.
+    pub(super) fn note(&self, publish: &Publish) {
         let topic = self.world.history.text(&publish.topic);
         let Some((message, sound)) = payload::read(self.world.run, &publish.payload) else {
             let why = format!("client {} got a payload that nobody sent, for {}", self.client, publish.topic);

@@ -36,6 +36,11 @@ pub(super) trait Feature: Send + Sync {
         Err(FrameError::Kind(kind).into())
     }
 
+    /// Whether a new data connection of the peer must not be read yet. It is asked again after a few milliseconds.
+    fn holds_back_data(&self, _link: &Link) -> bool {
+        false
+    }
+
     /// Puts waiting data frames into the peer's queue, as far as there is room. Returns true to be called again soon.
     fn write_data(&self, _link: &Link) -> bool {
         false

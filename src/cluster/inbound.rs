@@ -9,6 +9,7 @@ use flockmq_mqtt::session::ClientId;
 use flockmq_mqtt::topic::{SubscriptionFilter, TopicRef};
 
 use super::bans::Bans;
+use super::continuity::publish_time::PublishSpan;
 use super::forwarding::queue::spool::SpooledMessage;
 use super::forwarding::run::PublishRun;
 use super::forwarding::spool_store::SpoolStore;
@@ -227,13 +228,16 @@ pub struct Gap {
     pub volatile_subscribers: bool,
     /// All other subscribers.
     pub persistent_subscribers: bool,
-    /// The clients that have published at or after this value of [`crate::ContinuityDriver::note_publish`].
-    pub publishers_since: Option<u32>,
+    /// The clients that have published in this time.
+    pub publishers: Option<PublishSpan>,
 }
 
 /// The broker's side of [`crate::ContinuityDriver`].
 #[doc(hidden)]
 pub trait ContinuityHost: Send + Sync {
+    /// Keeps further messages from the affected subscribers, which [`Self::close_after_gap`] will close.
+    fn stop_deliveries(&self, gap: Gap);
+
     /// Closes the affected connections, at a limited rate.
     fn close_after_gap(&self, now: Instant, gap: Gap);
 

@@ -78,7 +78,7 @@ pub use self::bans::{BANNED_BYTES_MAX, Ban, Bans, REASON_BYTES_MAX};
 use self::connections::Connections;
 pub use self::context::Context;
 #[doc(hidden)]
-pub use self::continuity::driver::ContinuityDriver;
+pub use self::continuity::{driver::ContinuityDriver, publish_time::PublishSpan};
 pub use self::counters::{ClusterMetrics, CopiesMetrics, RaftMetrics};
 use self::feature::Feature;
 use self::forwarding::driver::ForwardingDriver;

@@ -283,6 +283,11 @@ impl Conversation {
             if self.shared.broker.is_frozen_at(now) {
                 drop(permit.take());
                 Box::pin(self.await_thaw()).await?;
+                // The node may have learned meanwhile that this connection must not be read.
+                let is_paused = |it: &Attached| it.client.duty(it.generation) == Duty::AwaitWakeUp;
+                if matches!(input, Input::Readable) && self.attached().is_some_and(is_paused) {
+                    continue;
+                }
                 now = clock::now();
             }
             match input {

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::log_position::LogPosition;
-use flockmq_mqtt::message::Message;
+use flockmq_mqtt::message::{Message, Qos};
 use flockmq_mqtt::session::Change;
 use flockmq_mqtt::session_log::{Head, Later, Spooled, Stamp};
 use flockmq_mqtt::topic::{SubscriptionFilter, TopicName};

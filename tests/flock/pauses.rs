@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::Status;
-use crate::support::{wait_until, wire};
+use crate::support::{PATIENCE, wait_until, wire};
 
 /// By default the others must report a lost node within this time. Part of the outside contract.
 const REPORTED_DOWN_WITHIN: Duration = Duration::from_secs(5);
@@ -45,12 +45,17 @@ fn paused_node_is_declared_down_and_rejoins_on_resume() {
     publisher.subscribe("answers", 1);
 
     flock.nodes[1].resume();
+    // node2 cannot know what its clean subscriber has missed, and closes it.
+    assert!(asleep.wait_closed(PATIENCE));
+    assert_eq!(asleep.disconnect_reason, Some(0x83));
+    let mut asleep = connect(&flock, 1, "asleep");
+    asleep.subscribe("asleep/#", 1);
     flock.wait_converged(3);
     flock.wait_route("given up", &[]);
     flock.wait_route("new", &["node3"]);
     flock.wait_route("answers", &["node1"]);
     flock.wait_route("asleep/#", &["node2"]);
-    // node2's client stayed connected. New messages arrive in both directions.
+    // New messages arrive in both directions.
     publisher.publish("asleep/1", b"good morning", 1);
     assert_eq!(asleep.messages_before("asleep/1"), [], "nothing else was published for it");
     asleep.publish("answers", b"good morning to you", 1);

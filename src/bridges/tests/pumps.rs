@@ -186,12 +186,13 @@ async fn dead_letters_are_retried_when_they_arrive_and_discarded_only_when_all_r
         (state.retries, state.discards)
     };
     rig.state.lock().has_other_rules = true;
-    assert_eq!(calls_after_a_minute().await, (1, 0));
+    // Each direction retries once at the start.
+    assert_eq!(calls_after_a_minute().await, (2, 0));
     rig.state.lock().lacking_sources = vec!["orders".to_owned()];
     rig.state.lock().has_other_rules = false;
-    assert_eq!(calls_after_a_minute().await, (1, 0));
+    assert_eq!(calls_after_a_minute().await, (2, 0));
     rig.state.lock().lacking_sources.clear();
-    assert_eq!(calls_after_a_minute().await, (1, 1));
+    assert_eq!(calls_after_a_minute().await, (2, 1));
     rig.dead_letters_arrived.notify_waiters();
-    assert_eq!(calls_after_a_minute().await, (2, 2));
+    assert_eq!(calls_after_a_minute().await, (3, 2));
 }

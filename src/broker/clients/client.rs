@@ -3,7 +3,7 @@
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::time::Instant;
 
 use flockmq_auth::Rights;
@@ -127,10 +127,10 @@ pub struct Client {
     pub(crate) is_held: AtomicBool,
     /// Spilled messages are being read from disk for the client: see `Clients::send_read`.
     pub(crate) is_reading: AtomicBool,
-    /// The number of live [`UnconfirmedRoute`](super::UnconfirmedRoute) values.
-    pub(super) unconfirmed_routes: AtomicU32,
+    /// The number of live [`UnconfirmedRoute`](super::UnconfirmedRoute) values. It may wrap.
+    pub(super) unconfirmed_routes: AtomicU16,
     /// The time of the client's latest publish, in a cluster; 0 if there is none. See `ContinuityDriver::note_publish`.
-    pub(crate) published_at: AtomicU32,
+    pub(crate) published_at: AtomicU16,
     /// The checkpoint that covers the client's latest publish to other nodes; 0 if there is none. See
     /// `Clients::last_publishes`.
     pub(super) covered_by: AtomicU64,
@@ -231,8 +231,8 @@ impl Client {
             is_called: AtomicBool::new(false),
             is_held: AtomicBool::new(false),
             is_reading: AtomicBool::new(false),
-            unconfirmed_routes: AtomicU32::new(0),
-            published_at: AtomicU32::new(0),
+            unconfirmed_routes: AtomicU16::new(0),
+            published_at: AtomicU16::new(0),
             covered_by: AtomicU64::new(0),
             load_cell: LoadCell::default(),
             state: Mutex::new(state),
@@ -544,7 +544,7 @@ impl Client {
                     let was_last = state.closing && state.outbox.is_empty();
                     // The outbox was full, so messages may be queued with no acknowledgement due to trigger
                     // them. The connection task sends them, as it does after a full socket.
-                    let bytes_max = match self.has_replays.load(Ordering::Relaxed) {
+                    let bytes_max = match state.has_replays() {
                         true => state.session.settings().replay_bytes_max(),
                         false => state.session.outbox_bytes_max(),
                     };

@@ -31,6 +31,8 @@ pub(crate) struct Rare {
     pub(crate) unsubscribed_at: Option<u64>,
     /// Whether the end of the connection is left out of the presence topics, because other nodes know better.
     pub(crate) is_superseded: bool,
+    /// The connection has missed messages and waits for its turn to be closed. It gets none until then.
+    pub(crate) has_gap: bool,
 }
 
 impl Rare {
@@ -46,7 +48,8 @@ impl Rare {
                 expected: None,
                 ending: None,
                 unsubscribed_at: None,
-                is_superseded: false
+                is_superseded: false,
+                has_gap: false
             }
         )
     }
@@ -65,6 +68,7 @@ impl Blank for Rare {
             ending: None,
             unsubscribed_at: None,
             is_superseded: false,
+            has_gap: false,
         };
         &BLANK
     }

@@ -17,29 +17,27 @@ impl UnconfirmedRoute {
         client.unconfirmed_routes.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(client))
     }
+
+    /// Whether the client's next PUBLISH must wait for a route. If so, reading pauses until the connection is woken.
+    #[inline]
+    pub(crate) fn pauses(client: &Client, generation: Generation) -> bool {
+        let has_unconfirmed = || client.unconfirmed_routes.load(Ordering::Relaxed) != 0;
+        has_unconfirmed()
+            && client.lock_connected(generation).is_some_and(|mut state| {
+                let must_wait = has_unconfirmed();
+                state.is_waiting |= must_wait;
+                must_wait
+            })
+    }
 }
 
 impl Drop for UnconfirmedRoute {
     fn drop(&mut self) {
-        // The lock orders this with `Client::waits_for_routes`, so that no wake-up is lost.
+        // The lock orders this with `Self::pauses`, so that no wake-up is lost.
         let mut state = self.0.state.lock();
         let was_last = self.0.unconfirmed_routes.fetch_sub(1, Ordering::Relaxed) == 1;
         if was_last && std::mem::take(&mut state.is_waiting) {
             state.wake();
         }
-    }
-}
-
-impl Client {
-    /// Whether the next PUBLISH must wait for a route. If so, reading pauses until the connection is woken.
-    #[inline]
-    pub(crate) fn waits_for_routes(&self, generation: Generation) -> bool {
-        let has_unconfirmed = || self.unconfirmed_routes.load(Ordering::Relaxed) != 0;
-        has_unconfirmed()
-            && self.lock_connected(generation).is_some_and(|mut state| {
-                let must_wait = has_unconfirmed();
-                state.is_waiting |= must_wait;
-                must_wait
-            })
     }
 }

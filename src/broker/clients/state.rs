@@ -150,6 +150,7 @@ impl ClientState {
         self.on_other_wire();
         if let Some(rare) = self.rare.if_used() {
             (rare.ends_at, rare.away, rare.moving, rare.exchange) = (None, None, None, None);
+            rare.has_gap = false;
         }
         self.outbox.clear();
         self.output = Output::Idle;
@@ -329,7 +330,8 @@ impl ClientState {
     /// limit for all outboxes is exceeded.
     #[inline(always)]
     pub(crate) fn look_at_room(&mut self) {
-        let is_closed = self.output == Output::Blocked && self.queue_metrics.are_outboxes_full();
+        let is_closed =
+            self.rare.has_gap || self.output == Output::Blocked && self.queue_metrics.are_outboxes_full();
         let room = self.queue_metrics.queue_room();
         let is_overflow_full = self.queue_metrics.is_overflow_full();
         if let Some(outbox) =

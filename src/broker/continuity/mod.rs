@@ -11,7 +11,7 @@ pub(super) use corrector::Corrector;
 use flockmq_cluster::{Applicant, ContinuityHost, Gap, Stamp};
 use flockmq_mqtt::codec::{Qos, ReasonCode};
 use flockmq_mqtt::session::{ClientId, Subscription};
-use flockmq_mqtt::topic::SubscriptionKind;
+use flockmq_mqtt::topic::{SubscriptionFilter, SubscriptionKind, TopicRef};
 use flockmq_runtime::{debug, info};
 
 use super::access::Access;
@@ -66,6 +66,18 @@ impl Continuity {
 }
 
 impl ContinuityHost for Continuity {
+    fn stop_deliveries(&self, gap: Gap) {
+        self.clients.in_bulk(|| {
+            for client in self.clients.select(|_, client| !client.is_worker()) {
+                client.with_state(|state| {
+    if role(state, 0, gap) == Some(GapRole::Subscriber) {
+        state.rare.has_gap = true;
+    }
+});
+            }
+        });
+    }
+
     fn close_after_gap(&self, now: Instant, gap: Gap) {
         let mut count = 0_usize;
         self.clients.in_bulk(|| {
@@ -118,17 +130,24 @@ impl ContinuityHost for Continuity {
 }
 
 /// The reason for which a gap affects a connection, if it does. Members of a group are promised no sequence.
-fn role(state: &ClientState, published_at: u32, gap: Gap) -> Option<GapRole> {
+fn role(state: &ClientState, published_at: u16, gap: Gap) -> Option<GapRole> {
     if !state.is_connected() || gap.before <= state.epoch {
         return None;
     }
     let has_missed = |subscription: Subscription| {
         let is_spooled = state.session.is_persistent() && subscription.options.qos != Qos::AtMostOnce;
         let is_affected = if is_spooled { gap.persistent_subscribers } else { gap.volatile_subscribers };
-        is_affected && !matches!(subscription.filter.kind, SubscriptionKind::Shared(_))
+        let SubscriptionFilter { kind, filter } = &subscription.filter;
+        is_affected && !matches!(kind, SubscriptionKind::Shared(_)) && !is_node_local(filter.as_str())
     };
-    if state.session.subscriptions().any(has_missed) {
+    if state.rare.has_gap || state.session.subscriptions().any(has_missed) {
         return Some(GapRole::Subscriber);
     }
-    gap.publishers_since.is_some_and(|since| since <= published_at).then_some(GapRole::Publisher)
+    gap.publishers.is_some_and(|span| span.contains(published_at)).then_some(GapRole::Publisher)
+}
+
+/// Whether a filter is for this node's own `$SYS` topics. `$SYS/#` is not, because the presence topics cross nodes.
+fn is_node_local(filter: &str) -> bool {
+    let fixed_part = filter.split(['+', '#']).next().unwrap_or_default();
+    fixed_part != "$SYS/" && TopicRef::parse(fixed_part).is_ok_and(TopicRef::is_node_local)
 }

@@ -144,6 +144,14 @@ impl PublishAdmission {
             let topic: &'a TopicName = rewritten.insert(topic);
             publication.topic = topic.as_ref();
         }
+        let is_server = || match origin {
+            Origin::Client(client, _) => client.is_worker(),
+            Origin::Operator | Origin::Worker => true,
+            Origin::Supposed(_) | Origin::Planned(_) | Origin::Due(_) => false,
+        };
+        if self.topics.is_certificate(publication.topic) && !is_server() {
+            return Err(Refusal::Closed);
+        }
         self.topics.destination(publication.topic).map_err(|code| match code {
             ReasonCode::TopicNameInvalid => Refusal::BadDelay,
             _ => Refusal::Closed,

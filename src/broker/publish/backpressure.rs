@@ -28,7 +28,7 @@ use flockmq_runtime::metrics::{Metrics, ReasonLabel};
 use parking_lot::Mutex;
 
 use super::{Origin, PublishHandler, heading};
-use crate::clients::{Client, Generation};
+use crate::clients::{Client, Generation, UnconfirmedRoute};
 use crate::context::Context;
 
 /// A queue that has reached its backpressure threshold.
@@ -127,7 +127,7 @@ impl Backpressure {
         generation: Generation,
         publish: &Publish<'_>,
     ) -> bool {
-        if client.waits_for_routes(generation) {
+        if UnconfirmedRoute::pauses(client, generation) {
             self.context.metrics.throttled.get_or_create(&ReasonLabel { reason: "route" }).inc();
             return true;
         }

@@ -4,10 +4,9 @@
 mod catch_up;
 mod copies;
 mod corrections;
-mod from_peer;
-mod late_will;
 mod outdated;
 mod readings;
+mod stamped;
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::sync_channel;
@@ -29,11 +28,10 @@ use flockmq_mqtt::topic::{Step, TopicFilter, TopicIndex, TopicName, TopicRef};
 use flockmq_runtime::metrics::DropReason;
 use flockmq_runtime::warn;
 use flockmq_storage as storage;
-pub(super) use from_peer::Taken;
-pub(super) use late_will::LateWill;
 use outdated::Outdated;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use readings::Readings;
+pub(super) use stamped::{LateWill, Taken};
 
 use super::clock_jump::Jump;
 use super::context::{Context, stored_stamp};

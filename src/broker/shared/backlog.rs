@@ -26,72 +26,70 @@ pub(super) struct BacklogWatch {
     behind: BTreeSet<ClientId>,
 }
 
-impl Dispatcher {
-    /// Starts a redispatch for each member that has had a backlog for a while, if another member is idle.
-    pub(super) fn share_backlogs(&self, now: Instant, burst: &mut Burst) {
-        use SharedStrategy::{HashClientId, HashTopic, Sticky};
-        if matches!(self.subscriptions.strategy(), Sticky | HashClientId | HashTopic) {
-            return;
-        }
-        let were_behind = {
-            let mut watch = self.backlogs.lock();
-            if watch.looked_at.is_some_and(|at| now < at + LOOK_INTERVAL) {
-                return;
-            }
-            watch.looked_at = Some(now);
-            std::mem::take(&mut watch.behind)
-        };
-        let mut behind = BTreeSet::new();
-        for (share, mut members) in self.subscriptions.busy_members() {
-            members.retain(|member| 0 < member.state.lock().session.queued().0);
-            behind.extend(members.iter().map(|member| member.id().clone()));
-            members.retain(|member| were_behind.contains(member.id()));
-            if !members.is_empty() && self.has_idle(&share) {
-                members.iter().for_each(|member| self.share_backlog(now, member, &share, burst));
-            }
-        }
-        self.backlogs.lock().behind = behind;
+/// Starts a redispatch for each member that has had a backlog for a while, if another member is idle.
+pub(super) fn share_backlogs(dispatcher: &Dispatcher, now: Instant, burst: &mut Burst) {
+    use SharedStrategy::{HashClientId, HashTopic, Sticky};
+    if matches!(dispatcher.subscriptions.strategy(), Sticky | HashClientId | HashTopic) {
+        return;
     }
-
-    /// Whether a member on any node is believed to take a message at once.
-    pub(super) fn has_idle(&self, share: &SubscriptionFilter) -> bool {
-        self.subscriptions.best_room(share, Qos::AtLeastOnce) == Room::Now
-            || self.context.cluster.as_ref().is_some_and(|cluster| {
-                cluster.shared().has_idle(&cluster.routing().remote_group(&Arc::new(share.clone())))
-            })
+    let were_behind = {
+        let mut watch = dispatcher.backlogs.lock();
+        if watch.looked_at.is_some_and(|at| now < at + LOOK_INTERVAL) {
+            return;
+        }
+        watch.looked_at = Some(now);
+        std::mem::take(&mut watch.behind)
+    };
+    let mut behind = BTreeSet::new();
+    for (share, mut members) in dispatcher.subscriptions.busy_members() {
+        members.retain(|member| 0 < member.state.lock().session.queued().0);
+        behind.extend(members.iter().map(|member| member.id().clone()));
+        members.retain(|member| were_behind.contains(member.id()));
+        if !members.is_empty() && has_idle(dispatcher, &share) {
+            members.iter().for_each(|member| share_backlog(dispatcher, now, member, &share, burst));
+        }
     }
+    dispatcher.backlogs.lock().behind = behind;
+}
 
-    fn share_backlog(
-        &self,
-        now: Instant,
-        member: &Arc<Client>,
-        share: &SubscriptionFilter,
-        burst: &mut Burst,
-    ) {
-        // Another copy of the session may have the same messages, and only a merge removes such duplicates.
-        let awaits_merge =
-            self.clients.holds().awaits_tail(member.id()) || self.deferred.lock().contains_key(member.id());
-        if awaits_merge || self.is_redispatching(member, share) {
-            return;
-        }
-        // One message goes first. If it comes back, the idle member cannot take these messages, and the queue keeps its
-        // order.
-        let (first, enqueued) = member.with_state(|state| {
-            let is_free = state.rare.moving.is_none() && !state.is_reserved;
-            let first = if is_free { state.session.take_waiting(share, 1) } else { Vec::new() };
-            note_returned(state, &first);
-            (first, state.session.enqueued())
-        });
-        if first.is_empty() {
-            return;
-        }
-        self.redispatch_piece(now, first, burst);
-        let backlog = member.with_state(|state| {
-            let session = &state.session;
-            (session.enqueued() == enqueued).then(|| (session.queued().0, session.spilled_through()))
-        });
-        if let Some((left, spilled_through)) = backlog {
-            self.redispatch_backlog(member, share, left, spilled_through);
-        }
+/// Whether a member on any node is believed to take a message at once.
+pub(super) fn has_idle(dispatcher: &Dispatcher, share: &SubscriptionFilter) -> bool {
+    dispatcher.subscriptions.best_room(share, Qos::AtLeastOnce) == Room::Now
+        || dispatcher.context.cluster.as_ref().is_some_and(|cluster| {
+            cluster.shared().has_idle(&cluster.routing().remote_group(&Arc::new(share.clone())))
+        })
+}
+
+fn share_backlog(
+    dispatcher: &Dispatcher,
+    now: Instant,
+    member: &Arc<Client>,
+    share: &SubscriptionFilter,
+    burst: &mut Burst,
+) {
+    // Another copy of the session may have the same messages, and only a merge removes such duplicates.
+    let awaits_merge = dispatcher.clients.holds().awaits_tail(member.id())
+        || dispatcher.deferred.lock().contains_key(member.id());
+    if awaits_merge || dispatcher.is_redispatching(member, share) {
+        return;
+    }
+    // One message goes first. If it comes back, the idle member cannot take these messages, and the queue keeps its
+    // order.
+    let (first, enqueued) = member.with_state(|state| {
+        let is_free = state.rare.moving.is_none() && !state.is_reserved;
+        let first = if is_free { state.session.take_waiting(share, 1) } else { Vec::new() };
+        note_returned(state, &first);
+        (first, state.session.enqueued())
+    });
+    if first.is_empty() {
+        return;
+    }
+    dispatcher.redispatch_piece(now, first, burst);
+    let backlog = member.with_state(|state| {
+        let session = &state.session;
+        (session.enqueued() == enqueued).then(|| (session.queued().0, session.spilled_through()))
+    });
+    if let Some((left, spilled_through)) = backlog {
+        dispatcher.redispatch_backlog(member, share, left, spilled_through);
     }
 }

@@ -7,6 +7,7 @@ use std::time::Instant;
 use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::metrics::Departure;
 
+use super::backlog;
 use super::{Dispatcher, RETURNED_AT_ONCE, note_returned, shares};
 use crate::clients::{Burst, Client, ReadSlot};
 
@@ -76,7 +77,7 @@ impl Dispatcher {
     /// now.
     pub(crate) fn continue_redispatch(&self, now: Instant, burst: &mut Burst) -> bool {
         self.release_deferred(now, burst);
-        self.share_backlogs(now, burst);
+        backlog::share_backlogs(self, now, burst);
         let under_way = std::mem::take(&mut *self.redispatches.lock());
         let mut has_more = false;
         for mut redispatch in under_way {
@@ -104,7 +105,8 @@ impl Dispatcher {
             self.has_connected(share) || !is_member && self.has_members(share)
         });
         // A backlog on the disk can be long, so it is read only for as long as somebody waits for it.
-        let may_read = backlog_through.is_none() || share.as_ref().is_some_and(|share| self.has_idle(share));
+        let may_read =
+            backlog_through.is_none() || share.as_ref().is_some_and(|share| backlog::has_idle(self, share));
         let (messages, goes_on) = client.with_state(|state| {
             // A member that has reconnected or is moving keeps its messages.
             let is_given = state.is_redispatching

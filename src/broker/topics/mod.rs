@@ -109,6 +109,13 @@ impl TopicRules {
         self.has_client_topics || self.opened_levels.load().iter().any(|level| Some(level.as_str()) == first)
     }
 
+    /// Whether this is a Sparkplug birth certificate, which only the server may write. A bridge opens the first level of its
+    /// targets to clients too, so that would otherwise let any client forge one.
+    #[inline]
+    pub(super) fn is_certificate(&self, topic: TopicRef<'_>) -> bool {
+        topic.is_dollar() && !self.has_client_topics && topic.as_str().starts_with("$sparkplug/certificates/")
+    }
+
     pub(super) fn open_levels(&self, levels: Vec<String>) {
         self.opened_levels.store(Arc::new(levels));
     }

@@ -136,6 +136,7 @@ impl Outlived {
     /// Schedules the close of the connection with this epoch, which another node has declared over.
     pub(crate) fn on_reported(&self, now: Instant, client: &ClientId, epoch: Stamp) {
         let Some(client) = self.clients.find(client) else { return };
+        let is_frozen = self.context.is_frozen();
         let generation = client.with_state(|state| {
             let is_meant = state.epoch == epoch && state.is_connected();
             // A fenced node has closed the socket already, and would publish the Will again when it thaws.
@@ -143,6 +144,8 @@ impl Outlived {
                 state.session.disarm_will();
                 state.on_other_head();
             }
+            // What has waited in the socket during a pause would follow the Will.
+            state.is_waiting |= is_meant && is_frozen;
             is_meant.then_some(state.generation)
         });
         if let Some(generation) = generation {

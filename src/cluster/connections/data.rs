@@ -27,6 +27,9 @@ use crate::link::handshake::{Hello, StreamKind};
 use crate::link::stream::{Reader, Writer};
 use crate::link::{Link, LinkError};
 
+/// The pause between two checks of [`Feature::holds_back_data`](crate::feature::Feature::holds_back_data).
+const HOLD_PAUSE: Duration = Duration::from_millis(5);
+
 const OPENING_BYTES: usize = 16;
 /// Interval at which a node with a full disk checks whether the peer can resend the refused messages.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(500);
@@ -133,6 +136,11 @@ pub(super) async fn run_accepted(
 ) -> LinkError {
     let Some((numbering, first)) = parse_opening(opening) else { return LinkError::Misplaced("opening") };
     let Some(inbound) = connections.context.inbound() else { return LinkError::Silent };
+    // The limit keeps the link's timeout from ending the connection, if only the opposite direction is broken.
+    let deadline = now() + connections.context.settings.dead_after / 2;
+    while now() < deadline && connections.features.iter().any(|feature| feature.holds_back_data(link)) {
+        tokio::time::sleep(HOLD_PAUSE).await;
+    }
     let mut received = link.take_received(numbering).await;
     // Frames before `first` were already received here or dropped by the sender.
     link.set_taken(numbering, received.through.max(first - 1));

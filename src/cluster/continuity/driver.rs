@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::message::Qos;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 
 use super::frame::{Connect, ContinuityFrame, FEATURE_CONTINUITY, KINDS};
-use super::{Continuity, Outage, PeerView, Written};
+use super::publish_time::{self, PublishSpan};
+use super::{Closing, Continuity, Outage, PeerView, Written};
 use crate::context::Context;
 use crate::feature::{ControlWriter, Feature};
 use crate::frame::{ControlFrame, Kinds};
@@ -57,15 +58,15 @@ impl ContinuityDriver {
         })
     }
 
-    /// Notes a client's publish. Returns its time, for the comparison with [`Gap::publishers_since`].
+    /// Notes a client's publish. Returns its time, for the comparison with [`Gap::publishers`].
     #[inline]
-    pub fn note_publish(&self, qos: Qos) -> u32 {
+    pub fn note_publish(&self, qos: Qos) -> u16 {
         let second = self.second.load(Ordering::Relaxed);
         // Reading first keeps the cache line shared between the threads.
         if qos == Qos::AtMostOnce && self.last_qos0_second.load(Ordering::Relaxed) != second {
             self.last_qos0_second.store(second, Ordering::Relaxed);
         }
-        second
+        publish_time::shorten(second)
     }
 
     /// Notes a client's new connection, for the peers that are silent now.
@@ -149,12 +150,10 @@ impl ContinuityDriver {
                 self.begin_outage(view.id, true);
             }
         }
-        let has_qos0_since =
-            |since| self.publishes_from(since) <= self.last_qos0_second.load(Ordering::Relaxed);
         let fresh = self.context.stamp();
         let has_report = {
             let mut continuity = self.continuity.lock();
-            let has_report = continuity.on_tick(now, fresh, &views, has_qos0_since);
+            let has_report = continuity.on_tick(now, fresh, &views, |since| self.has_qos0_since(since));
             self.logs_connects.store(continuity.logs_connects(), Ordering::Relaxed);
             has_report
         };
@@ -173,15 +172,23 @@ impl ContinuityDriver {
             host.end_expired(now, &client, epoch);
         }
         let Some(closing) = self.continuity.lock().take_closing(now, is_converging) else { return };
+        host.close_after_gap(now, self.gap(now, closing));
+    }
+
+    fn gap(&self, now: Instant, closing: Closing) -> Gap {
         let closes_subscribers = !seeded_bugs::has(Bug::GapUnreported);
         let publishers_since = closing.publishers_since.filter(|_| !seeded_bugs::has(Bug::PublisherKept));
-        let gap = Gap {
+        Gap {
             before: closing.before,
             volatile_subscribers: closing.volatile_subscribers && closes_subscribers,
             persistent_subscribers: closing.persistent_subscribers && closes_subscribers,
-            publishers_since: publishers_since.map(|since| self.publishes_from(since)),
-        };
-        host.close_after_gap(now, gap);
+            publishers: publishers_since
+                .map(|since| PublishSpan { first: self.publishes_from(since), last: self.second_of(now) }),
+        }
+    }
+
+    fn has_qos0_since(&self, since: Instant) -> bool {
+        self.publishes_from(since) <= self.last_qos0_second.load(Ordering::Relaxed)
     }
 
     fn views(&self, now: Instant, peers: &Peers) -> Vec<PeerView> {
@@ -225,19 +232,38 @@ impl Feature for ContinuityDriver {
     fn on_control(&self, link: &Link, from: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
         let frame = ContinuityFrame::decode(kind, body)?;
         self.context.ticker.on_activity();
-        let fresh = self.context.stamp();
-        let connect = self.continuity.lock().on_frame(now(), fresh, (link.peer, from.incarnation), frame);
-        let Some(Connect { client, epoch, by }) = connect else {
-            link.wake_control();
-            return Ok(());
+        let (now, fresh) = (now(), self.context.stamp());
+        let is_request = matches!(frame, ContinuityFrame::ConnectsRequest { .. });
+        let (connect, before, after) = {
+            let mut continuity = self.continuity.lock();
+            let before = continuity.closing();
+            let connect = continuity.on_frame(now, fresh, (link.peer, from.incarnation), frame);
+            let after = continuity.closing();
+            if is_request {
+                // The report then precedes the response, for which the peer holds back this node's messages.
+                continuity.end_outage(now, fresh, link.peer, |since| self.has_qos0_since(since));
+            }
+            (connect, before, after)
         };
+        link.wake_control();
+        let Some(host) = self.host() else { return Ok(()) };
+        if let Some(closing) = after.filter(|_| after != before) {
+            host.stop_deliveries(self.gap(now, closing));
+        }
         // A serving node has read its sockets already, and the takeover finds the duplicate session.
-        if let Some(host) = self.host().filter(|_| self.context.is_frozen())
+        if let Some(Connect { client, epoch, by }) = connect.filter(|_| self.context.is_frozen())
             && self.context.observe(link.peer, epoch)
         {
-            host.close_moved(now(), &client, epoch, &by);
+            host.close_moved(now, &client, epoch, &by);
         }
         Ok(())
+    }
+
+    /// After a pause, a peer's next message may follow a gap. It waits until the peer has said so.
+    fn holds_back_data(&self, link: &Link) -> bool {
+        self.context.is_frozen()
+            && link.may_have(FEATURE_CONTINUITY)
+            && (self.context.pauses.is_overdue() || !self.continuity.lock().has_connects_of(link.peer))
     }
 
     fn control_writer<'a>(&'a self, link: &'a Link, peer: &Hello) -> Option<Box<dyn ControlWriter + 'a>> {

@@ -12,6 +12,7 @@
 mod connects;
 pub(crate) mod driver;
 pub(crate) mod frame;
+pub(crate) mod publish_time;
 #[cfg(test)]
 mod tests;
 
@@ -162,26 +163,38 @@ impl Continuity {
                 record.connects_from = None;
                 record.expired = Vec::new();
             }
-            let Some(outage) = record.outage.take() else { continue };
-            record.responds_since = Some(now);
-            if outage.is_minority {
-                let since = &mut closing(&mut self.closing, now, fresh).publishers_since;
-                *since = Some(since.map_or(outage.since, |since| since.min(outage.since)));
-            } else {
-                // The new report replaces an earlier one, which may not have arrived.
-                let includes_persistent = outage.includes_persistent
-                    || has_qos0_since(outage.since)
-                    || record.report.is_some_and(|(_, includes_persistent)| includes_persistent);
-                self.last_number += 1;
-                record.report = Some((self.last_number, includes_persistent));
-                has_report = true;
-            }
+            has_report |= self.end_outage(now, fresh, peer.id, &has_qos0_since);
         }
         self.forget_unlisted(peers);
         if !self.logs_connects() {
             self.connects.clear();
         }
         has_report
+    }
+
+    /// Ends the outage of a peer that is heard again, if it has one. Returns true if there is a new report for it.
+    pub(crate) fn end_outage(
+        &mut self,
+        now: Instant,
+        fresh: Stamp,
+        peer: NodeId,
+        has_qos0_since: impl Fn(Instant) -> bool,
+    ) -> bool {
+        let Some(record) = self.peers.get_mut(&peer) else { return false };
+        let Some(outage) = record.outage.take() else { return false };
+        record.responds_since = Some(now);
+        if outage.is_minority {
+            let since = &mut closing(&mut self.closing, now, fresh).publishers_since;
+            *since = Some(since.map_or(outage.since, |since| since.min(outage.since)));
+            return false;
+        }
+        // The new report replaces an earlier one, which may not have arrived.
+        let includes_persistent = outage.includes_persistent
+            || has_qos0_since(outage.since)
+            || record.report.is_some_and(|(_, includes_persistent)| includes_persistent);
+        self.last_number += 1;
+        record.report = Some((self.last_number, includes_persistent));
+        true
     }
 
     /// A peer that was removed after a long absence can still return with the same incarnation, so its outage stays.
@@ -292,6 +305,11 @@ impl Continuity {
             }
         }
         frames
+    }
+
+    /// The connections that will be closed.
+    pub(crate) fn closing(&self) -> Option<Closing> {
+        self.closing
     }
 
     /// Takes the connections that must close. After a heal the peers return one by one, and each may add a cause. So they

@@ -16,6 +16,7 @@ use super::frame::{
     FEATURE_HANDOVER, FEATURE_PRESENCE, HAND_OVER, Handover, KINDS, PRESENCE_KINDS, PublishVote,
     ReplicaFrame, WillFrame,
 };
+use super::held::handover;
 use super::{Action, Purpose, WillOutcome, WillReplica, Wills};
 use crate::context::Context;
 use crate::feature::Feature;
@@ -187,10 +188,10 @@ impl WillDriver {
         let is_own = claimant == self.context.me();
         let is_understood =
             || is_own || self.context.links.get(claimant).is_some_and(|link| link.has(FEATURE_HANDOVER));
-        let is_held = self.wills.lock().holds(client);
+        let is_held = handover::has_will_of(&mut self.wills.lock(), client);
         let mut handovers = Vec::new();
         if is_held && is_understood() && !seeded_bugs::has(Bug::WillCancelled) {
-            handovers = self.wills.lock().hand_over(now(), client, epoch, claimant, mountpoint);
+            handovers = handover::give(&mut self.wills.lock(), now(), client, epoch, claimant, mountpoint);
         }
         self.on_claim(client, epoch, claimant, mountpoint);
         for handover in handovers {
@@ -211,7 +212,7 @@ impl WillDriver {
             let is_owner_gone = self.membership.with_peers(|peers| {
                 peers.get(handover.owner).is_none_or(|owner| owner.state() == PeerState::Down)
             });
-            self.drive(|wills, out| wills.on_handover(now(), handover, is_owner_gone, out));
+            self.drive(|wills, out| handover::receive(wills, now(), handover, is_owner_gone, out));
         }
     }
 
@@ -219,7 +220,7 @@ impl WillDriver {
     /// right before the client is accepted.
     #[doc(hidden)]
     pub fn before_connect(&self, client: &ClientId, mountpoint: Option<&Mountpoint>) {
-        if !self.wills.lock().holds(client) || seeded_bugs::has(Bug::WillCancelled) {
+        if !handover::has_will_of(&mut self.wills.lock(), client) || seeded_bugs::has(Bug::WillCancelled) {
             return;
         }
         let now = now();
@@ -232,7 +233,14 @@ impl WillDriver {
             peers.iter().filter(is_out_of_reach).map(|(id, _)| id).collect()
         });
         self.drive(|wills, out| {
-            wills.before_connect(now, client, mountpoint, |owner| out_of_reach.contains(&owner), out)
+            handover::before_connect(
+                wills,
+                now,
+                client,
+                mountpoint,
+                |owner| out_of_reach.contains(&owner),
+                out,
+            )
         });
     }
 
@@ -284,7 +292,7 @@ impl WillDriver {
             // An earlier sign may have been sent before the owner got the claim.
             let is_heard_since =
                 |owner, at| signs.get(&owner).is_some_and(|sign| at + self.claim_wait() <= *sign);
-            self.wills.lock().review_handed_over(is_heard_since);
+            handover::review(&mut self.wills.lock(), is_heard_since);
         }
         let is_idle = self.wills.lock().is_idle();
         if !is_idle && !self.context.is_fenced() {

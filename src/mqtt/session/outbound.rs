@@ -204,9 +204,9 @@ impl Outbound {
             return self.park(now, copies, delivery, window, settings, out);
         }
         if qos == Qos::AtMostOnce {
-            return match self.qos0_queue_max(window.is_some(), settings, out) {
+            return match qos0_queue::limits(self, window.is_some(), settings, out) {
                 Some(max) if delivery.share.is_none() => {
-                    self.enqueue_qos0(copies, delivery, &max, settings, out)
+                    qos0_queue::enqueue(self, copies, delivery, &max, settings, out)
                 }
                 _ => self.deliver_at_most_once(now, copies, delivery, window, settings, out),
             };
@@ -433,7 +433,7 @@ impl Outbound {
     /// Sends a queued or retained message for the first time.
     fn start(&mut self, now: Instant, window: &Window, mut pending: Pending, out: &mut Outbox) {
         if pending.message.qos() == Qos::AtMostOnce {
-            return self.start_qos0(now, window, pending, out);
+            return qos0_queue::send(self, now, window, pending, out);
         }
         let id = self.next_id();
         let step = pending.send(now, window, Some(id), false, &mut self.aliases, out);

@@ -146,7 +146,10 @@ const ROWS: &[Folder] = &[
     folder("feature", &[]),
     folder("intake", &["forwarding"]),
     folder("context", &["standby", "takeover", "forwarding", "node_names", "pause", "ticker"]),
-    folder("inbound", &["standby", "takeover", "membership", "retained", "shared", "bans", "forwarding"]),
+    folder(
+        "inbound",
+        &["continuity", "standby", "takeover", "membership", "retained", "shared", "bans", "forwarding"],
+    ),
     folder("link", &["takeover", "forwarding", "routing"]),
     // The features' state machines, queues and frames.
     folder("admin::remote_query", &[]),

@@ -73,3 +73,36 @@ fn a_retained_message_that_one_session_has_taken_stays_whole_for_the_next() {
     let mut disk_node = DiskNode::start(memory);
     assert_eq!(disk_node.connect("b").consume(), ["q/retained:retained"]);
 }
+
+/// Records for each commit whether it is synced.
+struct Syncs(Memory, Arc<parking_lot::Mutex<Vec<bool>>>);
+
+impl Engine for Syncs {
+    fn scan(&mut self, prefix: &[u8], show: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), EngineError> {
+        self.0.scan(prefix, show)
+    }
+
+    fn commit(&mut self, batch: &Batch, sync: bool) -> Result<(), EngineError> {
+        self.1.lock().push(sync);
+        self.0.commit(batch, sync)
+    }
+}
+
+#[test]
+fn a_retained_message_at_qos_0_is_written_at_once_and_synced_within_five_seconds() {
+    let syncs = Arc::default();
+    let mut disk_node = DiskNode::start(Syncs(Memory::default(), Arc::clone(&syncs)));
+    let sensor = disk_node.node.client("sensor");
+    let mut commits_after = |qos: Option<Qos>| {
+        syncs.lock().clear();
+        qos.inspect(|qos| publish(&sensor, 1, "retained", *qos, false));
+        disk_node.writer.write();
+        syncs.lock().clone()
+    };
+    commits_after(None);
+    assert_eq!(commits_after(Some(Qos::AtLeastOnce)), [true]);
+    assert_eq!(commits_after(Some(Qos::AtMostOnce)), [false]);
+    std::thread::sleep(Duration::from_secs(5));
+    assert_eq!(commits_after(None), [true]);
+    assert!(commits_after(None).is_empty());
+}

@@ -476,6 +476,18 @@ impl StandbyDriver {
         }
     }
 
+    pub(crate) fn remember_peers(&self) {
+        remembered::remember_peers(self);
+    }
+
+    /// The members from earlier runs of this node that have not been heard of in this run. They may be down, or on the
+    /// other side of a partition.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unmet_members(&self) -> Vec<NodeId> {
+        self.records.unmet_members()
+    }
+
     /// The copies of this node's sessions.
     #[must_use]
     pub fn status(&self) -> CopiesStatus {

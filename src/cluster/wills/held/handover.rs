@@ -27,128 +27,125 @@ impl Held {
     }
 }
 
-impl Wills {
-    /// Gives up the client's Wills for the node that claims it under this epoch. A restarted owner gets none, because it
-    /// has them on its disk.
-    pub(in crate::wills) fn hand_over(
-        &mut self,
-        now: Instant,
-        client: &ClientId,
-        epoch: Stamp,
-        claimant: NodeId,
-        mountpoint: Option<&Mountpoint>,
-    ) -> Vec<Handover> {
-        let mut handovers = Vec::new();
-        for (&(_, owner), held) in of_client(&mut self.held, client) {
-            let is_older = held.epoch < epoch || held.due.is_some();
-            if owner != claimant && is_older && held.is_due_at_connect(now, mountpoint) {
-                held.is_back = true;
-                held.asked = None;
-                held.handed_to = Some(claimant);
-                handovers.push(Handover {
-                    owner,
-                    client: client.clone(),
-                    epoch: held.epoch,
-                    holders: held.holders.clone(),
-                    is_orphan: held.is_orphan || held.is_raced,
-                    bytes: held.bytes.clone(),
-                });
-            }
-        }
-        handovers
-    }
-
-    /// Takes a Will for a client that this node claims.
-    pub(in crate::wills) fn on_handover(
-        &mut self,
-        now: Instant,
-        handover: Handover,
-        is_owner_gone: bool,
-        out: &mut Vec<Action>,
-    ) {
-        let Handover { owner, client, epoch, holders, is_orphan, bytes } = handover;
-        if bytes.is_empty() {
-            let key = (client, owner);
-            if self.held.get(&key).is_some_and(|held| held.is_handed_over && held.epoch == epoch) {
-                self.on_revoked(key);
-            }
-            return;
-        }
-        let spent = self.spent.get(&(owner, client.clone()));
-        let is_published =
-            spent.is_some_and(|spent| epoch <= spent.epoch && spent.is_sure && spent.by.is_some());
-        let key = (client, owner);
-        if is_published || self.held.get(&key).is_some_and(|own| epoch < own.epoch) {
-            return;
-        }
-        let own = self.drop_held(&key);
-        let mut held = Held::new(
-            now,
-            epoch,
-            own.as_ref().map_or(0, |own| own.number),
-            holders,
-            Duration::ZERO,
-            false,
-            bytes,
-        );
-        held.is_handed_over = true;
-        held.is_orphan = is_orphan || own.is_some_and(|own| own.is_orphan && own.epoch == epoch);
-        held.due = (is_owner_gone || held.is_orphan).then_some(now);
-        let bytes = cost(&key.0, &held);
-        if self.bytes_max < self.held_bytes + bytes {
-            return out.push(Action::Count(WillOutcome::Refused));
-        }
-        self.has_due |= held.due.is_some();
-        self.held_bytes += bytes;
-        self.handed_over.insert(key.clone(), now);
-        self.held.insert(key, held);
-    }
-
-    /// Passes the owner's revocation on to the node that has got the Will, which may be no holder.
-    pub(super) fn retract(&mut self, (client, owner): &(ClientId, NodeId), held: &Held) {
-        if let Some(claimant) = held.handed_to.filter(|_| !held.is_orphan && !held.is_raced) {
-            let retraction = Handover {
-                owner: *owner,
+/// Gives up the client's Wills for the node that claims it under this epoch. A restarted owner gets none, because it
+/// has them on its disk.
+pub(in crate::wills) fn give(
+    wills: &mut Wills,
+    now: Instant,
+    client: &ClientId,
+    epoch: Stamp,
+    claimant: NodeId,
+    mountpoint: Option<&Mountpoint>,
+) -> Vec<Handover> {
+    let mut handovers = Vec::new();
+    for (&(_, owner), held) in of_client(&mut wills.held, client) {
+        let is_older = held.epoch < epoch || held.due.is_some();
+        if owner != claimant && is_older && held.is_due_at_connect(now, mountpoint) {
+            held.is_back = true;
+            held.asked = None;
+            held.handed_to = Some(claimant);
+            handovers.push(Handover {
+                owner,
                 client: client.clone(),
                 epoch: held.epoch,
-                holders: Vec::new(),
-                is_orphan: false,
-                bytes: Vec::new(),
-            };
-            self.retractions.push((claimant, retraction));
+                holders: held.holders.clone(),
+                is_orphan: held.is_orphan || held.is_raced,
+                bytes: held.bytes.clone(),
+            });
         }
     }
+    handovers
+}
 
-    /// Whether any Will of the client is held here.
-    pub(in crate::wills) fn holds(&mut self, client: &ClientId) -> bool {
-        of_client(&mut self.held, client).next().is_some()
+/// Takes a Will for a client that this node claims.
+pub(in crate::wills) fn receive(
+    wills: &mut Wills,
+    now: Instant,
+    handover: Handover,
+    is_owner_gone: bool,
+    out: &mut Vec<Action>,
+) {
+    let Handover { owner, client, epoch, holders, is_orphan, bytes } = handover;
+    if bytes.is_empty() {
+        let key = (client, owner);
+        if wills.held.get(&key).is_some_and(|held| held.is_handed_over && held.epoch == epoch) {
+            wills.on_revoked(key);
+        }
+        return;
     }
-
-    /// Publishes the Wills of a client that is about to be accepted here, if their owners are out of reach.
-    pub(in crate::wills) fn before_connect(
-        &mut self,
-        now: Instant,
-        client: &ClientId,
-        mountpoint: Option<&Mountpoint>,
-        is_out_of_reach: impl Fn(NodeId) -> bool,
-        out: &mut Vec<Action>,
-    ) {
-        let due: Vec<(ClientId, NodeId)> = of_client(&mut self.held, client)
-            .filter(|((_, owner), held)| held.is_orphan || held.is_raced || is_out_of_reach(*owner))
-            .filter(|(_, held)| held.is_due_at_connect(now, mountpoint))
-            .map(|(key, _)| key.clone())
-            .collect();
-        due.iter().for_each(|key| self.publish_will(key, out));
+    let spent = wills.spent.get(&(owner, client.clone()));
+    let is_published = spent.is_some_and(|spent| epoch <= spent.epoch && spent.is_sure && spent.by.is_some());
+    let key = (client, owner);
+    if is_published || wills.held.get(&key).is_some_and(|own| epoch < own.epoch) {
+        return;
     }
+    let own = wills.drop_held(&key);
+    let mut held = Held::new(
+        now,
+        epoch,
+        own.as_ref().map_or(0, |own| own.number),
+        holders,
+        Duration::ZERO,
+        false,
+        bytes,
+    );
+    held.is_handed_over = true;
+    held.is_orphan = is_orphan || own.is_some_and(|own| own.is_orphan && own.epoch == epoch);
+    held.due = (is_owner_gone || held.is_orphan).then_some(now);
+    let bytes = cost(&key.0, &held);
+    if wills.bytes_max < wills.held_bytes + bytes {
+        return out.push(Action::Count(WillOutcome::Refused));
+    }
+    wills.has_due |= held.due.is_some();
+    wills.held_bytes += bytes;
+    wills.handed_over.insert(key.clone(), now);
+    wills.held.insert(key, held);
+}
 
-    /// Drops the Wills that were handed over to this node if their owners have been heard since. Those have got the claim.
-    pub(in crate::wills) fn review_handed_over(&mut self, is_heard_since: impl Fn(NodeId, Instant) -> bool) {
-        for (key, at) in std::mem::take(&mut self.handed_over) {
-            match self.held.get(&key).filter(|held| held.is_handed_over) {
-                Some(held) if !held.is_orphan && is_heard_since(key.1, at) => _ = self.drop_held(&key),
-                Some(_) => _ = self.handed_over.insert(key, at),
-                None => {}
-            }
+/// Passes the owner's revocation on to the node that has got the Will, which may be no holder.
+pub(super) fn retract(wills: &mut Wills, (client, owner): &(ClientId, NodeId), held: &Held) {
+    if let Some(claimant) = held.handed_to.filter(|_| !held.is_orphan && !held.is_raced) {
+        let retraction = Handover {
+            owner: *owner,
+            client: client.clone(),
+            epoch: held.epoch,
+            holders: Vec::new(),
+            is_orphan: false,
+            bytes: Vec::new(),
+        };
+        wills.retractions.push((claimant, retraction));
+    }
+}
+
+/// Whether any Will of the client is held here.
+pub(in crate::wills) fn has_will_of(wills: &mut Wills, client: &ClientId) -> bool {
+    of_client(&mut wills.held, client).next().is_some()
+}
+
+/// Publishes the Wills of a client that is about to be accepted here, if their owners are out of reach.
+pub(in crate::wills) fn before_connect(
+    wills: &mut Wills,
+    now: Instant,
+    client: &ClientId,
+    mountpoint: Option<&Mountpoint>,
+    is_out_of_reach: impl Fn(NodeId) -> bool,
+    out: &mut Vec<Action>,
+) {
+    let due: Vec<(ClientId, NodeId)> = of_client(&mut wills.held, client)
+        .filter(|((_, owner), held)| held.is_orphan || held.is_raced || is_out_of_reach(*owner))
+        .filter(|(_, held)| held.is_due_at_connect(now, mountpoint))
+        .map(|(key, _)| key.clone())
+        .collect();
+    due.iter().for_each(|key| wills.publish_will(key, out));
+}
+
+/// Drops the Wills that were handed over to this node if their owners have been heard since. Those have got the claim.
+pub(in crate::wills) fn review(wills: &mut Wills, is_heard_since: impl Fn(NodeId, Instant) -> bool) {
+    for (key, at) in std::mem::take(&mut wills.handed_over) {
+        match wills.held.get(&key).filter(|held| held.is_handed_over) {
+            Some(held) if !held.is_orphan && is_heard_since(key.1, at) => _ = wills.drop_held(&key),
+            Some(_) => _ = wills.handed_over.insert(key, at),
+            None => {}
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The holder's side of Will replication: stores other nodes' Wills and votes on who publishes them.
 
-mod handover;
+pub(super) mod handover;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -161,7 +161,7 @@ impl Wills {
             return;
         }
         let Some(held) = self.drop_held(&key) else { return };
-        self.retract(&key, &held);
+        handover::retract(self, &key, &held);
         if held.is_awaited {
             // The waiting holder may ask again before it receives the revocation.
             let (client, owner) = key;

@@ -43,7 +43,7 @@ impl Outbound {
         out: &Outbox,
     ) -> Outlook {
         if qos == Qos::AtMostOnce
-            && let Some(max) = self.qos0_queue_max(window.is_some(), settings, out)
+            && let Some(max) = super::qos0_queue::limits(self, window.is_some(), settings, out)
         {
             let wait = if window.is_some() { Wait::Behind } else { Wait::Away };
             return self.outlook_of_queue(bytes, ahead, wait, false, &max);

@@ -12,73 +12,70 @@ use crate::session::copies::Copies;
 use crate::session::outbox::Outbox;
 use crate::session::settings::Settings;
 
-impl Outbound {
-    /// The limits within which a QoS 0 copy joins the queue; `None` if it does not go through the queue.
-    ///
-    /// While the client is offline, half of the queue is kept for the messages that were acknowledged to their publishers.
-    pub(super) fn qos0_queue_max(
-        &self,
-        is_connected: bool,
-        settings: &Settings,
-        out: &Outbox,
-    ) -> Option<QueueMax> {
-        if !settings.queue_qos0 || is_connected && !self.has_offline_backlog {
-            return None;
-        }
-        let QueueMax { len, bytes } = self.queue_max(settings, out);
-        let (len, bytes) = (len.min(settings.queue_len_max), bytes.min(settings.queue_bytes_max));
-        let part = if is_connected { 1 } else { 2 };
-        Some(QueueMax { len: len.div_ceil(part), bytes: bytes / part })
+/// The limits within which a QoS 0 copy joins the queue; `None` if it does not go through the queue.
+///
+/// While the client is offline, half of the queue is kept for the messages that were acknowledged to their publishers.
+pub(super) fn limits(
+    outbound: &Outbound,
+    is_connected: bool,
+    settings: &Settings,
+    out: &Outbox,
+) -> Option<QueueMax> {
+    if !settings.queue_qos0 || is_connected && !outbound.has_offline_backlog {
+        return None;
     }
+    let QueueMax { len, bytes } = outbound.queue_max(settings, out);
+    let (len, bytes) = (len.min(settings.queue_len_max), bytes.min(settings.queue_bytes_max));
+    let part = if is_connected { 1 } else { 2 };
+    Some(QueueMax { len: len.div_ceil(part), bytes: bytes / part })
+}
 
-    /// Queues a QoS 0 copy. It never displaces another message.
-    #[cold]
-    pub(super) fn enqueue_qos0(
-        &mut self,
-        copies: &mut Copies<'_>,
-        delivery: &Delivery<'_>,
-        max: &QueueMax,
-        settings: &Settings,
-        out: &mut Outbox,
-    ) {
-        let mut message = copies.message_for_queue(settings.queue_expiry);
-        let bytes = queued_bytes(&message, delivery.subscription_ids);
-        if !self.queue_takes(bytes, max) {
-            out.tally.expired += self.drop_expired(copies.now()) as u32;
-        }
-        if !self.queue_takes(bytes, max) {
-            out.tally.queue_full += 1;
-            return self.note_new(copies, Qos::AtMostOnce, Step::QueueFull);
-        }
-        if message.qos() != Qos::AtMostOnce {
-            message = Publication { qos: Qos::AtMostOnce, ..message.publication() }.to_message();
-        }
-        self.enqueued += 1;
-        self.note_new(copies, Qos::AtMostOnce, Step::Queued);
-        let name = self.name(copies.id());
-        let mut pending =
-            Pending::new(message, Qos::AtLeastOnce, &Delivery { receipt: None, ..*delivery }, name);
-        self.keep(&mut pending, None);
-        self.push_back(pending);
+/// Queues a QoS 0 copy. It never displaces another message.
+#[cold]
+pub(super) fn enqueue(
+    outbound: &mut Outbound,
+    copies: &mut Copies<'_>,
+    delivery: &Delivery<'_>,
+    max: &QueueMax,
+    settings: &Settings,
+    out: &mut Outbox,
+) {
+    let mut message = copies.message_for_queue(settings.queue_expiry);
+    let bytes = queued_bytes(&message, delivery.subscription_ids);
+    if !outbound.queue_takes(bytes, max) {
+        out.tally.expired += outbound.drop_expired(copies.now()) as u32;
     }
+    if !outbound.queue_takes(bytes, max) {
+        out.tally.queue_full += 1;
+        return outbound.note_new(copies, Qos::AtMostOnce, Step::QueueFull);
+    }
+    if message.qos() != Qos::AtMostOnce {
+        message = Publication { qos: Qos::AtMostOnce, ..message.publication() }.to_message();
+    }
+    outbound.enqueued += 1;
+    outbound.note_new(copies, Qos::AtMostOnce, Step::Queued);
+    let name = outbound.name(copies.id());
+    let mut pending = Pending::new(message, Qos::AtLeastOnce, &Delivery { receipt: None, ..*delivery }, name);
+    outbound.keep(&mut pending, None);
+    outbound.push_back(pending);
+}
 
-    /// Sends a queued QoS 0 message, and forgets it.
-    #[cold]
-    pub(super) fn start_qos0(
-        &mut self,
-        now: Instant,
-        window: &Window,
-        mut pending: Pending,
-        out: &mut Outbox,
-    ) {
-        pending.qos = Qos::AtMostOnce;
-        let step = pending.send(now, window, None, false, &mut self.aliases, out);
-        self.note(&pending, step);
-        // A merge with another copy of the session must not bring it back.
-        self.history.note(pending.name);
-        self.forget(&pending);
-        let is_sent = u32::from(!step.is_drop());
-        out.tally.delivered += is_sent;
-        out.traffic.done += is_sent;
-    }
+/// Sends a queued QoS 0 message, and forgets it.
+#[cold]
+pub(super) fn send(
+    outbound: &mut Outbound,
+    now: Instant,
+    window: &Window,
+    mut pending: Pending,
+    out: &mut Outbox,
+) {
+    pending.qos = Qos::AtMostOnce;
+    let step = pending.send(now, window, None, false, &mut outbound.aliases, out);
+    outbound.note(&pending, step);
+    // A merge with another copy of the session must not bring it back.
+    outbound.history.note(pending.name);
+    outbound.forget(&pending);
+    let is_sent = u32::from(!step.is_drop());
+    out.tally.delivered += is_sent;
+    out.traffic.done += is_sent;
 }

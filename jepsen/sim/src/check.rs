@@ -11,7 +11,8 @@ use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::topic::{TopicFilter, TopicRef};
 use flockmq_runtime::metrics::ReasonLabel;
 
-use crate::history::{Forgetting, History, Life, Message, NodeAt, Subscription};
+use crate::device::is_retained;
+use crate::history::{Delivery, Forgetting, History, Life, Message, NodeAt, Subscription};
 use crate::host::Slot;
 use crate::roamer::Roamers;
 
@@ -156,12 +157,16 @@ fn once_and_in_order(history: &History) -> Result<(), String> {
         if message.connection.is_some_and(|it| history.connections[it].will == delivery.message) {
             continue; // Other nodes may have published it, too, for one that seemed dead: see `devices::wills`.
         }
-        if !is_first {
-            return Err(format!("{delivery:?} came twice: {message:?}"));
-        }
         let (to, from) = ((delivery.life, delivery.client), (message.life, message.client));
         // A message at QoS 0 may overtake those that wait for the client's acknowledgements [MQTT5-4.6.0-6].
         let stream = (to.0, to.1, from.0, from.1, message.topic.as_str(), delivery.qos as u8);
+        let is_old = !is_first || last.get(&stream).is_some_and(|before| delivery.message <= *before);
+        if is_old && may_be_correction(history, delivery) {
+            continue;
+        }
+        if !is_first {
+            return Err(format!("{delivery:?} came twice: {message:?}"));
+        }
         if let Some(before) = last.insert(stream, delivery.message)
             && delivery.message <= before
         {
@@ -170,6 +175,15 @@ fn once_and_in_order(history: &History) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Whether a node may have sent a retained message to correct a subscriber's value after a fault. It can then come again, or
+/// after newer messages. [`calm`] allows neither.
+fn may_be_correction(history: &History, delivery: &Delivery) -> bool {
+    let message = &history.messages[delivery.message];
+    let is_retained_by_device =
+        message.connection.is_some_and(|place| is_retained(history.connections[place].device));
+    message.is_retained || is_retained_by_device
 }
 
 /// Nothing comes to a client that has not asked for it.

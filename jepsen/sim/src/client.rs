@@ -14,7 +14,7 @@ use flockmq_mqtt::codec::{
 use flockmq_mqtt::session;
 use parking_lot::Mutex;
 
-use crate::history::{Delivery, History, Life, Replay, View};
+use crate::history::{Delivery, History, Life, Replay, Subscription, View};
 use crate::line::{Line, V5, each_packet, subscribe_packet};
 
 /// The request that a pending acknowledgement belongs to.
@@ -34,6 +34,8 @@ pub struct Client {
     attached: Attached,
     last_id: u16,
     awaited: BTreeMap<u16, Awaited>,
+    /// Whether the broker has ended the connection because of a gap.
+    pub is_closed: bool,
 }
 
 impl Client {
@@ -57,7 +59,16 @@ impl Client {
         let attached = broker.connector().connect(now, &negotiated, &wire, &mut burst).unwrap();
         broker.flush(&mut burst);
         let broker = Arc::clone(broker);
-        Ok(Self { number, life, broker, line, attached, last_id: 0, awaited: BTreeMap::new() })
+        Ok(Self {
+            number,
+            life,
+            broker,
+            line,
+            attached,
+            last_id: 0,
+            awaited: BTreeMap::new(),
+            is_closed: false,
+        })
     }
 
     /// Sends SUBSCRIBE for the subscription at index `at` of the history.
@@ -154,7 +165,25 @@ impl Client {
                 }
             }
             Packet::ConnAck(_) => {}
+            Packet::Disconnect(goodbye) if goodbye.reason == ReasonCode::ImplementationSpecificError => {
+                self.on_closed(now, at, &mut history.lock());
+            }
             other => history.lock().impossible.push(format!("the broker sent {other:?}")),
+        }
+    }
+
+    /// Ends the session, and with it the subscriptions.
+    fn on_closed(&mut self, now: Instant, at: Duration, history: &mut History) {
+        self.is_closed = true;
+        self.broker.lifecycle().on_closed(now, &self.attached.client, self.attached.generation);
+        *history.closes.entry((self.life, self.number)).or_default() += 1;
+        history.mark(at, &[11, u64::from(self.number)]);
+        let is_own = |subscription: &&mut Subscription| {
+            (subscription.life, subscription.client) == (self.life, self.number)
+        };
+        for subscription in history.subscriptions.iter_mut().filter(is_own) {
+            subscription.ending.get_or_insert(at);
+            subscription.ended.get_or_insert(at);
         }
     }
 

@@ -58,6 +58,8 @@ pub struct Message {
     pub topic: String,
     /// The Quality of Service that it was published with.
     pub qos: Qos,
+    /// Whether an ordinary client has published it with RETAIN.
+    pub is_retained: bool,
     /// When it was sent.
     pub sent: Duration,
     /// Whether it was sent again, perhaps to another node.
@@ -83,6 +85,7 @@ impl Message {
             topic: topic.to_owned(),
             qos,
             sent,
+            is_retained: false,
             is_repeated: false,
             acknowledged: qos == Qos::AtMostOnce,
             view: running.view(),
@@ -255,6 +258,8 @@ pub struct History {
     pub messages: Vec<Message>,
     /// Deliveries, in order of arrival.
     pub deliveries: Vec<Delivery>,
+    /// The number of times that each ordinary client was closed for a gap.
+    pub closes: BTreeMap<(Life, u32), u32>,
     /// Incarnations that have ended.
     pub ends: BTreeMap<Life, End>,
     /// Nodes that operators had forgotten.

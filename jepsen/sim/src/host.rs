@@ -299,6 +299,8 @@ async fn attend(slot: &Arc<Slot>, running: &Running, sessions: &Arc<session::Set
         for client in clients.values_mut() {
             client.read(now, at, &|| running.view(), &slot.history);
         }
+        // The next command for a closed client connects it again.
+        clients.retain(|_, client| !client.is_closed);
         if is_leaving {
             return;
         }
@@ -414,7 +416,9 @@ fn obey(
         }
         Act::Publish { topic, qos, retain } => {
             let (place, retain) = (history.messages.len(), retain && may_retain);
-            history.messages.push(Message::new(running, number, topic, qos, at));
+            history
+                .messages
+                .push(Message { is_retained: retain, ..Message::new(running, number, topic, qos, at) });
             drop(history);
             client.publish(now, place, topic, qos, retain);
             note_takers(slot, running, place, topic, qos);

@@ -288,6 +288,8 @@ impl Roamer {
                 history.evicted.push((number, self.place, at));
             }
             Packet::Disconnect(goodbye) if goodbye.reason == ReasonCode::ServerShuttingDown => {}
+            // Its node was out of reach, and closes it for a gap.
+            Packet::Disconnect(goodbye) if goodbye.reason == ReasonCode::ImplementationSpecificError => {}
             other => history.impossible.push(format!("roamer{number} was sent {other:?}")),
         }
         None

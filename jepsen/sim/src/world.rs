@@ -28,6 +28,8 @@ use crate::wiring::MESH_PORT;
 
 /// Share of runs that end with a two-way partition long enough for all nodes to detect.
 const DIVIDED: f64 = 0.3;
+/// The time after the convergence in which the nodes close the connections that have a gap.
+const GAPS_CLOSED_WITHIN: Duration = Duration::from_millis(1_500);
 /// Share of runs that have clients that do not wait.
 const WITH_DEVICES: f64 = 0.1;
 const TICK: Duration = Duration::from_millis(1);
@@ -77,7 +79,7 @@ struct World {
     /// Clients that do not wait, in some runs.
     devices: Option<Devices>,
     /// Incarnations that have a subscriber to the devices' topics.
-    followed: BTreeSet<Life>,
+    followed: BTreeSet<(Life, u32)>,
     /// Fault injection for datagrams.
     air: Arc<Air>,
     /// Nodes that are down on purpose: crashed, leaving or not yet started.
@@ -195,6 +197,7 @@ impl World {
         }
         self.heal();
         let healed_in = self.converge("after everything had healed")?;
+        self.pass(GAPS_CLOSED_WITHIN)?;
         self.await_single()?;
         self.settle_devices()?;
         self.gather(false)?;

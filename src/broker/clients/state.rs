@@ -157,6 +157,8 @@ impl ClientState {
         (self.closing, self.is_isolated, self.is_mid_packet) = (false, false, false);
         self.is_waiting = false;
         self.touched = false;
+        // The last connection may have left the outbox closed.
+        self.look_at_room();
         self.generation
     }
 

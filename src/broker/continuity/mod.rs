@@ -70,10 +70,10 @@ impl ContinuityHost for Continuity {
         self.clients.in_bulk(|| {
             for client in self.clients.select(|_, client| !client.is_worker()) {
                 client.with_state(|state| {
-    if role(state, 0, gap) == Some(GapRole::Subscriber) {
-        state.rare.has_gap = true;
-    }
-});
+                    if role(state, 0, gap) == Some(GapRole::Subscriber) {
+                        state.rare.has_gap = true;
+                    }
+                });
             }
         });
     }
@@ -131,6 +131,10 @@ impl ContinuityHost for Continuity {
 
 /// The reason for which a gap affects a connection, if it does. Members of a group are promised no sequence.
 fn role(state: &ClientState, published_at: u16, gap: Gap) -> Option<GapRole> {
+    // A merge of two sessions raises the epoch, and must not leave such a connection open.
+    if state.is_connected() && state.rare.has_gap {
+        return Some(GapRole::Subscriber);
+    }
     if !state.is_connected() || gap.before <= state.epoch {
         return None;
     }
@@ -140,7 +144,7 @@ fn role(state: &ClientState, published_at: u16, gap: Gap) -> Option<GapRole> {
         let SubscriptionFilter { kind, filter } = &subscription.filter;
         is_affected && !matches!(kind, SubscriptionKind::Shared(_)) && !is_node_local(filter.as_str())
     };
-    if state.rare.has_gap || state.session.subscriptions().any(has_missed) {
+    if state.session.subscriptions().any(has_missed) {
         return Some(GapRole::Subscriber);
     }
     gap.publishers.is_some_and(|span| span.contains(published_at)).then_some(GapRole::Publisher)

@@ -54,7 +54,7 @@ impl ContinuityDriver {
             second: AtomicU32::new(1),
             last_qos0_second: AtomicU32::new(0),
             logs_connects: AtomicBool::new(false),
-            continuity: Mutex::new(Continuity::new(context.settings.dead_after)),
+            continuity: Mutex::new(Continuity::new(now(), context.settings.dead_after)),
         })
     }
 
@@ -281,7 +281,7 @@ struct Writer<'a> {
 
 impl ControlWriter for Writer<'_> {
     fn write(&mut self, out: &mut Vec<u8>) -> Result<(), LinkError> {
-        let frames = self.driver.continuity.lock().next_frames(self.peer, &mut self.written);
+        let frames = self.driver.continuity.lock().next_frames(now(), self.peer, &mut self.written);
         Ok(frames.iter().try_for_each(|frame| frame.encode(out))?)
     }
 }

@@ -25,8 +25,8 @@ const EXPIRED: u8 = 0x8b;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ContinuityFrame {
     /// The sender has dropped messages for the receiver's subscribers. Persistent subscriptions at QoS 1 and 2 have lost
-    /// nothing unless `includes_persistent` is set.
-    Gap { number: u64, includes_persistent: bool },
+    /// nothing unless `includes_persistent` is set. The receiver had fallen silent `outage_ms` before the report.
+    Gap { number: u64, includes_persistent: bool, outage_ms: u64 },
     /// Asks for the clients that have connected to the receiver while the sender was silent.
     ConnectsRequest { number: u64 },
     /// One of those clients.
@@ -57,7 +57,9 @@ struct WireConnect<'a> {
 impl ControlFrame for ContinuityFrame {
     fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
         match self {
-            Self::Gap { number, includes_persistent } => put(out, GAP, &(number, includes_persistent)),
+            Self::Gap { number, includes_persistent, outage_ms } => {
+                put(out, GAP, &(number, includes_persistent, outage_ms))
+            }
             Self::ConnectsRequest { number } => put(out, CONNECTS_REQUEST, number),
             Self::Connected(Connect { client, epoch, by }) => {
                 let wire = WireConnect {
@@ -77,8 +79,8 @@ impl ControlFrame for ContinuityFrame {
     fn decode(kind: u8, body: &[u8]) -> Result<Self, FrameError> {
         match kind {
             GAP => {
-                let (number, includes_persistent) = get(body)?;
-                Ok(Self::Gap { number, includes_persistent })
+                let (number, includes_persistent, outage_ms) = get(body)?;
+                Ok(Self::Gap { number, includes_persistent, outage_ms })
             }
             CONNECTS_REQUEST => Ok(Self::ConnectsRequest { number: get(body)? }),
             CONNECTED => decode_connect(get(body)?).map(Self::Connected),

@@ -3,7 +3,8 @@
 //! A node stops forwarding to a peer that is down, and drops what does not fit into the queue of a silent one. Such a time
 //! is an *outage*. When the same incarnation of the peer responds again, one end of each affected pair must close:
 //!
-//! - A node that still heard at least half of the cluster reports the gap, and the peer closes its subscribers.
+//! - A node that still heard at least half of the cluster reports the gap, and the peer closes its subscribers and the
+//!   clients that have published meanwhile.
 //! - A node that heard less than half closes its own publishers instead, so that the larger side keeps all its clients.
 //!
 //! A returning peer also learns which of its sessions have expired here after a failover, and, if it was paused, which
@@ -38,6 +39,7 @@ const LINGER_FACTOR: u32 = 4;
 /// This node's knowledge of what each peer has missed.
 #[derive(Debug)]
 pub(crate) struct Continuity {
+    began: Instant,
     dead_after: Duration,
     peers: BTreeMap<NodeId, Record>,
     connects: ConnectLog,
@@ -71,6 +73,14 @@ pub(crate) struct Outage {
     pub(crate) includes_persistent: bool,
 }
 
+impl Outage {
+    fn extend(&mut self, other: Self) {
+        self.since = self.since.min(other.since);
+        self.is_minority |= other.is_minority;
+        self.includes_persistent |= other.includes_persistent;
+    }
+}
+
 /// The connections of this node that must close, if they have begun before the epoch `before`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Closing {
@@ -83,12 +93,18 @@ pub(crate) struct Closing {
     pub(crate) publishers_since: Option<Instant>,
 }
 
+impl Closing {
+    fn add_publishers(&mut self, since: Instant) {
+        self.publishers_since = Some(self.publishers_since.map_or(since, |earlier| earlier.min(since)));
+    }
+}
+
 #[derive(Debug, Default)]
 struct Record {
     incarnation: u64,
     outage: Option<Outage>,
-    /// The latest gap report for the peer: its number, and whether it includes persistent subscriptions.
-    report: Option<(u64, bool)>,
+    /// The latest gap report for the peer, with its number.
+    report: Option<(u64, Outage)>,
     /// The position in the connect log at which the peer fell silent.
     connects_from: Option<u64>,
     /// The peer's sessions that have expired here, with their numbers. They outlast its incarnation, as its store does.
@@ -116,8 +132,9 @@ pub(crate) struct Written {
 }
 
 impl Continuity {
-    pub(crate) fn new(dead_after: Duration) -> Self {
+    pub(crate) fn new(now: Instant, dead_after: Duration) -> Self {
         Self {
+            began: now,
             dead_after,
             peers: BTreeMap::new(),
             connects: ConnectLog::default(),
@@ -130,10 +147,7 @@ impl Continuity {
 
     /// Notes that messages for this incarnation of a peer are being dropped.
     pub(crate) fn on_outage(&mut self, peer: NodeId, incarnation: u64, new: Outage) {
-        let outage = record(&mut self.peers, peer, incarnation).outage.get_or_insert(new);
-        outage.since = outage.since.min(new.since);
-        outage.is_minority |= new.is_minority;
-        outage.includes_persistent |= new.includes_persistent;
+        record(&mut self.peers, peer, incarnation).outage.get_or_insert(new).extend(new);
     }
 
     pub(crate) fn outage(&self, peer: NodeId) -> Option<Outage> {
@@ -184,16 +198,15 @@ impl Continuity {
         let Some(outage) = record.outage.take() else { return false };
         record.responds_since = Some(now);
         if outage.is_minority {
-            let since = &mut closing(&mut self.closing, now, fresh).publishers_since;
-            *since = Some(since.map_or(outage.since, |since| since.min(outage.since)));
+            closing(&mut self.closing, now, fresh).add_publishers(outage.since);
             return false;
         }
+        let mut report = outage;
+        report.includes_persistent |= has_qos0_since(outage.since);
         // The new report replaces an earlier one, which may not have arrived.
-        let includes_persistent = outage.includes_persistent
-            || has_qos0_since(outage.since)
-            || record.report.is_some_and(|(_, includes_persistent)| includes_persistent);
+        record.report.inspect(|(_, earlier)| report.extend(*earlier));
         self.last_number += 1;
-        record.report = Some((self.last_number, includes_persistent));
+        record.report = Some((self.last_number, report));
         true
     }
 
@@ -254,11 +267,14 @@ impl Continuity {
         let received = &mut record(&mut self.peers, peer, incarnation).received;
         match frame {
             ContinuityFrame::Connected(connect) => return Some(connect),
-            ContinuityFrame::Gap { number, includes_persistent } => {
+            ContinuityFrame::Gap { number, includes_persistent, outage_ms } => {
                 if advance(&mut received.gap, number) {
                     let closing = closing(&mut self.closing, now, fresh);
                     closing.volatile_subscribers = true;
                     closing.persistent_subscribers |= includes_persistent;
+                    // A failover may have passed this node's spools on, which reach persistent sessions only.
+                    let outage = Duration::from_millis(outage_ms);
+                    closing.add_publishers(now.checked_sub(outage).unwrap_or(self.began));
                 }
             }
             ContinuityFrame::ConnectsRequest { number } => received.request = received.request.max(number),
@@ -275,6 +291,7 @@ impl Continuity {
     /// The next frames for a connection to this incarnation of a peer.
     pub(crate) fn next_frames(
         &mut self,
+        now: Instant,
         (peer, incarnation): (NodeId, u64),
         written: &mut Written,
     ) -> Vec<ContinuityFrame> {
@@ -288,10 +305,12 @@ impl Continuity {
             written.numbers.expired = *number;
             frames.push(ContinuityFrame::Expired { number: *number, client: client.clone(), epoch: *epoch });
         }
-        if let Some((number, includes_persistent)) = record.report
+        if let Some((number, Outage { since, includes_persistent, .. })) = record.report
             && advance(&mut written.numbers.gap, number)
         {
-            frames.push(ContinuityFrame::Gap { number, includes_persistent });
+            let outage_ms =
+                u64::try_from(now.saturating_duration_since(since).as_millis()).unwrap_or(u64::MAX);
+            frames.push(ContinuityFrame::Gap { number, includes_persistent, outage_ms });
         }
         if written.numbers.response < record.received.request {
             written.connects = written.connects.max(record.connects_from.unwrap_or(self.connects.end()));

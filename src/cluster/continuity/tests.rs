@@ -18,7 +18,8 @@ struct Pair {
 
 impl Pair {
     fn new() -> Self {
-        Self { now: clock::now(), a: Continuity::new(DEAD_AFTER), b: Continuity::new(DEAD_AFTER) }
+        let now = clock::now();
+        Self { now, a: Continuity::new(now, DEAD_AFTER), b: Continuity::new(now, DEAD_AFTER) }
     }
 
     fn lose_b(&mut self, is_minority: bool) {
@@ -41,7 +42,7 @@ fn pass(now: Instant, from: (NodeId, &mut Continuity), to: (NodeId, &mut Continu
     let mut written = Written::default();
     let mut connects = Vec::new();
     loop {
-        let frames = from.1.next_frames((to.0, 1), &mut written);
+        let frames = from.1.next_frames(now, (to.0, 1), &mut written);
         if frames.is_empty() {
             return connects;
         }
@@ -71,7 +72,7 @@ fn the_larger_side_reports_a_gap_once_and_closes_nobody() {
         assert_eq!(pair.b.take_closing(pair.now, true), None, "other peers may report too");
         let closing = pair.b.take_closing(pair.now + DEAD_AFTER, true).unwrap();
         assert!(closing.volatile_subscribers);
-        assert_eq!((closing.persistent_subscribers, closing.publishers_since), (has_qos0, None));
+        assert_eq!((closing.persistent_subscribers, closing.publishers_since), (has_qos0, Some(pair.now)));
         pair.connect_a_to_b();
         assert_eq!(
             (pair.a.take_closing(pair.now, false), pair.b.take_closing(pair.now, false)),
@@ -98,7 +99,7 @@ fn a_restart_ends_the_outage_but_not_the_list_of_expired_sessions() {
     pair.lose_b(false);
     pair.a.on_expired(B, client(0), FRESH);
     pair.tick_a(2, true, true);
-    let frames = pair.a.next_frames((B, 2), &mut Written::default());
+    let frames = pair.a.next_frames(pair.now, (B, 2), &mut Written::default());
     assert_eq!(frames, [ContinuityFrame::Expired { number: 1, client: client(0), epoch: FRESH }]);
 }
 

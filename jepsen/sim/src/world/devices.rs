@@ -20,11 +20,13 @@ impl World {
     pub(super) fn step_devices(&mut self) {
         let Some(devices) = &mut self.devices else { return };
         for slot in &self.slots {
-            if let Some(running) = slot.running()
-                && self.followed.insert(running.life)
-            {
+            let Some(life) = slot.running().map(|running| running.life) else { continue };
+            let follower = FOLLOWER + 10 * slot.node as u32;
+            // A follower that its node has closed subscribes again.
+            let closes = self.history.lock().closes.get(&(life, follower)).copied().unwrap_or(0);
+            if self.followed.insert((life, closes)) {
                 let subscribe = Act::Subscribe { filter: FOLLOWED, qos: Qos::AtLeastOnce };
-                slot.command(Command::Client(FOLLOWER + 10 * slot.node as u32, subscribe));
+                slot.command(Command::Client(follower, subscribe));
             }
         }
         let now = self.sim.elapsed();

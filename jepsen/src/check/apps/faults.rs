@@ -51,6 +51,10 @@ impl Fault {
         }
     }
 
+    pub(super) fn is_starvation(&self) -> bool {
+        self.kind == "cpu"
+    }
+
     /// Whether the victim crashes, and restarts with its disk.
     pub(super) fn is_kill(&self) -> bool {
         self.kind == "kill"

@@ -122,10 +122,12 @@ fn in_order(apps: &Apps<'_>) -> Verdict {
                 continue;
             }
             // A message that waits for a link can be overtaken through another node.
-            let is_excused = apps
-                .faults
-                .between(sent_at.min(arrival.at), arrival.at)
-                .any(|fault| fault.is_stall() || fault.is_cut_off() || is_closed_for(apps, view, fault));
+            let is_excused = apps.faults.between(sent_at.min(arrival.at), arrival.at).any(|fault| {
+                // So can one that the old node had accepted when its fault began. A starved node accepts some in between.
+                let was_accepted =
+                    fault.victim == Some(source.node) && (sent_at <= fault.begin || fault.is_starvation());
+                fault.is_stall() || fault.is_cut_off() || was_accepted || is_closed_for(apps, view, fault)
+            });
             if !is_excused {
                 verdict.violation(|| describe_overtaking(view, arrival, source, newest));
             }

@@ -1,5 +1,6 @@
 //! C28: the Will of each connection that has ended reaches each dashboard once. That of an open one does not.
 
+use super::faults::Fault;
 use super::record::{Line, Sent};
 use super::{Apps, name};
 use crate::check::facts::NEVER;
@@ -38,8 +39,10 @@ pub(super) fn once(apps: &Apps<'_>) -> Verdict {
 
 /// A node that is cut off publishes the Will and cannot notify its peers, so it may come twice or not at all.
 fn ends_while_cut_off(apps: &Apps<'_>, source: &Line) -> bool {
+    // In Raft mode, a stalled link to the leader costs a node its lease.
+    let isolates = |fault: &Fault| fault.is_cut_off() || fault.is_stall() && apps.terms.closes_without_lease;
     source.closed != NEVER
-        && apps.faults.around(source.closed).any(|fault| fault.is_cut_off() && fault.touches(source.node))
+        && apps.faults.around(source.closed).any(|fault| isolates(fault) && fault.touches(source.node))
 }
 
 /// Whether the node crashed before it could replicate the Will, or before it could forward the published Will.

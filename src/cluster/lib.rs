@@ -203,14 +203,14 @@ impl Cluster {
         let routing = RoutingDriver::new(&context, &membership);
         let detours = DetourDriver::new(&context, &membership, &routing);
         let forwarding = ForwardingDriver::new(&context, &membership, &routing);
-        let continuity = ContinuityDriver::new(&context, &membership);
+        let late_messages = LateMessageDriver::new(&context, &membership, &routing);
+        let continuity = ContinuityDriver::new(&context, &membership, &late_messages);
         let bans = BanDriver::new(&context);
         let access = AccessDriver::new(&context, &membership);
         let shared = SharedDriver::new(&context, &routing, &forwarding);
         let retained = RetainedDriver::new(&context, &membership);
         let session_registry = RegistryDriver::new(&context, this.clone());
         let publish_order = PublishOrder::new(&context, &session_registry);
-        let late_messages = LateMessageDriver::new(&context, &membership, &routing);
         let wills = WillDriver::new(&context, &membership, &session_registry, &publish_order, &late_messages);
         let takeover = TakeoverDriver::new(
             &context,

@@ -178,6 +178,12 @@ impl Client {
         self.broker.lifecycle().on_closed(now, &self.attached.client, self.attached.generation);
         *history.closes.entry((self.life, self.number)).or_default() += 1;
         history.mark(at, &[11, u64::from(self.number)]);
+        // The broker has not read what the client sent after the DISCONNECT.
+        for message in history.messages.iter_mut().rev().take_while(|message| message.sent == at) {
+            if (message.life, message.client) == (self.life, self.number) {
+                message.is_owed = false;
+            }
+        }
         let is_own = |subscription: &&mut Subscription| {
             (subscription.life, subscription.client) == (self.life, self.number)
         };

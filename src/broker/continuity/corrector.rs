@@ -2,10 +2,8 @@
 
 use std::slice;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use flockmq_cluster::Cluster;
 use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::message::{Publication, StoredMessage, Tag};
 use flockmq_mqtt::seeded_bugs::{self, Bug};
@@ -31,10 +29,6 @@ pub(crate) struct Corrector {
     retained: Arc<Retained>,
     fan_out: Arc<FanOut>,
     wills: Arc<Wills>,
-    /// A repair can overtake the live copy of the same message. So a correction waits until everything has arrived that
-    /// the peers had queued at its time. These are the serial numbers up to which that is awaited, and is so.
-    awaited: AtomicU64,
-    arrived: Arc<AtomicU64>,
 }
 
 impl Corrector {
@@ -49,18 +43,19 @@ impl Corrector {
             retained: Arc::clone(retained),
             fan_out: Arc::clone(fan_out),
             wills: Arc::clone(wills),
-            awaited: AtomicU64::new(0),
-            arrived: Arc::default(),
         }
     }
 
     pub(crate) fn on_tick(&self, now: Instant, burst: &mut Burst) {
         let Some(cluster) = &self.context.cluster else { return };
-        let Some(last_serial) = self.retained.corrections.last_serial() else { return };
-        self.await_arrivals(cluster, last_serial);
+        for (writer, serial) in self.retained.corrections.begin_flushes() {
+            let corrections = Arc::clone(&self.retained.corrections);
+            let done = move |is_complete| corrections.on_flushed(writer, serial, is_complete);
+            cluster.continuity().flush(writer, Box::new(done));
+        }
         let mut bytes = 0;
         for _ in 0..TOPICS_PER_TICK / SLICE {
-            let due = self.retained.corrections.take(self.arrived.load(Ordering::Acquire), SLICE);
+            let due = self.retained.corrections.take(SLICE);
             let is_last = due.len() < SLICE;
             for (topic, correction) in due.iter().filter(|_| !seeded_bugs::has(Bug::RetainedUncorrected)) {
                 bytes += self.send(now, topic, *correction, burst);
@@ -68,16 +63,6 @@ impl Corrector {
             if is_last || BYTES_PER_TICK <= bytes {
                 return;
             }
-        }
-    }
-
-    fn await_arrivals(&self, cluster: &Cluster, serial: u64) {
-        let arrived = self.arrived.load(Ordering::Acquire);
-        if arrived < serial
-            && self.awaited.compare_exchange(arrived, serial, Ordering::AcqRel, Ordering::Acquire).is_ok()
-        {
-            let arrived = Arc::clone(&self.arrived);
-            cluster.wills().when_received(Box::new(move || arrived.store(serial, Ordering::Release)));
         }
     }
 

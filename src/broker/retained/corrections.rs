@@ -2,10 +2,13 @@
 //!
 //! A repair changes the store without a delivery, and a late message is delivered although the store has a newer one. A
 //! subscriber that stays connected would show the wrong value until the next write, which may never come.
+//!
+//! A repair through a third node can overtake the writer's live messages, for as long as the link to the writer stalls. So
+//! a correction is due only after a flush, which shows that everything has arrived that its writer had queued at its time.
 
 use std::collections::BTreeMap;
 
-use flockmq_cluster::Stamp;
+use flockmq_cluster::{NodeId, Stamp};
 use flockmq_mqtt::topic::{TopicName, TopicRef};
 use parking_lot::Mutex;
 
@@ -16,7 +19,18 @@ pub(crate) struct Corrections(Mutex<Pending>);
 #[derive(Default)]
 struct Pending {
     topics: BTreeMap<TopicName, Correction>,
+    writers: BTreeMap<NodeId, Writer>,
     last_serial: u64,
+}
+
+/// A node that has written values which need a correction.
+#[derive(Default)]
+struct Writer {
+    /// The serial number of its latest correction.
+    last_serial: u64,
+    /// The serial number up to which its corrections are due.
+    flushed: u64,
+    is_flushing: bool,
 }
 
 /// The need to send a topic's value.
@@ -44,6 +58,7 @@ impl Corrections {
         pending.last_serial += 1;
         let correction = Correction { stamp, audience, serial: pending.last_serial };
         pending.topics.insert(topic.into(), correction);
+        pending.writers.entry(stamp.node).or_default().last_serial = correction.serial;
     }
 
     /// Notes that the persistent sessions have got this write after all.
@@ -64,14 +79,72 @@ impl Corrections {
         }
     }
 
-    /// The serial number of the latest correction; `None` if none is pending.
-    pub(crate) fn last_serial(&self) -> Option<u64> {
-        let pending = self.0.lock();
-        (!pending.topics.is_empty()).then_some(pending.last_serial)
+    /// Returns the writers that need a flush now, each with the serial number for [`Self::on_flushed`].
+    pub(crate) fn begin_flushes(&self) -> Vec<(NodeId, u64)> {
+        let mut pending = self.0.lock();
+        if pending.topics.is_empty() {
+            pending.writers.retain(|_, writer| writer.is_flushing);
+        }
+        let mut flushes = Vec::new();
+        for (node, writer) in &mut pending.writers {
+            if !writer.is_flushing && writer.flushed < writer.last_serial {
+                writer.is_flushing = true;
+                flushes.push((*node, writer.last_serial));
+            }
+        }
+        flushes
     }
 
-    /// Takes at most `max` of the corrections up to this serial number.
-    pub(crate) fn take(&self, through: u64, max: usize) -> Vec<(TopicName, Correction)> {
-        self.0.lock().topics.extract_if(.., |_, correction| correction.serial <= through).take(max).collect()
+    /// Ends a flush. One that is incomplete is begun again.
+    pub(crate) fn on_flushed(&self, node: NodeId, serial: u64, is_complete: bool) {
+        if let Some(writer) = self.0.lock().writers.get_mut(&node) {
+            writer.is_flushing = false;
+            if is_complete {
+                writer.flushed = serial;
+            }
+        }
+    }
+
+    /// Takes at most `max` of the corrections that are due.
+    pub(crate) fn take(&self, max: usize) -> Vec<(TopicName, Correction)> {
+        let Pending { topics, writers, .. } = &mut *self.0.lock();
+        let is_due = |_: &TopicName, correction: &mut Correction| {
+            writers.get(&correction.stamp.node).is_some_and(|writer| correction.serial <= writer.flushed)
+        };
+        topics.extract_if(.., is_due).take(max).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STALLED: NodeId = NodeId::new(1);
+    const LINKED: NodeId = NodeId::new(2);
+
+    fn add(corrections: &Corrections, topic: &str, node: NodeId) {
+        corrections.add(TopicRef::parse(topic).unwrap(), Stamp { time: 1, node }, Audience::Unspooled);
+    }
+
+    fn take(corrections: &Corrections) -> Vec<String> {
+        corrections.take(16).into_iter().map(|(topic, _)| topic.as_str().to_owned()).collect()
+    }
+
+    #[test]
+    fn a_correction_waits_for_a_complete_flush_of_its_own_writer() {
+        let corrections = Corrections::default();
+        add(&corrections, "stalled", STALLED);
+        add(&corrections, "linked", LINKED);
+        assert_eq!(corrections.begin_flushes(), [(STALLED, 1), (LINKED, 2)]);
+        add(&corrections, "later", LINKED);
+        assert_eq!(corrections.begin_flushes(), []);
+
+        corrections.on_flushed(STALLED, 1, false);
+        corrections.on_flushed(LINKED, 2, true);
+        assert_eq!(take(&corrections), ["linked"]);
+
+        assert_eq!(corrections.begin_flushes(), [(STALLED, 1), (LINKED, 3)]);
+        corrections.on_flushed(STALLED, 1, true);
+        assert_eq!(take(&corrections), ["stalled"]);
     }
 }

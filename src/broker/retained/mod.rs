@@ -75,7 +75,7 @@ pub(super) struct Retained {
     context: Context,
     settings: ArcSwap<RetainedSettings>,
     store: RwLock<RetainedTable>,
-    pub(super) corrections: Corrections,
+    pub(super) corrections: Arc<Corrections>,
     /// The time of the last warning that the store is full.
     told_at: Mutex<Option<Instant>>,
 }
@@ -162,7 +162,7 @@ impl Retained {
             context: context.clone(),
             settings,
             store: RwLock::new(store),
-            corrections: Corrections::default(),
+            corrections: Arc::default(),
             told_at: Mutex::default(),
         }
     }

@@ -23,6 +23,7 @@ use crate::membership::driver::MembershipDriver;
 use crate::membership::peers::{Peer, PeerState, Peers};
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
+use crate::takeover::late_messages::driver::LateMessageDriver;
 
 /// A publish counts for an outage if it was at most this long before. It may have waited in a queue, and the coarse clock
 /// may have been behind.
@@ -35,6 +36,7 @@ const EXPIRY_DEFERRED_MAX: Duration = Duration::from_secs(600);
 pub struct ContinuityDriver {
     context: Arc<Context>,
     membership: Arc<MembershipDriver>,
+    late_messages: Arc<LateMessageDriver>,
     began: Instant,
     /// A coarse clock for publishes, in the unit of [`Self::second_of`]. Each tick sets it.
     second: AtomicU32,
@@ -46,10 +48,15 @@ pub struct ContinuityDriver {
 }
 
 impl ContinuityDriver {
-    pub(crate) fn new(context: &Arc<Context>, membership: &Arc<MembershipDriver>) -> Arc<Self> {
+    pub(crate) fn new(
+        context: &Arc<Context>,
+        membership: &Arc<MembershipDriver>,
+        late_messages: &Arc<LateMessageDriver>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             context: Arc::clone(context),
             membership: Arc::clone(membership),
+            late_messages: Arc::clone(late_messages),
             began: now(),
             second: AtomicU32::new(1),
             last_qos0_second: AtomicU32::new(0),
@@ -75,6 +82,12 @@ impl ContinuityDriver {
             let by = self.context.with_sessions(|sessions| sessions.owner_of(client)).unwrap_or_default();
             self.continuity.lock().on_connected(Connect { client: client.clone(), epoch, by });
         }
+    }
+
+    /// Finds out whether the messages that `peer` has queued for this node by now have arrived. Calls `done` with false if
+    /// that is still unknown after the session timeout. A peer that is down or has left has none.
+    pub fn flush(&self, peer: NodeId, done: Box<dyn FnOnce(bool) + Send>) {
+        self.late_messages.flush_peer(peer, done);
     }
 
     /// Whether the sessions that have failed over from `owner` must not expire yet. A node in a minority is more likely to

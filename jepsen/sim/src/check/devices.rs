@@ -11,12 +11,15 @@ use crate::history::{Close, Connection, History, Life};
 const SLOW: Duration = Duration::from_millis(1_400);
 /// Interval for sampling the links and sessions of all nodes. A clean session may last only a millisecond.
 const LOOK_PAUSE: Duration = Duration::from_millis(1);
+/// The time after a pause in which a node cannot tell a new connection from one that has waited for it.
+const SUSPICION: Duration = Duration::from_millis(1_200);
 
 /// Checks that no message or Will of a device's connection reaches a subscriber after one from a later
 /// connection.
 ///
 /// Exceptions (docs/cluster.md): the connection's node lost a link or stopped, a CONNECT was slow, or the
-/// device still had unmerged sessions at several nodes.
+/// device still had unmerged sessions at several nodes. A retained message can also come again as a correction, if
+/// the later one may have been dated to a pause.
 pub fn in_order(history: &History) -> Result<(), String> {
     let mut last: BTreeMap<(Life, u32, usize, u8), usize> = BTreeMap::new();
     for delivery in &history.deliveries {
@@ -41,7 +44,8 @@ pub fn in_order(history: &History) -> Result<(), String> {
         let is_excused = was_apart(history, connection, let_in)
             || was_dead
             || history.connections[place..=later].iter().any(was_slow)
-            || was_split(history, connection, let_in);
+            || was_split(history, connection, let_in)
+            || is_retained(connection.device) && may_be_backdated(history, &history.connections[later]);
         if !is_excused {
             let what = if delivery.message == connection.will { "the Will" } else { "a message" };
             let later = &history.connections[later];
@@ -53,23 +57,35 @@ pub fn in_order(history: &History) -> Result<(), String> {
 
 /// Checks that a Will reaches a subscriber at most once, and never after a DISCONNECT.
 ///
-/// Exception: the connection's node lost a link or stopped, so that other nodes may publish the Will too.
+/// Exception: the connection's node lost a link or stopped, so that other nodes may publish the Will too. A
+/// retained Will also comes again as a correction, after an older message that it has overtaken.
 pub fn wills(history: &History) -> Result<(), String> {
     let mut came = BTreeSet::new();
+    let mut shown = BTreeMap::new();
     for delivery in &history.deliveries {
         let Some(connection) = history.messages[delivery.message].connection else { continue };
         let connection = &history.connections[connection];
+        let previous = shown.insert((delivery.life, delivery.client, connection.device), delivery.message);
         if delivery.message != connection.will {
             continue;
         }
         let is_first = came.insert((delivery.life, delivery.client, delivery.message));
-        let is_wanted = is_first && connection.close != Some(Close::Disconnect);
+        let is_correction =
+            is_retained(connection.device) && previous.is_some_and(|previous| previous < delivery.message);
+        let is_wanted = (is_first || is_correction) && connection.close != Some(Close::Disconnect);
         if !is_wanted && !was_apart(history, connection, delivery.at) {
             let fault = if is_first { "after its DISCONNECT" } else { "twice" };
             return Err(format!("the Will of {connection:?} came {fault}: {delivery:?}"));
         }
     }
     Ok(())
+}
+
+/// Whether a connection began and ended so soon after a fault of its node that its writes may count as stale.
+fn may_be_backdated(history: &History, connection: &Connection) -> bool {
+    let Some(over) = connection.over else { return false };
+    let mut apart = history.apart.iter().filter(|(node, _)| *node == connection.life.node);
+    apart.any(|(_, at)| (over.saturating_sub(SUSPICION)..=connection.began).contains(at))
 }
 
 /// Whether several nodes had a session of the device between the start of the connection and `until`. Each of

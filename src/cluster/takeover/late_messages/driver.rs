@@ -59,6 +59,18 @@ impl LateMessageDriver {
         self.raise_flush_marker_for(self.answering_peers(), terms, done);
     }
 
+    /// Raises a flush marker for one peer, unless that is gone.
+    pub(crate) fn flush_peer(&self, peer: NodeId, done: Done) {
+        let deadline = now() + self.context.settings.session_timeout;
+        let mut peers = self.answering_peers();
+        peers.retain(|other| *other == peer);
+        self.raise_flush_marker_for(
+            peers,
+            Terms { position: LogPosition::NONE, is_patient: false, deadline },
+            done,
+        );
+    }
+
     /// Raises the flush marker of a move. With `awaits_absent` it also waits for silent peers, or
     /// their adopters. Otherwise it ends before the new node lets the client in without the tail.
     pub(crate) fn flush_for_move(&self, position: LogPosition, awaits_absent: bool, done: Done) {

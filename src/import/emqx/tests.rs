@@ -377,6 +377,8 @@ fn limits_keep_their_meaning() {
         ("keepalive_multiplier = 3", "keep_alive_multiplier", "3.0"),
         ("keepalive_multiplier = 1.5, keepalive_backoff = 1", "keep_alive_multiplier", "2.0"),
         ("keepalive_multiplier = 1.5, keepalive_backoff = 0.75", "keep_alive_multiplier", ""),
+        ("max_mqueue_len = 5", "queue_qos0", "true"),
+        ("mqueue_store_qos0 = false", "queue_qos0", "false"),
         ("message_expiry_interval = 2h", "queue_expiry", "2h"),
         ("message_expiry_interval = infinity", "queue_expiry", ""),
     ] {

@@ -156,6 +156,22 @@ fn a_message_in_a_queue_expires_but_not_its_retained_copy() {
 }
 
 #[test]
+fn a_message_at_qos_0_waits_for_an_offline_client() {
+    let site = Site::new("").start();
+    let options = Options::new(Version::V5, "sleeper").persistent();
+    let mut sleeper = Client::connect(site.mqtt(), &options);
+    sleeper.subscribe("t/#", 1);
+    sleeper.disconnect();
+    let is_offline = || site.api().get("/clients/sleeper")["connected"] == false;
+    wait_until("the client is offline", PATIENCE, is_offline, |it| *it);
+    let mut publisher = site.connect("publisher");
+    publisher.publish("t/first", b"x", 0);
+    publisher.publish("t/second", b"x", 1);
+    assert_eq!(Client::connect(site.mqtt(), &options).expect_message().topic, "t/first");
+    site.assert_missing(&[]);
+}
+
+#[test]
 fn a_silent_client_stays_for_the_multiple_of_its_keep_alive() {
     let site = Site::new("mqtt.keepalive_multiplier = 600").start();
     let mut silent = Client::connect(site.mqtt(), &Options::new(Version::V5, "silent").keep_alive(1));

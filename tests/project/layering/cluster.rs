@@ -117,6 +117,10 @@ const ROWS: &[Folder] = &[
         ],
     ),
     folder(
+        "continuity::driver",
+        &["takeover::late_messages::driver", "membership::driver", "continuity", "membership"],
+    ),
+    folder(
         "takeover::late_messages::driver",
         &["routing::driver", "membership::driver", "takeover", "membership"],
     ),
@@ -124,7 +128,6 @@ const ROWS: &[Folder] = &[
     folder("takeover::session_registry::driver", &["takeover"]),
     folder("retained::driver", &["membership::driver", "retained", "forwarding", "membership"]),
     folder("shared::driver", &["forwarding::driver", "routing::driver", "shared", "forwarding"]),
-    folder("continuity::driver", &["membership::driver", "continuity", "membership"]),
     folder("bans::driver", &["bans"]),
     folder("access::driver", &["membership::driver", "access"]),
     folder(

@@ -16,6 +16,7 @@ use crate::mosquitto::{Contents, Database, DatabaseError, Tally};
 
 const NOW_SECONDS: u64 = 1_800_000_000;
 const NEVER: u32 = u32::MAX;
+const SENT: u8 = 3;
 const QUEUED: u8 = 11;
 
 fn moment() -> Moment {
@@ -150,7 +151,9 @@ fn messages_that_a_node_cannot_keep_are_counted() {
     for (key, qos) in [(1, 1), (1, 0), (2, 1), (6, 1)] {
         file.delivery("c", key, 1, [qos, QUEUED, 1]);
     }
-    let expected = "1 retained message, 1 session, 0 subscriptions, 1 queued message; 1 expired entries \
+    // A message at QoS 0 is kept if it is queued, but it has no exchange that could go on.
+    file.delivery("c", 1, 1, [0, SENT, 1]);
+    let expected = "1 retained message, 1 session, 0 subscriptions, 2 queued messages; 1 expired entries \
      skipped; 1 QoS 0 messages skipped; 3 invalid entries skipped";
     assert_eq!(file.import(None).0.to_string(), expected);
 }

@@ -133,6 +133,7 @@ fn limits_keep_their_meaning() {
     };
     check("max_inflight_messages 0", "max_inflight", "65535");
     check("max_queued_messages -1", "max_queue", "10000000");
+    check("queue_qos0_messages true", "queue_qos0", "true");
     check("message_size_limit 0", "max_packet_size", "268435456");
     check("max_packet_size 2000\nmessage_size_limit 0", "max_packet_size", "2002");
     check("message_size_limit 1000", "max_payload_size", "1000");

@@ -57,6 +57,7 @@ impl PeerObserver for Cluster {
             }
             PeerEvent::Back { peer } => {
                 info!(peer = name(peer), peer_id = peer.short(), "peer reconnected");
+                self.continuity.on_peer_back(peer);
                 self.routing.set_live(peer, true);
                 self.wills.on_peer_back(peer);
                 self.standby.on_peer_back(peer);

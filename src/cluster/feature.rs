@@ -41,6 +41,11 @@ pub(super) trait Feature: Send + Sync {
         false
     }
 
+    /// Like [`Self::holds_back_data`], for the writing of a new data connection to the peer.
+    fn holds_back_own_data(&self, _link: &Link) -> bool {
+        false
+    }
+
     /// Puts waiting data frames into the peer's queue, as far as there is room. Returns true to be called again soon.
     fn write_data(&self, _link: &Link) -> bool {
         false

@@ -238,6 +238,9 @@ pub trait ContinuityHost: Send + Sync {
     /// Keeps further messages from the affected subscribers, which [`Self::close_after_gap`] will close.
     fn stop_deliveries(&self, gap: Gap);
 
+    /// Reads no further messages from the affected publishers, which [`Self::close_after_gap`] will close.
+    fn stop_publishes(&self, gap: Gap);
+
     /// Closes the affected connections, at a limited rate.
     fn close_after_gap(&self, now: Instant, gap: Gap);
 

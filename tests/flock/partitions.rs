@@ -120,7 +120,12 @@ pub(crate) fn session_merge_after_a_partial_partition_delivers_each_message_once
 #[test]
 pub(crate) fn both_sides_of_a_partition_serve_and_join_without_a_restart() {
     let Some((network, mut flock)) = three_nodes() else { return };
-    let mut clients = [0, 1, 2].map(|node| client(&flock, node, &format!("client{node}")));
+    let lasting = Options::new(Version::V5, "client2").persistent();
+    let mut clients = [
+        client(&flock, 0, "client0"),
+        client(&flock, 1, "client1"),
+        Client::connect(flock.nodes[2].mqtt(), &lasting),
+    ];
     clients[2].subscribe("from/#", 1);
     let before = flock.nodes[0].status();
 
@@ -146,6 +151,10 @@ pub(crate) fn both_sides_of_a_partition_serve_and_join_without_a_restart() {
     network.heal();
     flock.wait_converged(3);
     flock.wait_route("from/#", &[]);
+    // The other side has missed what this client published, so it is closed. Its subscription stays.
+    assert!(third.wait_closed(PATIENCE));
+    *third = Client::connect(flock.nodes[2].mqtt(), &lasting);
+    assert!(third.session_present);
     check_flow(third, first, "majority/2", "from the other side");
     check_flow(first, third, "minority/2", "and back");
     let after = flock.nodes[0].status();

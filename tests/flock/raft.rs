@@ -247,7 +247,9 @@ pub(crate) fn raft_minority_refuses_clients_and_subscriptions_and_catches_up_aft
     wait_group(&flock, 0..3, 3);
     assert!(clients[0].wait_closed(PATIENCE));
     assert_eq!(clients[0].disconnect_reason, Some(0x8e));
-    clients[1].publish("news", b"healed", 1);
+    // The other side has missed what this client published.
+    assert!(clients[1].wait_closed(PATIENCE));
+    client(minority, "publisher").publish("news", b"healed", 1);
     assert_eq!(rival.expect_message().payload, b"healed");
 }
 

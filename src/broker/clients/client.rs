@@ -22,6 +22,7 @@ use tokio::sync::Notify;
 use super::client_events;
 use super::member_load::{LoadCell, MemberLoad};
 use super::persistence::Kept;
+use super::publish_holds::PublishHolds;
 use super::readers;
 use super::state::{ClientState, Output};
 use super::{is_suspended, is_withheld};
@@ -127,8 +128,7 @@ pub struct Client {
     pub(crate) is_held: AtomicBool,
     /// Spilled messages are being read from disk for the client: see `Clients::send_read`.
     pub(crate) is_reading: AtomicBool,
-    /// The number of live [`UnconfirmedRoute`](super::UnconfirmedRoute) values. It may wrap.
-    pub(super) unconfirmed_routes: AtomicU16,
+    pub(super) publish_holds: PublishHolds,
     /// The time of the client's latest publish, in a cluster; 0 if there is none. See `ContinuityDriver::note_publish`.
     pub(crate) published_at: AtomicU16,
     /// The checkpoint that covers the client's latest publish to other nodes; 0 if there is none. See
@@ -231,7 +231,7 @@ impl Client {
             is_called: AtomicBool::new(false),
             is_held: AtomicBool::new(false),
             is_reading: AtomicBool::new(false),
-            unconfirmed_routes: AtomicU16::new(0),
+            publish_holds: PublishHolds::default(),
             published_at: AtomicU16::new(0),
             covered_by: AtomicU64::new(0),
             load_cell: LoadCell::default(),

@@ -33,6 +33,8 @@ pub(crate) struct Rare {
     pub(crate) is_superseded: bool,
     /// The connection has missed messages and waits for its turn to be closed. It gets none until then.
     pub(crate) has_gap: bool,
+    /// Messages of the connection were lost, and it waits for its turn to be closed. No more are read until then.
+    pub(crate) are_publishes_stopped: bool,
 }
 
 impl Rare {
@@ -49,7 +51,8 @@ impl Rare {
                 ending: None,
                 unsubscribed_at: None,
                 is_superseded: false,
-                has_gap: false
+                has_gap: false,
+                are_publishes_stopped: false
             }
         )
     }
@@ -69,6 +72,7 @@ impl Blank for Rare {
             unsubscribed_at: None,
             is_superseded: false,
             has_gap: false,
+            are_publishes_stopped: false,
         };
         &BLANK
     }

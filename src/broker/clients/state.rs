@@ -151,6 +151,7 @@ impl ClientState {
         if let Some(rare) = self.rare.if_used() {
             (rare.ends_at, rare.away, rare.moving, rare.exchange) = (None, None, None, None);
             rare.has_gap = false;
+            rare.are_publishes_stopped = false;
         }
         self.outbox.clear();
         self.output = Output::Idle;
@@ -272,7 +273,7 @@ impl ClientState {
         let steps = self.session.take_steps();
         self.queue_metrics.black_box().record_for_client(self.session.client_id().as_str(), &steps);
         let Some(outbox) = self.outbox.if_used() else { return };
-        let (tally, traffic) = (outbox.take_tally(), outbox.take_traffic());
+        let (mut tally, traffic) = (outbox.take_tally(), outbox.take_traffic());
         let publishes = outbox.take_publishes();
         self.queue_metrics.count_publishes(publishes);
         if tally == Default::default() && traffic == Default::default() {
@@ -289,6 +290,10 @@ impl ClientState {
         }
         if tally.has_losses() {
             self.on_loss();
+        }
+        if 0 < tally.outbox_full && self.rare.has_gap {
+            // The client is not slow. It is treated as if it had been closed already.
+            tally.offline += std::mem::take(&mut tally.outbox_full);
         }
         self.queue_metrics.count(self.session.client_id(), &tally, &traffic);
     }

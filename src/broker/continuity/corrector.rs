@@ -4,6 +4,7 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Instant;
 
+use flockmq_cluster::Stamp;
 use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::message::{Publication, StoredMessage, Tag};
 use flockmq_mqtt::seeded_bugs::{self, Bug};
@@ -69,10 +70,12 @@ impl Corrector {
     /// Returns the size of the message, if anybody has got it.
     fn send(&self, now: Instant, topic: &TopicName, correction: Correction, burst: &mut Burst) -> usize {
         let deletion = heading(topic.as_ref(), Qos::AtMostOnce, true, None);
+        // A deletion leaves no stamp once all nodes know of it.
+        let is_current = |stamp: Option<Stamp>| stamp.is_none_or(|stamp| stamp == correction.stamp);
         let find = || {
             let table = self.retained.read();
             let message = table.messages.get(topic.as_str()).map(|entry| entry.message.clone());
-            (table.stamp(topic) == Some(correction.stamp)).then_some(message)
+            is_current(table.stamp(topic)).then_some(message)
         };
         let Some(message) = find() else { return 0 };
         let publication = match &message {
@@ -91,7 +94,7 @@ impl Corrector {
         }
         // A newer message is stored before it is delivered, so it cannot overtake this one while the lock is held.
         let table = self.retained.read();
-        if targets.is_empty() || table.stamp(topic) != Some(correction.stamp) {
+        if targets.is_empty() || !is_current(table.stamp(topic)) {
             return 0;
         }
         let publication = Publication { retain: true, tag: Tag::NONE, ..publication };

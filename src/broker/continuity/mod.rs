@@ -15,7 +15,7 @@ use flockmq_mqtt::topic::{SubscriptionFilter, SubscriptionKind, TopicRef};
 use flockmq_runtime::{debug, info};
 
 use super::access::Access;
-use super::clients::{Burst, Client, ClientState, Clients, Due, Generation};
+use super::clients::{Burst, Client, ClientState, Clients, Due, Generation, PublishHolds};
 use super::context::Context;
 use super::sessions::Lifecycle;
 use super::takeover::Takeover;
@@ -70,10 +70,19 @@ impl ContinuityHost for Continuity {
         self.clients.in_bulk(|| {
             for client in self.clients.select(|_, client| !client.is_worker()) {
                 client.with_state(|state| {
-                    if role(state, 0, gap) == Some(GapRole::Subscriber) {
+                    if has_missed(state, gap) {
                         state.rare.has_gap = true;
                     }
                 });
+            }
+        });
+    }
+
+    fn stop_publishes(&self, gap: Gap) {
+        self.clients.in_bulk(|| {
+            for client in self.clients.select(|_, client| !client.is_worker()) {
+                let published_at = client.published_at.load(Ordering::Relaxed);
+                PublishHolds::stop_if(&client, |state| has_published(state, published_at, gap));
             }
         });
     }
@@ -129,25 +138,39 @@ impl ContinuityHost for Continuity {
     }
 }
 
-/// The reason for which a gap affects a connection, if it does. Members of a group are promised no sequence.
+/// The reason for which a gap affects a connection, if it does.
 fn role(state: &ClientState, published_at: u16, gap: Gap) -> Option<GapRole> {
-    // A merge of two sessions raises the epoch, and must not leave such a connection open.
-    if state.is_connected() && state.rare.has_gap {
-        return Some(GapRole::Subscriber);
+    // A merge of two sessions raises the epoch, and must not leave a connection open that has been stopped.
+    if !state.is_connected() {
+        None
+    } else if state.rare.has_gap || has_missed(state, gap) {
+        Some(GapRole::Subscriber)
+    } else if state.rare.are_publishes_stopped || has_published(state, published_at, gap) {
+        Some(GapRole::Publisher)
+    } else {
+        None
     }
-    if !state.is_connected() || gap.before <= state.epoch {
-        return None;
-    }
-    let has_missed = |subscription: Subscription| {
+}
+
+/// Whether a connection may have missed messages. Members of a group are promised no sequence.
+fn has_missed(state: &ClientState, gap: Gap) -> bool {
+    let is_affected = |subscription: Subscription| {
         let is_spooled = state.session.is_persistent() && subscription.options.qos != Qos::AtMostOnce;
-        let is_affected = if is_spooled { gap.persistent_subscribers } else { gap.volatile_subscribers };
+        let has_gap = if is_spooled { gap.persistent_subscribers } else { gap.volatile_subscribers };
         let SubscriptionFilter { kind, filter } = &subscription.filter;
-        is_affected && !matches!(kind, SubscriptionKind::Shared(_)) && !is_node_local(filter.as_str())
+        has_gap && !matches!(kind, SubscriptionKind::Shared(_)) && !is_node_local(filter.as_str())
     };
-    if state.session.subscriptions().any(has_missed) {
-        return Some(GapRole::Subscriber);
-    }
-    gap.publishers.is_some_and(|span| span.contains(published_at)).then_some(GapRole::Publisher)
+    is_older(state, gap) && state.session.subscriptions().any(is_affected)
+}
+
+/// Whether some messages of a connection may have been lost.
+fn has_published(state: &ClientState, published_at: u16, gap: Gap) -> bool {
+    is_older(state, gap) && gap.publishers.is_some_and(|span| span.contains(published_at))
+}
+
+/// Whether the client has a connection that began before the end of the gap.
+fn is_older(state: &ClientState, gap: Gap) -> bool {
+    state.is_connected() && state.epoch < gap.before
 }
 
 /// Whether a filter is for this node's own `$SYS` topics. `$SYS/#` is not, because the presence topics cross nodes.

@@ -28,7 +28,7 @@ use flockmq_runtime::metrics::{Metrics, ReasonLabel};
 use parking_lot::Mutex;
 
 use super::{Origin, PublishHandler, heading};
-use crate::clients::{Client, Generation, UnconfirmedRoute};
+use crate::clients::{Client, Generation, PublishHold, PublishHolds};
 use crate::context::Context;
 
 /// A queue that has reached its backpressure threshold.
@@ -127,8 +127,11 @@ impl Backpressure {
         generation: Generation,
         publish: &Publish<'_>,
     ) -> bool {
-        if UnconfirmedRoute::pauses(client, generation) {
-            self.context.metrics.throttled.get_or_create(&ReasonLabel { reason: "route" }).inc();
+        if let Some(hold) = PublishHolds::pause(client, generation) {
+            // The close that follows a gap has a counter of its own.
+            if hold == PublishHold::Route {
+                self.context.metrics.throttled.get_or_create(&ReasonLabel { reason: "route" }).inc();
+            }
             return true;
         }
         let Some(bottleneck) = self.bottleneck(client, generation, publish) else { return false };

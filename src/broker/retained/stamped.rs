@@ -30,7 +30,7 @@ enum Outcome {
     Buried,
     /// The store has this very message.
     Known,
-    /// The same publisher's write with this stamp, or a deletion, is newer and has come first.
+    /// A deletion, or a write of the same publisher, is newer and has come first. The store has it with this stamp.
     Overtaken(Stamp),
     /// The message is otherwise not newer than the stored state.
     Unchanged,
@@ -228,7 +228,7 @@ impl Retained {
                 let topic = TopicName::from(topic);
                 replica.bury(now, &topic, stamp);
                 store.keep_removal(&topic);
-                Outcome::Unchanged
+                Outcome::Overtaken(stamp)
             }
             News::Older => {
                 // Two publishers have no common order, so either of their messages may come last.

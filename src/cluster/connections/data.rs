@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 
 use super::Connections;
+use crate::feature::Feature;
 use crate::forwarding::driver::receive::take_run;
 use crate::forwarding::frame::{ENTRUST, ForwardData, Kept, encode_data_ack};
 use crate::forwarding::incoming::Incoming;
@@ -27,7 +28,7 @@ use crate::link::handshake::{Hello, StreamKind};
 use crate::link::stream::{Reader, Writer};
 use crate::link::{Link, LinkError};
 
-/// The pause between two checks of [`Feature::holds_back_data`](crate::feature::Feature::holds_back_data).
+/// The pause between two checks of [`Feature::holds_back_data`].
 const HOLD_PAUSE: Duration = Duration::from_millis(5);
 
 const OPENING_BYTES: usize = 16;
@@ -68,6 +69,7 @@ async fn write_publishes(
     link: &Link,
     writer: &mut Writer<impl AsyncWrite + Unpin>,
 ) -> Result<Infallible, LinkError> {
+    wait_while_held(connections, |feature| feature.holds_back_own_data(link)).await;
     loop {
         let batch = connections.forwarding.take(link)?;
         if let Some(batch) = &batch {
@@ -136,11 +138,7 @@ pub(super) async fn run_accepted(
 ) -> LinkError {
     let Some((numbering, first)) = parse_opening(opening) else { return LinkError::Misplaced("opening") };
     let Some(inbound) = connections.context.inbound() else { return LinkError::Silent };
-    // The limit keeps the link's timeout from ending the connection, if only the opposite direction is broken.
-    let deadline = now() + connections.context.settings.dead_after / 2;
-    while now() < deadline && connections.features.iter().any(|feature| feature.holds_back_data(link)) {
-        tokio::time::sleep(HOLD_PAUSE).await;
-    }
+    wait_while_held(connections, |feature| feature.holds_back_data(link)).await;
     let mut received = link.take_received(numbering).await;
     // Frames before `first` were already received here or dropped by the sender.
     link.set_taken(numbering, received.through.max(first - 1));
@@ -150,6 +148,14 @@ pub(super) async fn run_accepted(
     tokio::select! {
         Err(error) = read_publishes(connections, intake, numbering, &taken, &wake, reader) => error,
         Err(error) = write_acks(connections.context.tasks.batching(), &taken, &wake, &link.queue.incoming, writer) => error,
+    }
+}
+
+async fn wait_while_held(connections: &Connections, holds: impl Fn(&dyn Feature) -> bool) {
+    // The limit keeps the link's timeout from ending the connection, if only the control stream is broken.
+    let deadline = now() + connections.context.settings.dead_after / 2;
+    while now() < deadline && connections.features.iter().any(&holds) {
+        tokio::time::sleep(HOLD_PAUSE).await;
     }
 }
 

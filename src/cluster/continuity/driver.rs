@@ -120,6 +120,23 @@ impl ContinuityDriver {
         self.begin_outage(peer, false);
     }
 
+    /// Call before the routes of a peer that was down are used again.
+    pub(crate) fn on_peer_back(&self, peer: NodeId) {
+        let Some(incarnation) = self.membership.with_peers(|peers| Some(peers.get(peer)?.incarnation)) else {
+            return;
+        };
+        let (now, fresh) = (now(), self.context.stamp());
+        let closing = {
+            let mut continuity = self.continuity.lock();
+            continuity.on_back(now, fresh, (peer, incarnation), |since| self.has_qos0_since(since));
+            continuity.closing().filter(|_| continuity.outage(peer).is_some_and(|outage| outage.is_minority))
+        };
+        self.context.links.get(peer).inspect(|link| link.wake_control());
+        if let Some((host, closing)) = self.host().zip(closing) {
+            host.stop_publishes(self.gap(now, closing));
+        }
+    }
+
     fn begin_outage(&self, id: NodeId, includes_persistent: bool) {
         let responses_from = self.responses_count_from(now());
         let outage = self.membership.with_peers(|peers| {
@@ -277,6 +294,11 @@ impl Feature for ContinuityDriver {
         self.context.is_frozen()
             && link.may_have(FEATURE_CONTINUITY)
             && (self.context.pauses.is_overdue() || !self.continuity.lock().has_connects_of(link.peer))
+    }
+
+    /// The messages from behind a gap must not overtake its report.
+    fn holds_back_own_data(&self, link: &Link) -> bool {
+        link.may_have(FEATURE_CONTINUITY) && self.continuity.lock().has_unwritten_report(link.peer)
     }
 
     fn control_writer<'a>(&'a self, link: &'a Link, peer: &Hello) -> Option<Box<dyn ControlWriter + 'a>> {

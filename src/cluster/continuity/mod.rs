@@ -105,6 +105,8 @@ struct Record {
     outage: Option<Outage>,
     /// The latest gap report for the peer, with its number.
     report: Option<(u64, Outage)>,
+    /// The number of the latest report that has been written to some connection.
+    report_written: u64,
     /// The position in the connect log at which the peer fell silent.
     connects_from: Option<u64>,
     /// The peer's sessions that have expired here, with their numbers. They outlast its incarnation, as its store does.
@@ -194,9 +196,38 @@ impl Continuity {
         peer: NodeId,
         has_qos0_since: impl Fn(Instant) -> bool,
     ) -> bool {
+        let has_report = self.announce_outage(now, fresh, peer, has_qos0_since);
+        if let Some(record) = self.peers.get_mut(&peer)
+            && record.outage.take().is_some()
+        {
+            record.responds_since = Some(now);
+        }
+        has_report
+    }
+
+    /// Like [`Self::end_outage`], for a peer that gets messages again although it does not respond yet. Its outage goes
+    /// on, but the messages from behind the gap must be stopped now.
+    pub(crate) fn on_back(
+        &mut self,
+        now: Instant,
+        fresh: Stamp,
+        (peer, incarnation): (NodeId, u64),
+        has_qos0_since: impl Fn(Instant) -> bool,
+    ) {
+        record(&mut self.peers, peer, incarnation);
+        self.announce_outage(now, fresh, peer, has_qos0_since);
+    }
+
+    /// Schedules the close of this node's publishers, or a report for the peer. Returns true for a report.
+    fn announce_outage(
+        &mut self,
+        now: Instant,
+        fresh: Stamp,
+        peer: NodeId,
+        has_qos0_since: impl Fn(Instant) -> bool,
+    ) -> bool {
         let Some(record) = self.peers.get_mut(&peer) else { return false };
-        let Some(outage) = record.outage.take() else { return false };
-        record.responds_since = Some(now);
+        let Some(outage) = record.outage else { return false };
         if outage.is_minority {
             closing(&mut self.closing, now, fresh).add_publishers(outage.since);
             return false;
@@ -256,6 +287,11 @@ impl Continuity {
         self.request <= self.peers.get(&peer).map_or(0, |record| record.received.response)
     }
 
+    pub(crate) fn has_unwritten_report(&self, peer: NodeId) -> bool {
+        let record = self.peers.get(&peer);
+        record.is_some_and(|record| record.report.is_some_and(|(number, _)| record.report_written < number))
+    }
+
     /// Handles a frame from this incarnation of a peer. Returns the connection that it names, if any.
     pub(crate) fn on_frame(
         &mut self,
@@ -308,6 +344,7 @@ impl Continuity {
         if let Some((number, Outage { since, includes_persistent, .. })) = record.report
             && advance(&mut written.numbers.gap, number)
         {
+            record.report_written = number;
             let outage_ms =
                 u64::try_from(now.saturating_duration_since(since).as_millis()).unwrap_or(u64::MAX);
             frames.push(ContinuityFrame::Gap { number, includes_persistent, outage_ms });

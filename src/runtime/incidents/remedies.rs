@@ -156,7 +156,7 @@ pub fn remedy(reason: &str) -> &'static str {
             "the client reads too slowly or has been offline for too long: raise mqtt.max_queue or \
              mqtt.max_queue_bytes"
         }
-        "outbox_full" => "the client reads too slowly for QoS 0, or is about to be closed after a fault",
+        "outbox_full" => "the client reads too slowly for QoS 0",
         "packet_too_large" => {
             "the packet exceeds the client's Maximum Packet Size; for a refused publisher, see mqtt.max_payload_size"
         }

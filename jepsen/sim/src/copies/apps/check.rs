@@ -90,6 +90,7 @@ impl Pair<'_> {
         let is_session = self.dashboard.kind == Kind::Expiring;
         if !is_session {
             self.check_order()?;
+            self.check_holes()?;
         }
         if self.view.has_ended || is_session && self.source.qos() == Qos::AtMostOnce {
             return Ok(());
@@ -124,6 +125,25 @@ impl Pair<'_> {
                 return Err(format!("gets {} after {}", self.name(arrival), self.name(overtaker)));
             }
             newest = newest.filter(|newest| arrival.connection < newest.connection).or(Some(arrival));
+        }
+        Ok(())
+    }
+
+    /// A close excuses only the last messages. Nothing may arrive from behind a gap, even just before the close.
+    fn check_holes(&self) -> Result<(), String> {
+        let Some(subscribed_at) = self.view.subscribed_at else { return Ok(()) };
+        let mut last_of_connection = BTreeMap::new();
+        for arrival in &self.arrivals {
+            let sent_at = &self.source.connections[arrival.connection].sent_at;
+            let Some(number) = arrival.number.filter(|number| subscribed_at <= sent_at[*number]) else {
+                continue;
+            };
+            if let Some(last) = last_of_connection.insert(arrival.connection, number)
+                && last + 1 < number
+            {
+                let last = self.source.label(arrival.connection, last);
+                return Err(format!("gets {} right after {last}", self.name(*arrival)));
+            }
         }
         Ok(())
     }

@@ -104,6 +104,8 @@ pub enum Bug {
     GapUnreported,
     /// A publisher stays connected although other nodes have missed its messages.
     PublisherKept,
+    /// Messages flow again after a partition, before the connections with a gap are closed.
+    GapOvertaken,
     /// After a pause, a node reads the old connection of a client that has moved.
     MovedClientRead,
     /// Subscribers are not told of retained messages that a repair changes.
@@ -115,7 +117,7 @@ pub enum Bug {
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 52] = [
+pub const BUGS: [(Bug, &str); 53] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -164,6 +166,7 @@ pub const BUGS: [(Bug, &str); 52] = [
     (Bug::ReplayFillsOutbox, "replay_fills_outbox"),
     (Bug::GapUnreported, "gap_unreported"),
     (Bug::PublisherKept, "publisher_kept"),
+    (Bug::GapOvertaken, "gap_overtaken"),
     (Bug::MovedClientRead, "moved_client_read"),
     (Bug::RetainedUncorrected, "retained_uncorrected"),
     (Bug::WillCancelled, "will_cancelled"),

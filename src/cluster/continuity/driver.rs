@@ -122,6 +122,9 @@ impl ContinuityDriver {
 
     /// Call before the routes of a peer that was down are used again.
     pub(crate) fn on_peer_back(&self, peer: NodeId) {
+        if seeded_bugs::has(Bug::GapOvertaken) {
+            return;
+        }
         let Some(incarnation) = self.membership.with_peers(|peers| Some(peers.get(peer)?.incarnation)) else {
             return;
         };

@@ -94,6 +94,25 @@ fn the_smaller_side_closes_its_own_publishers_even_after_it_has_removed_the_peer
 }
 
 #[test]
+fn the_first_sign_of_life_reports_the_gap_but_does_not_end_the_outage() {
+    let mut pair = Pair::new();
+    pair.lose_b(false);
+    pair.a.on_back(pair.now, FRESH, (B, 1), |_| false);
+    assert!(pair.a.has_unwritten_report(B) && pair.a.outage(B).is_some());
+    pair.connect_a_to_b();
+    assert!(!pair.a.has_unwritten_report(B));
+    assert!(pair.b.closing().is_some_and(|closing| closing.volatile_subscribers));
+}
+
+#[test]
+fn the_first_sign_of_a_restarted_peer_closes_nobody() {
+    let mut pair = Pair::new();
+    pair.lose_b(true);
+    pair.a.on_back(pair.now, FRESH, (B, 2), |_| true);
+    assert_eq!((pair.a.closing(), pair.a.outage(B)), (None, None));
+}
+
+#[test]
 fn a_restart_ends_the_outage_but_not_the_list_of_expired_sessions() {
     let mut pair = Pair::new();
     pair.lose_b(false);

@@ -64,6 +64,8 @@ fn no_gaps(apps: &Apps<'_>) -> Verdict {
         let arrived: BTreeSet<Message> = view.arrivals.iter().map(|arrival| arrival.message).collect();
         for source in apps.record.lines.values() {
             let mut has_route = false;
+            let last_arrival =
+                apps.sent_to(source, FLOW).filter(|sent| arrived.contains(&sent.message)).last();
             for sent in apps.sent_to(source, FLOW).filter(|sent| (subscribed..view.closed).contains(&sent.at))
             {
                 verdict.checked += 1;
@@ -71,8 +73,11 @@ fn no_gaps(apps: &Apps<'_>) -> Verdict {
                     has_route = true;
                     continue;
                 }
-                let is_excused = apps.faults.excuses_subscriber(view, sent.at)
-                    || apps.faults.excuses_publisher(source, sent.at)
+                // A close excuses only the last messages.
+                let is_among_last = last_arrival.is_none_or(|last| last.message < sent.message);
+                let has_closed = apps.faults.excuses_subscriber(view, sent.at)
+                    || apps.faults.excuses_publisher(source, sent.at);
+                let is_excused = is_among_last && has_closed
                     || !has_route && apps.faults.may_lack_route(subscribed, sent.at);
                 if is_excused {
                     excused += 1;

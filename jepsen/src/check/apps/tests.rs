@@ -164,8 +164,7 @@ fn a_gap_needs_a_fault_and_the_timely_end_of_one_of_the_two_connections() {
     for (fault, source_closed, dashboard_closed, expected) in cases {
         let mut run = Run::new(fault);
         let source = run.connect(1_000, SOURCE, 0);
-        for (at, number, nodes) in [(5_000, 1, &[0, 1, 2][..]), (12_000, 2, &[0, 2]), (15_500, 3, &[0, 1, 2])]
-        {
+        for (at, number, nodes) in [(5_000, 1, &[0, 1, 2][..]), (12_000, 2, &[0, 2])] {
             run.publish(at, source, FLOW, number);
             run.show(at, nodes, FLOW, number);
         }
@@ -175,6 +174,20 @@ fn a_gap_needs_a_fault_and_the_timely_end_of_one_of_the_two_connections() {
             }
         }
         assert_eq!(run.violations("C25"), expected, "{fault:?} {source_closed:?} {dashboard_closed:?}");
+    }
+}
+
+#[test]
+fn a_close_does_not_excuse_a_message_from_behind_the_gap() {
+    for (reaches, expected) in [(&[0, 2][..], 0), (&[0, 1, 2], 1)] {
+        let mut run = Run::new(Fault::CutOff(0));
+        let source = run.connect(1_000, SOURCE, 0);
+        for (at, number, nodes) in [(5_000, 1, &[0, 1, 2][..]), (12_000, 2, &[0, 2]), (15_500, 3, reaches)] {
+            run.publish(at, source, FLOW, number);
+            run.show(at, nodes, FLOW, number);
+        }
+        run.close(16_000, source, None);
+        assert_eq!(run.violations("C25"), expected, "{reaches:?}");
     }
 }
 

@@ -70,6 +70,8 @@ pub(crate) fn two_sessions_of_a_client_become_one_when_a_partition_heals() {
     assert_eq!(older.disconnect_reason, Some(SESSION_TAKEN_OVER));
     assert_eq!(newer.expect_message().topic, "torn/there");
     flock.wait_route("torn/#", &["node1"]);
+    assert!(there.wait_closed(PATIENCE), "it has published on the smaller side");
+    let mut there = client(&flock, 2, "there");
     check_flow(&mut there, &mut newer, "torn/again", "once");
     newer.ping();
     assert!(newer.message(Duration::ZERO).is_none(), "and only once");

@@ -30,7 +30,8 @@ fn check_pause(flock: &Flock) {
     let mut billing = subscriber(flock, third);
     let (mut till, mut staying) = (connect(paused, "till"), connect(paused, "staying"));
     staying.subscribe("news", 2);
-    staying.publish("$delayed/3600/later", b"", 2);
+    // A client that has published just before the pause would be closed.
+    connect(paused, "planner").publish("$delayed/3600/later", b"", 2);
     flock.wait_route("news", &["node1"]);
     wait_copies(flock, 0..3, 2);
     paused.pause();

@@ -378,6 +378,8 @@ fn partition_with_adoptions_on_both_sides_doubles_nothing() {
     network.heal();
     let messages: Vec<Message> = (0..COUNT).map(|_| subscribers[1].expect_message()).collect();
     assert_eq!(numbers(&messages), Vec::from_iter(0..COUNT));
+    assert!(publisher.wait_closed(PATIENCE), "it has published during the partition");
+    let mut publisher = client(&flock, 0, "publisher");
     wait_total(&flock, &[0, 1], "flockmq_sessions", 3.0);
     publisher.publish("post/end", b"", 2);
     for subscriber in &mut subscribers {

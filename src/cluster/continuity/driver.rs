@@ -278,11 +278,12 @@ impl Feature for ContinuityDriver {
             }
             (connect, before, after)
         };
-        link.wake_control();
-        let Some(host) = self.host() else { return Ok(()) };
-        if let Some(closing) = after.filter(|_| after != before) {
+        if let Some((host, closing)) = self.host().zip(after).filter(|_| after != before) {
             host.stop_deliveries(self.gap(now, closing));
         }
+        self.continuity.lock().acknowledge_reports(link.peer);
+        link.wake_control();
+        let Some(host) = self.host() else { return Ok(()) };
         // A serving node has read its sockets already, and the takeover finds the duplicate session.
         if let Some(Connect { client, epoch, by }) = connect.filter(|_| self.context.is_frozen())
             && self.context.observe(link.peer, epoch)
@@ -301,7 +302,7 @@ impl Feature for ContinuityDriver {
 
     /// The messages from behind a gap must not overtake its report.
     fn holds_back_own_data(&self, link: &Link) -> bool {
-        link.may_have(FEATURE_CONTINUITY) && self.continuity.lock().has_unwritten_report(link.peer)
+        link.may_have(FEATURE_CONTINUITY) && self.continuity.lock().awaits_gap_ack(link.peer)
     }
 
     fn control_writer<'a>(&'a self, link: &'a Link, peer: &Hello) -> Option<Box<dyn ControlWriter + 'a>> {

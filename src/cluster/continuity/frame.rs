@@ -12,13 +12,14 @@ pub(super) const FEATURE_CONTINUITY: u64 = 1 << 39;
 
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] =
-    &[Kinds::control(GAP..=EXPIRED, "continuity").announced_by(FEATURE_CONTINUITY)];
+    &[Kinds::control(GAP..=GAP_ACK, "continuity").announced_by(FEATURE_CONTINUITY)];
 
 const GAP: u8 = 0x87;
 const CONNECTS_REQUEST: u8 = 0x88;
 const CONNECTED: u8 = 0x89;
 const CONNECTS_END: u8 = 0x8a;
 const EXPIRED: u8 = 0x8b;
+const GAP_ACK: u8 = 0x8c;
 
 /// Each new connection repeats these frames. Their numbers ascend within the sender's incarnation, so that the receiver can
 /// ignore a repeat.
@@ -35,6 +36,8 @@ pub(crate) enum ContinuityFrame {
     ConnectsEnd { number: u64 },
     /// A session of the receiver has failed over to the sender with this epoch, and has expired there.
     Expired { number: u64, client: ClientId, epoch: Stamp },
+    /// The sender delivers nothing more to the subscribers that the report with this number affects.
+    GapAck { number: u64 },
 }
 
 /// An accepted connection.
@@ -73,6 +76,7 @@ impl ControlFrame for ContinuityFrame {
             }
             Self::ConnectsEnd { number } => put(out, CONNECTS_END, number),
             Self::Expired { number, client, epoch } => put(out, EXPIRED, &(number, client.as_str(), epoch)),
+            Self::GapAck { number } => put(out, GAP_ACK, number),
         }
     }
 
@@ -89,6 +93,7 @@ impl ControlFrame for ContinuityFrame {
                 let (number, client, epoch) = get::<(u64, &str, Stamp)>(body)?;
                 Ok(Self::Expired { number, client: client_id(client)?, epoch })
             }
+            GAP_ACK => Ok(Self::GapAck { number: get(body)? }),
             _ => Err(FrameError::Kind(kind)),
         }
     }

@@ -105,8 +105,8 @@ struct Record {
     outage: Option<Outage>,
     /// The latest gap report for the peer, with its number.
     report: Option<(u64, Outage)>,
-    /// The number of the latest report that has been written to some connection.
-    report_written: u64,
+    /// The number of the peer's latest report whose subscribers get no more messages.
+    handled_report: u64,
     /// The position in the connect log at which the peer fell silent.
     connects_from: Option<u64>,
     /// The peer's sessions that have expired here, with their numbers. They outlast its incarnation, as its store does.
@@ -121,6 +121,7 @@ struct Record {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Numbers {
     gap: u64,
+    gap_ack: u64,
     request: u64,
     response: u64,
     expired: u64,
@@ -287,9 +288,16 @@ impl Continuity {
         self.request <= self.peers.get(&peer).map_or(0, |record| record.received.response)
     }
 
-    pub(crate) fn has_unwritten_report(&self, peer: NodeId) -> bool {
+    pub(crate) fn awaits_gap_ack(&self, peer: NodeId) -> bool {
         let record = self.peers.get(&peer);
-        record.is_some_and(|record| record.report.is_some_and(|(number, _)| record.report_written < number))
+        record.is_some_and(|record| record.report.is_some_and(|(number, _)| record.received.gap_ack < number))
+    }
+
+    /// Acknowledges the peer's reports. Call when the deliveries to the subscribers of [`Self::closing`] have stopped.
+    pub(crate) fn acknowledge_reports(&mut self, peer: NodeId) {
+        if let Some(record) = self.peers.get_mut(&peer) {
+            record.handled_report = record.received.gap;
+        }
     }
 
     /// Handles a frame from this incarnation of a peer. Returns the connection that it names, if any.
@@ -313,6 +321,7 @@ impl Continuity {
                     closing.add_publishers(now.checked_sub(outage).unwrap_or(self.began));
                 }
             }
+            ContinuityFrame::GapAck { number } => received.gap_ack = received.gap_ack.max(number),
             ContinuityFrame::ConnectsRequest { number } => received.request = received.request.max(number),
             ContinuityFrame::ConnectsEnd { number } => received.response = received.response.max(number),
             ContinuityFrame::Expired { number, client, epoch } => {
@@ -344,10 +353,12 @@ impl Continuity {
         if let Some((number, Outage { since, includes_persistent, .. })) = record.report
             && advance(&mut written.numbers.gap, number)
         {
-            record.report_written = number;
             let outage_ms =
                 u64::try_from(now.saturating_duration_since(since).as_millis()).unwrap_or(u64::MAX);
             frames.push(ContinuityFrame::Gap { number, includes_persistent, outage_ms });
+        }
+        if advance(&mut written.numbers.gap_ack, record.handled_report) {
+            frames.push(ContinuityFrame::GapAck { number: record.handled_report });
         }
         if written.numbers.response < record.received.request {
             written.connects = written.connects.max(record.connects_from.unwrap_or(self.connects.end()));

@@ -98,10 +98,14 @@ fn the_first_sign_of_life_reports_the_gap_but_does_not_end_the_outage() {
     let mut pair = Pair::new();
     pair.lose_b(false);
     pair.a.on_back(pair.now, FRESH, (B, 1), |_| false);
-    assert!(pair.a.has_unwritten_report(B) && pair.a.outage(B).is_some());
+    assert!(pair.a.outage(B).is_some());
     pair.connect_a_to_b();
-    assert!(!pair.a.has_unwritten_report(B));
     assert!(pair.b.closing().is_some_and(|closing| closing.volatile_subscribers));
+    pass(pair.now, (B, &mut pair.b), (A, &mut pair.a));
+    assert!(pair.a.awaits_gap_ack(B), "the subscribers still get messages");
+    pair.b.acknowledge_reports(A);
+    pass(pair.now, (B, &mut pair.b), (A, &mut pair.a));
+    assert!(!pair.a.awaits_gap_ack(B));
 }
 
 #[test]

@@ -40,7 +40,7 @@ const ENTRUST: u8 = 0x38;
 const REVOKE: u8 = 0x39;
 const SWEEP: u8 = 0x3a;
 const FIRE: u8 = 0x3b;
-pub(super) const HAND_OVER: u8 = 0x8c;
+pub(super) const HAND_OVER: u8 = 0x8d;
 
 /// A Will replication frame.
 #[derive(Clone, Debug, PartialEq, Eq)]

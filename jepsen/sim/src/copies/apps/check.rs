@@ -117,7 +117,9 @@ impl Pair<'_> {
         let mut newest: Option<Arrival> = None;
         for &arrival in &self.arrivals {
             let same = arrival.number.and_then(|_| last_of_connection.insert(arrival.connection, arrival));
-            let is_strict = self.apps.demands.order_across_connections && !self.view.has_ended;
+            let is_strict = self.apps.demands.order_across_connections
+                && !self.view.has_ended
+                && !self.was_in_transit(arrival);
             let overtaker = same
                 .filter(|last| arrival.number <= last.number)
                 .or(newest.filter(|newest| is_strict && arrival.connection < newest.connection));
@@ -127,6 +129,16 @@ impl Pair<'_> {
             newest = newest.filter(|newest| arrival.connection < newest.connection).or(Some(arrival));
         }
         Ok(())
+    }
+
+    /// Whether the node had accepted a message and may not have forwarded it when the fault began. The client's next
+    /// connection can overtake such a message.
+    fn was_in_transit(&self, arrival: Arrival) -> bool {
+        let sent_at =
+            arrival.number.map(|number| self.source.connections[arrival.connection].sent_at[number]);
+        sent_at
+            .zip(self.apps.disturbed_at)
+            .is_some_and(|(sent, fault)| sent < fault && fault <= sent + WILL_SPREADS_WITHIN)
     }
 
     /// A close excuses only the last messages. Nothing may arrive from behind a gap, even just before the close.

@@ -136,6 +136,7 @@ STEPS = [
     Step("libs", "build the C libraries of a release", f"cargo {LIBRARIES} --release"),
     Step("install", "cargo install --git, of the last commit", INSTALL, ("libs",)),
     load("first-run", "the demo, and mosquitto's clients on three nodes", 'tests/system/run first-run "$INSTALLED"'),
+    load("small-memory", "the largest messages in 256 MiB", 'tests/system/run small-memory "$INSTALLED"'),
     check("kafka-pulsar", "bridges to Kafka and Pulsar", 'tests/system/run kafka-pulsar "$FLOCKMQ"'),
     *cells("bridge-faults", 2, "half of the bridges under each error of their server", BRIDGE_FAULTS),
     check("brokers", "the brokers of the comparison", "tests/system/run brokers"),

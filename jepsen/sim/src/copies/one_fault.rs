@@ -221,16 +221,17 @@ impl World {
     fn demands(&self, fault: Fault, nodes: &[NodeAt]) -> Demands {
         // The only link of two nodes is a partition, and a node whose clock hides its pause acts as in one.
         let has_majority = 3 <= nodes.len() && fault != Fault::Freeze;
+        let closes_isolated = self.setup.raft.as_ref().is_some_and(|raft| raft.isolated == Isolated::Close);
         let closes_only_at = match fault {
             Fault::DestroyZone | Fault::FullStop => None,
             // A node that cannot reach the leader loses its lease.
-            Fault::Stall if self.setup.raft.as_ref().is_some_and(|raft| raft.isolated == Isolated::Close) => {
-                Some(nodes[..2].to_vec())
-            }
+            Fault::Stall if closes_isolated => Some(nodes[..2].to_vec()),
             Fault::Stall => Some(Vec::new()),
             _ => Some(vec![nodes[0]]).filter(|_| 3 <= nodes.len()),
         };
-        let is_cut = matches!(fault, Fault::CutOff | Fault::Mute | Fault::Deaf);
+        // A starved node that has lost its lease closes its clients, and is heard before it can publish their Wills.
+        let is_cut = matches!(fault, Fault::CutOff | Fault::Mute | Fault::Deaf)
+            || fault == Fault::Starve && closes_isolated;
         // Messages that wait for a link can be overtaken by those of the client's next connection, at another node.
         let delays_messages = is_cut || matches!(fault, Fault::Stall | Fault::DestroyZone);
         Demands {

@@ -63,11 +63,13 @@ def run_round(program: str) -> None:
             for _ in range(MESSAGE_COUNT):
                 client.publish(Message("in", PAYLOAD, 1))
 
-        def has_dead_letters() -> bool:
+        def has_rejected_both() -> bool:
             expect("killed nodes", [node.name for node in cluster.nodes if not node.is_running()], [])
-            return sum(node.metric("bridge_dead_letters") for node in cluster.nodes) == MESSAGE_COUNT
+            workers = first.api("bridges")["bridges"][0]["workers"]
+            # The first message fills the dead-letter queue, so the second stays in the bridge's queue.
+            return any("dead-letter queue is full" in (worker.get("last_error") or "") for worker in workers)
 
-        wait(has_dead_letters, goal="the messages are dead letters")
+        wait(has_rejected_both, goal="the template has rejected both messages")
         cluster.wait_converged()
 
 

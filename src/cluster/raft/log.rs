@@ -50,6 +50,12 @@ impl Roster {
         self.voters.iter().any(|set| set.contains(&id))
     }
 
+    /// Whether a member is a voter, other than one that a joint change is adding. The old voters still need a quorum
+    /// without that one, so it does not let the group survive a failure yet.
+    pub(super) fn is_established_voter(&self, id: RaftId) -> bool {
+        self.voters.first().is_some_and(|set| set.contains(&id))
+    }
+
     /// Whether the members that `agrees` accepts are a majority of each set.
     pub(super) fn has_quorum(&self, agrees: impl Fn(RaftId) -> bool) -> bool {
         self.voters.iter().all(|set| set.len() < 2 * set.iter().filter(|id| agrees(**id)).count())

@@ -366,7 +366,7 @@ fn nodes(member: &Member) -> Vec<RaftNode> {
         adopter: record.and_then(|record| record.adopter),
     };
     let members = progress.roster.members.iter().map(|(id, it)| RaftNode {
-        role: if progress.roster.is_voter(*id) { "voter" } else { "learner" },
+        role: if progress.roster.is_established_voter(*id) { "voter" } else { "learner" },
         is_linked: *id == member.identity.raft_id
             || standings.get(&it.node).is_some_and(|it| it.raft_id == *id),
         lag: progress.matched.get(id).zip(progress.last).map(|(has, last)| last.saturating_sub(*has)),

@@ -9,7 +9,7 @@ use super::{commit, join, node};
 use crate::raft::command::{Decision, GroupId};
 use crate::raft::founding::{Standing, Step, next_step};
 use crate::raft::leases::{LeaseRequest, Leases};
-use crate::raft::log::Member;
+use crate::raft::log::{Member, Roster};
 use crate::raft::roles::{Candidate, Change, next_change, next_leader, voter_count};
 use crate::raft::table::{NodeState, Table};
 
@@ -172,6 +172,16 @@ fn node_that_waits_for_most_others_loses_its_own_lease() {
         leases.grant(now, &table.head, node(number), LeaseRequest { since: number.into(), progress: 0, late })
     };
     assert_eq!([grant(3, &[1, 2]), grant(1, &[]), grant(2, &[])], [false, true, true]);
+}
+
+#[test]
+fn new_voter_is_established_only_after_the_joint_change() {
+    let established = |voters: &[[u64; 3]]| {
+        let roster = Roster { voters: voters.iter().map(|set| (*set).into()).collect(), ..Roster::default() };
+        (1..=4).filter(|id| roster.is_established_voter(*id)).collect::<Vec<_>>()
+    };
+    assert_eq!(established(&[[1, 2, 3], [1, 2, 4]]), [1, 2, 3]);
+    assert_eq!(established(&[[1, 2, 4]]), [1, 2, 4]);
 }
 
 #[test]

@@ -22,6 +22,8 @@ use flockmq::session::{Closing, Negotiated, Outbox, Session, Settings, Tally};
 use app::App;
 use line::Line;
 
+const PINGRESP: [u8; 2] = [0xd0, 0];
+
 /// Steps of one history.
 const STEPS_MAX: usize = 300;
 
@@ -44,8 +46,8 @@ struct World {
     now: Instant,
     session: Option<Session>,
     outbox: Outbox,
-    /// Number of outbox bytes already checked.
-    seen: usize,
+    /// The bytes of the outbox that are checked already.
+    seen: Vec<u8>,
     /// The client does not read: its outbox fills.
     stalled: bool,
     line: Line,
@@ -144,7 +146,7 @@ impl World {
             now: clock::now(),
             session: None,
             outbox: Outbox::default(),
-            seen: 0,
+            seen: Vec::new(),
             stalled: false,
             line: Line::default(),
             app: App::default(),
@@ -253,7 +255,10 @@ impl World {
             return;
         };
         let bytes = self.outbox.take();
-        let mut at = self.seen;
+        // A PINGRESP may overtake the packets that wait. Nothing else may change them.
+        let overtaken = if bytes.starts_with(&self.seen) { 0 } else { PINGRESP.len() };
+        assert!(overtaken == 0 || bytes.starts_with(&PINGRESP) && bytes[overtaken..].starts_with(&self.seen));
+        let mut at = self.seen.len() + overtaken;
         while at < bytes.len() {
             let header = peek(&bytes[at..], u32::MAX).expect("own packets are sound");
             let frame = &bytes[at..at + header.expect("and whole").total_len];
@@ -262,7 +267,7 @@ impl World {
             at += frame.len();
         }
         assert_eq!(session.version(), Some(connection.version));
-        self.seen = bytes.len();
+        self.seen.clone_from(&bytes);
         self.outbox.restore(bytes, 0);
         if !self.stalled {
             self.read();
@@ -280,7 +285,7 @@ impl World {
             self.app.on_packet(&decode(connection.version, frame).expect("it decoded before"));
             rest = after;
         }
-        self.seen = 0;
+        self.seen.clear();
     }
 
     fn check_bounds(&self) {
@@ -310,7 +315,7 @@ impl World {
         let Some(session) = &mut self.session else { return };
         let farewell = session.on_closed(self.now, closing);
         self.outbox.clear();
-        self.seen = 0;
+        self.seen.clear();
         self.stalled = false;
         self.unanswered.clear();
         self.line.on_closed();

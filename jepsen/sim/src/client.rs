@@ -6,7 +6,7 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use flockmq_broker::{Admission, Attached, Broker, Burst, Wire};
+use flockmq_broker::{Admission, Attached, Broker, Burst, Duty, Wire};
 use flockmq_mqtt::codec::{
     Connect, Packet, PacketId, PubAck, PubComp, PubRec, PubRel, Publish, Qos, ReasonCode, Unsubscribe,
     UserProperties,
@@ -69,6 +69,11 @@ impl Client {
             awaited: BTreeMap::new(),
             is_closed: false,
         })
+    }
+
+    /// Whether the broker has ended the connection, although the client may not have read that yet.
+    pub fn has_ended(&self) -> bool {
+        matches!(self.attached.client.duty(self.attached.generation), Duty::Close | Duty::Part { .. })
     }
 
     /// Sends SUBSCRIBE for the subscription at index `at` of the history.
@@ -178,12 +183,6 @@ impl Client {
         self.broker.lifecycle().on_closed(now, &self.attached.client, self.attached.generation);
         *history.closes.entry((self.life, self.number)).or_default() += 1;
         history.mark(at, &[11, u64::from(self.number)]);
-        // The broker has not read what the client sent after the DISCONNECT.
-        for message in history.messages.iter_mut().rev().take_while(|message| message.sent == at) {
-            if (message.life, message.client) == (self.life, self.number) {
-                message.is_owed = false;
-            }
-        }
         let is_own = |subscription: &&mut Subscription| {
             (subscription.life, subscription.client) == (self.life, self.number)
         };

@@ -374,7 +374,7 @@ fn obey(
             }
         }
     }
-    let Some(client) = clients.get_mut(&number) else { return };
+    let Some(client) = clients.get_mut(&number).filter(|client| !client.has_ended()) else { return };
     // The server reads no retained PUBLISH just after a pause. These clients bypass the server, so they send none.
     let may_retain = !running.cluster.retained().suspects(Stamp { time: 0, node: id_of(slot.node) });
     let mut history = slot.history.lock();

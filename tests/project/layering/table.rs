@@ -58,7 +58,7 @@ pub(crate) const RECORDED: &[&str] = &["Step", "Steps", "Summary", "Tag", "TagEr
 
 /// From the top down: a row may name rows below it only.
 pub(crate) const TABLE: &[Row] = &[
-    row("main", &[all("cli")], false),
+    row("main", &[all("cli"), all("memory")], false),
     row("lib", &[all("exports")], false),
     // The public paths of the library. Only `lib` imports them.
     row(

@@ -26,7 +26,7 @@ pub(crate) enum Taken {
 enum Outcome {
     /// The message changed the store.
     Changed,
-    /// It is an expiry, or the deletion of a topic without a message.
+    /// The message is an expiry, or the deletion of a topic without a message.
     Buried,
     /// The store has this very message.
     Known,

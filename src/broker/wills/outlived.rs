@@ -144,7 +144,7 @@ impl Outlived {
                 state.session.disarm_will();
                 state.on_other_head();
             }
-            // What has waited in the socket during a pause would follow the Will.
+            // Packets that have waited in the socket during a pause would follow the Will.
             state.is_waiting |= is_meant && is_frozen;
             is_meant.then_some(state.generation)
         });

@@ -18,7 +18,7 @@ use crate::clients::Client;
 
 /// The level of a mark's topic that follows the worker's Client Identifier.
 const LEVEL: &str = "in";
-/// The same for the mark `…/ignored/NODE`. It says that the operator does not want the rules of that unreachable node.
+/// The level of the mark `…/ignored/NODE`, which says that the operator does not want the rules of that unreachable node.
 const IGNORED_LEVEL: &str = "ignored";
 
 /// A rule `in`. Its other keys do not count, so editing `when` or a template does not make it another rule.

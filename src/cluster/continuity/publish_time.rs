@@ -1,6 +1,6 @@
 //! The time of a client's last publish, in the two bytes that a client has room for. Sans-io.
 //!
-//! It counts seconds, and wraps after 18 hours. A publish that is so old may be taken for a recent one, which costs its
+//! The time is in seconds, and wraps after 18 hours. A publish of that age may be taken for a recent one, which costs its
 //! client a reconnect.
 
 /// The number of different times. 0 is left for a client that has never published.

@@ -245,7 +245,7 @@ fn closes(apps: &Apps<'_>) -> Verdict {
         closed += 1;
         let may_close = |fault: &Fault| {
             let has_lost_lease = apps.terms.closes_without_lease && fault.touches(line.node);
-            // Of two nodes, neither can tell which one has failed.
+            // A node in a cluster of two cannot tell which of them has failed.
             fault.victim == Some(line.node) || has_lost_lease || nodes.len() < 3
         };
         let mut recent = apps

@@ -1,4 +1,4 @@
-//! What the applications have sent and received, by connection.
+//! The messages that the applications have sent and received, by connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

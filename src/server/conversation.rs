@@ -284,7 +284,8 @@ impl Conversation {
                 drop(permit.take());
                 Box::pin(self.await_thaw()).await?;
                 // The node may have learned meanwhile that this connection must not be read.
-                let is_paused = |it: &Attached| it.client.duty(it.generation) == Duty::AwaitWakeUp;
+                let is_paused =
+                    |attached: &Attached| attached.client.duty(attached.generation) == Duty::AwaitWakeUp;
                 if matches!(input, Input::Readable) && self.attached().is_some_and(is_paused) {
                     continue;
                 }
@@ -490,7 +491,10 @@ impl Conversation {
                 Ok(read) => read,
                 // Pings alone can use up the rate, and the next round then pauses the client.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock && has_framing => continue,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return self.note_unfinished(),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    self.note_progress(now, self.connection.socket().take_held_growth());
+                    return self.note_unfinished();
+                }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(self.on_transport_error(&error)),
             };
@@ -521,10 +525,17 @@ impl Conversation {
             bytes.extend_from_slice(read);
             self.on_all_bytes(now, bytes, burst)?;
         }
-        if !self.tail.is_empty() && self.attached().is_some() {
-            self.connection.on_progress(self.shared.ms(now), read.len());
+        if !self.tail.is_empty() {
+            self.note_progress(now, read.len());
         }
         self.note_unfinished()
+    }
+
+    /// Counts the bytes of an unfinished packet or TLS record as activity, once the client is admitted.
+    fn note_progress(&self, now: Instant, bytes: usize) {
+        if 0 < bytes && self.attached().is_some() {
+            self.connection.on_progress(self.shared.ms(now), bytes);
+        }
     }
 
     /// Charges the buffered bytes of a client that is not yet admitted to the shared budget. Refuses the

@@ -8,14 +8,10 @@ use flockmq_runtime::net::{self, TcpListener, TcpStream};
 use flockmq_runtime::tls::Certificates;
 
 use super::settings::{Carrier, Listener};
-use super::socket::Socket;
+use super::socket::{Socket, UNSENT_BYTES_MAX};
 
 /// Whether an accepted socket has the `TCP_NODELAY` of the listening one, which saves a system call for each.
 const INHERITS_NODELAY: bool = cfg!(target_os = "linux");
-
-/// The most bytes that wait in a client's socket and are not yet in transit. The rest waits in the outbox, where a PINGRESP
-/// can overtake it.
-const UNSENT_BYTES_MAX: u32 = 32 << 10;
 
 /// A port that accepts connections until it is dropped.
 pub(super) enum Port {

@@ -16,6 +16,10 @@ use super::transport::Security;
 /// Idle time before TCP keepalive probes start.
 const PROBE_AFTER: Duration = Duration::from_secs(60);
 
+/// The most bytes that wait in a client's socket and are not yet in transit. The rest waits in the outbox, where a PINGRESP
+/// can overtake it.
+pub(super) const UNSENT_BYTES_MAX: u32 = 32 << 10;
+
 /// One client's stream of bytes.
 pub trait Socket: Send + Sync + 'static {
     /// Ready when bytes, an EOF or an error can be read.
@@ -86,6 +90,11 @@ pub trait Socket: Send + Sync + 'static {
 
     /// Bytes that the transport has read and not passed on.
     fn held_bytes(&self) -> usize {
+        0
+    }
+
+    /// The bytes that reads have added to [`Self::held_bytes`] since the last call, such as a part of a TLS record.
+    fn take_held_growth(&self) -> usize {
         0
     }
 

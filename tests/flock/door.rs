@@ -148,8 +148,12 @@ pub(crate) struct Peer<S> {
 impl<S: Read + Write> Peer<S> {
     /// Sends a CONNECT, and fails unless it is accepted.
     pub(crate) fn connect(stream: S, client: &str) -> io::Result<Self> {
+        Self::connect_with(stream, &Options::new(Version::V311, client))
+    }
+
+    pub(crate) fn connect_with(stream: S, options: &Options) -> io::Result<Self> {
         let mut peer = Self { stream, read: Vec::new() };
-        peer.send(&connect_packet(client))?;
+        peer.send(&options.connect_packet())?;
         let connack = peer.packet()?;
         if connack.body != [0, 0] {
             return Err(io::Error::other(format!("refused: {:?}", connack.body)));

@@ -1,7 +1,5 @@
 //! The promise to clients with clean sessions or QoS 0, and to those that wait for no acknowledgement.
 
-use std::time::Duration;
-
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::Node;
@@ -150,26 +148,6 @@ fn will_without_a_delay_precedes_a_quick_return_after_a_kill() {
             messages.iter().filter(|message| message.topic == topic).map(|message| &message.payload[..]);
         assert_eq!(states.collect::<Vec<_>>(), [&b"offline"[..], b"online"], "{topic}");
     }
-}
-
-#[test]
-fn upload_on_a_slow_line_outlasts_the_keep_alive_and_a_trickle_does_not() {
-    let flock = Flock::start(1);
-    let mut reader = clean(&flock.nodes[0], "reader");
-    reader.subscribe("log", 0);
-    let connect =
-        |name| Client::connect(flock.nodes[0].mqtt(), &Options::new(Version::V311, name).keep_alive(2));
-    let (mut slow, mut trickling) = (connect("slow"), connect("trickling"));
-    let packet = publish_packet("log", &[b'x'; 20_000], false);
-    // The upload takes at least five seconds, and the Keep Alive ends after three.
-    for (number, piece) in packet.chunks(400).enumerate() {
-        slow.send(piece);
-        // The node closes this connection on the way.
-        _ = trickling.try_send(&packet[number..=number]);
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    assert_eq!(reader.expect_message().payload.len(), 20_000);
-    assert!(trickling.wait_closed(PATIENCE));
 }
 
 #[test]

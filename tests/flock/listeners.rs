@@ -229,45 +229,12 @@ fn reload_applies_a_listeners_limits_and_moves_its_address() {
 #[cfg(feature = "quic")]
 #[test]
 fn quic_stream_carries_mqtt_for_the_user_of_a_certificate() {
-    use std::sync::Arc;
-
-    use quinn::crypto::rustls::QuicClientConfig;
-
-    /// A QUIC stream that blocks.
-    struct Blocking<'a>(&'a tokio::runtime::Runtime, quinn::SendStream, quinn::RecvStream);
-
-    impl Read for Blocking<'_> {
-        fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-            let read = self.0.block_on(async { tokio::time::timeout(PATIENCE, self.2.read(into)).await });
-            Ok(read??.unwrap_or(0))
-        }
-    }
-
-    impl Write for Blocking<'_> {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            Ok(self.0.block_on(self.1.write(bytes))?)
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-
     let mutual = "client_ca = \"DIR/a/ca.crt\"\nuser_name = \"cn\"\n[log]\nconnections = true\n";
     let door =
         Door::new().start(&format!("[[listener]]\ntype = \"quic\"\nbind = \"ADDRESS0\"\n{TLS}{mutual}"));
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let connect = |authority, own| {
-        let mut config = door.tls_config(authority, Some(own));
-        config.alpn_protocols = vec![b"mqtt".to_vec()];
-        let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(config).expect("TLS 1.3")));
-        let (send, receive) = runtime.block_on(async {
-            let endpoint = quinn::Endpoint::client(([127, 0, 0, 1], 0).into())?;
-            let connecting =
-                endpoint.connect_with(config, door.at[0], "localhost").map_err(io::Error::other)?;
-            io::Result::Ok(connecting.await?.open_bi().await?)
-        })?;
-        Peer::connect(Blocking(&runtime, send, receive), own)
+        let config = door.tls_config(authority, Some(own));
+        Peer::connect(crate::quic::QuicStream::open(door.at[0], config)?, own)
     };
     let mut lamp = connect("a", "a/lamp").expect("a known client");
     assert_echo(&mut lamp);

@@ -92,6 +92,8 @@ mod presence;
 mod procedures;
 mod process;
 mod proxies;
+#[cfg(feature = "quic")]
+mod quic;
 mod raft;
 mod raft_drains;
 mod raft_latency;
@@ -117,6 +119,7 @@ mod secrets;
 mod sessions;
 mod shared;
 mod shared_faults;
+mod slow_clients;
 mod slow_links;
 mod small_buffers;
 mod spans;

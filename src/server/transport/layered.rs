@@ -3,7 +3,7 @@
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::task::{Context, Poll, ready};
 
 use parking_lot::Mutex;
@@ -25,6 +25,8 @@ pub(super) struct Layered<L: Layer> {
     /// Copies of the state, so that polling takes no lock.
     has_unsent: AtomicBool,
     is_readable: AtomicBool,
+    /// See [`Socket::take_held_growth`].
+    held_growth: AtomicU32,
 }
 
 struct State<L> {
@@ -38,7 +40,13 @@ struct State<L> {
 impl<L: Layer> Layered<L> {
     pub(super) fn new(below: Box<dyn Socket>, layer: L) -> Self {
         let state = Mutex::new(State { layer, unsent: Vec::new(), is_finished: false });
-        Self { below, state, has_unsent: AtomicBool::new(false), is_readable: AtomicBool::new(false) }
+        Self {
+            below,
+            state,
+            has_unsent: AtomicBool::new(false),
+            is_readable: AtomicBool::new(false),
+            held_growth: AtomicU32::new(0),
+        }
     }
 
     /// Reads once; `None` if the bytes held nothing for the caller.
@@ -53,7 +61,13 @@ impl<L: Layer> Layered<L> {
             return read(&*self.below, into).map(Some);
         }
         let unsent_before = state.unsent.len();
+        let held_before = state.layer.held_bytes();
         let outcome = state.layer.read(&mut |into| read(&*self.below, into), into, &mut state.unsent);
+        if matches!(outcome, Ok(None)) {
+            // One read is far below 4 GiB.
+            let growth = state.layer.held_bytes().saturating_sub(held_before) as u32;
+            self.held_growth.fetch_add(growth, Ordering::Relaxed);
+        }
         state.layer.settle_address(|| self.below.client_address());
         self.is_readable.store(state.layer.is_readable(), Ordering::Release);
         // Only a new answer is sent here. Older bytes wait for room, in `poll_flush`.
@@ -201,6 +215,10 @@ impl<L: Layer> Socket for Layered<L> {
     fn held_bytes(&self) -> usize {
         let own = self.state.lock().layer.held_bytes();
         own + self.below.held_bytes()
+    }
+
+    fn take_held_growth(&self) -> usize {
+        self.held_growth.swap(0, Ordering::Relaxed) as usize + self.below.take_held_growth()
     }
 
     fn framing_bytes(&self) -> usize {

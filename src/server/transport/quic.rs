@@ -19,7 +19,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::tls::describe_certificate;
 use super::{Security, Violation, take_held};
-use crate::socket::Socket;
+use crate::socket::{Socket, UNSENT_BYTES_MAX};
 
 /// Bytes in flight in each direction of a connection. They take the place of TCP's socket buffers.
 const WINDOW_BYTES: u32 = 256 << 10;
@@ -57,6 +57,8 @@ struct Open {
     receive: RecvStream,
     /// Bytes that were read ahead.
     held: Vec<u8>,
+    /// The current limit of written bytes that the client has not acknowledged.
+    send_window: u64,
 }
 
 /// Turns quinn's wake-ups into readiness, so that any task may read or write without a waker of its own.
@@ -89,7 +91,7 @@ impl Port {
             let opening = Box::pin(async move {
                 let connection = incoming.accept_with(config)?.await?;
                 let (send, receive) = connection.accept_bi().await?;
-                Ok(Open { connection, send, receive, held: Vec::new() })
+                Ok(Open { connection, send, receive, held: Vec::new(), send_window: WINDOW_BYTES.into() })
             });
             let stream = Stream {
                 state: Mutex::new(State::Opening(opening)),
@@ -124,6 +126,18 @@ fn config(loaded: &Loaded) -> io::Result<ServerConfig> {
     let mut config = ServerConfig::with_crypto(Arc::new(crypto));
     config.transport_config(Arc::new(transport));
     Ok(config)
+}
+
+impl Open {
+    /// Lets at most [`UNSENT_BYTES_MAX`] wait beyond what the line carries at once. quinn has no limit for unsent bytes alone.
+    fn limit_unsent(&mut self) {
+        let in_transit_max = self.connection.stats().path.cwnd;
+        let window = (in_transit_max + u64::from(UNSENT_BYTES_MAX)).min(WINDOW_BYTES.into());
+        if window != self.send_window {
+            self.send_window = window;
+            self.connection.set_send_window(window);
+        }
+    }
 }
 
 impl Stream {
@@ -193,6 +207,7 @@ impl Socket for Stream {
 
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         let State::Open(open) = &mut *self.state.lock() else { return Err(io::ErrorKind::BrokenPipe.into()) };
+        open.limit_unsent();
         Ok(self.writable.attempt(|context| Pin::new(&mut open.send).poll_write(context, bytes))??)
     }
 

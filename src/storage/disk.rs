@@ -64,6 +64,8 @@ pub struct Disk {
     certain: Certain,
     mark: File,
     last_commit: u64,
+    /// Whether a commit has been synced since the store was opened.
+    has_synced: bool,
     /// The size of tables that suits the disk.
     table_bytes: u64,
     pub(super) reserve: Option<Reserve>,
@@ -112,6 +114,7 @@ impl Disk {
             certain: Certain::new(),
             mark,
             last_commit,
+            has_synced: false,
             table_bytes,
             reserve: None,
             garbage: Garbage::default(),
@@ -158,6 +161,9 @@ impl Disk {
         let number = self.last_commit + 1;
         let mode = if sync { PersistMode::SyncData } else { PersistMode::Buffer };
         let is_measured = self.garbage.is_measured();
+        // Only a synced commit is ever compared with the mark file. The commits between two syncs often hold one small
+        // retained value, of whose journal entry the number would be a fifth.
+        let stores_number = sync || !self.has_synced;
         let opened = self.opened()?;
         opened.await_workers()?;
         let Opened { sweeper, database, keys, .. } = opened;
@@ -168,12 +174,15 @@ impl Disk {
         for (key, value) in batch.iter() {
             keys.write(&mut write, key, value);
         }
-        keys.write(&mut write, MARK_KEY, Some(&number.to_be_bytes()));
+        if stores_number {
+            keys.write(&mut write, MARK_KEY, Some(&number.to_be_bytes()));
+        }
         write.commit()?;
         self.garbage.add(removed);
         self.certain.clear();
         self.last_commit = number;
         if sync {
+            self.has_synced = true;
             // Not synced itself: after a power failure it may be behind, never ahead.
             self.mark.write_all_at(&number.to_be_bytes(), 0)?;
         }

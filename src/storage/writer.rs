@@ -333,7 +333,8 @@ impl Writer {
     }
 
     fn commit(&mut self) -> Result<(), EngineError> {
-        let (now, is_probe) = ((self.clock)().now, self.is_failing || !self.doubted.is_empty());
+        let now = (self.clock)().now;
+        let is_probe = self.is_failing || !self.doubted.is_empty();
         let must_sync = self.needs_sync || is_probe || self.sync_at.is_some_and(|at| at <= now);
         if self.batch.is_empty() && !is_probe && !(must_sync && self.sync_at.is_some()) {
             self.needs_sync = false;

@@ -8,6 +8,7 @@ use std::time::Instant;
 use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::tasks::drop_in_bulk;
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 
 use super::Client;
 
@@ -22,12 +23,18 @@ pub(crate) struct Holds {
 
 #[derive(Default)]
 struct State {
-    /// Each with the start of its wait for a tail; `None` if it waits only while copies are expected.
-    held: BTreeMap<ClientId, (Arc<Client>, Option<Instant>)>,
+    /// A client has two sessions here while its adopted copy collects messages outside the table of clients.
+    held: BTreeMap<ClientId, SmallVec<[Held; 1]>>,
     /// The sessions that have got their older messages since copies are expected.
     merged: BTreeSet<ClientId>,
     /// The number of messages that each session had ever queued when this node settled with its adopter.
     settled_at: BTreeMap<ClientId, u64>,
+}
+
+struct Held {
+    client: Arc<Client>,
+    /// The start of its wait for a tail; `None` if it waits only while copies are expected.
+    since: Option<Instant>,
 }
 
 impl Holds {
@@ -91,7 +98,11 @@ impl Holds {
 
     /// Whether the wait of [`Holds::await_tail`] goes on.
     pub(crate) fn awaits_tail(&self, id: &ClientId) -> bool {
-        self.state.lock().held.get(id).is_some_and(|(_, since)| since.is_some())
+        self.state
+            .lock()
+            .held
+            .get(id)
+            .is_some_and(|sessions| sessions.iter().any(|held| held.since.is_some()))
     }
 
     /// Releases a session that has got its older messages.
@@ -100,11 +111,10 @@ impl Holds {
         if self.expects_copies() {
             state.merged.insert(id.clone());
         }
-        if let Some((client, _)) = state.held.remove(id) {
-            release(now, &client);
-            drop(state);
-            client.flush();
-        }
+        let sessions = state.held.remove(id).unwrap_or_default();
+        sessions.iter().for_each(|held| release(now, &held.client));
+        drop(state);
+        sessions.iter().for_each(|held| held.client.flush());
     }
 
     /// Releases the sessions that have nothing left to wait for. `may_get_tail` judges a wait for a tail by its start.
@@ -114,26 +124,28 @@ impl Holds {
         if self.expects_copies() {
             return false;
         }
-        let due = state.held.extract_if(.., |_, (_, since)| !since.is_some_and(&may_get_tail));
-        let clients: Vec<Arc<Client>> = due.take(Self::SLICE_MAX).map(|(_, (client, _))| client).collect();
+        let due = state
+            .held
+            .extract_if(.., |_, sessions| !sessions.iter().any(|held| held.since.is_some_and(&may_get_tail)));
+        let clients: Vec<Arc<Client>> =
+            due.take(Self::SLICE_MAX).flat_map(|(_, sessions)| sessions).map(|held| held.client).collect();
         clients.iter().for_each(|client| release(now, client));
         drop(state);
         clients.iter().for_each(|client| client.flush());
-        clients.len() == Self::SLICE_MAX
+        Self::SLICE_MAX <= clients.len()
     }
 }
 
 impl State {
     fn hold(&mut self, client: &Arc<Client>, since: Option<Instant>) {
-        match self.held.get_mut(client.id()) {
-            Some((known, known_since)) if Arc::ptr_eq(known, client) => {
-                *known_since = since.max(*known_since)
-            }
-            // A session that is leaving the table must not take the place of its successor.
-            _ if client.with_state(|state| state.is_here() && state.session.hold_queue()) => {
-                self.held.insert(client.id().clone(), (Arc::clone(client), since));
-            }
-            _ => {}
+        let mut known = self.held.get_mut(client.id()).into_iter().flatten();
+        if let Some(held) = known.find(|held| Arc::ptr_eq(&held.client, client)) {
+            held.since = since.max(held.since);
+        } else if client.with_state(|state| state.is_here() && state.session.hold_queue()) {
+            let sessions = self.held.entry(client.id().clone()).or_default();
+            // A session that has left the table must not make its successor wait for its tail.
+            sessions.retain(|held| held.client.with_state(|state| state.is_here()));
+            sessions.push(Held { client: Arc::clone(client), since });
         }
     }
 }

@@ -122,6 +122,25 @@ fn adopted_copy_that_comes_during_a_further_move_keeps_its_place() {
     });
 }
 
+/// The old node fails before it sends the tail, and the new node is also its adopter.
+#[test]
+fn session_without_its_tail_is_released_although_its_adopted_copy_was_held_too() {
+    let old = node_with(&[1]);
+    let new = Node::new();
+    install(&new, yield_session(&old, 1));
+    hold(&new);
+
+    let now = new.clock.now();
+    let holds = new.broker.clients.holds();
+    let (replica, epoch) = yield_session(&old, 2);
+    holds.expect_copies();
+    let adopted = new.broker.takeover().adopt(now, &client(), epoch, None, replica);
+    arrive(&new, &[2]);
+    new.broker.takeover().admit(now, &adopted);
+    holds.stop_expecting(now);
+    assert_eq!(new.durable("c").consume(), ["t:1", "t:2"]);
+}
+
 /// The client has used its session at the new node, and claims it at the old node's adopter.
 #[test]
 fn claimed_session_replaces_an_older_copy_that_was_adopted_meanwhile() {

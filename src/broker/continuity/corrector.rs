@@ -14,7 +14,7 @@ use flockmq_mqtt::topic::TopicName;
 use crate::clients::Burst;
 use crate::context::Context;
 use crate::publish::{FanOut, heading};
-use crate::retained::{Audience, Correction, Retained};
+use crate::retained::{Correction, Recipients, Retained};
 use crate::subscriptions::Target;
 use crate::wills::{GapRole, Wills};
 
@@ -83,7 +83,7 @@ impl Corrector {
             Some(StoredMessage::OnDisk(_)) | None => deletion,
         };
         let mut targets = self.fan_out.look_up(&publication).plain;
-        targets.retain(|target| lacks(target, correction.audience, publication.qos));
+        targets.retain(|target| lacks(target, correction.recipients, publication.qos));
         if matches!(message, Some(StoredMessage::OnDisk(_))) {
             // Subscribing again reads the value from the disk.
             for Target { client, .. } in targets {
@@ -105,12 +105,12 @@ impl Corrector {
     }
 }
 
-/// Whether a subscriber is connected, and belongs to the audience of a message with this QoS.
-fn lacks(target: &Target, audience: Audience, qos: Qos) -> bool {
+/// Whether a subscriber is connected, and is among the recipients of a message with this QoS.
+fn lacks(target: &Target, recipients: Recipients, qos: Qos) -> bool {
     let is_spooled = qos.min(target.options.qos) != Qos::AtMostOnce;
     !target.client.is_worker()
         && target.client.with_state(|state| {
-            let has_copy = state.session.is_persistent() && (audience == Audience::Clean || is_spooled);
+            let has_copy = state.session.is_persistent() && (recipients == Recipients::Clean || is_spooled);
             state.is_connected() && !has_copy
         })
 }

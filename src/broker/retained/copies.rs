@@ -8,7 +8,7 @@ use flockmq_cluster::{Arrival, NodeId, Stamp};
 use flockmq_mqtt::message::{Message, Publication};
 use flockmq_mqtt::topic::{TopicName, TopicRef};
 
-use super::{Full, Retained, Taken};
+use super::{Full, Outcome, Retained};
 
 /// The copies by topic.
 #[derive(Default)]
@@ -89,7 +89,7 @@ impl Retained {
     pub(super) fn adopt_owner(&self, now: Instant, owner: NodeId) -> usize {
         let copies = self.store.write().copies.take(owner);
         for RetainedCopy { stamp, message, .. } in &copies {
-            if self.take(now, &message.publication(), *stamp, Arrival::Repair, false) == Taken::Refused {
+            if self.apply(now, &message.publication(), *stamp, Arrival::Repair, false) == Outcome::Refused {
                 self.context.metrics.retained_refused.inc();
             }
         }

@@ -19,8 +19,18 @@ pub(crate) struct Corrections(Mutex<Pending>);
 #[derive(Default)]
 struct Pending {
     topics: BTreeMap<TopicName, Correction>,
+    /// The same topics by writer and serial number, so that the due ones are found without a look at the others.
+    queue: BTreeMap<(NodeId, u64), TopicName>,
     writers: BTreeMap<NodeId, Writer>,
     last_serial: u64,
+}
+
+impl Pending {
+    fn remove(&mut self, topic: &str) -> Option<Correction> {
+        let correction = self.topics.remove(topic)?;
+        self.queue.remove(&(correction.stamp.node, correction.serial));
+        Some(correction)
+    }
 }
 
 /// A node that has written values which need a correction.
@@ -38,14 +48,14 @@ struct Writer {
 pub(crate) struct Correction {
     /// The write to send. A newer one makes the correction void.
     pub(crate) stamp: Stamp,
-    pub(crate) audience: Audience,
+    pub(crate) recipients: Recipients,
     /// Numbers the corrections in the order of their causes.
     serial: u64,
 }
 
 /// The subscribers that lack a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Audience {
+pub(crate) enum Recipients {
     /// Those for which no node spools the message: all but persistent sessions that get it at QoS 1 or 2.
     Unspooled,
     /// Those without a persistent session.
@@ -53,29 +63,31 @@ pub(crate) enum Audience {
 }
 
 impl Corrections {
-    pub(super) fn add(&self, topic: TopicRef<'_>, stamp: Stamp, audience: Audience) {
+    pub(super) fn add(&self, topic: TopicRef<'_>, stamp: Stamp, recipients: Recipients) {
         let mut pending = self.0.lock();
         pending.last_serial += 1;
-        let correction = Correction { stamp, audience, serial: pending.last_serial };
-        pending.topics.insert(topic.into(), correction);
+        let correction = Correction { stamp, recipients, serial: pending.last_serial };
+        let topic = TopicName::from(topic);
+        pending.remove(topic.as_str());
+        pending.queue.insert((stamp.node, correction.serial), topic.clone());
+        pending.topics.insert(topic, correction);
         pending.writers.entry(stamp.node).or_default().last_serial = correction.serial;
     }
 
     /// Notes that the persistent sessions have got this write after all.
     pub(super) fn narrow(&self, topic: TopicRef<'_>, stamp: Stamp) {
-        if let Some(correction) =
-            self.0.lock().topics.get_mut(&TopicName::from(topic)).filter(|it| it.stamp == stamp)
+        if let Some(correction) = self.0.lock().topics.get_mut(topic.as_str())
+            && correction.stamp == stamp
         {
-            correction.audience = Audience::Clean;
+            correction.recipients = Recipients::Clean;
         }
     }
 
     /// Notes that all subscribers have got this write after all.
     pub(super) fn cancel(&self, topic: TopicRef<'_>, stamp: Stamp) {
-        let topic = TopicName::from(topic);
         let mut pending = self.0.lock();
-        if pending.topics.get(&topic).is_some_and(|correction| correction.stamp == stamp) {
-            pending.topics.remove(&topic);
+        if pending.topics.get(topic.as_str()).is_some_and(|correction| correction.stamp == stamp) {
+            pending.remove(topic.as_str());
         }
     }
 
@@ -107,11 +119,17 @@ impl Corrections {
 
     /// Takes at most `max` of the corrections that are due.
     pub(crate) fn take(&self, max: usize) -> Vec<(TopicName, Correction)> {
-        let Pending { topics, writers, .. } = &mut *self.0.lock();
-        let is_due = |_: &TopicName, correction: &mut Correction| {
-            writers.get(&correction.stamp.node).is_some_and(|writer| correction.serial <= writer.flushed)
-        };
-        topics.extract_if(.., is_due).take(max).collect()
+        let mut pending = self.0.lock();
+        let due: Vec<TopicName> = pending
+            .writers
+            .iter()
+            .flat_map(|(node, writer)| pending.queue.range((*node, 0)..=(*node, writer.flushed)))
+            .map(|(_, topic)| topic.clone())
+            .take(max)
+            .collect();
+        due.into_iter()
+            .filter_map(|topic| pending.remove(topic.as_str()).map(|correction| (topic, correction)))
+            .collect()
     }
 }
 
@@ -123,7 +141,7 @@ mod tests {
     const LINKED: NodeId = NodeId::new(2);
 
     fn add(corrections: &Corrections, topic: &str, node: NodeId) {
-        corrections.add(TopicRef::parse(topic).unwrap(), Stamp { time: 1, node }, Audience::Unspooled);
+        corrections.add(TopicRef::parse(topic).unwrap(), Stamp { time: 1, node }, Recipients::Unspooled);
     }
 
     fn take(corrections: &Corrections) -> Vec<String> {
@@ -146,5 +164,19 @@ mod tests {
         assert_eq!(corrections.begin_flushes(), [(STALLED, 1), (LINKED, 3)]);
         corrections.on_flushed(STALLED, 1, true);
         assert_eq!(take(&corrections), ["stalled"]);
+    }
+
+    #[test]
+    fn a_later_correction_of_a_topic_waits_for_its_own_flush() {
+        let corrections = Corrections::default();
+        add(&corrections, "lamp", LINKED);
+        assert_eq!(corrections.begin_flushes(), [(LINKED, 1)]);
+        add(&corrections, "lamp", STALLED);
+        corrections.on_flushed(LINKED, 1, true);
+        assert!(take(&corrections).is_empty());
+
+        assert_eq!(corrections.begin_flushes(), [(STALLED, 2)]);
+        corrections.on_flushed(STALLED, 2, true);
+        assert_eq!(take(&corrections), ["lamp"]);
     }
 }

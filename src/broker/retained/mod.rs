@@ -17,7 +17,7 @@ use arc_swap::{ArcSwap, Guard};
 pub(super) use catch_up::CatchUp;
 use copies::RetainedCopies;
 use corrections::Corrections;
-pub(super) use corrections::{Audience, Correction};
+pub(super) use corrections::{Correction, Recipients};
 use flockmq_cluster::retained::{Fetch, Lookup, Replica, RetainingClient};
 use flockmq_cluster::{NodeId, RetainedStore, Stamp};
 use flockmq_mqtt::message::{
@@ -31,7 +31,7 @@ use flockmq_storage as storage;
 use outdated::Outdated;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use readings::Readings;
-pub(super) use stamped::{LateWill, Taken};
+pub(super) use stamped::{LateWill, Outcome};
 
 use super::clock_jump::Jump;
 use super::context::{Context, stored_stamp};
@@ -298,7 +298,7 @@ impl Retained {
         if let Some(stamp) = stamp {
             let known = store.replica.as_ref().and_then(|replica| replica.get(publication.topic.as_str()));
             if let Some((newer, _)) = known.filter(|(known, _)| may_be_stale && stamp < *known) {
-                self.corrections.add(publication.topic, newer, Audience::Unspooled);
+                self.corrections.add(publication.topic, newer, Recipients::Unspooled);
                 return Ok(Some(stamp));
             }
             store.copies.supersede(publication.topic, stamp);

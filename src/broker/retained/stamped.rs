@@ -8,22 +8,11 @@ use flockmq_cluster::{Arrival, NodeId, Stamp};
 use flockmq_mqtt::message::Publication;
 use flockmq_mqtt::topic::{TopicName, TopicRef};
 
-use super::{Audience, Retained, RetainedTable};
+use super::{Recipients, Retained, RetainedTable};
 
 /// The effect of a peer's retained message on the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Taken {
-    /// The message changed the store.
-    Changed,
-    /// The message is not newer than the stored state.
-    Unchanged,
-    /// The message is newer but exceeds the limits.
-    Refused,
-}
-
-/// The cases of [`Taken`] that matter to subscribers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
+pub(crate) enum Outcome {
     /// The message changed the store.
     Changed,
     /// The message is an expiry, or the deletion of a topic without a message.
@@ -71,7 +60,7 @@ impl Retained {
                 .is_some_and(|cluster| cluster.retained().keeps_own_retained(from));
         let outcome = self.apply(now, publication, stamp, arrival, keeps_own);
         let is_standby =
-            || self.context.cluster.as_ref().is_some_and(|it| it.retained().keeps_copies_for(from));
+            || self.context.cluster.as_ref().is_some_and(|cluster| cluster.retained().keeps_copies_for(from));
         if keeps_own && !publication.payload.is_empty() && is_standby() {
             self.keep_copy(now, from, publication, stamp);
         }
@@ -107,15 +96,15 @@ impl Retained {
         let has_caught_up = || self.context.cluster.as_ref().is_some_and(|cluster| cluster.has_retained());
         match (arrival, outcome) {
             (Arrival::Repair, Outcome::Changed) if has_caught_up() => {
-                self.corrections.add(topic, stamp, Audience::Unspooled);
+                self.corrections.add(topic, stamp, Recipients::Unspooled);
             }
             (Arrival::Live, Outcome::Changed) if is_late => {
-                self.corrections.add(topic, stamp, Audience::Clean)
+                self.corrections.add(topic, stamp, Recipients::Clean)
             }
             (Arrival::Live, Outcome::Known) if is_late => self.corrections.narrow(topic, stamp),
             (Arrival::Live, Outcome::Known) => self.corrections.cancel(topic, stamp),
             (Arrival::Live, Outcome::Overtaken(newer)) => {
-                self.corrections.add(topic, newer, Audience::Unspooled)
+                self.corrections.add(topic, newer, Recipients::Unspooled)
             }
             _ => {}
         }
@@ -133,7 +122,7 @@ impl Retained {
         let known = {
             let store = self.read();
             let entry = store.messages.get(publication.topic.as_str());
-            let is_own = entry.is_some_and(|it| it.message.publisher() == publication.publisher);
+            let is_own = entry.is_some_and(|entry| entry.message.publisher() == publication.publisher);
             store.stamp(&publication.topic.into()).map(|written| (written, is_own))
         };
         let newest = match known {
@@ -142,33 +131,18 @@ impl Retained {
             None => epoch,
         };
         let stamp = Stamp { time: newest.time + 1, node: me };
-        match self.take(now, publication, stamp, Arrival::Live, false) {
-            Taken::Changed => LateWill::Set(stamp),
-            Taken::Unchanged if known.is_none() => LateWill::New,
+        match self.apply(now, publication, stamp, Arrival::Live, false) {
+            Outcome::Changed | Outcome::Buried => LateWill::Set(stamp),
+            Outcome::Refused => LateWill::Refused,
+            _ if known.is_none() => LateWill::New,
             // A concurrent write to the topic won.
-            Taken::Unchanged => LateWill::Void,
-            Taken::Refused => LateWill::Refused,
+            Outcome::Known | Outcome::Overtaken(_) | Outcome::Unchanged => LateWill::Void,
         }
     }
 
     /// Applies a peer's retained message or deletion. With `keeps_own` the peer stores the message itself,
     /// and this node keeps no copy.
-    pub(crate) fn take(
-        &self,
-        now: Instant,
-        publication: &Publication<'_>,
-        stamp: Stamp,
-        arrival: Arrival,
-        keeps_own: bool,
-    ) -> Taken {
-        match self.apply(now, publication, stamp, arrival, keeps_own) {
-            Outcome::Changed | Outcome::Buried => Taken::Changed,
-            Outcome::Known | Outcome::Overtaken(_) | Outcome::Unchanged => Taken::Unchanged,
-            Outcome::Refused => Taken::Refused,
-        }
-    }
-
-    fn apply(
+    pub(crate) fn apply(
         &self,
         now: Instant,
         publication: &Publication<'_>,
@@ -176,7 +150,8 @@ impl Retained {
         arrival: Arrival,
         keeps_own: bool,
     ) -> Outcome {
-        let (topic, is_dead) = (publication.topic, publication.payload.is_empty());
+        let topic = publication.topic;
+        let is_dead = publication.payload.is_empty();
         let mut store = self.store.write();
         store.copies.supersede(topic, stamp);
         if arrival == Arrival::Live || is_dead {

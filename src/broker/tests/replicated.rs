@@ -16,7 +16,7 @@ use super::secs;
 use crate::RetainedSettings;
 use crate::context::Context;
 use crate::retained::LateWill;
-use crate::retained::{Retained, Taken};
+use crate::retained::{Outcome, Retained};
 
 const HERE: NodeId = NodeId::new(1);
 const THERE: NodeId = NodeId::new(2);
@@ -63,10 +63,10 @@ impl Bench {
     }
 
     /// Applies a peer's message with this timestamp.
-    fn take(&mut self, time: u64, arrival: Arrival, topic: &str, payload: &str) -> Taken {
+    fn take(&mut self, time: u64, arrival: Arrival, topic: &str, payload: &str) -> Outcome {
         self.time = self.time.max(time);
         let publication = self.publication(topic, payload, None);
-        self.retained.take(self.now, &publication, Stamp { time, node: THERE }, arrival, self.keeps_own)
+        self.retained.apply(self.now, &publication, Stamp { time, node: THERE }, arrival, self.keeps_own)
     }
 
     /// Returns the payload and version of the retained message on `t`.
@@ -94,20 +94,23 @@ fn retained_version_marks_live_messages_but_not_repairs() {
     let mut bench = Bench::new(RetainedSettings::default());
     bench.set("t", "own");
     assert_eq!(bench.kept(), kept("own", 1));
-    assert_eq!(bench.take(5, Arrival::Live, "t", "live"), Taken::Changed);
+    assert_eq!(bench.take(5, Arrival::Live, "t", "live"), Outcome::Changed);
     assert_eq!(bench.kept(), kept("live", 2));
-    assert_eq!(bench.take(6, Arrival::Repair, "t", "repaired"), Taken::Changed);
+    assert_eq!(bench.take(6, Arrival::Repair, "t", "repaired"), Outcome::Changed);
     assert_eq!(bench.kept(), kept("repaired", 0));
     // The repaired message now also arrives live.
-    assert_eq!(bench.take(6, Arrival::Live, "t", "repaired"), Taken::Unchanged);
+    assert_eq!(bench.take(6, Arrival::Live, "t", "repaired"), Outcome::Known);
     assert_eq!(bench.kept(), kept("repaired", 3));
     for arrival in [Arrival::Live, Arrival::Repair] {
-        assert_eq!(bench.take(5, arrival, "t", "old"), Taken::Unchanged);
+        assert_eq!(bench.take(5, arrival, "t", "old"), Outcome::Overtaken(Stamp { time: 6, node: THERE }));
     }
     assert_eq!(bench.kept(), kept("repaired", 3));
-    assert_eq!(bench.take(7, Arrival::Live, "t", ""), Taken::Changed);
+    assert_eq!(bench.take(7, Arrival::Live, "t", ""), Outcome::Changed);
     assert_eq!((bench.kept(), bench.mark()), (None, Some((7, true))));
-    assert_eq!(bench.take(6, Arrival::Repair, "t", "repaired"), Taken::Unchanged);
+    assert_eq!(
+        bench.take(6, Arrival::Repair, "t", "repaired"),
+        Outcome::Overtaken(Stamp { time: 7, node: THERE })
+    );
     assert_eq!(bench.kept(), None);
 }
 
@@ -116,12 +119,12 @@ fn retained_limits_apply_to_replicas_and_superseded_messages_are_dropped() {
     let mut bench =
         Bench::new(RetainedSettings { messages_max: 1, payload_max: 5, ..RetainedSettings::default() });
     bench.set("t", "own");
-    assert_eq!(bench.take(5, Arrival::Live, "u", "x"), Taken::Refused);
-    assert_eq!(bench.take(6, Arrival::Live, "t", "x"), Taken::Changed);
-    assert_eq!(bench.take(7, Arrival::Repair, "t", "too long"), Taken::Refused);
+    assert_eq!(bench.take(5, Arrival::Live, "u", "x"), Outcome::Refused);
+    assert_eq!(bench.take(6, Arrival::Live, "t", "x"), Outcome::Changed);
+    assert_eq!(bench.take(7, Arrival::Repair, "t", "too long"), Outcome::Refused);
     assert_eq!((bench.kept(), bench.mark()), (None, None), "the one before is out of date");
     // And there is room again.
-    assert_eq!(bench.take(5, Arrival::Repair, "u", "x"), Taken::Changed);
+    assert_eq!(bench.take(5, Arrival::Repair, "u", "x"), Outcome::Changed);
     assert_eq!(bench.retained.read().messages.len(), 1);
 }
 
@@ -136,7 +139,7 @@ fn stale_retained_messages_are_dropped_without_tombstones() {
     bench.take(at(2_000), Arrival::Repair, "v", "new");
     assert_eq!(bench.retained.let_go_before(2_000), 2);
     assert_eq!((bench.kept(), bench.mark(), bench.retained.read().messages.len()), (None, None, 1));
-    assert_eq!(bench.take(at(1_200), Arrival::Repair, "u", "x"), Taken::Changed, "the flock's word counts");
+    assert_eq!(bench.take(at(1_200), Arrival::Repair, "u", "x"), Outcome::Changed, "the flock's word counts");
 }
 
 #[test]
@@ -157,14 +160,17 @@ fn retained_expiry_leaves_a_tombstone_that_replicas_do_not_undo() {
     let mut bench = Bench::new(RetainedSettings::default());
     let stamp = Stamp { time: 5, node: THERE };
     let publication = bench.publication("t", "short", Some(2));
-    assert_eq!(bench.retained.take(bench.now, &publication, stamp, Arrival::Live, false), Taken::Changed);
+    assert_eq!(bench.retained.apply(bench.now, &publication, stamp, Arrival::Live, false), Outcome::Changed);
     assert_eq!(bench.retained.expire(bench.now + secs(1), false), 0);
     assert_eq!(bench.retained.expire(bench.now + secs(2), false), 1);
     assert_eq!((bench.kept(), bench.mark()), (None, Some((5, true))));
     // A peer on which the message expires slightly later sends it back.
-    assert_eq!(bench.take(5, Arrival::Repair, "t", "short"), Taken::Unchanged);
+    assert_eq!(
+        bench.take(5, Arrival::Repair, "t", "short"),
+        Outcome::Overtaken(Stamp { time: 5, node: THERE })
+    );
     assert_eq!(bench.kept(), None);
-    assert_eq!(bench.take(6, Arrival::Repair, "t", "new"), Taken::Changed);
+    assert_eq!(bench.take(6, Arrival::Repair, "t", "new"), Outcome::Changed);
     assert_eq!(bench.kept(), kept("new", 0));
 }
 
@@ -176,7 +182,7 @@ fn recovered_will_never_replaces_its_clients_newer_retained_message() {
         let bench = Bench::new(RetainedSettings::default());
         if let Some((publisher, node, time)) = known {
             let online = Publication { publisher: Some(publisher), ..bench.publication("t", "online", None) };
-            bench.retained.take(bench.now, &online, Stamp { time, node }, Arrival::Repair, false);
+            bench.retained.apply(bench.now, &online, Stamp { time, node }, Arrival::Repair, false);
         }
         let offline = Publication { publisher: Some("device"), ..bench.publication("t", "offline", None) };
         let epoch = Stamp { time: 5, node: HERE };
@@ -191,7 +197,7 @@ fn recovered_will_never_replaces_its_clients_newer_retained_message() {
     let mut bench = check(Some(("device", HERE, 7)), set(8));
     assert_eq!(bench.kept().map(|(payload, _)| payload).as_deref(), Some("offline"));
     // A message that the client has since retained on another node arrives later and still wins.
-    assert_eq!(bench.take(9, Arrival::Repair, "t", "online"), Taken::Changed);
+    assert_eq!(bench.take(9, Arrival::Repair, "t", "online"), Outcome::Changed);
 }
 
 fn name(topic: &str) -> TopicName {
@@ -203,12 +209,12 @@ fn name(topic: &str) -> TopicName {
 fn retained_fetch_mode_drops_the_local_message_for_a_peers_newer_one() {
     let mut bench = Bench::new(RetainedSettings::default());
     bench.keeps_own = true;
-    assert_eq!(bench.take(5, Arrival::Live, "t", "theirs"), Taken::Changed);
+    assert_eq!(bench.take(5, Arrival::Live, "t", "theirs"), Outcome::Changed);
     assert_eq!((bench.kept(), bench.mark()), (None, None));
-    bench.set("t", "own");
-    assert_eq!(bench.take(5, Arrival::Live, "t", "old"), Taken::Unchanged);
+    let own = bench.set("t", "own");
+    assert_eq!(bench.take(5, Arrival::Live, "t", "old"), Outcome::Overtaken(own));
     assert_eq!(bench.kept().map(|(payload, _)| payload).as_deref(), Some("own"));
-    assert_eq!(bench.take(9, Arrival::Live, "t", "newer"), Taken::Changed);
+    assert_eq!(bench.take(9, Arrival::Live, "t", "newer"), Outcome::Changed);
     assert_eq!((bench.kept(), bench.mark()), (None, None));
 
     let own = bench.set("t", "own again");
@@ -217,7 +223,7 @@ fn retained_fetch_mode_drops_the_local_message_for_a_peers_newer_one() {
         assert_eq!(bench.kept().is_some(), is_kept, "moved at {time}");
     }
     bench.set("t", "and again");
-    assert_eq!(bench.take(20, Arrival::Fetched(7), "t", ""), Taken::Changed);
+    assert_eq!(bench.take(20, Arrival::Fetched(7), "t", ""), Outcome::Changed);
     assert_eq!((bench.kept(), bench.mark()), (None, Some((20, true))));
     bench.retained.on_moved(TopicRef::parse("t").unwrap(), Stamp { time: 30, node: THERE });
     assert_eq!(bench.mark(), Some((20, true)), "a deletion stays");

@@ -114,10 +114,12 @@ pub enum Bug {
     WillCancelled,
     /// A session stays at its owner although it has expired at its adopter.
     ExpiredResumed,
+    /// A starved Raft leader goes on sending heartbeats while all leases run out.
+    StarvedLeaderStays,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 53] = [
+pub const BUGS: [(Bug, &str); 54] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -171,6 +173,7 @@ pub const BUGS: [(Bug, &str); 53] = [
     (Bug::RetainedUncorrected, "retained_uncorrected"),
     (Bug::WillCancelled, "will_cancelled"),
     (Bug::ExpiredResumed, "expired_resumed"),
+    (Bug::StarvedLeaderStays, "starved_leader_stays"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

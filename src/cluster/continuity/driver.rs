@@ -87,7 +87,7 @@ impl ContinuityDriver {
     /// Finds out whether the messages that `peer` has queued for this node by now have arrived. Calls `done` with false if
     /// that is still unknown after the session timeout. A peer that is down or has left has none.
     pub fn flush(&self, peer: NodeId, done: Box<dyn FnOnce(bool) + Send>) {
-        self.late_messages.flush_peer(peer, done);
+        self.late_messages.flush(|other| *other == peer, done);
     }
 
     /// Whether the sessions that have failed over from `owner` must not expire yet. A node in a minority is more likely to
@@ -128,7 +128,8 @@ impl ContinuityDriver {
         let Some(incarnation) = self.membership.with_peers(|peers| Some(peers.get(peer)?.incarnation)) else {
             return;
         };
-        let (now, fresh) = (now(), self.context.stamp());
+        let now = now();
+        let fresh = self.context.stamp();
         let closing = {
             let mut continuity = self.continuity.lock();
             continuity.on_back(now, fresh, (peer, incarnation), |since| self.has_qos0_since(since));
@@ -265,7 +266,8 @@ impl Feature for ContinuityDriver {
     fn on_control(&self, link: &Link, from: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
         let frame = ContinuityFrame::decode(kind, body)?;
         self.context.ticker.on_activity();
-        let (now, fresh) = (now(), self.context.stamp());
+        let now = now();
+        let fresh = self.context.stamp();
         let is_request = matches!(frame, ContinuityFrame::ConnectsRequest { .. });
         let (connect, before, after) = {
             let mut continuity = self.continuity.lock();

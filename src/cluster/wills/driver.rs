@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{ClientId, Mountpoint};
 use flockmq_runtime::info;
@@ -29,7 +28,6 @@ use crate::membership::peers::{Peer, PeerState};
 use crate::node_id::{NodeId, first_number};
 use crate::stamp::Stamp;
 use crate::takeover::late_messages::driver::LateMessageDriver;
-use crate::takeover::late_messages::flush_marker::Terms;
 use crate::takeover::publishers::driver::PublishOrder;
 use crate::takeover::session_registry::driver::RegistryDriver;
 
@@ -159,9 +157,7 @@ impl WillDriver {
     /// timeout. Those include the Wills that they have published.
     #[doc(hidden)]
     pub fn when_received(&self, done: Box<dyn FnOnce() + Send>) {
-        let deadline = now() + self.context.settings.session_timeout;
-        let terms = Terms { position: LogPosition::NONE, is_patient: false, deadline };
-        self.late_messages.raise_flush_marker(terms, Box::new(|_| done()));
+        self.late_messages.flush(|_| true, Box::new(|_| done()));
     }
 
     /// The node `at` claims the client's session under this epoch: an older Will that is held for the client is void,
@@ -218,20 +214,31 @@ impl WillDriver {
 
     /// Publishes the Will of the client's previous connection, if that was to a node which has ended or is silent. Call
     /// right before the client is accepted.
+    ///
+    /// A claim in Raft mode does not wait for a node `without_lease`. Such a node closes its links, and is then out of
+    /// reach even if its gossip is heard.
     #[doc(hidden)]
-    pub fn before_connect(&self, client: &ClientId, mountpoint: Option<&Mountpoint>) {
+    pub fn before_connect(
+        &self,
+        client: &ClientId,
+        mountpoint: Option<&Mountpoint>,
+        without_lease: impl FnOnce() -> Vec<NodeId>,
+    ) {
         if !handover::has_will_of(&mut self.wills.lock(), client) || seeded_bugs::has(Bug::WillCancelled) {
             return;
         }
         let now = now();
         let since = now.checked_sub(self.claim_wait() / 2).unwrap_or(now);
         // If this node is the one that is cut off, the owner is serving, and publishes the Will itself.
-        let out_of_reach: Vec<NodeId> = self.membership.with_peers(|peers| {
+        let mut out_of_reach: Vec<NodeId> = self.membership.with_peers(|peers| {
             let is_out_of_reach = |(id, peer): &(NodeId, &Peer)| {
                 peer.has_ended() || peer.last_sign <= since && !peers.is_minority_without(*id, since)
             };
             peers.iter().filter(is_out_of_reach).map(|(id, _)| id).collect()
         });
+        let is_linked =
+            |peer: NodeId| self.context.links.get(peer).is_some_and(|link| link.session_sender.is_open());
+        out_of_reach.extend(without_lease().into_iter().filter(|peer| !is_linked(*peer)));
         self.drive(|wills, out| {
             handover::before_connect(
                 wills,

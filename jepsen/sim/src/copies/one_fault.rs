@@ -229,15 +229,15 @@ impl World {
             Fault::Stall => Some(Vec::new()),
             _ => Some(vec![nodes[0]]).filter(|_| 3 <= nodes.len()),
         };
-        // A starved node that has lost its lease closes its clients, and is heard before it can publish their Wills.
-        let is_cut = matches!(fault, Fault::CutOff | Fault::Mute | Fault::Deaf)
-            || fault == Fault::Starve && closes_isolated;
+        let is_cut = matches!(fault, Fault::CutOff | Fault::Mute | Fault::Deaf);
         // Messages that wait for a link can be overtaken by those of the client's next connection, at another node.
-        let delays_messages = is_cut || matches!(fault, Fault::Stall | Fault::DestroyZone);
+        // So can those that a starved node has accepted between two pauses.
+        let delays_messages = is_cut || matches!(fault, Fault::Stall | Fault::DestroyZone | Fault::Starve);
         Demands {
             order_across_connections: has_majority && !delays_messages,
             wills: has_majority && fault != Fault::DestroyZone,
             cut_off: is_cut.then_some(nodes[0]),
+            repeats_wills: (fault == Fault::Starve && closes_isolated).then_some(nodes[0]),
             closes_only_at,
         }
     }

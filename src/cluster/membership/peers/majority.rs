@@ -109,7 +109,8 @@ impl Peers {
     /// were gone before the peer `lost` fell silent do not count.
     pub(crate) fn is_minority_without(&self, lost: NodeId, since: Instant) -> bool {
         let lost_at = self.get(lost).map(|peer| peer.last_sign);
-        let (mut members, mut heard) = (1, 1);
+        let mut members = 1;
+        let mut heard = 1;
         for (id, peer) in self.members() {
             let was_gone = id != lost && peer.gone_since.is_some() && peer.gone_since < lost_at;
             members += usize::from(!was_gone);

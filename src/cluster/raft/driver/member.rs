@@ -60,7 +60,8 @@ impl Member {
         let batch_max = context.settings.raft.batch_max;
         let proposals = Proposals::new(identity.node, identity.life, u64::from(run) << 40, batch_max);
         let replicated = Replicated::new(Replica::new(identity.node, proposals), lease);
-        let engine = Engine::start(context, peers, disk.get().cloned(), stored, replicated.clone()).await?;
+        let engine =
+            Engine::start(context, peers, lease, disk.get().cloned(), stored, replicated.clone()).await?;
         let member = Arc::new(Self {
             parts: Arc::clone(parts),
             identity,

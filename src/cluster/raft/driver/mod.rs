@@ -215,6 +215,18 @@ impl RaftDriver {
         }
     }
 
+    /// The peers that have left or whose lease has expired.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn peers_without_lease(&self) -> Vec<NodeId> {
+        let Some(member) = &*self.member.load() else { return Vec::new() };
+        let me = self.parts.context.me();
+        member.replicated.with_head(|head| {
+            let without_lease = head.nodes.iter().filter(|(node, record)| **node != me && !record.is_in());
+            without_lease.map(|(node, _)| *node).collect()
+        })
+    }
+
     /// Notes that a peer will not return with its sessions.
     pub(crate) fn on_peer_ended(&self, peer: NodeId) {
         let is_known = |it: &Arc<Member>| it.replicated.with_head(|head| head.nodes.contains_key(&peer));

@@ -22,7 +22,8 @@ pub(super) fn remember_peers(driver: &StandbyDriver) {
 }
 
 fn remember_members(driver: &StandbyDriver) {
-    let (mut listed, mut departed) = (BTreeSet::new(), BTreeSet::new());
+    let mut listed = BTreeSet::new();
+    let mut departed = BTreeSet::new();
     driver.membership.with_peers(|peers| {
         for (id, peer) in peers.iter() {
             if peer.state() == PeerState::Left {

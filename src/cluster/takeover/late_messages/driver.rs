@@ -59,16 +59,14 @@ impl LateMessageDriver {
         self.raise_flush_marker_for(self.answering_peers(), terms, done);
     }
 
-    /// Raises a flush marker for one peer, unless that is gone.
-    pub(crate) fn flush_peer(&self, peer: NodeId, done: Done) {
+    /// Calls `done` once the messages that the chosen peers have queued for this node by now have arrived, or with false
+    /// after the session timeout. A peer that is gone has none.
+    pub(crate) fn flush(&self, is_chosen: impl Fn(&NodeId) -> bool, done: Done) {
         let deadline = now() + self.context.settings.session_timeout;
+        let terms = Terms { position: LogPosition::NONE, is_patient: false, deadline };
         let mut peers = self.answering_peers();
-        peers.retain(|other| *other == peer);
-        self.raise_flush_marker_for(
-            peers,
-            Terms { position: LogPosition::NONE, is_patient: false, deadline },
-            done,
-        );
+        peers.retain(is_chosen);
+        self.raise_flush_marker_for(peers, terms, done);
     }
 
     /// Raises the flush marker of a move. With `awaits_absent` it also waits for silent peers, or

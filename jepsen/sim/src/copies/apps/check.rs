@@ -22,6 +22,8 @@ pub struct Demands {
     pub wills: bool,
     /// A node that is cut off. It publishes the Will of a connection that ends meanwhile, and cannot tell its peers.
     pub cut_off: Option<NodeAt>,
+    /// A node that is starved until it loses its lease. It can pause between a Will's publication and its revocation.
+    pub repeats_wills: Option<NodeAt>,
     /// If set, no connection is closed except at these nodes.
     pub closes_only_at: Option<Vec<NodeAt>>,
 }
@@ -196,6 +198,7 @@ impl Pair<'_> {
             connection.ended_at.is_some() && was_subscribed && !connection.may_lose_will && !is_cancelled;
         match times {
             0 if is_due => Err(format!("lacks {}", self.name(will))),
+            2 if self.apps.demands.repeats_wills == Some(connection.node) => Ok(()),
             2.. => Err(format!("gets {} {times} times", self.name(will))),
             _ => Ok(()),
         }

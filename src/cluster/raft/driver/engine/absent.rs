@@ -8,6 +8,7 @@ use super::{Leader, Progress, StateMachine, Stored};
 use crate::context::Context;
 use crate::raft::command::{Proposal, RaftId};
 use crate::raft::driver::disk::RaftDisk;
+use crate::raft::driver::lease::Lease;
 use crate::raft::driver::peers::Peers;
 use crate::raft::frame::{Answer, Request};
 use crate::raft::log::Member;
@@ -19,6 +20,7 @@ impl Engine {
     pub(in crate::raft::driver) async fn start(
         _: &Arc<Context>,
         _: &Arc<Peers>,
+        _: &Arc<Lease>,
         _: Option<Arc<dyn RaftDisk>>,
         _: Stored,
         _: Arc<dyn StateMachine>,

@@ -14,6 +14,8 @@ mod running;
 #[cfg(feature = "raft")]
 mod runtime;
 #[cfg(feature = "raft")]
+mod starvation;
+#[cfg(feature = "raft")]
 mod state_machine;
 
 use std::collections::BTreeMap;

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_runtime::net::clock::now;
 use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
@@ -15,12 +16,15 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::running::Types;
+use super::starvation::Starvation;
 use crate::context::Context;
 use crate::node_id::NodeId;
 use crate::raft::command::{GroupId, RaftId};
+use crate::raft::driver::lease::Lease;
 use crate::raft::driver::peers::Peers;
 use crate::raft::frame::{Answer, Question, Request};
 use crate::raft::log::{Member, Position, Vote};
+use crate::settings::Isolated;
 
 type Outcome<T> = Result<T, RPCError<RaftId, Member, RaftError<RaftId>>>;
 
@@ -30,6 +34,8 @@ pub(super) struct Network {
     peers: Arc<Peers>,
     group: GroupId,
     confirmed: Arc<Mutex<Confirmed>>,
+    lease: Arc<Lease>,
+    starvation: Arc<Mutex<Starvation>>,
 }
 
 /// The last index that each member has confirmed to this leader.
@@ -49,8 +55,30 @@ impl Confirmed {
 }
 
 impl Network {
-    pub(super) fn new(context: &Arc<Context>, peers: &Arc<Peers>, group: GroupId) -> Self {
-        Self { context: Arc::clone(context), peers: Arc::clone(peers), group, confirmed: Arc::default() }
+    pub(super) fn new(
+        context: &Arc<Context>,
+        peers: &Arc<Peers>,
+        lease: &Arc<Lease>,
+        group: GroupId,
+    ) -> Self {
+        let starvation = Starvation::new(context.settings.raft.election_min, context.settings.dead_after);
+        Self {
+            context: Arc::clone(context),
+            peers: Arc::clone(peers),
+            group,
+            confirmed: Arc::default(),
+            lease: Arc::clone(lease),
+            starvation: Arc::new(Mutex::new(starvation)),
+        }
+    }
+
+    /// Whether this leader is starved, and leaves the group to its followers. It does so only where the end of their leases
+    /// would close their clients, and where there are two that can elect a leader without it.
+    fn is_silent(&self, vote: Vote) -> bool {
+        self.context.settings.raft.isolated == Isolated::Close
+            && self.starvation.lock().withholds_append(now(), |time| self.lease.outlasts(time))
+            && 2 <= self.confirmed.lock().of(vote).len()
+            && !seeded_bugs::has(Bug::StarvedLeaderStays)
     }
 }
 
@@ -87,6 +115,9 @@ impl RaftNetwork<Types> for Channel {
     ) -> Outcome<AppendEntriesResponse<RaftId>> {
         let (vote, previous): (Vote, Option<Position>) =
             (request.vote.into(), request.prev_log_id.map(Into::into));
+        if self.network.is_silent(vote) {
+            return Err(unreachable().into());
+        }
         let last = request.entries.last().map(|entry| entry.log_id.index).or(previous.map(|it| it.index));
         let confirmed = self.network.confirmed.lock().of(vote).get(&self.id).copied();
         let entries = request.entries.into_iter().map(Into::into).collect();

@@ -18,6 +18,7 @@ use crate::context::Context;
 use crate::raft::command::{Proposal, RaftId};
 use crate::raft::compression::SNAPSHOT_BYTES_MAX;
 use crate::raft::driver::disk::{RaftDisk, RaftFile};
+use crate::raft::driver::lease::Lease;
 use crate::raft::driver::peers::Peers;
 use crate::raft::frame::{Answer, Request};
 use crate::raft::log::{Member, Vote};
@@ -47,6 +48,7 @@ impl Engine {
     pub(in crate::raft::driver) async fn start(
         context: &Arc<Context>,
         peers: &Arc<Peers>,
+        lease: &Arc<Lease>,
         disk: Option<Arc<dyn RaftDisk>>,
         Stored { journal, snapshot }: Stored,
         machine: Arc<dyn StateMachine>,
@@ -71,7 +73,7 @@ impl Engine {
         let snapshots = Snapshots::new(context, identity.raft_id, disk.clone());
         let machine = Machine::new(machine, &snapshots, snapshot);
         let log = LogStore::new(journal, disk, snapshots, settings.message_bytes_max);
-        let network = Network::new(context, peers, identity.group);
+        let network = Network::new(context, peers, lease, identity.group);
         let raft = Raft::new(identity.raft_id, config, network, log.clone(), machine).await;
         Ok(Self {
             raft: raft.map_err(io::Error::other)?,

@@ -544,11 +544,7 @@ impl Client {
                     let was_last = state.closing && state.outbox.is_empty();
                     // The outbox was full, so messages may be queued with no acknowledgement due to trigger
                     // them. The connection task sends them, as it does after a full socket.
-                    let bytes_max = match state.has_replays() {
-                        true => state.session.settings().replay_bytes_max(),
-                        false => state.session.outbox_bytes_max(),
-                    };
-                    let was_full = !state.closing && bytes_max <= state.outbox.len();
+                    let was_full = !state.closing && state.is_outbox_full();
                     state.outbox.on_written();
                     state.output = if was_full { Output::Blocked } else { Output::Idle };
                     was_last || was_full

@@ -340,7 +340,7 @@ impl Client {
             let is_persistent = state.session.is_persistent() && !state.ended;
             // A session that now ends with its connection may have been persistent before and still have
             // spilled messages.
-            let is_needed = state.session.has_spilled() && (!state.ended || state.is_redispatching);
+            let is_needed = state.session.has_spilled() && (!state.ended || state.rare.is_redispatching);
             match kept.holdings.session {
                 None if is_persistent && kept.is_listed => self.begin(state, None),
                 None => state.keep_last_will(),

@@ -31,10 +31,10 @@ pub(crate) struct Rare {
     pub(crate) unsubscribed_at: Option<u64>,
     /// Whether the end of the connection is left out of the presence topics, because other nodes know better.
     pub(crate) is_superseded: bool,
-    /// The connection has missed messages and waits for its turn to be closed. It gets none until then.
-    pub(crate) has_gap: bool,
     /// Messages of the connection were lost, and it waits for its turn to be closed. No more are read until then.
     pub(crate) are_publishes_stopped: bool,
+    /// The ended session's spilled shared subscription messages are being redispatched to other members.
+    pub(crate) is_redispatching: bool,
 }
 
 impl Rare {
@@ -51,8 +51,8 @@ impl Rare {
                 ending: None,
                 unsubscribed_at: None,
                 is_superseded: false,
-                has_gap: false,
-                are_publishes_stopped: false
+                are_publishes_stopped: false,
+                is_redispatching: false
             }
         )
     }
@@ -71,8 +71,8 @@ impl Blank for Rare {
             ending: None,
             unsubscribed_at: None,
             is_superseded: false,
-            has_gap: false,
             are_publishes_stopped: false,
+            is_redispatching: false,
         };
         &BLANK
     }

@@ -49,6 +49,8 @@ pub(crate) struct ClientState {
     pub(crate) goodbye: Option<ReasonCode>,
     /// The connection is being closed because the node has no lease.
     pub(crate) is_isolated: bool,
+    /// The connection has missed messages and waits for its turn to be closed. It gets none until then.
+    pub(crate) has_gap: bool,
     /// The socket may have taken only a part of a packet.
     pub(super) is_mid_packet: bool,
     /// Reading is paused by backpressure: see `Backpressure::must_wait`.
@@ -67,8 +69,6 @@ pub(crate) struct ClientState {
     pub(crate) replays: Option<Box<Replays>>,
     /// The session has ended: its subscriptions are being removed and nothing may be added.
     pub(crate) ended: bool,
-    /// The ended session's spilled shared subscription messages are being redispatched to other members.
-    pub(crate) is_redispatching: bool,
     pub(crate) rare: Lazy<Rare>,
 }
 
@@ -126,6 +126,7 @@ impl ClientState {
             closing: false,
             goodbye: None,
             is_isolated: false,
+            has_gap: false,
             is_mid_packet: false,
             is_waiting: false,
             epoch: Stamp { time: 0, node: NodeId::new(0) },
@@ -135,7 +136,6 @@ impl ClientState {
             has_given_away: false,
             replays: None,
             ended: false,
-            is_redispatching: false,
             session,
         }
     }
@@ -150,13 +150,13 @@ impl ClientState {
         self.on_other_wire();
         if let Some(rare) = self.rare.if_used() {
             (rare.ends_at, rare.away, rare.moving, rare.exchange) = (None, None, None, None);
-            rare.has_gap = false;
             rare.are_publishes_stopped = false;
         }
         self.outbox.clear();
         self.output = Output::Idle;
         (self.closing, self.is_isolated, self.is_mid_packet) = (false, false, false);
         self.is_waiting = false;
+        self.has_gap = false;
         self.touched = false;
         // The last connection may have left the outbox closed.
         self.look_at_room();
@@ -273,7 +273,8 @@ impl ClientState {
         let steps = self.session.take_steps();
         self.queue_metrics.black_box().record_for_client(self.session.client_id().as_str(), &steps);
         let Some(outbox) = self.outbox.if_used() else { return };
-        let (mut tally, traffic) = (outbox.take_tally(), outbox.take_traffic());
+        let mut tally = outbox.take_tally();
+        let traffic = outbox.take_traffic();
         let publishes = outbox.take_publishes();
         self.queue_metrics.count_publishes(publishes);
         if tally == Default::default() && traffic == Default::default() {
@@ -290,10 +291,10 @@ impl ClientState {
         }
         if tally.has_losses() {
             self.on_loss();
-        }
-        if 0 < tally.outbox_full && self.rare.has_gap {
-            // The client is not slow. It is treated as if it had been closed already.
-            tally.offline += std::mem::take(&mut tally.outbox_full);
+            if self.has_gap {
+                // The client is not slow. It is treated as if it had been closed already.
+                tally.offline += std::mem::take(&mut tally.outbox_full);
+            }
         }
         self.queue_metrics.count(self.session.client_id(), &tally, &traffic);
     }
@@ -301,7 +302,7 @@ impl ClientState {
     /// Reconciles the counters with the session's actual contents.
     pub(crate) fn settle(&mut self) {
         // An ended session may still hold copies that are being redispatched.
-        let has_copies = !self.ended || self.is_redispatching;
+        let has_copies = !self.ended || self.rare.is_redispatching;
         self.queue_metrics.set(has_copies.then_some(&self.session));
         self.count_outbox();
     }
@@ -338,7 +339,7 @@ impl ClientState {
     #[inline(always)]
     pub(crate) fn look_at_room(&mut self) {
         let is_closed =
-            self.rare.has_gap || self.output == Output::Blocked && self.queue_metrics.are_outboxes_full();
+            self.has_gap || self.output == Output::Blocked && self.queue_metrics.are_outboxes_full();
         let room = self.queue_metrics.queue_room();
         let is_overflow_full = self.queue_metrics.is_overflow_full();
         if let Some(outbox) =
@@ -645,6 +646,14 @@ impl ClientState {
     /// Whether some subscription has still to get retained messages.
     pub(crate) fn has_replays(&self) -> bool {
         self.replays.as_ref().is_some_and(|replays| !replays.is_empty())
+    }
+
+    /// Whether the outbox, with the bytes that are being written, has no room for what waits to be sent.
+    #[inline]
+    pub(super) fn is_outbox_full(&self) -> bool {
+        let len = self.outbox.len();
+        self.session.outbox_bytes_max() <= len
+            || self.has_replays() && self.session.settings().replay_bytes_max() <= len
     }
 
     /// Records that a copy did not reach the client. The copy may have been the retained message of a topic

@@ -71,7 +71,7 @@ impl ContinuityHost for Continuity {
             for client in self.clients.select(|_, client| !client.is_worker()) {
                 client.with_state(|state| {
                     if has_missed(state, gap) {
-                        state.rare.has_gap = true;
+                        state.has_gap = true;
                     }
                 });
             }
@@ -143,7 +143,7 @@ fn role(state: &ClientState, published_at: u16, gap: Gap) -> Option<GapRole> {
     // A merge of two sessions raises the epoch, and must not leave a connection open that has been stopped.
     if !state.is_connected() {
         None
-    } else if state.rare.has_gap || has_missed(state, gap) {
+    } else if state.has_gap || has_missed(state, gap) {
         Some(GapRole::Subscriber)
     } else if state.rare.are_publishes_stopped || has_published(state, published_at, gap) {
         Some(GapRole::Publisher)

@@ -218,7 +218,8 @@ impl Lifecycle {
             }
             if 0 < redispatch {
                 // If the node stops before these are redispatched, the session ends again after the restart.
-                (state.is_redispatching, state.rare.ends_at) = (true, Some(now));
+                state.rare.is_redispatching = true;
+                state.rare.ends_at = Some(now);
                 state.on_other_head();
             }
             state.queue_metrics.account().remove(Departure::Returned, shared.len());
@@ -232,7 +233,7 @@ impl Lifecycle {
             self.subscribe.on_session_ended(client, subscriptions);
             self.context.metrics.sessions.dec();
             self.dispatcher.redispatch(now, shared, burst);
-            if client.with_state(|state| state.is_redispatching) {
+            if client.with_state(|state| state.rare.is_redispatching) {
                 self.dispatcher.redispatch_later(client, None, 0);
             }
         }

@@ -63,14 +63,19 @@ impl Dispatcher {
         left: usize,
         spilled_through: u64,
     ) {
-        let (client, share, backlog_through) =
-            (Arc::clone(client), Some(share.clone()), Some(spilled_through));
-        self.redispatches.lock().push(Redispatch { client, share, left, answer: None, backlog_through });
+        self.redispatches.lock().push(Redispatch {
+            client: Arc::clone(client),
+            share: Some(share.clone()),
+            left,
+            answer: None,
+            backlog_through: Some(spilled_through),
+        });
     }
 
     pub(super) fn is_redispatching(&self, client: &Arc<Client>, share: &SubscriptionFilter) -> bool {
-        let is_it = |it: &Redispatch| Arc::ptr_eq(&it.client, client) && it.share.as_ref() == Some(share);
-        self.redispatches.lock().iter().any(is_it)
+        self.redispatches.lock().iter().any(|redispatch| {
+            Arc::ptr_eq(&redispatch.client, client) && redispatch.share.as_ref() == Some(share)
+        })
     }
 
     /// Redispatches the next batch of each member and starts further reads. Returns true if more is ready
@@ -109,7 +114,7 @@ impl Dispatcher {
             backlog_through.is_none() || share.as_ref().is_some_and(|share| backlog::has_idle(self, share));
         let (messages, goes_on) = client.with_state(|state| {
             // A member that has reconnected or is moving keeps its messages.
-            let is_given = state.is_redispatching
+            let is_given = state.rare.is_redispatching
                 || is_wanted
                     && state.rare.moving.is_none()
                     && !state.is_reserved
@@ -139,7 +144,9 @@ impl Dispatcher {
             }
             // Only the redispatch of all groups clears the flag, since it also covers the other groups'
             // messages.
-            state.is_redispatching &= goes_on || share.is_some();
+            if state.rare.is_redispatching && !goes_on && share.is_none() {
+                state.rare.is_redispatching = false;
+            }
             note_returned(state, &messages);
             (messages, goes_on)
         });

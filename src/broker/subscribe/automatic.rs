@@ -64,7 +64,8 @@ impl AutoSubscriber {
     pub(crate) fn subscribe(&self, now: Instant, attached: &Attached, burst: &mut Burst) {
         let Attached { client, generation } = attached;
         let mut refused = None;
-        let (mut made, mut known_at) = (Vec::new(), None);
+        let mut made = Vec::new();
+        let mut known_at = None;
         for automatic in self.templates.load().iter() {
             let subscription = match self.automatic_subscription(attached, automatic) {
                 Ok(Some(subscription)) => subscription,
@@ -93,7 +94,8 @@ impl AutoSubscriber {
             }
         }
         if let Some((cluster, position)) = self.context.cluster.as_ref().zip(known_at) {
-            let (detours, unconfirmed) = (Arc::clone(cluster.detours()), UnconfirmedRoute::new(client));
+            let detours = Arc::clone(cluster.detours());
+            let unconfirmed = UnconfirmedRoute::new(client);
             let done = move |_| detours.keep_until_confirmed(position, unconfirmed);
             cluster.routing().reach(position, Box::new(done));
         }

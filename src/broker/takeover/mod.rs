@@ -441,7 +441,7 @@ impl Sessions for Takeover {
     fn is_connected_after(&self, client: &ClientId, epoch: Stamp) -> bool {
         self.clients
             .find(client)
-            .is_some_and(|it| it.with_state(|state| state.is_connected() && epoch < state.epoch))
+            .is_some_and(|client| client.with_state(|state| state.is_connected() && epoch < state.epoch))
     }
 
     fn held(&self) -> Vec<(ClientId, Stamp)> {

@@ -23,8 +23,8 @@ impl<'a> FlockView<'a> {
     pub(super) fn new(context: &'a Context, capture: &'a Capture) -> Self {
         let cluster = context.cluster.as_deref();
         // In this order, a member that is met in between counts at least once.
-        let unmet_members = cluster.map_or_else(Vec::new, |it| it.standby().unmet_members());
-        let peers = cluster.map_or_else(Vec::new, |it| it.membership().standings());
+        let unmet_members = cluster.map_or_else(Vec::new, |cluster| cluster.standby().unmet_members());
+        let peers = cluster.map_or_else(Vec::new, |cluster| cluster.membership().standings());
         Self { cluster, capture, peers, unmet_members }
     }
 

@@ -422,7 +422,7 @@ impl Outbound {
             self.start(now, window, pending, out);
         }
         if self.has_offline_backlog {
-            let is_drained = self.queue.back().is_none_or(|it| it.is_parked) && self.spilled.is_empty();
+            let is_drained = self.queue.back().is_none_or(|last| last.is_parked) && self.spilled.is_empty();
             self.has_offline_backlog = self.is_held || !is_drained;
         }
         if self.queue.is_empty() && self.queue.capacity() > 64 {

@@ -25,7 +25,8 @@ pub(super) fn limits(
         return None;
     }
     let QueueMax { len, bytes } = outbound.queue_max(settings, out);
-    let (len, bytes) = (len.min(settings.queue_len_max), bytes.min(settings.queue_bytes_max));
+    let len = len.min(settings.queue_len_max);
+    let bytes = bytes.min(settings.queue_bytes_max);
     let part = if is_connected { 1 } else { 2 };
     Some(QueueMax { len: len.div_ceil(part), bytes: bytes / part })
 }

@@ -184,7 +184,9 @@ impl Packets {
     pub(super) fn rest_of_packet(&self, first: usize, from: usize) -> usize {
         let front = self.front.iter().flat_map(|front| front.slices());
         let mut slices = front.chain([self.end.as_slice()]);
-        let (mut slice, mut slice_start, mut start): (&[u8], _, _) = (&[], 0, first);
+        let mut slice: &[u8] = &[];
+        let mut slice_start = 0;
+        let mut start = first;
         while start < from {
             while slice_start + slice.len() <= start {
                 slice_start += slice.len();

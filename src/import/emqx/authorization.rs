@@ -141,7 +141,7 @@ fn write_file(
         (Some(rules), _) => {
             (Path::new(&format!("{} ({})", source.place.0.display(), source.key)).into(), rules.to_owned())
         }
-        (None, Ok((file, text))) if text.is_empty() => {
+        (None, Ok((file, text))) if text.trim().is_empty() => {
             return Ok(Err(format!("{} is empty: if that is right, add a comment to it", file.display())));
         }
         (None, Ok((file, text))) => (file.into(), text),

@@ -1,9 +1,9 @@
 //! Finds EMQX's files and variables, and merges them in its order of precedence.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::draft::{Doubts, Draft, decode};
@@ -30,8 +30,9 @@ const OF_WHOLE_OUTPUT: [&str; 4] = ["authorization.sources", "force_gc", "sys_to
 pub(super) fn read(draft: &mut Draft<'_>) -> Result<Node, ImportError> {
     let (config, archive) = (draft.request.config, draft.request.archive);
     let (room, tree_room) = (Cell::new(BYTES_MAX), Room::new());
+    let empty = RefCell::default();
     let whole: Place = (Arc::from(config), 0);
-    let files = Files { draft, room: &room, tree_room: &tree_room };
+    let files = Files { draft, room: &room, tree_room: &tree_room, empty: &empty };
     if files.is_empty(config) && !draft.request.variables.iter().any(|(name, _)| name.starts_with("EMQX_")) {
         return Err(error(&whole, "the file is empty"));
     }
@@ -52,7 +53,7 @@ pub(super) fn read(draft: &mut Draft<'_>) -> Result<Node, ImportError> {
         Some(_) => draft.locate(&format!("{configs}/cluster.hocon")),
         None => draft.guess(&subject, &format!("{configs}/cluster.hocon")),
     };
-    let files = Files { draft, room: &room, tree_room: &tree_room };
+    let files = Files { draft, room: &room, tree_room: &tree_room, empty: &empty };
     let cluster = match archived {
         Some(archived) => Some(archived),
         None if files.is_empty(&stored) => None,
@@ -71,7 +72,9 @@ pub(super) fn read(draft: &mut Draft<'_>) -> Result<Node, ImportError> {
         let local = files.read(&stored.with_file_name("local-override.conf"), false, &whole, 0)?;
         own.into_iter().chain(cluster).chain(local).collect()
     } else {
-        let base = files.read(&draft.etc.join("base.hocon"), false, &whole, 0)?;
+        let base = draft.etc.join("base.hocon");
+        files.note_if_empty(&base, &whole);
+        let base = files.read(&base, false, &whole, 0)?;
         base.into_iter().chain(cluster).chain(own).collect()
     };
     draft.doubts.is_installation = data_dir.is_some() || has_cluster;
@@ -91,6 +94,14 @@ pub(super) fn read(draft: &mut Draft<'_>) -> Result<Node, ImportError> {
     substitute(&mut root, &mut copies.into_iter());
     root.name(String::new(), &tree_room)?;
     report_unknown_access(draft, &root);
+    for (file, named_at) in empty.take() {
+        let text = format!(
+            "{} is empty, so all access is denied: if that is right, add a comment to it, and import again",
+            file.display()
+        );
+        draft.missing(&Node::subject(named_at, ""), text);
+        draft.doubts = Doubts { authentication: true, sources: true, no_match: true, ..draft.doubts };
+    }
     Ok(root)
 }
 
@@ -174,12 +185,20 @@ struct Files<'a> {
     /// The bytes of text that may still be read.
     room: &'a Cell<usize>,
     tree_room: &'a Room,
+    /// The empty files that were read, with the places that name them.
+    empty: &'a RefCell<Vec<(PathBuf, Place)>>,
 }
 
 impl Files<'_> {
     /// An empty file is more likely a failed copy than a configuration.
     fn is_empty(&self, file: &Path) -> bool {
         self.draft.request.host.is_empty(file)
+    }
+
+    fn note_if_empty(&self, file: &Path, named_at: &Place) {
+        if self.is_empty(file) {
+            self.empty.borrow_mut().push((file.to_owned(), named_at.clone()));
+        }
     }
 
     /// Whether the file's directory has its name. A file that still cannot be found is a broken link.
@@ -231,6 +250,7 @@ impl Files<'_> {
         let include = |name: &str, is_required, place: &Place, depth| {
             let beside = file.with_file_name("").join(name);
             let file = if self.draft.exists(&beside) { beside } else { self.draft.locate(name) };
+            self.note_if_empty(&file, place);
             // EMQX goes on without an optional file, but its settings would be lost here without a word.
             self.read(&file, true, place, depth).map_err(|problem| {
                 match is_required || self.draft.exists(&file) {

@@ -26,10 +26,10 @@ pub trait Host {
         !self.read(file).is_err_and(|error| is_absent(&error))
     }
 
-    /// Whether this is a file without any bytes.
+    /// Whether this is a file with nothing but white space, such as the newline that a failed copy leaves.
     #[doc(hidden)]
     fn is_empty(&self, file: &Path) -> bool {
-        self.read(file).is_ok_and(|bytes| bytes.is_empty())
+        self.read(file).is_ok_and(|bytes| is_blank(&bytes))
     }
 
     /// Lists the paths in a directory.
@@ -86,9 +86,10 @@ impl Host for ThisHost {
         !fs::metadata(file).is_err_and(|error| is_absent(&error))
     }
 
-    /// A pipe can be read only once, and has no length.
+    /// A pipe can be read only once, so it is not looked at.
     fn is_empty(&self, file: &Path) -> bool {
-        fs::metadata(file).is_ok_and(|metadata| metadata.is_file() && metadata.len() == 0)
+        fs::metadata(file).is_ok_and(|metadata| metadata.is_file())
+            && self.read(file).is_ok_and(|bytes| is_blank(&bytes))
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
@@ -163,4 +164,9 @@ impl Host for RecordingHost {
     fn name(&self) -> String {
         ThisHost.name()
     }
+}
+
+/// Whether a text has only white space, with or without a byte order mark.
+fn is_blank(bytes: &[u8]) -> bool {
+    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes).trim_ascii().is_empty()
 }

@@ -50,6 +50,7 @@ fn an_acl_file_is_never_guessed() {
         (elsewhere, "etc/acl.conf may be another file"),
         (Site::new("").without("etc/acl.conf"), "cannot read"),
         (Site::new("").with("acl.conf", ""), "is empty"),
+        (Site::new("").with("acl.conf", "\n"), "is empty"),
     ] {
         let site = site.start();
         assert!(!may_publish(&mut site.connect("c"), "t"));
@@ -62,6 +63,9 @@ fn a_lost_file_of_the_dashboard_or_an_unknown_extension_admits_nobody() {
     const FILE: &str = "../data/configs/cluster.hocon";
     for site in [
         Site::new("").with(FILE, ""),
+        Site::new("").with(FILE, "\r\n"),
+        Site::new("").with("base.hocon", "\n"),
+        Site::new("include \"auth.conf\"").with("auth.conf", ""),
         Site::new("").with(&format!("{FILE}.2027.bak"), CLOSED),
         Site::new("").with("../data/authz/acl.conf", "{deny, all}."),
         Site::new("exhook.servers = [{name = logins, url = \"http://127.0.0.1:9\"}]"),

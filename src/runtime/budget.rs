@@ -14,16 +14,30 @@ use crate::memory;
 pub const UNRESERVED_BYTES_MAX: usize = 2 << 20;
 
 /// The budget is this fraction of the process's memory.
-const MEMORY_DIVISOR: u64 = 8;
+const MEMORY_DIVISOR: usize = 8;
 /// The smallest budget. It is enough to copy a message of the default maximum size three times.
 const CAPACITY_MIN: usize = 64 << 20;
-/// The budget if the size of the memory is unknown.
-const CAPACITY_DEFAULT: usize = 256 << 20;
+/// The size of the memory if it is unknown.
+const MEMORY_DEFAULT: usize = 2 << 30;
+/// The memory that a copy in a bridge's queue takes at first, as a multiple of its size: in the session, at the worker, in
+/// the store's batch and in its memtable.
+const MEMORY_PER_COPY: usize = 4;
 
-static SHARED: LazyLock<Budget> = LazyLock::new(|| {
-    let share = memory::limit().and_then(|bytes| usize::try_from(bytes / MEMORY_DIVISOR).ok());
-    Budget::new(share.unwrap_or(CAPACITY_DEFAULT).max(CAPACITY_MIN))
-});
+static MEMORY_BYTES: LazyLock<usize> =
+    LazyLock::new(|| memory::limit().and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(MEMORY_DEFAULT));
+static SHARED: LazyLock<Budget> = LazyLock::new(|| Budget::new(capacity()));
+static RECORDS: LazyLock<Budget> = LazyLock::new(|| Budget::new(capacity()));
+
+fn capacity() -> usize {
+    (*MEMORY_BYTES / MEMORY_DIVISOR).max(CAPACITY_MIN)
+}
+
+/// The largest size that the copies of one message for all bridges may have together. They are all made at once, and must
+/// fit beside the two budgets.
+#[must_use]
+pub fn copies_bytes_max() -> usize {
+    MEMORY_BYTES.saturating_sub(2 * capacity()) / MEMORY_PER_COPY
+}
 
 /// An amount of memory, from which tasks and threads reserve parts in the order of their arrival.
 pub struct Budget {
@@ -58,6 +72,13 @@ impl Budget {
     #[must_use]
     pub fn shared() -> &'static Self {
         &SHARED
+    }
+
+    /// The budget for the large records that bridges are sending. It is a separate one, because a slow target holds its
+    /// part for seconds, and must not delay logins and API requests.
+    #[must_use]
+    pub fn for_records() -> &'static Self {
+        &RECORDS
     }
 
     /// Creates a budget of this many bytes.

@@ -4,6 +4,7 @@ use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::codec::PacketId;
+use flockmq_runtime::budget::UNRESERVED_BYTES_MAX;
 use flockmq_runtime::workers::{Event, EventKind};
 
 use crate::connector::Rejection;
@@ -15,8 +16,9 @@ use crate::record::{Record, Unrendered};
 pub(crate) struct Item {
     pub(crate) id: PacketId,
     pub(crate) event: Box<Event>,
-    /// Empty if there is a flaw.
+    /// Empty if there is a flaw, or if it is `discarded`.
     pub(crate) record: Record,
+    pub(crate) discarded: Option<DiscardedRecord>,
     /// The end of the Message Expiry Interval.
     pub(crate) expires: Option<Instant>,
     /// Whether the session has it at QoS 2.
@@ -30,6 +32,24 @@ pub(crate) struct Item {
     pub(super) awaits_rule: bool,
     /// The flaw's description, or the latest failure.
     pub(super) error: Option<Rejection>,
+}
+
+/// A record that is too large to be kept while its event waits. It is rendered again for each attempt, within a budget.
+#[derive(Clone, Copy)]
+pub(crate) struct DiscardedRecord {
+    pub(crate) size: usize,
+    digest: u64,
+}
+
+impl DiscardedRecord {
+    /// Empties a record that has much memory of its own. A body that is the event's payload has none.
+    pub(super) fn take_if_large(record: &mut Record, event: &Event) -> Option<Self> {
+        let size = record.size();
+        let is_payload =
+            event.message.as_ref().is_some_and(|message| message.payload.as_ptr() == record.body.as_ptr());
+        let own_bytes = if is_payload { size - record.body.len() } else { size };
+        (UNRESERVED_BYTES_MAX < own_bytes).then(|| Self { size, digest: std::mem::take(record).digest() })
+    }
 }
 
 /// The reason for which an event has no record.
@@ -110,6 +130,15 @@ fn templates_of(rule: usize) -> u64 {
 }
 
 impl Item {
+    /// The [digest](Record::digest) of its record; 0 if it has none.
+    pub(super) fn digest(&self) -> u64 {
+        match self.discarded {
+            Some(discarded) => discarded.digest,
+            None if self.flaw.is_some() => 0,
+            None => self.record.digest(),
+        }
+    }
+
     /// A flow of QoS 2 that has begun must be finished [MQTT5-4.3.3-7].
     pub(super) fn has_expired(&self, now: Instant) -> bool {
         self.expires.is_some_and(|at| at <= now) && !(self.is_exactly_once && self.is_repeat)

@@ -16,7 +16,7 @@ use flockmq_runtime::budget::Budget;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::workers::{Event, Settlement, Stored, ToBroker, WorkerSession};
 pub(crate) use item::Item;
-use item::{Flaw, Rendered, Renderer, expiry_of};
+use item::{DiscardedRecord, Flaw, Rendered, Renderer, expiry_of};
 use scout::Scout;
 
 use crate::connector::{Batching, Rejection, SendError};
@@ -67,6 +67,8 @@ pub(crate) struct Delivery<'a> {
     arrivals: VecDeque<Arrival>,
     /// The bytes of records from which no more are rendered. A record can be many times as large as its message.
     record_bytes_max: usize,
+    /// Whether the driver renders large records again. A pipelined one sends without waiting, and so cannot.
+    discards_records: bool,
     /// The routes of the last preview, by position and time. The next one mostly has the same events.
     previewed: BTreeMap<(u64, u64), policy::Route>,
     /// The acknowledgements that the driver has yet to hand to the session.
@@ -109,6 +111,7 @@ impl<'a> Delivery<'a> {
             scout: Scout::new(settings.window().into()),
             arrivals: VecDeque::new(),
             record_bytes_max: Budget::shared().capacity() / 2,
+            discards_records: !is_pipelined,
             previewed: BTreeMap::new(),
             steps: Vec::new(),
             condemned: Vec::new(),
@@ -178,7 +181,7 @@ impl<'a> Delivery<'a> {
         }
         let record =
             record.and_then(|it| screen(&event, &it).map(|()| it).map_err(|error| (Flaw::Hopeless, error)));
-        let (record, flaw, error) = match record {
+        let (mut record, flaw, error) = match record {
             Ok(record) => (record, None, None),
             Err((flaw, error)) => (Record::default(), Some(flaw), Some(error)),
         };
@@ -188,10 +191,13 @@ impl<'a> Delivery<'a> {
             event.is_retried || marks::is_dead_letter(&event),
         );
         let bytes = record.size().max(event.message.as_ref().map_or(1, |it| it.payload.len()));
+        let discarded =
+            self.discards_records.then(|| DiscardedRecord::take_if_large(&mut record, &event)).flatten();
         let item = Item {
             id,
             event,
             record,
+            discarded,
             expires,
             is_exactly_once,
             is_repeat,
@@ -202,7 +208,7 @@ impl<'a> Delivery<'a> {
         };
         let mut job = self.policy.job(item, route, bytes);
         job.is_retried = is_retried;
-        if flaw.is_some() || awaits_rule {
+        if flaw.is_some() || awaits_rule || discarded.is_some() {
             job.batch_max = 1;
         }
         match flaw.is_some_and(|flaw| !awaits_rule && self.renderer.convicts(flaw)) {
@@ -348,9 +354,8 @@ impl<'a> Delivery<'a> {
         if self.storing.is_empty() && !self.condemned.is_empty() {
             self.storing = std::mem::take(&mut self.condemned);
             let letter = |Job { item, .. }: &Job<Item>| {
-                let digest = if item.flaw.is_some() { 0 } else { item.record.digest() };
                 let error = item.error.clone().unwrap_or_else(|| Rejection::new(FOREIGN_RULE));
-                self.worker.letter(&item.event, &error, digest)
+                self.worker.letter(&item.event, &error, item.digest())
             };
             errands.push(Errand::SetAside(self.storing.iter().map(letter).collect()));
         }

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_runtime::budget::Budget;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::net::progress::Upload;
-use flockmq_runtime::workers::{SessionClosed, WorkerSession};
+use flockmq_runtime::workers::{Event, SessionClosed, WorkerSession};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
@@ -97,9 +98,26 @@ impl<'a> Outgoing<'a> {
 
     async fn send(&self, batch: Batch, limit: Duration) -> (Batch, Attempt) {
         self.pacer.admit(batch.jobs.len()).await;
-        let records: Vec<&Record> = batch.jobs.iter().map(|job| &job.item.record).collect();
-        let attempt = self.attempt(&records, limit).await;
+        let attempt = match &batch.jobs[..] {
+            [job] if let Some(discarded) = job.item.discarded => {
+                Box::pin(self.send_large(&job.item.event, discarded.size, limit)).await
+            }
+            jobs => {
+                let records: Vec<&Record> = jobs.iter().map(|job| &job.item.record).collect();
+                self.attempt(&records, limit).await
+            }
+        };
         (batch, attempt)
+    }
+
+    /// Renders an event whose record of this size was not kept, and sends it.
+    async fn send_large(&self, event: &Event, size: usize, limit: Duration) -> Attempt {
+        // Most sinks copy a record once.
+        let _reservation = Budget::for_records().reserve(2 * size).await;
+        match Record::render(&self.worker.context, event) {
+            Ok(record) => self.attempt(&[&record], limit).await,
+            Err(rejection) => Attempt::Failed(SendError::Rejected(rejection)),
+        }
     }
 
     /// Checks an idle target, so that its state is known before a message needs it.

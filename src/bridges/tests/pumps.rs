@@ -1,6 +1,7 @@
 //! The order of the pumps' steps, in simulated time.
 
 use flockmq_mqtt::codec::ReasonCode;
+use flockmq_runtime::budget::{Budget, UNRESERVED_BYTES_MAX};
 use flockmq_runtime::workers::{Content, Event};
 
 use super::fakes::{Fault, Rig};
@@ -8,6 +9,7 @@ use super::{content, published, rule_in, rule_out, settings};
 use crate::Qos;
 use crate::connector::{Batching, Received};
 use crate::settings::BridgeSettings;
+use crate::template::BodyTemplate;
 
 /// One message of a client for each word.
 fn events(client: &str, payloads: &str) -> Vec<Event> {
@@ -195,4 +197,20 @@ async fn dead_letters_are_retried_when_they_arrive_and_discarded_only_when_all_r
     assert_eq!(calls_after_a_minute().await, (2, 1));
     rig.dead_letters_arrived.notify_waiters();
     assert_eq!(calls_after_a_minute().await, (3, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_record_is_sent_alone_and_whole_and_only_within_the_budget() {
+    let mut settings = settings();
+    settings.outgoing[0].mapping.body = Some(BodyTemplate::parse_text("<${payload}>").unwrap());
+    let rig = rig(settings, &[]);
+    let large = "x".repeat(UNRESERVED_BYTES_MAX);
+    let whole_budget = Budget::for_records().reserve(usize::MAX).await;
+    rig.deliver(events("c", &format!("a {large} b")));
+    assert_eq!(rig.after(60).await, "connect, send <a>, Delivered 1");
+    drop(whole_budget);
+    assert_eq!(
+        rig.after(1).await.replace(&large, "large"),
+        "send <large>, Delivered 2, send <b>, Delivered 3"
+    );
 }

@@ -1,9 +1,11 @@
 //! The stored form of an event: the payload of a message in a worker's queue. See docs/internals/storage-format.md.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::message::Message;
 use flockmq_runtime::workers::{ConnectionDetails, Content, ContentProperties, Event, EventKind};
 use serde::{Deserialize, Serialize};
 
@@ -92,6 +94,19 @@ pub(crate) fn encode(event: &Event) -> Vec<u8> {
     bytes[1..PREFIX_BYTES].copy_from_slice(&head_len.to_be_bytes());
     bytes.extend_from_slice(payload);
     bytes
+}
+
+/// Like [`decode`], for a queued message. The event shares its payload.
+pub(crate) fn decode_message(message: Arc<Message>) -> Option<Event> {
+    struct Payload(Arc<Message>);
+
+    impl AsRef<[u8]> for Payload {
+        fn as_ref(&self) -> &[u8] {
+            self.0.payload()
+        }
+    }
+
+    decode(&Bytes::from_owner(Payload(message)))
 }
 
 /// Returns `None` for bytes that are no envelope of a known version and kind. The payload is not copied.

@@ -20,6 +20,7 @@ pub(super) use configured::{ConfiguredBridge, ConfiguredWorker};
 use flockmq_mqtt::codec::{Qos, REMAINING_LENGTH_MAX};
 use flockmq_mqtt::message::{MessageId, Publication, Step, Summary, Tag};
 use flockmq_mqtt::topic::TopicRef;
+use flockmq_runtime::budget;
 use flockmq_runtime::metrics::DropReason;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::workers::{Event, EventKind, Selection};
@@ -37,6 +38,9 @@ use super::subscriptions::Subscriptions;
 const MESSAGE_BYTES_MAX: usize = REMAINING_LENGTH_MAX as usize - OVERHEAD_BYTES_MAX;
 /// The largest envelope that fits an MQTT packet with any topic.
 const ENVELOPE_BYTES_MAX: usize = REMAINING_LENGTH_MAX as usize - (128 << 10);
+
+/// The copies of a smaller message are not counted. Even hundreds of them fit.
+const UNCOUNTED_BYTES_MAX: usize = 64 << 10;
 
 /// The source of the facts that a message does not carry.
 #[derive(Clone, Copy)]
@@ -82,6 +86,8 @@ struct Offer<'a> {
     tag: Tag,
     /// Made for the first bridge that selects the event, and again for another rule.
     envelope: Option<Vec<u8>>,
+    /// Whether its copies would not fit into the memory.
+    exceeds_memory: bool,
     captured: Captured,
 }
 
@@ -183,7 +189,12 @@ impl Capture {
     ) -> Captured {
         let mut offer = None;
         for bridge in interested(bridges, publication.topic, publication.publisher) {
-            let offer = offer.get_or_insert_with(|| self.offer_of(now, publication, publisher));
+            let offer = offer.get_or_insert_with(|| {
+                // At a higher QoS such a message has been refused.
+                let exceeds_memory = publication.qos == Qos::AtMostOnce
+                    && self.exceeds_memory(now, bridges, publication, publisher);
+                Offer { exceeds_memory, ..self.offer_of(now, publication, publisher) }
+            });
             self.queue(now, bridge, offer, burst);
         }
         offer.map(|offer| offer.captured).unwrap_or_default()
@@ -260,7 +271,7 @@ impl Capture {
         if event.node.is_empty() {
             self.node().clone_into(&mut event.node);
         }
-        Offer { event, original, tag, envelope: None, captured: Captured::default() }
+        Offer { event, original, tag, envelope: None, exceeds_memory: false, captured: Captured::default() }
     }
 
     fn queue(&self, now: Instant, bridge: &ConfiguredBridge, offer: &mut Offer<'_>, burst: &mut Burst) {
@@ -315,7 +326,9 @@ impl Capture {
         let is_unpromised = qos == Qos::AtMostOnce;
         let reason = match selection {
             Selection::Loop => DropReason::BridgeLoop,
-            _ if ENVELOPE_BYTES_MAX < copy.payload.len() => DropReason::PacketTooLarge,
+            _ if ENVELOPE_BYTES_MAX < copy.payload.len() || offer.exceeds_memory => {
+                DropReason::PacketTooLarge
+            }
             _ if copy.expires_at.is_some_and(|at| at <= now) => DropReason::Expired,
             _ if is_unpromised && self.is_refusing(bridge, worker) => DropReason::QueueFull,
             _ if is_unpromised && self.lacks_disk(&worker.address) => DropReason::StorageFailing,
@@ -332,6 +345,9 @@ impl Capture {
         publication: &Publication<'_>,
         publisher: Publisher<'_>,
     ) -> Result<(), DropReason> {
+        if self.exceeds_memory(now, &self.bridges.load(), publication, publisher) {
+            return Err(DropReason::PacketTooLarge);
+        }
         let is_too_large = MESSAGE_BYTES_MAX < publication.payload.len() + publication.properties.len();
         let is_refused = interested(&self.bridges.load(), publication.topic, publication.publisher)
             .filter(|bridge| {
@@ -343,6 +359,36 @@ impl Capture {
             (true, true) => Err(DropReason::PacketTooLarge),
             (true, false) => Err(DropReason::QueueFull),
         }
+    }
+
+    /// Whether the bridges would make more copies of a message than this node has memory for. One copy is always made.
+    fn exceeds_memory(
+        &self,
+        now: Instant,
+        bridges: &[Arc<ConfiguredBridge>],
+        publication: &Publication<'_>,
+        publisher: Publisher<'_>,
+    ) -> bool {
+        let size = publication.payload.len() + publication.properties.len();
+        if size <= UNCOUNTED_BYTES_MAX {
+            return false;
+        }
+        let copies_max = (budget::copies_bytes_max() / size).max(1);
+        let candidates = || interested(bridges, publication.topic, publication.publisher);
+        // The conditions can be expensive, so they are evaluated only if the number of rules leaves a doubt.
+        if candidates().map(|bridge| bridge.bridge.rules().len().max(1)).sum::<usize>() <= copies_max {
+            return false;
+        }
+        let event = self.offer_of(now, publication, publisher).event;
+        let count_copies = |bridge: &Arc<ConfiguredBridge>| match bridge.bridge.selects(&event) {
+            (Selection::AtLeastOnce | Selection::ExactlyOnce, Some(rule)) => {
+                let next = |rule: &u64| Some(bridge.bridge.selects_again(&event, *rule)?.1);
+                std::iter::successors(Some(rule), next).count()
+            }
+            (Selection::AtLeastOnce | Selection::ExactlyOnce, None) => 1,
+            _ => 0,
+        };
+        copies_max < candidates().map(count_copies).sum()
     }
 
     fn wants(

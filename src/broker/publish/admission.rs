@@ -220,7 +220,9 @@ impl PublishAdmission {
             Refusal::Disk => full("it must be stored, and the data directory is not writable"),
             Refusal::Full(DropReason::SpoolFull) => full("the spool for a peer is full"),
             Refusal::Full(DropReason::RetainedFull) => full("the limits under [retained] are reached"),
-            Refusal::Full(DropReason::PacketTooLarge) => full("it is too large for a bridge or a stream"),
+            Refusal::Full(DropReason::PacketTooLarge) => full(
+                "it is too large for a bridge or a stream, or their copies of it would not fit into the memory",
+            ),
             Refusal::Full(_) if self.capacity.full_queues.has_any() => {
                 full("a subscriber's queue is full, and `mqtt.queue_drop` is \"never\"")
             }

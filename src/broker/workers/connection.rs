@@ -44,6 +44,9 @@ const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(10);
 /// session's window counts bytes on the wire, where a property is ten times smaller.
 const PROPERTY_BYTES_MAX: usize = 8 << 20;
 
+/// The size from which an event is worth a search among the session's messages.
+const SHARED_BYTES_MIN: usize = 1 << 20;
+
 /// The stand-in for a socket. It is never full, because the two in-flight windows bound its contents.
 #[derive(Default)]
 pub(super) struct WorkerWire {
@@ -188,11 +191,7 @@ impl WorkerSession for WorkerConnection {
 
     fn in_flight(&self) -> Box<dyn Iterator<Item = Event>> {
         let messages = Vec::from_iter(self.attached.client.state.lock().session.in_flight().cloned());
-        Box::new(
-            messages
-                .into_iter()
-                .filter_map(|message| envelope::decode(&Bytes::copy_from_slice(message.payload()))),
-        )
+        Box::new(messages.into_iter().filter_map(envelope::decode_message))
     }
 
     fn preview(&self, after: u64) -> BoxFuture<'_, Result<Preview, SessionClosed>> {
@@ -203,7 +202,7 @@ impl WorkerSession for WorkerConnection {
             let run =
                 pages::read(self.context(), &self.attached.client, after, PREVIEW_BYTES, |_| true).await;
             let pages::Run { copies, through, is_last } = run.ok_or(SessionClosed)?;
-            let decode = |copy: Queued| envelope::decode(&Bytes::copy_from_slice(copy.message.payload()));
+            let decode = |copy: Queued| envelope::decode_message(copy.message);
             let events =
                 copies.into_iter().filter_map(|(place, copy)| Some((place, decode(copy)?))).collect();
             Ok(Preview { events, through, is_last })
@@ -378,7 +377,7 @@ impl WorkerConnection {
             _ => return None,
         };
         let id = publish.packet_id?;
-        let Some(mut event) = envelope::decode(&packet.slice_ref(publish.payload)) else {
+        let Some(mut event) = self.event_of(packet, publish.payload) else {
             _ = self.give_up(clock::now(), id, DropReason::Unreadable);
             self.attached.client.flush();
             return None;
@@ -389,6 +388,18 @@ impl WorkerConnection {
         self.window.lock().on_received(id, publish.qos, &event);
         let is_exactly_once = publish.qos == Qos::ExactlyOnce;
         Some(FromBroker::Deliver { id, is_exactly_once, is_repeat: publish.dup, event: Box::new(event) })
+    }
+
+    /// Decodes the payload of a PUBLISH. A large event shares the session's message instead, so that the packet is freed.
+    fn event_of(&self, packet: &Bytes, payload: &[u8]) -> Option<Event> {
+        let find_message = || {
+            let state = self.attached.client.state.lock();
+            state.session.in_flight().find(|message| message.payload() == payload).cloned()
+        };
+        match (SHARED_BYTES_MIN <= payload.len()).then(find_message).flatten() {
+            Some(message) => envelope::decode_message(message),
+            None => envelope::decode(&packet.slice_ref(payload)),
+        }
     }
 
     /// Takes steps until the burst is spent, or a message must wait.

@@ -212,8 +212,8 @@ impl Connector {
             return Err(NotYet::OnItsWay); // It has left since the caller looked.
         }
         if let Some(cluster) = self.context.cluster.as_ref().filter(|_| !negotiated.is_assigned()) {
-            let without_lease = || cluster.raft().map_or_else(Vec::new, |raft| raft.peers_without_lease());
-            cluster.wills().before_connect(&negotiated.client_id, negotiated.mountpoint(), without_lease);
+            let fenced = || cluster.raft().map_or_else(Vec::new, |raft| raft.fenced_peers());
+            cluster.wills().before_connect(&negotiated.client_id, negotiated.mountpoint(), fenced);
         }
         loop {
             let attached = match known {

@@ -215,14 +215,14 @@ impl WillDriver {
     /// Publishes the Will of the client's previous connection, if that was to a node which has ended or is silent. Call
     /// right before the client is accepted.
     ///
-    /// A claim in Raft mode does not wait for a node `without_lease`. Such a node closes its links, and is then out of
-    /// reach even if its gossip is heard.
+    /// A claim in Raft mode does not wait for a `fenced` node. Without a link, such a node is out of reach even if its
+    /// gossip is heard.
     #[doc(hidden)]
     pub fn before_connect(
         &self,
         client: &ClientId,
         mountpoint: Option<&Mountpoint>,
-        without_lease: impl FnOnce() -> Vec<NodeId>,
+        fenced: impl FnOnce() -> Vec<NodeId>,
     ) {
         if !handover::has_will_of(&mut self.wills.lock(), client) || seeded_bugs::has(Bug::WillCancelled) {
             return;
@@ -238,7 +238,7 @@ impl WillDriver {
         });
         let is_linked =
             |peer: NodeId| self.context.links.get(peer).is_some_and(|link| link.session_sender.is_open());
-        out_of_reach.extend(without_lease().into_iter().filter(|peer| !is_linked(*peer)));
+        out_of_reach.extend(fenced().into_iter().filter(|peer| !is_linked(*peer)));
         self.drive(|wills, out| {
             handover::before_connect(
                 wills,

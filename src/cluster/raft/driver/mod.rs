@@ -215,10 +215,13 @@ impl RaftDriver {
         }
     }
 
-    /// The peers that have left or whose lease has expired.
+    /// The peers that have left or whose lease has expired, if that makes a node close its clients and its links.
     #[doc(hidden)]
     #[must_use]
-    pub fn peers_without_lease(&self) -> Vec<NodeId> {
+    pub fn fenced_peers(&self) -> Vec<NodeId> {
+        if self.parts.settings().isolated != Isolated::Close {
+            return Vec::new();
+        }
         let Some(member) = &*self.member.load() else { return Vec::new() };
         let me = self.parts.context.me();
         member.replicated.with_head(|head| {

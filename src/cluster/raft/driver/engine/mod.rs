@@ -14,8 +14,6 @@ mod running;
 #[cfg(feature = "raft")]
 mod runtime;
 #[cfg(feature = "raft")]
-mod starvation;
-#[cfg(feature = "raft")]
 mod state_machine;
 
 use std::collections::BTreeMap;

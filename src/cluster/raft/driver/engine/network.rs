@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_runtime::net::clock::now;
@@ -16,7 +17,6 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::running::Types;
-use super::starvation::Starvation;
 use crate::context::Context;
 use crate::node_id::NodeId;
 use crate::raft::command::{GroupId, RaftId};
@@ -35,7 +35,6 @@ pub(super) struct Network {
     group: GroupId,
     confirmed: Arc<Mutex<Confirmed>>,
     lease: Arc<Lease>,
-    starvation: Arc<Mutex<Starvation>>,
 }
 
 /// The last index that each member has confirmed to this leader.
@@ -61,22 +60,31 @@ impl Network {
         lease: &Arc<Lease>,
         group: GroupId,
     ) -> Self {
-        let starvation = Starvation::new(context.settings.raft.election_min, context.settings.dead_after);
         Self {
             context: Arc::clone(context),
             peers: Arc::clone(peers),
             group,
             confirmed: Arc::default(),
             lease: Arc::clone(lease),
-            starvation: Arc::new(Mutex::new(starvation)),
         }
     }
 
-    /// Whether this leader is starved, and leaves the group to its followers. It does so only where the end of their leases
-    /// would close their clients, and where there are two that can elect a leader without it.
+    /// Whether this leader is starved, and sends no appends so that the others elect a new one in time.
+    ///
+    /// A leader that runs for a moment now and then sends a heartbeat each time, which restarts the election timers. But a
+    /// lease takes it several steps, and so is granted too late. The silence begins when its own lease has not been renewed
+    /// for a third of its length, and ends with that lease, so a leader that nobody can replace goes on. It is worth an
+    /// election only where the end of the leases would close the clients, and where two followers can hold one.
     fn is_silent(&self, vote: Vote) -> bool {
-        self.context.settings.raft.isolated == Isolated::Close
-            && self.starvation.lock().withholds_append(now(), |time| self.lease.outlasts(time))
+        let settings = &self.context.settings;
+        let was_paused = || {
+            let now = now();
+            self.context.pauses.watch().earliest(now) < now
+        };
+        settings.raft.isolated == Isolated::Close
+            && self.lease.outlasts(Duration::ZERO)
+            && !self.lease.outlasts(settings.dead_after * 2 / 3)
+            && was_paused()
             && 2 <= self.confirmed.lock().of(vote).len()
             && !seeded_bugs::has(Bug::StarvedLeaderStays)
     }

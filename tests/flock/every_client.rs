@@ -1,5 +1,6 @@
 //! The promise to clients with clean sessions or QoS 0, and to those that wait for no acknowledgement.
 
+use crate::door::Door;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::Node;
@@ -185,4 +186,77 @@ fn qos_0_is_queued_for_an_offline_session_and_moves_with_it() {
     let mut display = persistent(&flock.nodes[1], "display");
     let messages = [(); 3].map(|()| display.expect_message());
     assert_eq!(messages.map(|message| (message.payload[0], message.qos)), [(b'a', 0), (b'b', 0), (b'c', 0)]);
+}
+
+#[test]
+fn queued_qos_0_leaves_the_nodes_room_to_acknowledged_messages() {
+    let limits = "[mqtt]\nqueue_qos0 = true\nmax_queue = 1000\n[sessions]\nmax_queued = 1000";
+    let flock = Flock::start_with(1, |_, spec| spec.auth_lines = limits.to_owned());
+    let node = &flock.nodes[0];
+    for (name, filter) in [("first", "chatter"), ("second", "chatter"), ("meter", "orders")] {
+        let mut client = persistent(node, name);
+        client.subscribe(filter, 1);
+        client.disconnect();
+    }
+    let mut office = clean(node, "office");
+    (0..450).for_each(|_| office.publish("chatter", b"", 0));
+    (0..300).for_each(|_| office.publish("orders", b"", 1));
+    assert!(0.0 < node.metric_of("flockmq_messages_dropped_total", "queue_full"));
+    let mut meter = persistent(node, "meter");
+    assert!((0..300).all(|_| meter.expect_message().topic == "orders"));
+}
+
+#[test]
+fn queue_qos0_of_a_listener_applies_at_a_reload_and_after_a_restart() {
+    let mut door =
+        Door::new().start("[[listener]]\nbind = \"ADDRESS0\"\n[listener.mqtt]\nqueue_qos0 = false\n");
+    let options = Options::new(Version::V311, "display").persistent();
+    let mut display = Client::connect(door.at[0], &options);
+    display.subscribe("news/#", 1);
+    display.disconnect();
+    assert!(door.reload(&[("queue_qos0 = false", "queue_qos0 = true")]).0);
+
+    let mut office = clean(door.node(), "office");
+    office.publish("news/today", b"reloaded", 0);
+    office.ping();
+    let node = &mut door.flock.nodes[0];
+    node.terminate();
+    node.wait_exit();
+    node.restart();
+    node.wait_ready();
+    let mut office = clean(node, "office");
+    office.publish("news/today", b"restarted", 0);
+    office.publish("news/end", b"", 1);
+    assert_eq!(
+        payloads_before(&mut Client::connect(door.at[0], &options), "news/end"),
+        ["reloaded", "restarted"]
+    );
+}
+
+#[test]
+fn many_retained_replays_at_once_leave_room_for_live_messages() {
+    const RETAINED_COUNT: usize = 2_000;
+    const LIVE_COUNT: usize = 20;
+    let limit = "[sessions]\nmax_outbox_memory = 2097152";
+    let flock = Flock::start_with(1, |_, spec| spec.auth_lines = limit.to_owned());
+    let mut writer = clean(&flock.nodes[0], "writer");
+    for number in 0..RETAINED_COUNT {
+        writer.send(&publish_packet(&format!("archive/{number}"), &[b'x'; 1 << 10], true));
+    }
+    writer.ping();
+    // The dashboards read nothing while the live messages are published.
+    let subscribe = |number| {
+        let mut dashboard = clean(&flock.nodes[0], &format!("dashboard{number}"));
+        dashboard.subscribe("live", 0);
+        dashboard.subscribe("archive/#", 0);
+        dashboard
+    };
+    let dashboards: Vec<Client> = (0..20).map(subscribe).collect();
+    (0..LIVE_COUNT).for_each(|_| writer.publish("live", b"", 0));
+    writer.ping();
+    assert_eq!(flock.nodes[0].metric_of("flockmq_messages_dropped_total", "outbox_full"), 0.0);
+    for mut dashboard in dashboards {
+        let live = (0..RETAINED_COUNT + LIVE_COUNT).filter(|_| dashboard.expect_message().topic == "live");
+        assert_eq!(live.count(), LIVE_COUNT);
+    }
 }

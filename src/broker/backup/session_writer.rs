@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use flockmq_cluster::{NodeId, Stamp};
-use flockmq_mqtt::session::{Copies, Delivery, QueueRoom, Settings, Will};
+use flockmq_mqtt::codec::Qos;
+use flockmq_mqtt::session::{Copies, Crowding, Delivery, QueueRoom, Settings, Will};
 use flockmq_storage::Moment;
 
 use super::parts::Parts;
@@ -44,10 +45,7 @@ impl SessionWriter {
             return Ok(());
         }
         self.current = parts.clients.find(&id);
-        self.lifted = saved.is_worker().then(|| {
-            let limits = Settings::clone(&parts.clients.limits_of(&id));
-            Arc::new(Settings { queue_len_max: UNLIMITED, queue_bytes_max: UNLIMITED, ..limits })
-        });
+        self.lifted = saved.is_worker().then(|| lift(&parts.clients.limits_of(&id)));
         match &self.current {
             // The worker has used Packet Identifiers of its own, so messages in flight go back into the queue.
             Some(worker) if saved.is_worker() => {
@@ -108,10 +106,17 @@ impl SessionWriter {
             // The command has checked the node's total. Queues must not shrink as they come near it.
             out.set_queue_room(QueueRoom::Plenty);
             out.set_overflow_full(false);
-            let (before, limits) = (session.pending(), Arc::clone(session.settings()));
-            self.lifted.iter().for_each(|lifted| session.set_limits(lifted));
+            out.set_crowding(Crowding::default());
+            let before = session.pending();
+            let limits = Arc::clone(session.settings());
+            // A queued QoS 0 message is restored whatever `mqtt.queue_qos0` is now, and may use all of the queue.
+            let lifted = self
+                .lifted
+                .clone()
+                .or_else(|| (copy.message.qos() == Qos::AtMostOnce).then(|| lift(&limits)));
+            lifted.iter().for_each(|lifted| session.set_limits(lifted));
             session.deliver(at.now, &mut Copies::of(&copy.message, at.now).named(copy.id), &delivery, out);
-            self.lifted.iter().for_each(|_| session.set_limits(&limits));
+            lifted.iter().for_each(|_| session.set_limits(&limits));
             // Bridges have heard of this message when it was first queued.
             drop(session.observations().map(std::mem::take));
             if before < session.pending() { Ok(()) } else { Err("has no room for its messages") }
@@ -138,4 +143,14 @@ impl SessionWriter {
             }
         }
     }
+}
+
+/// These settings with a queue that takes every message.
+fn lift(limits: &Settings) -> Arc<Settings> {
+    Arc::new(Settings {
+        queue_len_max: UNLIMITED,
+        queue_bytes_max: UNLIMITED,
+        queue_qos0: true,
+        ..limits.clone()
+    })
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use flockmq_mqtt::session::{ClientId, QueueRoom, Session, Tally, Traffic};
+use flockmq_mqtt::session::{ClientId, Crowding, QueueRoom, Session, Tally, Traffic};
 use flockmq_runtime::black_box::BlackBox;
 use flockmq_runtime::metrics::{Account, Arrival, Counter, Departure, DropReason, Fullness, Metrics, Place};
 use flockmq_runtime::net::clock;
@@ -191,6 +191,14 @@ impl QueueMetrics {
     /// Whether slow clients together have reached the node's limit on pending output.
     pub(super) fn are_outboxes_full(&self) -> bool {
         self.account.metrics().outbox_bytes.fullness() == Fullness::Full
+    }
+
+    pub(super) fn crowding(&self) -> Crowding {
+        let metrics = self.account.metrics();
+        Crowding {
+            queues: metrics.queued.is_crowded() || metrics.queued_bytes.is_crowded(),
+            outboxes: metrics.outbox_bytes.is_crowded(),
+        }
     }
 
     /// Returns the room left under the node-wide queue limits.

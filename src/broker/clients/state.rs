@@ -11,7 +11,7 @@ use flockmq_mqtt::codec::{Qos, ReasonCode};
 use flockmq_mqtt::message::MessageId;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{
-    Closing, Farewell, Gate, Lazy, Outbox, QueueRoom, Room, Session, Snapshot, Will,
+    Closing, Crowding, Farewell, Gate, Lazy, Outbox, QueueRoom, Room, Session, Snapshot, Will,
 };
 use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::metrics::{Departure, Metrics};
@@ -349,6 +349,17 @@ impl ClientState {
             outbox.set_closed(is_closed);
             outbox.set_queue_room(room);
         }
+        if self.replays.is_some() || self.session.settings().queue_qos0 {
+            self.look_at_crowding();
+        }
+    }
+
+    #[inline(never)]
+    fn look_at_crowding(&mut self) {
+        let crowding = self.queue_metrics.crowding();
+        if let Some(outbox) = self.outbox.if_needed(crowding != Crowding::default()) {
+            outbox.set_crowding(crowding);
+        }
     }
 
     /// Frees the parts that hold nothing.
@@ -652,8 +663,9 @@ impl ClientState {
     #[inline]
     pub(super) fn is_outbox_full(&self) -> bool {
         let len = self.outbox.len();
+        // The node may have been crowded when the replay stopped, so the lower limit counts.
         self.session.outbox_bytes_max() <= len
-            || self.has_replays() && self.session.settings().replay_bytes_max() <= len
+            || self.has_replays() && self.session.settings().replay_bytes_max(true) <= len
     }
 
     /// Records that a copy did not reach the client. The copy may have been the retained message of a topic

@@ -49,7 +49,7 @@ pub use lazy::{Blank, Lazy};
 pub use mountpoint::{Mountpoint, MountpointError};
 pub use outbound::{Delivery, Gate, Observation, QueueLog, queued_bytes};
 use outbound::{LazyOutbound, Window};
-pub use outbox::{Contents, Outbox, Packets, QueueRoom, Slices, Tally, Traffic};
+pub use outbox::{Contents, Crowding, Outbox, Packets, QueueRoom, Slices, Tally, Traffic};
 pub use outlook::{Ahead, Backlog, Outlook, Wait};
 pub use overview::Overview;
 pub use request::Request;

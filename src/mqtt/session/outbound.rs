@@ -389,7 +389,7 @@ impl Outbound {
         settings: &Settings,
         out: &Outbox,
     ) -> bool {
-        if !out.has_room(settings.replay_bytes_max()) {
+        if !out.has_room(settings.replay_bytes_max(out.crowding().outboxes)) {
             return false;
         }
         match qos {

@@ -106,6 +106,16 @@ pub enum QueueRoom {
     Nothing,
 }
 
+/// The limits of the node that are so far used that the rest is kept for the messages that must not be dropped.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Crowding {
+    /// No more QoS 0 messages are queued for offline clients.
+    pub queues: bool,
+    /// Retained messages for new subscriptions are sent in small steps.
+    pub outboxes: bool,
+}
+
 /// Bytes to be written to one client's socket, in order, and the tally that goes with them.
 #[derive(Debug, Default)]
 pub struct Outbox {
@@ -122,6 +132,7 @@ pub struct Outbox {
     /// is reached.
     is_closed: bool,
     queue_room: QueueRoom,
+    crowding: Crowding,
     is_overflow_full: bool,
     /// The QoS 2 messages that have never been taken and are in no held range.
     exactly_once: u16,
@@ -155,6 +166,7 @@ impl Outbox {
             may_overtake: false,
             is_closed: false,
             queue_room: QueueRoom::Plenty,
+            crowding: _,
             is_overflow_full: false,
             exactly_once: 0,
             contents,
@@ -208,6 +220,16 @@ impl Outbox {
     /// Sets the room left under the node-wide queue limits.
     pub fn set_queue_room(&mut self, room: QueueRoom) {
         self.queue_room = room;
+    }
+
+    pub(super) fn crowding(&self) -> Crowding {
+        self.crowding
+    }
+
+    /// Says which of the node's limits are crowded.
+    #[doc(hidden)]
+    pub fn set_crowding(&mut self, crowding: Crowding) {
+        self.crowding = crowding;
     }
 
     pub(super) fn is_overflow_full(&self) -> bool {

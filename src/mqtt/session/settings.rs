@@ -13,6 +13,8 @@ use crate::topic::{SubscriptionFilter, TopicName, TopicRef};
 
 /// The most retained bytes in an outbox. Live messages wait behind them, and more would not make a replay faster.
 const REPLAY_BYTES_MAX: usize = 256 << 10;
+/// The same while the node is crowded, because many replays together would use up its memory for all outboxes.
+const CROWDED_REPLAY_BYTES_MAX: usize = 4 << 10;
 
 /// Limits of one session. All sizes are in bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -191,11 +193,15 @@ impl Settings {
     /// message at QoS 0 is dropped if it finds the outbox full.
     #[doc(hidden)]
     #[must_use]
-    pub fn replay_bytes_max(&self) -> usize {
+    pub fn replay_bytes_max(&self, is_crowded: bool) -> usize {
         if seeded_bugs::has(Bug::ReplayFillsOutbox) {
             return self.outbox_bytes_max;
         }
-        self.outbox_bytes_max.div_ceil(4).min(REPLAY_BYTES_MAX)
+        self.outbox_bytes_max.div_ceil(4).min(if is_crowded {
+            CROWDED_REPLAY_BYTES_MAX
+        } else {
+            REPLAY_BYTES_MAX
+        })
     }
 
     /// The largest packet that MQTT can express, with its fixed header.
@@ -246,17 +252,20 @@ impl Settings {
         Arc::new(Self { mountpoint, queue_never_drops: never_drops, ..Self::clone(self) })
     }
 
-    /// These settings with the queue limits of `other` where those are larger; `None` if none is.
+    /// These settings with the queue limits of `other` where those are larger; `None` if none is. A queue that takes
+    /// QoS 0 is the larger one.
     #[doc(hidden)]
     #[must_use]
     pub fn with_wider_queue(&self, other: &Self) -> Option<Self> {
+        let queue_qos0 = self.queue_qos0 || other.queue_qos0;
         let limits = |it: &Self| {
             [it.queue_len_max, it.queue_bytes_max, it.queue_overflow_len, it.queue_overflow_bytes]
         };
         let (own, other) = (limits(self), limits(other));
         let wider = std::array::from_fn(|at| own[at].max(other[at]));
         let [queue_len_max, queue_bytes_max, queue_overflow_len, queue_overflow_bytes] = wider;
-        (wider != own).then(|| Self {
+        (wider != own || queue_qos0 != self.queue_qos0).then(|| Self {
+            queue_qos0,
             queue_len_max,
             queue_bytes_max,
             queue_overflow_len,

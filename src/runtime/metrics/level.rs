@@ -63,6 +63,13 @@ impl Level {
         }
     }
 
+    /// Whether the amount is more than half of that at which the level is [`Fullness::High`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_crowded(&self) -> bool {
+        self.has_max.load(Ordering::Acquire) && self.max.load(Ordering::Relaxed) / 8 * 3 < self.get()
+    }
+
     /// An unlimited level that shows its amount in this gauge.
     pub(super) fn of(gauge: Gauge) -> Self {
         Self { gauge, ..Self::default() }

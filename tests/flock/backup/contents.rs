@@ -231,3 +231,21 @@ fn time_between_backup_and_restore_counts_and_tenants_keep_their_sessions() {
         (node.metric("flockmq_delayed") == 1.0).then_some(())
     });
 }
+
+#[test]
+fn queued_qos_0_is_restored_although_the_new_cluster_does_not_queue_it() {
+    let old = start(1, "[mqtt]\nqueue_qos0 = true");
+    let display = persistent("display");
+    leave(&old.nodes[0], &display, "news");
+    let mut office = visitor(&old.nodes[0], "office");
+    numbers(30).iter().for_each(|number| office.publish("news", number.as_bytes(), 0));
+    office.ping();
+    let file = old.directory().join("backup");
+    run("create", &file, &old.nodes[0]);
+
+    let new = start(1, "[mqtt]\nmax_queue = 40");
+    run("restore", &file, &new.nodes[0]);
+    let queue = queue_of(&new.nodes[0], &display);
+    assert_eq!(texts(&queue), numbers(30));
+    assert!(queue.iter().all(|message| message.qos == 0));
+}

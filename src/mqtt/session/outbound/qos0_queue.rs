@@ -14,7 +14,8 @@ use crate::session::settings::Settings;
 
 /// The limits within which a QoS 0 copy joins the queue; `None` if it does not go through the queue.
 ///
-/// While the client is offline, half of the queue is kept for the messages that were acknowledged to their publishers.
+/// While the client is offline, half of the queue is kept for the messages that were acknowledged to their publishers. So
+/// is half of the room that all queues of the node have before they are shortened.
 pub(super) fn limits(
     outbound: &Outbound,
     is_connected: bool,
@@ -23,6 +24,9 @@ pub(super) fn limits(
 ) -> Option<QueueMax> {
     if !settings.queue_qos0 || is_connected && !outbound.has_offline_backlog {
         return None;
+    }
+    if !is_connected && out.crowding().queues {
+        return Some(QueueMax { len: 0, bytes: 0 });
     }
     let QueueMax { len, bytes } = outbound.queue_max(settings, out);
     let len = len.min(settings.queue_len_max);

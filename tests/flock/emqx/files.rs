@@ -96,7 +96,7 @@ fn variables_in_another_form_and_a_broken_link_stop_the_import() {
 
 #[test]
 fn the_files_that_were_read_are_listed() {
-    let site = Site::new("include \"more.conf\"").with("more.conf", "").with("unused.conf", "");
+    let site = Site::new("include \"more.conf\"").with("more.conf", "# Nothing yet.").with("unused.conf", "");
     let report = String::from_utf8(site.import().stderr).unwrap();
     let listed = Vec::from_iter(report.lines().filter_map(|line| line.strip_prefix("flockmq: read: ")));
     assert_eq!(

@@ -349,7 +349,7 @@ impl ClientState {
             outbox.set_closed(is_closed);
             outbox.set_queue_room(room);
         }
-        if self.replays.is_some() || self.session.settings().queue_qos0 {
+        if self.has_replays() || self.session.settings().queue_qos0 {
             self.look_at_crowding();
         }
     }

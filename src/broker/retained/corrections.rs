@@ -19,7 +19,7 @@ pub(crate) struct Corrections(Mutex<Pending>);
 #[derive(Default)]
 struct Pending {
     topics: BTreeMap<TopicName, Correction>,
-    /// The same topics by writer and serial number, so that the due ones are found without a look at the others.
+    /// An index of `topics` by writer and serial number, which finds the due corrections without a scan.
     queue: BTreeMap<(NodeId, u64), TopicName>,
     writers: BTreeMap<NodeId, Writer>,
     last_serial: u64,

@@ -106,7 +106,7 @@ pub enum QueueRoom {
     Nothing,
 }
 
-/// The limits of the node that are so far used that the rest is kept for the messages that must not be dropped.
+/// The node-wide limits of which more than three eighths are used. The rest is kept for live and acknowledged messages.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Crowding {

@@ -13,7 +13,8 @@ use crate::topic::{SubscriptionFilter, TopicName, TopicRef};
 
 /// The most retained bytes in an outbox. Live messages wait behind them, and more would not make a replay faster.
 const REPLAY_BYTES_MAX: usize = 256 << 10;
-/// The same while the node is crowded, because many replays together would use up its memory for all outboxes.
+/// The most retained bytes in an outbox while the node is crowded. Many replays together would otherwise use up its memory
+/// for all outboxes.
 const CROWDED_REPLAY_BYTES_MAX: usize = 4 << 10;
 
 /// Limits of one session. All sizes are in bytes.

@@ -63,7 +63,7 @@ impl Level {
         }
     }
 
-    /// Whether the amount is more than half of that at which the level is [`Fullness::High`].
+    /// Whether the amount is above three eighths of the limit, which is halfway to [`Fullness::High`].
     #[doc(hidden)]
     #[must_use]
     pub fn is_crowded(&self) -> bool {

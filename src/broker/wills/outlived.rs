@@ -52,6 +52,8 @@ struct Connection {
     generation: Generation,
     round: u64,
     due: Instant,
+    /// The time at which its first cause was due.
+    first_due: Instant,
     causes: Causes,
 }
 
@@ -98,8 +100,10 @@ impl Outlived {
         let mut connection = match earlier.filter(is_same) {
             Some(earlier) if earlier.causes.is_reported => earlier,
             earlier => {
+                let due = now + GRACE;
+                let first_due = earlier.as_ref().map_or(due, |earlier| earlier.first_due);
                 let causes = earlier.map(|earlier| earlier.causes).unwrap_or_default();
-                Connection { client, generation, round: state.round + 1, due: now + GRACE, causes }
+                Connection { client, generation, round: state.round + 1, due, first_due, causes }
             }
         };
         add_cause(&mut connection.causes);
@@ -112,14 +116,17 @@ impl Outlived {
         if state.connections.is_empty() {
             return Vec::new();
         }
-        let (received, interval) =
-            (self.received.load(Ordering::Acquire), Duration::from_secs(1) / cluster.drain_rate().get());
+        let received = self.received.load(Ordering::Acquire);
+        let interval = Duration::from_secs(1) / cluster.drain_rate().get();
+        let delay = cluster.continuity().close_delay();
         let mut used_until = state.used_until.map_or(now, |at| at.max(now));
         let turns = (now + BURST)
             .saturating_duration_since(used_until)
             .as_nanos()
             .div_ceil(interval.as_nanos().max(1));
-        let is_due = |_: &ClientId, it: &mut Connection| it.round <= received && it.due <= now;
+        let is_due = |_: &ClientId, connection: &mut Connection| {
+            connection.round <= received && connection.due <= now && connection.first_due + delay <= now
+        };
         let due: Vec<Connection> =
             state.connections.extract_if(.., is_due).take(turns as usize).map(|(_, it)| it).collect();
         used_until += interval * due.len() as u32;

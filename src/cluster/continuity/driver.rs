@@ -90,6 +90,14 @@ impl ContinuityDriver {
         self.late_messages.flush(|other| *other == peer, done);
     }
 
+    /// The longest time for which a close for another cause must wait now. While a gap can still grow, a client that
+    /// reconnects would be closed a second time.
+    #[must_use]
+    pub fn close_delay(&self) -> Duration {
+        let is_pending = self.continuity.lock().closing().is_some();
+        if is_pending { self.context.settings.dead_after } else { Duration::ZERO }
+    }
+
     /// Whether the sessions that have failed over from `owner` must not expire yet. A node in a minority is more likely to
     /// be cut off than to be the last survivor, and the owner then still serves their clients.
     #[must_use]

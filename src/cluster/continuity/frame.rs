@@ -26,8 +26,9 @@ const GAP_ACK: u8 = 0x8c;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ContinuityFrame {
     /// The sender has dropped messages for the receiver's subscribers. Persistent subscriptions at QoS 1 and 2 have lost
-    /// nothing unless `includes_persistent` is set. The receiver had fallen silent `outage_ms` before the report.
-    Gap { number: u64, includes_persistent: bool, outage_ms: u64 },
+    /// nothing unless `includes_persistent` is set. The receiver had fallen silent `outage_ms` before the report. Unless
+    /// the report `is_final`, the gap can still grow, and another report follows.
+    Gap { number: u64, includes_persistent: bool, outage_ms: u64, is_final: bool },
     /// Asks for the clients that have connected to the receiver while the sender was silent.
     ConnectsRequest { number: u64 },
     /// One of those clients.
@@ -60,8 +61,8 @@ struct WireConnect<'a> {
 impl ControlFrame for ContinuityFrame {
     fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
         match self {
-            Self::Gap { number, includes_persistent, outage_ms } => {
-                put(out, GAP, &(number, includes_persistent, outage_ms))
+            Self::Gap { number, includes_persistent, outage_ms, is_final } => {
+                put(out, GAP, &(number, includes_persistent, outage_ms, is_final))
             }
             Self::ConnectsRequest { number } => put(out, CONNECTS_REQUEST, number),
             Self::Connected(Connect { client, epoch, by }) => {
@@ -83,8 +84,8 @@ impl ControlFrame for ContinuityFrame {
     fn decode(kind: u8, body: &[u8]) -> Result<Self, FrameError> {
         match kind {
             GAP => {
-                let (number, includes_persistent, outage_ms) = get(body)?;
-                Ok(Self::Gap { number, includes_persistent, outage_ms })
+                let (number, includes_persistent, outage_ms, is_final) = get(body)?;
+                Ok(Self::Gap { number, includes_persistent, outage_ms, is_final })
             }
             CONNECTS_REQUEST => Ok(Self::ConnectsRequest { number: get(body)? }),
             CONNECTED => decode_connect(get(body)?).map(Self::Connected),

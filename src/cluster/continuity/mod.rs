@@ -107,6 +107,8 @@ struct Record {
     report: Option<(u64, Outage)>,
     /// The number of the peer's latest report whose subscribers get no more messages.
     handled_report: u64,
+    /// Whether the peer has announced another report.
+    expects_report: bool,
     /// The position in the connect log at which the peer fell silent.
     connects_from: Option<u64>,
     /// The peer's sessions that have expired here, with their numbers. They outlast its incarnation, as its store does.
@@ -308,11 +310,12 @@ impl Continuity {
         (peer, incarnation): (NodeId, u64),
         frame: ContinuityFrame,
     ) -> Option<Connect> {
-        let received = &mut record(&mut self.peers, peer, incarnation).received;
+        let Record { received, expects_report, .. } = record(&mut self.peers, peer, incarnation);
         match frame {
             ContinuityFrame::Connected(connect) => return Some(connect),
-            ContinuityFrame::Gap { number, includes_persistent, outage_ms } => {
+            ContinuityFrame::Gap { number, includes_persistent, outage_ms, is_final } => {
                 if advance(&mut received.gap, number) {
+                    *expects_report = !is_final;
                     let closing = closing(&mut self.closing, now, fresh);
                     closing.volatile_subscribers = true;
                     closing.persistent_subscribers |= includes_persistent;
@@ -355,7 +358,8 @@ impl Continuity {
         {
             let outage_ms =
                 u64::try_from(now.saturating_duration_since(since).as_millis()).unwrap_or(u64::MAX);
-            frames.push(ContinuityFrame::Gap { number, includes_persistent, outage_ms });
+            let is_final = record.outage.is_none();
+            frames.push(ContinuityFrame::Gap { number, includes_persistent, outage_ms, is_final });
         }
         if advance(&mut written.numbers.gap_ack, record.handled_report) {
             frames.push(ContinuityFrame::GapAck { number: record.handled_report });
@@ -380,10 +384,19 @@ impl Continuity {
     }
 
     /// Takes the connections that must close. After a heal the peers return one by one, and each may add a cause. So they
-    /// wait while the cluster `is_converging`, or a client would be closed once for each peer.
+    /// wait while the cluster `is_converging` or a gap can still grow. Otherwise a client that reconnects at once would be
+    /// closed again.
     pub(crate) fn take_closing(&mut self, now: Instant, is_converging: bool) -> Option<Closing> {
-        let dead_after = self.dead_after;
-        self.closing.take_if(|closing| !is_converging || closing.began + dead_after <= now)
+        let is_overdue = self.closing?.began + self.dead_after <= now;
+        let may_grow =
+            |record: &Record| record.expects_report || record.outage.is_some_and(|outage| outage.is_minority);
+        if !is_overdue && (is_converging || self.peers.values().any(may_grow)) {
+            return None;
+        }
+        for record in self.peers.values_mut() {
+            record.expects_report = false;
+        }
+        self.closing.take()
     }
 
     /// Takes the sessions of this node that have expired at a peer, each with its epoch there.

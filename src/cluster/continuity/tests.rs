@@ -109,6 +109,37 @@ fn the_first_sign_of_life_reports_the_gap_but_does_not_end_the_outage() {
 }
 
 #[test]
+fn connections_are_closed_only_when_the_gap_can_no_longer_grow() {
+    for is_minority in [false, true] {
+        let mut pair = Pair::new();
+        let take = |pair: &mut Pair| {
+            pair.connect_a_to_b();
+            let closer = if is_minority { &mut pair.a } else { &mut pair.b };
+            closer.take_closing(pair.now, false)
+        };
+        pair.lose_b(is_minority);
+        pair.a.on_back(pair.now, FRESH, (B, 1), |_| false);
+        assert_eq!(take(&mut pair), None, "B does not respond yet");
+        pair.tick_a(1, true, false);
+        assert!(take(&mut pair).is_some());
+        assert_eq!(take(&mut pair), None);
+    }
+}
+
+#[test]
+fn a_final_report_that_never_comes_delays_the_close_once() {
+    let mut pair = Pair::new();
+    pair.lose_b(false);
+    pair.a.on_back(pair.now, FRESH, (B, 1), |_| false);
+    pair.connect_a_to_b();
+    assert!(pair.b.take_closing(pair.now + DEAD_AFTER, false).is_some());
+
+    let report = ContinuityFrame::Gap { number: 1, includes_persistent: false, outage_ms: 0, is_final: true };
+    pair.b.on_frame(pair.now, FRESH, (NodeId::new(3), 1), report);
+    assert!(pair.b.take_closing(pair.now, false).is_some());
+}
+
+#[test]
 fn the_first_sign_of_a_restarted_peer_closes_nobody() {
     let mut pair = Pair::new();
     pair.lose_b(true);

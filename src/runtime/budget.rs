@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, Semaphore};
 
+use crate::headroom::Headroom;
 use crate::memory;
 
 /// The memory that an input may take without a reservation.
@@ -124,7 +125,7 @@ impl Budget {
         let ticket = usage.next_ticket;
         usage.next_ticket += 1;
         self.freed_for_threads.wait_while(&mut usage, |usage| {
-            let is_full = 0 < usage.computations && self.capacity < usage.reserved_bytes + bytes;
+            let is_full = 0 < usage.computations && !self.fits(usage, bytes);
             usage.served_ticket != ticket || is_full
         });
         usage.served_ticket += 1;
@@ -135,9 +136,16 @@ impl Budget {
         Reservation { budget: self, bytes, is_computation: true }
     }
 
+    /// While the process is short of memory, there is only one reservation at a time. The earlier ones count against the
+    /// free memory, because they may not have been used yet.
+    fn fits(&self, usage: &Usage, bytes: usize) -> bool {
+        let total = usage.reserved_bytes + bytes;
+        total <= self.capacity && (usage.reserved_bytes == 0 || Headroom::shared().has(total))
+    }
+
     fn take_if_free(&self, bytes: usize) -> bool {
         let mut usage = self.usage.lock();
-        let fits = usage.reserved_bytes + bytes <= self.capacity;
+        let fits = self.fits(&usage, bytes);
         if fits {
             usage.reserved_bytes += bytes;
         }

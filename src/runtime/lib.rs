@@ -6,6 +6,7 @@
 pub mod black_box;
 pub mod budget;
 pub mod files;
+pub mod headroom;
 pub mod incidents;
 pub mod json;
 pub mod logs;

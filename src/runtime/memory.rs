@@ -52,14 +52,28 @@ pub fn check_room_for_lines(text: &str, line_bytes: u64) -> io::Result<()> {
     check_room(lines.map(|line| line_bytes + line.len() as u64).sum())
 }
 
-/// The limit less the anonymous memory of this process; the kernel can evict the pages of files. The machine's swap
-/// space counts, because small machines rely on it.
+/// Like [`limit`], with the machine's free swap space, because small machines rely on it.
+pub(crate) fn limit_with_swap() -> Option<u64> {
+    limit_with_swap_below(Path::new("/"))
+}
+
+/// The memory of this process without the pages of files, which the kernel can evict.
+pub(crate) fn anonymous() -> Option<u64> {
+    anonymous_below(Path::new("/"))
+}
+
 fn free_below(root: &Path) -> Option<u64> {
-    let read = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
-    let meminfo = read("proc/meminfo");
-    let machine = installed(&meminfo).map(|it| it + size_field(&meminfo, "SwapFree:").unwrap_or(0));
-    let limit = machine.into_iter().chain(group_limits(root)).min()?.min(ADDRESSABLE_BYTES);
-    Some(limit.saturating_sub(size_field(&read("proc/self/status"), "RssAnon:").unwrap_or(0)))
+    Some(limit_with_swap_below(root)?.saturating_sub(anonymous_below(root).unwrap_or(0)))
+}
+
+fn limit_with_swap_below(root: &Path) -> Option<u64> {
+    let meminfo = fs::read_to_string(root.join("proc/meminfo")).unwrap_or_default();
+    let machine = installed(&meminfo).map(|bytes| bytes + size_field(&meminfo, "SwapFree:").unwrap_or(0));
+    Some(machine.into_iter().chain(group_limits(root)).min()?.min(ADDRESSABLE_BYTES))
+}
+
+fn anonymous_below(root: &Path) -> Option<u64> {
+    size_field(&fs::read_to_string(root.join("proc/self/status")).ok()?, "RssAnon:")
 }
 
 /// The available memory, read from the system files under `root`.

@@ -217,9 +217,9 @@ impl Metrics {
             throttled: catalog.register("throttled",
                 "Times that backpressure slowed a publisher down. The reason is `messages` \
                  (`mqtt.max_message_rate`), `bytes` (`mqtt.max_byte_rate`), `link` (a peer fell behind), `standby` \
-                 (a standby fell behind), `store` (the disk was too slow), `route` (a peer had not yet confirmed the \
-                 client's own subscription) or `pause` (a retained message was held \
-                 for a second after the node had stalled). Label: `reason`"),
+                 (a standby fell behind), `store` (the disk was too slow), `memory` (a large packet did not fit), \
+                 `route` (a peer had not yet confirmed the client's own subscription) or `pause` (a retained \
+                 message was held for a second after the node had stalled). Label: `reason`"),
             throttled_seconds: catalog.register(
                 "throttled_seconds", "Total time for which publishers were paused",
             ),

@@ -4,6 +4,7 @@
 mod admitted;
 mod auth_waits;
 mod hold;
+mod large_packets;
 mod last_packets;
 mod linger;
 mod parked;
@@ -21,6 +22,7 @@ use flockmq_broker::{Attached, Burst, Candidate, Claim, Duty, PasswordCheck, Wir
 use flockmq_mqtt::codec::{self, Packet, ProtocolVersion, Publish, ReasonCode, Run};
 use flockmq_mqtt::session::{Negotiated, Settings};
 use flockmq_mqtt::visible::quoted;
+use flockmq_runtime::headroom::SMALL_BYTES_MAX;
 use flockmq_runtime::info;
 use flockmq_runtime::metrics::ReasonLabel;
 use flockmq_runtime::net::clock;
@@ -31,6 +33,8 @@ use tracing::field::display;
 use self::admitted::Earlier;
 pub(super) use self::admitted::Entrance;
 pub(super) use self::hold::HoldBudget;
+pub(super) use self::large_packets::LongestWait;
+use self::large_packets::MemoryWait;
 use self::linger::{linger, part};
 pub(super) use self::parked::Parked;
 use self::turn::BulkTurn;
@@ -121,6 +125,7 @@ pub(super) struct Conversation {
     has_more: bool,
     /// The client's rate limiter, once it has a session and if rates are limited.
     throttle: Option<Box<Throttle>>,
+    memory_wait: Option<Box<MemoryWait>>,
     /// The number of reloads before the rates in `throttle`.
     reloads: u32,
     reads: ReadCount,
@@ -149,6 +154,7 @@ impl Conversation {
             bulk_turn: BulkTurn::Unneeded,
             has_more: false,
             throttle: None,
+            memory_wait: None,
             reads: ReadCount::default(),
             has_published: false,
         }
@@ -400,9 +406,10 @@ impl Conversation {
         }
     }
 
-    /// The end of the current pause, if the client has exceeded its rate limit.
+    /// The end of the current pause, if the client has exceeded its rate limit or its packet waits for memory.
     fn held_until(&self) -> Option<Instant> {
-        self.throttle.as_ref().and_then(|throttle| throttle.held_until())
+        let for_rate = self.throttle.as_ref().and_then(|throttle| throttle.held_until());
+        for_rate.or_else(|| self.memory_wait.as_ref()?.retry_at)
     }
 
     /// Pauses the client's input until its rate limit allows more.
@@ -421,6 +428,9 @@ impl Conversation {
     }
 
     fn end_hold(&mut self, now: Instant) {
+        if let Some(wait) = &mut self.memory_wait {
+            wait.retry_at = None;
+        }
         let held = self.throttle.as_mut().filter(|throttle| throttle.held_until().is_some());
         if let Some(throttle) = held {
             self.shared.metrics.throttled_seconds.inc_by(throttle.release(now).as_secs_f64());
@@ -597,6 +607,11 @@ impl Conversation {
                     if used > 0 && self.attached().is_some() {
                         self.connection.on_heard(self.shared.ms(now));
                     }
+                    if let Some(unfinished) = header.filter(|_| !self.has_backlog)
+                        && SMALL_BYTES_MAX < unfinished.total_len
+                    {
+                        self.must_wait_for_memory(now, unfinished.total_len, bytes.len() - used)?;
+                    }
                     return Ok(used);
                 }
                 Err(error) => return Err(self.on_malformed(&bytes[used..], &error)),
@@ -604,6 +619,11 @@ impl Conversation {
             burst.on_taken(header.total_len);
             let frame = &bytes[used..used + header.total_len];
             if turn::needs_bulk_turn(self, frame, &mut filter_bytes) {
+                return Ok(used);
+            }
+            if SMALL_BYTES_MAX < header.total_len
+                && self.must_wait_for_memory(now, header.total_len, header.total_len)?
+            {
                 return Ok(used);
             }
             match &codec::decode_peeked(self.version, header, frame) {

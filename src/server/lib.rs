@@ -91,7 +91,7 @@ pub struct Shared {
     tasks: Tasks,
     password_checks: Arc<PasswordChecks>,
     grants: GrantKeepers,
-    /// The one permit to subscribe or unsubscribe in bulk.
+    /// The one permit to subscribe or unsubscribe in bulk, or to publish a huge message.
     bulk_turn: tokio::sync::Semaphore,
     publish_turns: Arc<tokio::sync::Semaphore>,
     /// Paces the events of connections that have a task, except those that need a publish turn.
@@ -99,6 +99,7 @@ pub struct Shared {
     /// Total bytes of incomplete or unhandled CONNECTs.
     unfinished: Arc<AtomicUsize>,
     held: conversation::HoldBudget,
+    longest_memory_wait: conversation::LongestWait,
     connect_queue: Arc<ConnectQueue>,
     newcomers: Arc<Newcomers>,
     parking: Arc<Parking>,
@@ -212,6 +213,7 @@ impl Shared {
             bulk_turn: tokio::sync::Semaphore::new(1),
             publish_turns: conversation::publish_turns(workers),
             event_budget: EventBudget::new(workers),
+            longest_memory_wait: conversation::LongestWait::default(),
             grants: GrantKeepers::new(&broker, tasks, &password_checks),
             broker,
             tracer: Tracer::new(metrics.black_box.clone()),

@@ -18,6 +18,7 @@ use flockmq_runtime::warn;
 
 use super::batch::Batch;
 use super::copy::{Salvaged, StoreCopy};
+use super::early_merge::EarlyMerges;
 use super::engine::{Condition, Engine, EngineError};
 use super::garbage::Garbage;
 use super::journals::{Certain, all_certain, write_again};
@@ -75,6 +76,7 @@ pub struct Disk {
 pub(super) struct Opened {
     /// Dropped first, because a sweep uses the database.
     pub(super) sweeper: Sweeper,
+    pub(super) early_merges: EarlyMerges,
     pub(super) database: Database,
     pub(super) keys: Keys,
     pub(super) workers: usize,
@@ -166,12 +168,13 @@ impl Disk {
         let stores_number = sync || !self.has_synced;
         let opened = self.opened()?;
         opened.await_workers()?;
-        let Opened { sweeper, database, keys, .. } = opened;
+        let Opened { sweeper, early_merges, database, keys, .. } = opened;
         // An entry that cannot be read must still be deleted.
         sweeper.on_discarded(guarded(|| discarded_by(batch, keys, number)).unwrap_or(0));
         let removed = if is_measured { keys.sizes_of(batch)? } else { 0 };
         let mut write = database.batch().durability(Some(mode));
         for (key, value) in batch.iter() {
+            early_merges.on_value(value.map_or(0, <[u8]>::len));
             keys.write(&mut write, key, value);
         }
         if stores_number {
@@ -261,7 +264,9 @@ impl Engine for Disk {
     }
 
     fn is_sweeping(&self) -> bool {
-        self.opened.as_ref().is_some_and(|opened| opened.sweeper.is_running())
+        self.opened
+            .as_ref()
+            .is_some_and(|opened| opened.sweeper.is_running() || opened.early_merges.is_running())
     }
 
     fn tend(&mut self) -> Condition {
@@ -344,7 +349,13 @@ impl Opened {
         if workers == 0 && SEALED_MAX_ALONE < keys.pending().0 {
             keys.flush(&database)?;
         }
-        Ok(Self { sweeper: Sweeper::default(), database, keys, workers })
+        Ok(Self {
+            sweeper: Sweeper::default(),
+            early_merges: EarlyMerges::default(),
+            database,
+            keys,
+            workers,
+        })
     }
 
     /// Flushes the memtable to a table.

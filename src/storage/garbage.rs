@@ -69,15 +69,19 @@ impl Disk {
     fn give_back(&mut self, room: Room) -> Result<bool, EngineError> {
         let (is_short, removed) = (self.garbage.is_short, self.garbage.bytes);
         let store = self.data_dir.join(STORE_DIRECTORY);
-        let Opened { sweeper, database, keys, workers } = self.opened()?;
+        let Opened { sweeper, early_merges, database, keys, workers } = self.opened()?;
         match (keys.has_large_memtable(0 < *workers), *workers) {
             (true, 0) => keys.flush(database)?,
             (true, _) => keys.begin_flush()?,
             (false, _) => {}
         }
         let is_compacting = keys.is_compacting();
-        if room.missing(true) == 0 && !is_compacting {
-            sweeper.tend(database, keys, room)?;
+        let has_room = room.missing(true) == 0 && !is_compacting;
+        early_merges.tend(database, keys, has_room && 0 < *workers)?;
+        if has_room {
+            if !early_merges.is_running() {
+                sweeper.tend(database, keys, room)?;
+            }
             return Ok(false);
         }
         keys.drop_old_versions(database)?;

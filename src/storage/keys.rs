@@ -217,6 +217,10 @@ impl Keys {
         Ok(())
     }
 
+    pub(super) fn new_table_bytes(&self) -> u64 {
+        self.table_bytes
+    }
+
     /// The keyspace that has all keys; `None` during a compaction.
     pub(super) fn sole_keyspace(&self) -> Option<&Keyspace> {
         self.next.is_none().then_some(&self.keyspace)

@@ -13,6 +13,7 @@ pub mod compat;
 mod copy;
 mod counters;
 mod disk;
+mod early_merge;
 mod engine;
 mod examine;
 mod export;

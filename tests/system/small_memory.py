@@ -1,18 +1,21 @@
-"""Three nodes with 256 MiB each survive two of the largest messages and a template that is too expensive for them.
+"""Nodes with 256 MiB survive the largest messages: from many clients, to many clients, and through bridges.
 
 Needs root, for the control groups, and an optimised binary, because a debug build has another allocator.
 """
 
 import os
 import shlex
-from contextlib import ExitStack, closing
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
-from tests.harness import script
+from tests.harness import mqtt, script
 from tests.harness.checks import expect, wait
-from tests.harness.client import connect
+from tests.harness.client import Client, Refused, connect, dial
 from tests.harness.cluster import Cluster
 from tests.harness.mqtt import Message
+from tests.harness.node import Node, start_node
 from tests.harness.process import scratch
 
 MEMORY_BYTES = 256 << 20
@@ -25,6 +28,15 @@ BRIDGE = """
 name = "sorter"
 type = "local"
 out = [{ source = "in", target = "out", body = "${json.samples | sort | first}" }]
+"""
+IMAGE = b"x" * 16_000_000
+CLIENT_COUNT = 20
+PATIENCE_S = 90
+COPIER = """
+[[bridge]]
+name = "NAME"
+type = "local"
+out = [{ source = "images/#", target = "NAME/${topic}", retain = true, qos = 1 }]
 """
 
 
@@ -42,23 +54,111 @@ def limited(stack: ExitStack, program: str, name: str) -> str:
     return str(wrapper)
 
 
-def run_round(program: str) -> None:
-    with ExitStack() as stack:
-        # The groups must outlast the nodes.
-        programs = [limited(stack, program, str(number)) for number in range(3)]
-        cluster = Cluster(stack, program, BRIDGE, durable=True, logs=True)
-        for wrapper in programs:
-            node = cluster.create()
-            node.program = wrapper
-        for node in cluster.nodes:
-            node.start()
-        for node in cluster.nodes:
-            node.wait_ready()
-        wait(lambda: all(node.has_replicas() for node in cluster.nodes), goal="2 replicas")
-        first = cluster.nodes[0]
-        wait(lambda: first.api("bridges")["bridges"][0]["workers"], goal="the bridge has a worker")
-        cluster.wait_converged()
+def start_cluster(stack: ExitStack, program: str, bridge: str) -> Cluster:
+    # The groups must outlast the nodes.
+    programs = [limited(stack, program, str(number)) for number in range(3)]
+    cluster = Cluster(stack, program, bridge, durable=True, logs=True)
+    for wrapper in programs:
+        node = cluster.create()
+        node.program = wrapper
+    for node in cluster.nodes:
+        node.start()
+    for node in cluster.nodes:
+        node.wait_ready()
+    wait(lambda: all(node.has_replicas() for node in cluster.nodes), goal="2 replicas")
+    wait(lambda: cluster.nodes[0].api("bridges")["bridges"][0]["workers"], goal="the bridge has a worker")
+    cluster.wait_converged()
+    return cluster
 
+
+def start_alone(stack: ExitStack, program: str, lines: str = "") -> Node:
+    return start_node(stack, limited(stack, program, "alone"), lines, durable=True, logs=True)
+
+
+def patient_client(node: Node, timeout_s: float = PATIENCE_S) -> Client:
+    client = Client(dial(node.mqtt, timeout_s=timeout_s), 5)
+    expect("CONNACK", client.connect(), 0)
+    return client
+
+
+def retain_images(nodes: list[Node], count: int) -> None:
+    """Publishes each image on a connection of its own, all at once."""
+
+    def retain(number: int) -> None:
+        with closing(patient_client(nodes[number % len(nodes)])) as client:
+            client.publish(Message(f"images/{number}", IMAGE, 1, True))
+
+    with ThreadPoolExecutor(count) as pool:
+        list(pool.map(retain, range(count)))
+
+
+def check_uploads_and_slow_readers(program: str) -> None:
+    with ExitStack() as stack:
+        node = start_alone(stack, program)
+        retain_images([node], CLIENT_COUNT)
+        expect("some uploads have waited", node.metric('throttled_total{reason="memory"}') > 0, True)
+
+        readers = [patient_client(node) for _ in range(CLIENT_COUNT)]
+        for number, reader in enumerate(readers):
+            stack.callback(reader.stream.close)
+            reader.subscribe(f"images/{number}", 0)
+        # Nobody reads for a while, so each image that the node has loaded stays in its memory.
+        time.sleep(3)
+        with closing(connect(node.mqtt)) as bystander:
+            bystander.publish(Message("small", b"x", 1))
+        with ThreadPoolExecutor(CLIENT_COUNT) as pool:
+            is_whole = list(pool.map(lambda reader: reader.receive(1)[0].payload == IMAGE, readers))
+        expect("whole images", is_whole, [True] * CLIENT_COUNT)
+
+
+def check_unfinished_uploads(program: str) -> None:
+    with ExitStack() as stack:
+        node = start_alone(stack, program)
+        clients = [patient_client(node, 0.5) for _ in range(CLIENT_COUNT)]
+        for client in clients:
+            stack.callback(client.stream.close)
+            with suppress(TimeoutError):
+                client.stream.sendall(mqtt.publish("images/0", IMAGE, version=5)[:-1])
+        with closing(connect(node.mqtt)) as bystander:
+            bystander.publish(Message("medium", b"x" * (1 << 20), 1))
+        refusals = 'protocol_errors_total{reason="QuotaExceeded"}'
+        wait(lambda: node.metric(refusals) > 0, PATIENCE_S, goal="a waiting upload is refused")
+
+        for client in clients:
+            client.stream.close()
+        retain_images([node], 1)
+
+
+def check_too_many_copies(program: str) -> None:
+    with ExitStack() as stack:
+        node = start_alone(stack, program, "".join(COPIER.replace("NAME", name) for name in "abc"))
+        code = 0
+        try:
+            retain_images([node], 1)
+        except Refused as refusal:
+            code = refusal.code
+        expect("the message is refused", code >= 0x80, True)
+        expect("refusals", node.metric('messages_dropped_total{reason="packet_too_large"}'), 1)
+
+
+def check_bridged_images(program: str) -> None:
+    count = 6
+    with ExitStack() as stack:
+        bridge = COPIER.replace("NAME", "copies").replace('type = "local"', 'type = "local"\nmax_queue_bytes = "1GiB"')
+        cluster = start_cluster(stack, program, bridge)
+        retain_images(cluster.nodes, count)
+        with closing(patient_client(cluster.nodes[0])) as reader:
+            reader.subscribe("copies/#", 1)
+            topics: set[str] = set()
+            while len(topics) < count:
+                topics.add(reader.receive(1)[0].topic)
+        expect("killed nodes", [node.name for node in cluster.nodes if not node.is_running()], [])
+
+
+def check_expensive_template(program: str) -> None:
+    with ExitStack() as stack:
+        cluster = start_cluster(stack, program, BRIDGE)
+        first = cluster.nodes[0]
         with closing(connect(first.mqtt)) as client:
             for _ in range(MESSAGE_COUNT):
                 client.publish(Message("in", PAYLOAD, 1))
@@ -75,9 +175,10 @@ def run_round(program: str) -> None:
 
 def main() -> int:
     arguments = script.parser(__doc__).parse_args()
-    for _ in range(ROUNDS):
-        run_round(arguments.program)
-    print(f"ok: no node was killed in {ROUNDS} rounds")
+    checks = [check_uploads_and_slow_readers, check_unfinished_uploads, check_too_many_copies, check_bridged_images]
+    for check in checks + [check_expensive_template] * ROUNDS:
+        check(arguments.program)
+        print(f"ok: {check.__name__}", flush=True)
     return 0
 
 

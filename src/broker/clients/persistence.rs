@@ -16,6 +16,7 @@ use flockmq_mqtt::session::{
     Blank, Change, Lazy, Outbox, Packets, ReadCopy, Remains, Snapshot, StagedQueue, Will,
 };
 use flockmq_mqtt::session_log::{Entry, Log as _, Restated};
+use flockmq_runtime::headroom::Headroom;
 use flockmq_storage::{Away, Head, LastWill, Store, Ticket, WillWrite, Write};
 use parking_lot::Mutex;
 
@@ -507,15 +508,19 @@ impl Client {
         }
         let Some(wire) = wire else { return };
         let places = session.next_spilled(kept.holdings.read_ahead);
-        if places.is_empty() {
-            return;
-        }
-        let (answer, wire) = (ReadSlot::default(), Arc::clone(wire));
-        kept.holdings.reading = Some(Arc::clone(&answer));
+        // Only the last message can exceed the read-ahead, and with it the session's share of memory.
+        let Some(last_bytes) = places.last().map(|place| session.spilled_bytes_at(*place)) else { return };
+        let slot = Arc::downgrade(kept.holdings.reading.insert(ReadSlot::default()));
         self.is_reading.store(true, Ordering::Relaxed);
-        kept.store.read(number, places, move |copies| {
-            *answer.lock() = Some(copies);
-            wire.wake();
+        let store = Arc::clone(&kept.store);
+        let wire = Arc::clone(wire);
+        Headroom::shared().when_message_fits(last_bytes, slot.clone(), move || {
+            store.read(number, places, move |copies| {
+                if let Some(slot) = slot.upgrade() {
+                    *slot.lock() = Some(copies);
+                    wire.wake();
+                }
+            });
         });
     }
 }

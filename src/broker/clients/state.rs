@@ -238,6 +238,7 @@ impl ClientState {
 
     /// Borrows the replays, session and outbox together, for a retained replay.
     pub(crate) fn replaying(&mut self) -> (&mut Replays, &mut Session, &mut Outbox) {
+        self.look_at_crowding();
         (self.replays.get_or_insert_default(), &mut self.session, &mut self.outbox)
     }
 
@@ -349,7 +350,8 @@ impl ClientState {
             outbox.set_closed(is_closed);
             outbox.set_queue_room(room);
         }
-        if self.has_replays() || self.session.settings().queue_qos0 {
+        // Apart from replays, only the QoS 0 queue of an offline client depends on it.
+        if self.wire.is_none() && self.session.settings().queue_qos0 {
             self.look_at_crowding();
         }
     }

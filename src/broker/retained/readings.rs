@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use flockmq_mqtt::hashing::HashMap;
 use flockmq_mqtt::message::{Message, Reading, Wanted};
+use flockmq_runtime::headroom::Headroom;
 use flockmq_storage::Store;
 use parking_lot::Mutex;
 
@@ -61,7 +62,7 @@ impl Readings {
         let reading = Reading::new(wanted);
         let bytes = reading.wanted().iter().map(|(_, outline)| outline.bytes).sum();
         {
-            let mut state = self.state.lock();
+            let state = self.state.lock();
             let known = |(_, outline): &Wanted| state.known.get(&outline.serial)?.upgrade();
             let known: Option<Vec<_>> =
                 reading.wanted().iter().map(|wanted| known(wanted).map(Some)).collect();
@@ -69,9 +70,15 @@ impl Readings {
                 reading.settle(known, Box::new(()));
                 return reading;
             }
-            state.waiting.push_back(Request { reading: Arc::downgrade(&reading), bytes, then });
         }
-        self.start();
+        // This budget has its share back when a message is in a client's outbox, where a slow client keeps it for long.
+        let largest = reading.wanted().iter().map(|(_, outline)| outline.bytes).max().unwrap_or(0);
+        let request = Request { reading: Arc::downgrade(&reading), bytes, then };
+        let readings = Arc::clone(self);
+        Headroom::shared().when_message_fits(largest, request.reading.clone(), move || {
+            readings.state.lock().waiting.push_back(request);
+            readings.start();
+        });
         reading
     }
 

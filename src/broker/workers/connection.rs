@@ -16,6 +16,7 @@ use flockmq_mqtt::codec::{
 use flockmq_mqtt::hashing::HashMap;
 use flockmq_mqtt::session::Queued;
 use flockmq_mqtt::topic::TopicRef;
+use flockmq_runtime::headroom;
 use flockmq_runtime::metrics::DropReason;
 use flockmq_runtime::net::clock;
 use flockmq_runtime::workers::{
@@ -91,6 +92,8 @@ pub(super) struct WorkerConnection {
     window: Mutex<Window>,
     /// The answers to messages that the session was not given, because it would have closed the connection.
     refusals: Mutex<Vec<FromBroker>>,
+    /// The wait of the worker's next message for memory.
+    arrival: Mutex<headroom::Arrival>,
 }
 
 /// The events that the session has sent, and that the worker has not acknowledged.
@@ -168,6 +171,9 @@ impl WorkerSession for WorkerConnection {
                     None => return Ok(()),
                     Some(ToBroker::Publish(..)) => self.resumed().await?,
                     Some(_) => {}
+                }
+                if self.arrival.lock().is_waiting() {
+                    tokio::time::sleep(headroom::RETRY_PAUSE).await;
                 }
                 tokio::task::yield_now().await;
             }
@@ -295,7 +301,14 @@ impl WorkerSession for WorkerConnection {
 
 impl WorkerConnection {
     pub(super) fn new(runner: Runner, attached: Attached, wire: Arc<WorkerWire>) -> Self {
-        Self { runner, attached, wire, window: Mutex::default(), refusals: Mutex::default() }
+        Self {
+            runner,
+            attached,
+            wire,
+            window: Mutex::default(),
+            refusals: Mutex::default(),
+            arrival: Mutex::default(),
+        }
     }
 
     fn context(&self) -> &Context {
@@ -462,7 +475,9 @@ impl WorkerConnection {
             return Ok(true);
         }
         let (host, Attached { client, generation }) = (&self.runner.host, &self.attached);
-        if host.backpressure().must_wait(now, client, *generation, &publish) {
+        if host.backpressure().must_wait(now, client, *generation, &publish)
+            || !self.arrival.lock().claim(content.payload.len())
+        {
             return Ok(false);
         }
         burst.on_taken(content.payload.len());

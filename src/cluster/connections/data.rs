@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_runtime::headroom::Arrival;
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::tasks::Batching;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -34,7 +35,7 @@ const HOLD_PAUSE: Duration = Duration::from_millis(5);
 const OPENING_BYTES: usize = 16;
 /// Interval at which a node with a full disk checks whether the peer can resend the refused messages.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(500);
-/// Interval at which a node whose disk is falling behind checks whether it may resume reading.
+/// Interval at which a node whose disk is falling behind, or that is short of memory, checks whether it may resume reading.
 const SLOW_DISK_PAUSE: Duration = Duration::from_millis(5);
 
 /// Builds the opening of a dialed data connection: the link's numbering and the number of the first frame.
@@ -184,6 +185,7 @@ async fn read_publishes(
 ) -> Result<Infallible, LinkError> {
     let pause = connections.context.settings.heartbeat_interval;
     let mut said_at = now();
+    let mut next_frame = NextFrame::default();
     loop {
         let before = intake.number();
         while let Some(len) = complete_frame(reader)? {
@@ -196,6 +198,7 @@ async fn read_publishes(
                 0
             };
             reader.consume(len + followers_len);
+            next_frame = NextFrame::default();
         }
         if before < intake.number() {
             intake.end_burst();
@@ -212,7 +215,7 @@ async fn read_publishes(
                 .iter()
                 .for_each(|feature| feature.on_data_arriving(said_at, intake.from.node));
         }
-        let is_behind = intake.inbound.is_behind();
+        let is_behind = intake.inbound.is_behind() || next_frame.must_wait(reader.bytes())?;
         tokio::select! {
             filled = reader.fill(), if !is_behind => {
                 filled?;
@@ -232,6 +235,25 @@ async fn read_publishes(
             }
         }
         connections.on_read(intake.from.node)?;
+    }
+}
+
+/// The wait of an unfinished frame for [free memory](flockmq_runtime::headroom).
+#[derive(Default)]
+struct NextFrame {
+    arrival: Arrival,
+    has_room: bool,
+}
+
+impl NextFrame {
+    /// Whether the rest of the frame that begins with these bytes must stay in the socket.
+    fn must_wait(&mut self, begun: &[u8]) -> Result<bool, LinkError> {
+        if !self.has_room
+            && let Some(len) = peek(begun, DATA_FRAME_LEN_MAX)?
+        {
+            self.has_room = self.arrival.claim(len);
+        }
+        Ok(self.arrival.is_waiting())
     }
 }
 

@@ -18,10 +18,16 @@ pub struct Copies<'a> {
     now: Instant,
     expected: usize,
     message: Option<Arc<Message>>,
+    cache: Option<Box<Cache>>,
+}
+
+/// The forms that most messages do not need.
+#[derive(Default)]
+struct Cache {
     /// The owned message with the expiry that a queue has given it.
     expiring: Option<Arc<Message>>,
     /// Encoded PUBLISH packets, by [`frame_index`].
-    frames: Option<Box<[Option<Frame>; 4]>>,
+    frames: [Option<Frame>; 4],
 }
 
 /// An encoded PUBLISH whose first byte and Packet Identifier are set for each client.
@@ -48,7 +54,7 @@ impl<'a> Copies<'a> {
     #[inline]
     #[must_use]
     pub fn new(publication: Publication<'a>, now: Instant, expected: usize) -> Self {
-        Self { publication, id: None, now, expected, message: None, expiring: None, frames: None }
+        Self { publication, id: None, now, expected, message: None, cache: None }
     }
 
     /// Prepares one copy of an already owned message.
@@ -100,9 +106,10 @@ impl<'a> Copies<'a> {
     #[cold]
     fn expiring_after(&mut self, expiry: Duration) -> Arc<Message> {
         let expires_at = self.now.checked_add(expiry);
-        let shared = self.expiring.take().filter(|message| message.expires_at() == expires_at);
+        let expiring = &mut self.cache.get_or_insert_default().expiring;
+        let shared = expiring.take().filter(|message| message.expires_at() == expires_at);
         let message = shared.unwrap_or_else(|| Publication { expires_at, ..self.publication }.to_message());
-        Arc::clone(self.expiring.insert(message))
+        Arc::clone(expiring.insert(message))
     }
 
     /// Makes the owned messages of a run, which share one copy of their Topic Name and publisher.
@@ -138,7 +145,7 @@ impl<'a> Copies<'a> {
             return;
         }
         let (publication, now) = (&self.publication, self.now);
-        let frame = self.frames.get_or_insert_default()[frame_index(address)]
+        let frame = self.cache.get_or_insert_default().frames[frame_index(address)]
             .get_or_insert_with(|| Frame::new(publication, now, address));
         let start = out.len();
         out.extend_from_slice(&frame.bytes);

@@ -99,6 +99,13 @@ impl Session {
         if is_wanted { self.outbound.next_spilled(bytes_max, |_| true) } else { Vec::new() }
     }
 
+    /// The size of the spilled message at this position; 0 if there is none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn spilled_bytes_at(&self, place: u64) -> usize {
+        self.outbound.spilled_bytes_at(place)
+    }
+
     /// Takes the messages read for [`Session::next_spilled`]. `may_have` checks, by position and message,
     /// that the client is still authorized. [`Session::on_drained`] then sends them.
     pub fn on_read(

@@ -31,7 +31,7 @@ pub fn remedy(reason: &str) -> &'static str {
         "KeepAliveTimeout" => "the network was down, or the client sent nothing within its keep alive",
         "ReceiveMaximumExceeded" => "the client sends more unacknowledged messages than the CONNACK allows",
         "QuotaExceeded" => {
-            "a limit is reached, or the data directory is not writable: see the surrounding log lines"
+            "a limit is reached, memory is short, or the data directory is not writable: see the surrounding log lines"
         }
         "RetainNotSupported" => "mqtt.retain_available is false",
         "QosNotSupported" => "mqtt.max_qos is lower",

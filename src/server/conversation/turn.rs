@@ -1,7 +1,8 @@
-//! Lets a few connections at a time publish, and one subscribe or unsubscribe in bulk.
+//! Lets a few connections at a time publish, and one subscribe in bulk or publish a huge message.
 //!
 //! A burst of messages, or a packet with thousands of filters, takes milliseconds. If thousands of tasks had such work
-//! at once, the runtime would get to heartbeats, links and other clients only after seconds.
+//! at once, the runtime would get to heartbeats, links and other clients only after seconds. A bridge's condition can take
+//! half a second for a huge message, so a few of those would have the same effect.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,6 +17,8 @@ use super::{Conversation, End, Input, SCRATCH, Stage, Wants};
 
 /// Bytes of SUBSCRIBE and UNSUBSCRIBE packets in one read that are handled without waiting for the turn.
 const PROMPT_BYTES_MAX: usize = 1_024;
+/// The largest other packet that is handled without waiting for the turn.
+const PROMPT_PACKET_BYTES_MAX: usize = 1 << 20;
 /// The publishers that each worker thread serves between two turns of any other task.
 const PUBLISHERS_PER_WORKER: usize = 16;
 
@@ -93,14 +96,19 @@ pub(super) fn needs_bulk_turn(
     filter_bytes: &mut usize,
 ) -> bool {
     let packet_type = frame.first().and_then(|first| PacketType::from_u8(first >> 4));
-    if !matches!(packet_type, Some(PacketType::Subscribe | PacketType::Unsubscribe)) {
+    let is_bulk = if matches!(packet_type, Some(PacketType::Subscribe | PacketType::Unsubscribe)) {
+        *filter_bytes += frame.len();
+        PROMPT_BYTES_MAX < *filter_bytes
+    } else {
+        PROMPT_PACKET_BYTES_MAX < frame.len()
+    };
+    if !is_bulk {
         return false;
     }
-    *filter_bytes += frame.len();
     let is_exempt = conversation.bulk_turn == BulkTurn::Held
         || conversation.takes_all
         || conversation.attached().is_none();
-    if is_exempt || *filter_bytes <= PROMPT_BYTES_MAX {
+    if is_exempt {
         return false;
     }
     (conversation.bulk_turn, conversation.has_backlog) = (BulkTurn::Wanted, true);

@@ -90,6 +90,10 @@ impl Outbound {
         sizes.collect()
     }
 
+    pub(in crate::session) fn spilled_bytes_at(&self, place: u64) -> usize {
+        self.spilled.iter().find(|spilled| spilled.place == place).map_or(0, |spilled| spilled.bytes())
+    }
+
     /// Appends the in-flight deliveries as changes, and returns the positions of the queued ones.
     pub(in crate::session) fn restate(&self, changes: &mut Vec<Change>) -> Vec<u64> {
         changes.extend(self.inflight.iter().map(|entry| {

@@ -1,0 +1,344 @@
+//! The memory that is really left for large messages.
+//!
+//! Each queue has a limit, but each limit must fit one message of the largest size. On a small node, a few such messages in
+//! different queues exceed the memory. So a large message enters the memory only if the process has room for it at that
+//! moment, whether it comes from a client, a peer, a bridge or the disk.
+//!
+//! The copies of a message for the store and for peers are made by other threads, a little later. A *claim* keeps their
+//! room until the measurement shows them.
+
+use std::any::Any;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::sync::{LazyLock, Weak};
+use std::thread;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::net::clock::since_boot;
+use crate::{memory, warn};
+
+/// Messages up to this size need no check. The limits of the queues bound their memory.
+pub const SMALL_BYTES_MAX: usize = 256 << 10;
+/// The pause between two checks of a message that waits.
+pub const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// The room that a message needs if the cluster has accepted it already, as a multiple of its size. A client's new message
+/// needs more, so that a node finishes its work before it takes more.
+const MEMORY_PER_ACCEPTED_BYTE: usize = 3;
+/// The time after which an [`Arrival`] makes do with the room for one copy.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// A claim counts as this multiple of its size. Most messages need no more than they claim, but one that is retained,
+/// replicated and bridged needs twice as much, and the next one must not start meanwhile.
+const CLAIM_WEIGHT: usize = 2;
+/// A claim lasts for as long as its bytes take to be copied and stored at this rate: about a second for the largest message.
+const CLAIMED_BYTES_PER_MS: usize = 64 << 10;
+/// This fraction of the memory stays free for small messages and for the kernel.
+const MARGIN_DIVISOR: usize = 16;
+const MARGIN_BYTES_MAX: usize = 64 << 20;
+/// The time for which a measurement of the used memory is valid.
+const USAGE_AGE_MAX: Duration = Duration::from_millis(1);
+/// The same for the limit, which takes several files to read, and changes only when a container is resized.
+const LIMIT_AGE_MAX: Duration = Duration::from_secs(5);
+/// A shortage is logged when it has lasted this long, and then at this interval.
+const WARNING_PAUSE: Duration = Duration::from_secs(10);
+
+static SHARED: LazyLock<Headroom> = LazyLock::new(|| {
+    let size = |bytes: Option<u64>| usize::try_from(bytes?).ok();
+    Headroom::new(
+        Box::new(move || size(memory::limit_with_swap())),
+        Box::new(move || size(memory::anonymous())),
+    )
+});
+
+/// Measures a size in bytes; `None` if it is unknown.
+type Probe = Box<dyn Fn() -> Option<usize> + Send + Sync>;
+
+/// The free memory of this process, less the recent claims.
+pub struct Headroom {
+    state: Mutex<State>,
+    deferred: Mutex<Deferred>,
+}
+
+struct State {
+    limit: Measurement,
+    usage: Measurement,
+    /// The end and the weighted size of each claim.
+    claims: BinaryHeap<Reverse<(Duration, usize)>>,
+    claimed_bytes: usize,
+    held_bytes: usize,
+    shortage: Option<Shortage>,
+}
+
+struct Measurement {
+    probe: Probe,
+    age_max: Duration,
+    last: Option<(Duration, Option<usize>)>,
+}
+
+/// A time in which requests have been turned down again and again.
+struct Shortage {
+    warns_at: Duration,
+    last_refusal: Duration,
+}
+
+/// The work that waits for memory, oldest first. Each connection or query has at most one entry.
+#[derive(Default)]
+struct Deferred {
+    jobs: Vec<Job>,
+    has_thread: bool,
+}
+
+struct Job {
+    bytes: usize,
+    requester: Weak<dyn Any + Send + Sync>,
+    run: Box<dyn FnOnce() + Send>,
+}
+
+impl Headroom {
+    /// The headroom of this process.
+    #[must_use]
+    pub fn shared() -> &'static Self {
+        &SHARED
+    }
+
+    fn new(limit: Probe, usage: Probe) -> Self {
+        let state = State {
+            limit: Measurement { probe: limit, age_max: LIMIT_AGE_MAX, last: None },
+            usage: Measurement { probe: usage, age_max: USAGE_AGE_MAX, last: None },
+            claims: BinaryHeap::new(),
+            claimed_bytes: 0,
+            held_bytes: 0,
+            shortage: None,
+        };
+        Self { state: Mutex::new(state), deferred: Mutex::default() }
+    }
+
+    /// Whether this many bytes are free. Where the memory cannot be measured, they are.
+    #[must_use]
+    pub fn has(&self, bytes: usize) -> bool {
+        self.state.lock().has(since_boot(), bytes)
+    }
+
+    /// Claims this many bytes, if they are free.
+    #[must_use]
+    pub fn claim(&self, bytes: usize) -> bool {
+        self.state.lock().claim(since_boot(), bytes)
+    }
+
+    /// Counts this many bytes as used until the result is dropped, whether or not they are free.
+    pub fn hold(&'static self, bytes: usize) -> Hold {
+        self.state.lock().held_bytes += bytes;
+        Hold { headroom: self, bytes }
+    }
+
+    /// Calls `run` when there is room for an accepted message of this size: at once if possible, and otherwise later on
+    /// another thread. Dropping the `requester` cancels the call.
+    pub fn when_message_fits(
+        &'static self,
+        message_bytes: usize,
+        requester: Weak<dyn Any + Send + Sync>,
+        run: impl FnOnce() + Send + 'static,
+    ) {
+        let bytes = message_bytes.saturating_mul(MEMORY_PER_ACCEPTED_BYTE);
+        if message_bytes <= SMALL_BYTES_MAX || self.claim(bytes) {
+            return run();
+        }
+        let mut deferred = self.deferred.lock();
+        deferred.jobs.push(Job { bytes, requester, run: Box::new(run) });
+        if !deferred.has_thread {
+            // If this fails, the next job tries again.
+            let spawned = thread::Builder::new().name("headroom".to_owned()).spawn(|| self.run_deferred());
+            deferred.has_thread =
+                spawned.inspect_err(|error| warn!(%error, "a thread cannot be started")).is_ok();
+        }
+    }
+
+    /// Runs the deferred jobs as they fit, and returns when none is left.
+    fn run_deferred(&self) {
+        loop {
+            thread::sleep(RETRY_PAUSE);
+            let is_cancelled = |job: &Job| job.requester.strong_count() == 0;
+            let (ended, is_last) = {
+                let mut deferred = self.deferred.lock();
+                let ends = |job: &mut Job| is_cancelled(job) || self.claim(job.bytes);
+                let ended: Vec<Job> = deferred.jobs.extract_if(.., ends).collect();
+                deferred.has_thread = !deferred.jobs.is_empty();
+                (ended, !deferred.has_thread)
+            };
+            for job in ended.into_iter().filter(|job| !is_cancelled(job)) {
+                (job.run)();
+            }
+            if is_last {
+                return;
+            }
+        }
+    }
+}
+
+/// Memory that is kept for work which cannot wait.
+#[must_use]
+pub struct Hold {
+    headroom: &'static Headroom,
+    bytes: usize,
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.headroom.state.lock().held_bytes -= self.bytes;
+    }
+}
+
+/// The wait of a message that comes from a peer or from a bridge.
+///
+/// Other messages wait behind it, and they may be the ones that hold the memory. So after [`PATIENCE`] it goes on as soon
+/// as one copy fits.
+#[derive(Debug, Default)]
+pub struct Arrival {
+    waits_since: Option<Duration>,
+}
+
+impl Arrival {
+    /// Claims the room for a message of this size. If that fails, try again after [`RETRY_PAUSE`].
+    #[inline]
+    pub fn claim(&mut self, message_bytes: usize) -> bool {
+        if message_bytes <= SMALL_BYTES_MAX {
+            self.waits_since = None;
+            return true;
+        }
+        self.claim_from(Headroom::shared(), since_boot(), message_bytes)
+    }
+
+    /// Whether the last claim has failed.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        self.waits_since.is_some()
+    }
+
+    fn claim_from(&mut self, headroom: &Headroom, now: Duration, message_bytes: usize) -> bool {
+        let since = self.waits_since.unwrap_or(now);
+        let copies = if now < since + PATIENCE { MEMORY_PER_ACCEPTED_BYTE } else { 1 };
+        let is_free = headroom.state.lock().claim(now, message_bytes.saturating_mul(copies));
+        self.waits_since = (!is_free).then_some(since);
+        is_free
+    }
+}
+
+impl State {
+    fn has(&mut self, now: Duration, bytes: usize) -> bool {
+        while let Some(&Reverse((end, weight))) = self.claims.peek()
+            && end <= now
+        {
+            self.claims.pop();
+            self.claimed_bytes = self.claimed_bytes.saturating_sub(weight);
+        }
+        let Some((limit, usage)) = self.limit.get(now).zip(self.usage.get(now)) else { return true };
+        let margin = (limit / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX);
+        let free = limit.saturating_sub(usage + margin + self.held_bytes).saturating_sub(self.claimed_bytes);
+        if free < bytes {
+            self.on_refusal(now, limit, usage);
+        }
+        bytes <= free
+    }
+
+    fn claim(&mut self, now: Duration, bytes: usize) -> bool {
+        let is_free = self.has(now, bytes);
+        if is_free {
+            let end = now + Duration::from_millis((bytes / CLAIMED_BYTES_PER_MS) as u64);
+            let weight = bytes.saturating_mul(CLAIM_WEIGHT);
+            self.claims.push(Reverse((end, weight)));
+            self.claimed_bytes = self.claimed_bytes.saturating_add(weight);
+        }
+        is_free
+    }
+
+    fn on_refusal(&mut self, now: Duration, limit: usize, usage: usize) {
+        self.shortage.take_if(|shortage| shortage.last_refusal + 5 * RETRY_PAUSE < now);
+        let shortage =
+            self.shortage.get_or_insert(Shortage { warns_at: now + WARNING_PAUSE, last_refusal: now });
+        shortage.last_refusal = now;
+        if shortage.warns_at <= now {
+            shortage.warns_at = now + WARNING_PAUSE;
+            warn!(
+                used_mib = usage >> 20,
+                limit_mib = limit >> 20,
+                "large messages are waiting for memory: give this node more, or lower mqtt.max_packet_size"
+            );
+        }
+    }
+}
+
+impl Measurement {
+    fn get(&mut self, now: Duration) -> Option<usize> {
+        self.last.take_if(|(at, _)| self.age_max <= now.abs_diff(*at));
+        self.last.get_or_insert_with(|| (now, (self.probe)())).1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::{Arc, mpsc};
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    /// A process with 256 MiB, and the memory that it uses.
+    fn process(used_mib: usize) -> (&'static Headroom, Arc<AtomicUsize>) {
+        let usage = Arc::new(AtomicUsize::new(used_mib * MIB));
+        let measured = Arc::clone(&usage);
+        let probe = move || Some(measured.load(Ordering::SeqCst));
+        (Box::leak(Box::new(Headroom::new(Box::new(|| Some(256 * MIB)), Box::new(probe)))), usage)
+    }
+
+    #[test]
+    fn a_claim_counts_until_the_measurement_can_show_it() {
+        let (headroom, usage) = process(140);
+        let mut state = headroom.state.lock();
+        let start = Duration::from_secs(1);
+        assert!(!state.claim(start, 101 * MIB), "a sixteenth stays free");
+        assert!(state.claim(start, 32 * MIB));
+        assert!(state.has(start, 36 * MIB) && !state.has(start, 37 * MIB));
+        usage.store(155 * MIB, Ordering::SeqCst);
+        let later = start + Duration::from_secs(1);
+        assert!(state.has(later, 85 * MIB) && !state.has(later, 86 * MIB));
+    }
+
+    #[test]
+    fn an_arrival_makes_do_with_one_copy_in_the_end() {
+        let (headroom, _) = process(220);
+        let mut arrival = Arrival::default();
+        assert!(!arrival.claim_from(headroom, Duration::ZERO, 16 * MIB));
+        assert!(!arrival.claim_from(headroom, PATIENCE, 21 * MIB));
+        assert!(arrival.is_waiting());
+        assert!(arrival.claim_from(headroom, PATIENCE, 16 * MIB));
+        assert!(!arrival.is_waiting());
+    }
+
+    #[test]
+    fn nothing_waits_if_the_memory_is_unknown() {
+        assert!(Headroom::new(Box::new(|| None), Box::new(|| Some(MIB))).claim(1 << 30));
+    }
+
+    #[test]
+    fn a_large_message_waits_for_memory_unless_its_requester_has_gone() {
+        let (headroom, usage) = process(240);
+        let (sender, done) = mpsc::sync_channel(3);
+        let request = |name: &'static str, bytes| {
+            let requester: Arc<dyn Any + Send + Sync> = Arc::new(());
+            let sender = sender.clone();
+            headroom.when_message_fits(bytes, Arc::downgrade(&requester), move || sender.send(name).unwrap());
+            requester
+        };
+        drop(request("cancelled", MIB));
+        let _large = request("large", MIB);
+        let _small = request("small", SMALL_BYTES_MAX);
+        assert_eq!(done.try_iter().collect::<Vec<_>>(), ["small"]);
+
+        usage.store(100 * MIB, Ordering::SeqCst);
+        drop(sender);
+        assert_eq!(done.iter().collect::<Vec<_>>(), ["large"]);
+    }
+}

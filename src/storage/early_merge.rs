@@ -1,0 +1,156 @@
+//! Keeps the merges of huge values within the memory of a small node.
+//!
+//! A merge holds two values of each run of tables that it reads, and two that it writes. fjall waits for four new runs, so
+//! values of 16 MB take 150 MiB. On a node that cannot spare this, each new run with such a value is merged at once. That
+//! writes more to the disk, and so is not done anywhere else.
+
+use std::sync::{Arc, LazyLock};
+use std::thread::{self, JoinHandle};
+
+use fjall::compaction::Leveled;
+use fjall::{AbstractTree as _, Database, Keyspace, SeqNo};
+use flockmq_runtime::headroom::{Headroom, Hold};
+use flockmq_runtime::{memory, warn};
+
+use super::engine::EngineError;
+use super::keys::Keys;
+
+/// A value is huge if it exceeds this fraction of the memory. A usual merge would then take more than a quarter.
+const MEMORY_DIVISOR: u64 = 40;
+/// The memory of a merge of two runs, as a multiple of its largest value.
+const MEMORY_PER_BYTE: usize = 6;
+/// The most merges for one new run. fjall may choose a deeper level first.
+const MERGES_MAX: usize = 8;
+
+static USUAL_VALUE_BYTES_MAX: LazyLock<u64> =
+    LazyLock::new(|| memory::limit().map_or(u64::MAX, |bytes| bytes / MEMORY_DIVISOR));
+
+/// The early merges of one open database. Dropping it waits for the one that runs.
+pub(super) struct EarlyMerges {
+    usual_value_bytes_max: u64,
+    /// The size of the largest huge value that no merge has begun for.
+    due_bytes: Option<usize>,
+    current: Option<Merge>,
+}
+
+struct Merge {
+    /// `None` while the memtable is being flushed.
+    thread: Option<JoinHandle<()>>,
+    /// Makes further large messages wait.
+    _memory: Hold,
+}
+
+impl Default for EarlyMerges {
+    fn default() -> Self {
+        Self::above(*USUAL_VALUE_BYTES_MAX)
+    }
+}
+
+impl EarlyMerges {
+    pub(super) fn above(usual_value_bytes_max: u64) -> Self {
+        Self { usual_value_bytes_max, due_bytes: None, current: None }
+    }
+
+    pub(super) fn on_value(&mut self, bytes: usize) {
+        if self.usual_value_bytes_max < bytes as u64 {
+            self.due_bytes = self.due_bytes.max(Some(bytes));
+        }
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.current.is_some()
+    }
+
+    /// Takes the next step. A merge starts only if `may_start`, and otherwise fjall does it in its own time.
+    pub(super) fn tend(
+        &mut self,
+        database: &Database,
+        keys: &Keys,
+        may_start: bool,
+    ) -> Result<(), EngineError> {
+        let has_ended = |merge: &mut Merge| merge.thread.as_ref().map_or(!may_start, JoinHandle::is_finished);
+        if self.current.take_if(has_ended).is_some() {
+            keys.drop_old_versions(database)?;
+        }
+        let Some(keyspace) = keys.sole_keyspace().filter(|_| may_start) else { return Ok(()) };
+        if self.current.is_none()
+            && let Some(bytes) = self.due_bytes.take()
+        {
+            keys.begin_flush()?;
+            self.current =
+                Some(Merge { thread: None, _memory: Headroom::shared().hold(MEMORY_PER_BYTE * bytes) });
+        }
+        if let Some(Merge { thread: thread @ None, .. }) = &mut self.current
+            && keyspace.sealed_memtable_count() == 0
+            && database.active_compactions() == 0
+        {
+            // The merge would keep the flushed memtable allocated.
+            keys.drop_old_versions(database)?;
+            // No reader needs an older version, since the writer thread does all reads.
+            let oldest_read = database.visible_seqno();
+            let table_bytes = keys.new_table_bytes();
+            let keyspace = keyspace.clone();
+            let builder = thread::Builder::new().name("store-merge".to_owned());
+            *thread = Some(builder.spawn(move || merge(&keyspace, table_bytes, oldest_read))?);
+        }
+        Ok(())
+    }
+}
+
+impl Drop for EarlyMerges {
+    fn drop(&mut self) {
+        if let Some(thread) = self.current.as_mut().and_then(|merge| merge.thread.take()) {
+            _ = thread.join(); // The panic hook has reported a failure.
+        }
+    }
+}
+
+fn merge(keyspace: &Keyspace, table_bytes: u64, oldest_read: SeqNo) {
+    let strategy = Arc::new(Leveled::default().with_l0_threshold(1).with_table_target_size(table_bytes));
+    for _ in (0..MERGES_MAX).take_while(|_| 0 < keyspace.tree.l0_run_count()) {
+        if let Err(error) = keyspace.tree.compact(strategy.clone(), oldest_read) {
+            return warn!(%error, "the tables with large messages cannot be merged yet");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::batch::Batch;
+    use crate::disk::{Disk, Opened};
+    use crate::engine::Engine as _;
+
+    /// Commits a value, and returns the number of unmerged runs once no merge is pending.
+    fn commit(disk: &mut Disk, key: u8, value: &[u8]) -> usize {
+        let mut batch = Batch::default();
+        batch.put(vec![b'b', key], value.to_vec());
+        disk.commit(&batch, true).unwrap();
+        let Opened { early_merges, database, keys, .. } = disk.opened().unwrap();
+        loop {
+            early_merges.tend(database, keys, true).unwrap();
+            if !early_merges.is_running() {
+                return keys.pending().1;
+            }
+            thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    #[test]
+    fn runs_with_huge_values_never_pile_up_and_keep_the_newest_values() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut disk = Disk::open(directory.path()).unwrap();
+        disk.opened().unwrap().early_merges = EarlyMerges::above(1_000);
+        commit(&mut disk, 9, &[9; 1_000]);
+        assert!(!disk.opened().unwrap().keys.are_all_in_tables(), "a usual value stays in the memtable");
+        for round in 0..7 {
+            assert_eq!(commit(&mut disk, round % 3, &[round; 1_001]), 0);
+            assert!(disk.opened().unwrap().keys.are_all_in_tables());
+        }
+        disk.close();
+        let first_bytes = [0, 1, 2, 9].map(|key| disk.get(&[b'b', key]).unwrap().unwrap()[0]);
+        assert_eq!(first_bytes, [6, 4, 5, 9]);
+    }
+}

@@ -9,7 +9,7 @@
 
 use std::any::Any;
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::{LazyLock, Weak};
 use std::thread;
 use std::time::Duration;
@@ -24,16 +24,20 @@ pub const SMALL_BYTES_MAX: usize = 256 << 10;
 /// The pause between two checks of a message that waits.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// The room that a message needs if the cluster has accepted it already, as a multiple of its size. A client's new message
-/// needs more, so that a node finishes its work before it takes more.
-const MEMORY_PER_ACCEPTED_BYTE: usize = 3;
-/// The time after which an [`Arrival`] makes do with the room for one copy.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// A claim counts as this multiple of its size. Most messages need no more than they claim, but one that is retained,
-/// replicated and bridged needs twice as much, and the next one must not start meanwhile.
-const CLAIM_WEIGHT: usize = 2;
+/// The room that a message needs on its way from the disk, as a multiple of its size. A client's new message needs more, so
+/// that a node finishes its work before it takes more.
+const MEMORY_PER_READ_BYTE: usize = 3;
+/// The same for an [`Arrival`], which may have to be stored.
+const MEMORY_PER_ARRIVING_BYTE: usize = 4;
+/// The time after which an [`Arrival`] may use the memory of a [`Hold`].
+const PATIENCE: Duration = Duration::from_secs(5);
+/// The time after which it makes do with the room for one copy.
+const LAST_PATIENCE: Duration = Duration::from_secs(30);
+/// The claim of both kinds of messages. Most need less, but one that is retained, replicated and bridged does not, and the next one
+/// must not start meanwhile.
+const CLAIM_PER_ACCEPTED_BYTE: usize = 6;
 /// A claim lasts for as long as its bytes take to be copied and stored at this rate: about a second for the largest message.
-const CLAIMED_BYTES_PER_MS: usize = 64 << 10;
+const CLAIMED_BYTES_PER_MS: usize = 128 << 10;
 /// This fraction of the memory stays free for small messages and for the kernel.
 const MARGIN_DIVISOR: usize = 16;
 const MARGIN_BYTES_MAX: usize = 64 << 20;
@@ -64,10 +68,11 @@ pub struct Headroom {
 struct State {
     limit: Measurement,
     usage: Measurement,
-    /// The end and the weighted size of each claim.
+    /// The end and the size of each claim.
     claims: BinaryHeap<Reverse<(Duration, usize)>>,
     claimed_bytes: usize,
-    held_bytes: usize,
+    /// For each kind of [`Work`], the number of holds by size.
+    holds: [BTreeMap<usize, usize>; 3],
     shortage: Option<Shortage>,
 }
 
@@ -91,7 +96,7 @@ struct Deferred {
 }
 
 struct Job {
-    bytes: usize,
+    message_bytes: usize,
     requester: Weak<dyn Any + Send + Sync>,
     run: Box<dyn FnOnce() + Send>,
 }
@@ -109,7 +114,7 @@ impl Headroom {
             usage: Measurement { probe: usage, age_max: USAGE_AGE_MAX, last: None },
             claims: BinaryHeap::new(),
             claimed_bytes: 0,
-            held_bytes: 0,
+            holds: Default::default(),
             shortage: None,
         };
         Self { state: Mutex::new(state), deferred: Mutex::default() }
@@ -121,19 +126,31 @@ impl Headroom {
         self.state.lock().has(since_boot(), bytes)
     }
 
-    /// Claims this many bytes, if they are free.
+    /// Like [`Self::has`], for the work of a [`Hold`], which may use the held memory.
     #[must_use]
-    pub fn claim(&self, bytes: usize) -> bool {
-        self.state.lock().claim(since_boot(), bytes)
+    pub fn has_for_held_work(&self, bytes: usize) -> bool {
+        self.state.lock().has_beside(since_boot(), &[], bytes)
     }
 
-    /// Counts this many bytes as used until the result is dropped, whether or not they are free.
-    pub fn hold(&'static self, bytes: usize) -> Hold {
-        self.state.lock().held_bytes += bytes;
-        Hold { headroom: self, bytes }
+    /// Makes a claim for the most that a message may take, if the bytes that it needs are free.
+    #[must_use]
+    pub fn claim(&self, needed: usize, most: usize) -> bool {
+        self.state.lock().claim(since_boot(), needed, most)
     }
 
-    /// Calls `run` when there is room for an accepted message of this size: at once if possible, and otherwise later on
+    fn claim_for_read(&self, message_bytes: usize) -> bool {
+        let times = |factor| message_bytes.saturating_mul(factor);
+        self.claim(times(MEMORY_PER_READ_BYTE), times(CLAIM_PER_ACCEPTED_BYTE))
+    }
+
+    /// Counts this many bytes as used until the result is dropped, whether or not they are free. Of the holds for one kind
+    /// of work only the largest counts, because that work is done one at a time while memory is short.
+    pub fn hold(&'static self, work: Work, bytes: usize) -> Hold {
+        *self.state.lock().holds[work as usize].entry(bytes).or_default() += 1;
+        Hold { headroom: self, work, bytes }
+    }
+
+    /// Calls `run` when there is room to read a message of this size from the disk: at once if possible, and otherwise later on
     /// another thread. Dropping the `requester` cancels the call.
     pub fn when_message_fits(
         &'static self,
@@ -141,12 +158,11 @@ impl Headroom {
         requester: Weak<dyn Any + Send + Sync>,
         run: impl FnOnce() + Send + 'static,
     ) {
-        let bytes = message_bytes.saturating_mul(MEMORY_PER_ACCEPTED_BYTE);
-        if message_bytes <= SMALL_BYTES_MAX || self.claim(bytes) {
+        if message_bytes <= SMALL_BYTES_MAX || self.claim_for_read(message_bytes) {
             return run();
         }
         let mut deferred = self.deferred.lock();
-        deferred.jobs.push(Job { bytes, requester, run: Box::new(run) });
+        deferred.jobs.push(Job { message_bytes, requester, run: Box::new(run) });
         if !deferred.has_thread {
             // If this fails, the next job tries again.
             let spawned = thread::Builder::new().name("headroom".to_owned()).spawn(|| self.run_deferred());
@@ -162,7 +178,7 @@ impl Headroom {
             let is_cancelled = |job: &Job| job.requester.strong_count() == 0;
             let (ended, is_last) = {
                 let mut deferred = self.deferred.lock();
-                let ends = |job: &mut Job| is_cancelled(job) || self.claim(job.bytes);
+                let ends = |job: &mut Job| is_cancelled(job) || self.claim_for_read(job.message_bytes);
                 let ended: Vec<Job> = deferred.jobs.extract_if(.., ends).collect();
                 deferred.has_thread = !deferred.jobs.is_empty();
                 (ended, !deferred.has_thread)
@@ -177,23 +193,38 @@ impl Headroom {
     }
 }
 
-/// Memory that is kept for work which cannot wait.
+/// Work that the messages in the node will cause, and that cannot be refused.
+#[derive(Clone, Copy, Debug)]
+pub enum Work {
+    /// The store waits for the memory to merge tables. An [`Arrival`] may use that memory, because its sender cannot free
+    /// its own until the message has arrived, and may be waiting in the same way.
+    DueMerge,
+    /// The store merges tables with huge values.
+    Merge,
+    /// A bridge renders and sends a large record.
+    Record,
+}
+
+/// Memory that is kept for some [`Work`].
 #[must_use]
 pub struct Hold {
     headroom: &'static Headroom,
+    work: Work,
     bytes: usize,
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        self.headroom.state.lock().held_bytes -= self.bytes;
+        let holds = &mut self.headroom.state.lock().holds[self.work as usize];
+        if let Some(others) = holds.remove(&self.bytes).map(|count| count - 1).filter(|others| 0 < *others) {
+            holds.insert(self.bytes, others);
+        }
     }
 }
 
 /// The wait of a message that comes from a peer or from a bridge.
 ///
-/// Other messages wait behind it, and they may be the ones that hold the memory. So after [`PATIENCE`] it goes on as soon
-/// as one copy fits.
+/// Other messages wait behind it, and they may be the ones that hold the memory. So it asks for less as time goes on.
 #[derive(Debug, Default)]
 pub struct Arrival {
     waits_since: Option<Duration>,
@@ -218,8 +249,16 @@ impl Arrival {
 
     fn claim_from(&mut self, headroom: &Headroom, now: Duration, message_bytes: usize) -> bool {
         let since = self.waits_since.unwrap_or(now);
-        let copies = if now < since + PATIENCE { MEMORY_PER_ACCEPTED_BYTE } else { 1 };
-        let is_free = headroom.state.lock().claim(now, message_bytes.saturating_mul(copies));
+        let mut state = headroom.state.lock();
+        let (copies, respected): (usize, &[Work]) = match now.saturating_sub(since) {
+            waited if waited < PATIENCE => (MEMORY_PER_ARRIVING_BYTE, &[Work::Merge, Work::Record]),
+            waited if waited < LAST_PATIENCE => (MEMORY_PER_ARRIVING_BYTE, &[]),
+            _ => (1, &[]),
+        };
+        let is_free = state.has_beside(now, respected, message_bytes.saturating_mul(copies));
+        if is_free {
+            state.add_claim(now, message_bytes.saturating_mul(CLAIM_PER_ACCEPTED_BYTE));
+        }
         self.waits_since = (!is_free).then_some(since);
         is_free
     }
@@ -227,33 +266,46 @@ impl Arrival {
 
 impl State {
     fn has(&mut self, now: Duration, bytes: usize) -> bool {
-        while let Some(&Reverse((end, weight))) = self.claims.peek()
-            && end <= now
-        {
-            self.claims.pop();
-            self.claimed_bytes = self.claimed_bytes.saturating_sub(weight);
-        }
-        let Some((limit, usage)) = self.limit.get(now).zip(self.usage.get(now)) else { return true };
-        let margin = (limit / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX);
-        let free = limit.saturating_sub(usage + margin + self.held_bytes).saturating_sub(self.claimed_bytes);
-        if free < bytes {
-            self.on_refusal(now, limit, usage);
-        }
-        bytes <= free
+        self.has_beside(now, &[Work::DueMerge, Work::Merge, Work::Record], bytes)
     }
 
-    fn claim(&mut self, now: Duration, bytes: usize) -> bool {
-        let is_free = self.has(now, bytes);
-        if is_free {
-            let end = now + Duration::from_millis((bytes / CLAIMED_BYTES_PER_MS) as u64);
-            let weight = bytes.saturating_mul(CLAIM_WEIGHT);
-            self.claims.push(Reverse((end, weight)));
-            self.claimed_bytes = self.claimed_bytes.saturating_add(weight);
+    fn has_beside(&mut self, now: Duration, work: &[Work], bytes: usize) -> bool {
+        let held: usize = work.iter().filter_map(|work| self.holds[*work as usize].keys().next_back()).sum();
+        let is_free = bytes <= self.unclaimed(now).saturating_sub(held);
+        if !is_free {
+            self.on_refusal(now);
         }
         is_free
     }
 
-    fn on_refusal(&mut self, now: Duration, limit: usize, usage: usize) {
+    /// The free memory without the margin and the claims.
+    fn unclaimed(&mut self, now: Duration) -> usize {
+        while let Some(&Reverse((end, bytes))) = self.claims.peek()
+            && end <= now
+        {
+            self.claims.pop();
+            self.claimed_bytes = self.claimed_bytes.saturating_sub(bytes);
+        }
+        let Some((limit, usage)) = self.limit.get(now).zip(self.usage.get(now)) else { return usize::MAX };
+        let margin = (limit / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX);
+        limit.saturating_sub(usage + margin).saturating_sub(self.claimed_bytes)
+    }
+
+    fn claim(&mut self, now: Duration, needed: usize, most: usize) -> bool {
+        let is_free = self.has(now, needed);
+        if is_free {
+            self.add_claim(now, most);
+        }
+        is_free
+    }
+
+    fn add_claim(&mut self, now: Duration, bytes: usize) {
+        let end = now + Duration::from_millis((bytes / CLAIMED_BYTES_PER_MS) as u64);
+        self.claims.push(Reverse((end, bytes)));
+        self.claimed_bytes = self.claimed_bytes.saturating_add(bytes);
+    }
+
+    fn on_refusal(&mut self, now: Duration) {
         self.shortage.take_if(|shortage| shortage.last_refusal + 5 * RETRY_PAUSE < now);
         let shortage =
             self.shortage.get_or_insert(Shortage { warns_at: now + WARNING_PAUSE, last_refusal: now });
@@ -261,8 +313,8 @@ impl State {
         if shortage.warns_at <= now {
             shortage.warns_at = now + WARNING_PAUSE;
             warn!(
-                used_mib = usage >> 20,
-                limit_mib = limit >> 20,
+                used_mib = self.usage.get(now).map(|bytes| bytes >> 20),
+                limit_mib = self.limit.get(now).map(|bytes| bytes >> 20),
                 "large messages are waiting for memory: give this node more, or lower mqtt.max_packet_size"
             );
         }
@@ -298,8 +350,8 @@ mod tests {
         let (headroom, usage) = process(140);
         let mut state = headroom.state.lock();
         let start = Duration::from_secs(1);
-        assert!(!state.claim(start, 101 * MIB), "a sixteenth stays free");
-        assert!(state.claim(start, 32 * MIB));
+        assert!(!state.claim(start, 101 * MIB, 101 * MIB), "a sixteenth stays free");
+        assert!(state.claim(start, 32 * MIB, 64 * MIB));
         assert!(state.has(start, 36 * MIB) && !state.has(start, 37 * MIB));
         usage.store(155 * MIB, Ordering::SeqCst);
         let later = start + Duration::from_secs(1);
@@ -307,19 +359,33 @@ mod tests {
     }
 
     #[test]
-    fn an_arrival_makes_do_with_one_copy_in_the_end() {
-        let (headroom, _) = process(220);
-        let mut arrival = Arrival::default();
-        assert!(!arrival.claim_from(headroom, Duration::ZERO, 16 * MIB));
-        assert!(!arrival.claim_from(headroom, PATIENCE, 21 * MIB));
-        assert!(arrival.is_waiting());
-        assert!(arrival.claim_from(headroom, PATIENCE, 16 * MIB));
-        assert!(!arrival.is_waiting());
+    fn an_arrival_asks_for_less_as_time_goes_on() {
+        for (used_mib, expected) in [(70, Duration::ZERO), (170, PATIENCE), (220, LAST_PATIENCE)] {
+            let (headroom, _) = process(used_mib);
+            let _hold = headroom.hold(Work::Record, 100 * MIB);
+            let _ignored = headroom.hold(Work::DueMerge, 100 * MIB);
+            let mut arrival = Arrival::default();
+            let mut times = (0..60).map(Duration::from_secs);
+            assert_eq!(times.find(|now| arrival.claim_from(headroom, *now, 16 * MIB)), Some(expected));
+            assert!(!arrival.is_waiting());
+        }
+    }
+
+    #[test]
+    fn the_largest_hold_of_each_kind_counts() {
+        let (headroom, _) = process(140);
+        let is_left = |mib: usize| headroom.has(mib * MIB) && !headroom.has(mib * MIB + 1);
+        let _merge = headroom.hold(Work::Merge, 10 * MIB);
+        let [_small, large, twin] = [20, 30, 30].map(|mib| headroom.hold(Work::Record, mib * MIB));
+        drop(twin);
+        assert!(is_left(60));
+        drop(large);
+        assert!(is_left(70));
     }
 
     #[test]
     fn nothing_waits_if_the_memory_is_unknown() {
-        assert!(Headroom::new(Box::new(|| None), Box::new(|| Some(MIB))).claim(1 << 30));
+        assert!(Headroom::new(Box::new(|| None), Box::new(|| Some(MIB))).has(1 << 30));
     }
 
     #[test]

@@ -6,10 +6,12 @@
 
 use std::sync::{Arc, LazyLock};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use fjall::compaction::Leveled;
 use fjall::{AbstractTree as _, Database, Keyspace, SeqNo};
-use flockmq_runtime::headroom::{Headroom, Hold};
+use flockmq_runtime::headroom::{Headroom, Hold, Work};
+use flockmq_runtime::net::clock::since_boot;
 use flockmq_runtime::{memory, warn};
 
 use super::engine::EngineError;
@@ -17,8 +19,12 @@ use super::keys::Keys;
 
 /// A value is huge if it exceeds this fraction of the memory. A usual merge would then take more than a quarter.
 const MEMORY_DIVISOR: u64 = 40;
-/// The memory of a merge of two runs, as a multiple of its largest value.
-const MEMORY_PER_BYTE: usize = 6;
+/// The values that a merge holds for each run that it reads or writes.
+const VALUES_PER_RUN: usize = 2;
+/// The most new runs that fjall leaves unmerged.
+const NEW_RUNS_MAX: usize = 3;
+/// The longest wait for memory. Large messages wait for the merge, so it must not wait for them for ever.
+const PATIENCE: Duration = Duration::from_secs(20);
 /// The most merges for one new run. fjall may choose a deeper level first.
 const MERGES_MAX: usize = 8;
 
@@ -34,10 +40,12 @@ pub(super) struct EarlyMerges {
 }
 
 struct Merge {
-    /// `None` while the memtable is being flushed.
+    value_bytes: usize,
+    due_since: Duration,
+    /// `None` while it waits for the flush of the memtable, or for memory.
     thread: Option<JoinHandle<()>>,
     /// Makes further large messages wait.
-    _memory: Hold,
+    memory: Option<Hold>,
 }
 
 impl Default for EarlyMerges {
@@ -74,24 +82,32 @@ impl EarlyMerges {
         }
         let Some(keyspace) = keys.sole_keyspace().filter(|_| may_start) else { return Ok(()) };
         if self.current.is_none()
-            && let Some(bytes) = self.due_bytes.take()
+            && let Some(value_bytes) = self.due_bytes.take()
         {
             keys.begin_flush()?;
-            self.current =
-                Some(Merge { thread: None, _memory: Headroom::shared().hold(MEMORY_PER_BYTE * bytes) });
+            self.current = Some(Merge { value_bytes, due_since: since_boot(), thread: None, memory: None });
         }
-        if let Some(Merge { thread: thread @ None, .. }) = &mut self.current
-            && keyspace.sealed_memtable_count() == 0
+        let Some(merge) = self.current.as_mut().filter(|merge| merge.thread.is_none()) else { return Ok(()) };
+        // The merge would keep the flushed memtables allocated.
+        keys.drop_old_versions(database)?;
+        let (memtables, new_runs) = keys.pending();
+        // It reads the new runs and an old one, and writes one.
+        let bytes = VALUES_PER_RUN * (memtables + new_runs + 2) * merge.value_bytes;
+        let headroom = Headroom::shared();
+        let is_ready = memtables == 0
             && database.active_compactions() == 0
-        {
-            // The merge would keep the flushed memtable allocated.
-            keys.drop_old_versions(database)?;
+            && (headroom.has_for_held_work(bytes) || merge.due_since + PATIENCE <= since_boot());
+        // One more run could start fjall's own merge.
+        let is_urgent = NEW_RUNS_MAX <= memtables + new_runs;
+        merge.memory =
+            Some(headroom.hold(if is_ready || is_urgent { Work::Merge } else { Work::DueMerge }, bytes));
+        if is_ready {
             // No reader needs an older version, since the writer thread does all reads.
             let oldest_read = database.visible_seqno();
             let table_bytes = keys.new_table_bytes();
             let keyspace = keyspace.clone();
             let builder = thread::Builder::new().name("store-merge".to_owned());
-            *thread = Some(builder.spawn(move || merge(&keyspace, table_bytes, oldest_read))?);
+            merge.thread = Some(builder.spawn(move || merge_new_runs(&keyspace, table_bytes, oldest_read))?);
         }
         Ok(())
     }
@@ -105,7 +121,7 @@ impl Drop for EarlyMerges {
     }
 }
 
-fn merge(keyspace: &Keyspace, table_bytes: u64, oldest_read: SeqNo) {
+fn merge_new_runs(keyspace: &Keyspace, table_bytes: u64, oldest_read: SeqNo) {
     let strategy = Arc::new(Leveled::default().with_l0_threshold(1).with_table_target_size(table_bytes));
     for _ in (0..MERGES_MAX).take_while(|_| 0 < keyspace.tree.l0_run_count()) {
         if let Err(error) = keyspace.tree.compact(strategy.clone(), oldest_read) {
@@ -116,8 +132,6 @@ fn merge(keyspace: &Keyspace, table_bytes: u64, oldest_read: SeqNo) {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::batch::Batch;
     use crate::disk::{Disk, Opened};

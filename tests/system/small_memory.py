@@ -16,6 +16,7 @@ from tests.harness.client import Client, Refused, connect, dial
 from tests.harness.cluster import Cluster
 from tests.harness.mqtt import Message
 from tests.harness.node import Node, start_node
+from tests.harness.ports import free_port
 from tests.harness.process import scratch
 
 MEMORY_BYTES = 256 << 20
@@ -141,6 +142,28 @@ def check_too_many_copies(program: str) -> None:
         expect("refusals", node.metric('messages_dropped_total{reason="packet_too_large"}'), 1)
 
 
+def check_workers_whose_target_is_down(program: str) -> None:
+    """Each worker keeps a message, which becomes a record of six times its size at each attempt."""
+    hook = f'[[webhook]]\nname = "app"\nurl = "http://127.0.0.1:{free_port()}/"\nsource = "in"\nworkers = 32\n'
+    with ExitStack() as stack:
+        node = start_alone(stack, program, hook)
+        accepted = 0
+        # The node stops reading when its memory is full.
+        with suppress(TimeoutError):
+            while accepted < CLIENT_COUNT:
+                client = patient_client(node, 10)
+                stack.callback(client.stream.close)
+                client.publish(Message("in", bytes(10 << 20), 1))
+                accepted += 1
+        expect("some messages are accepted", accepted > 0, True)
+        node.kill()
+        node.start()
+        node.wait_ready()
+        time.sleep(5)
+        workers = node.api("bridges")["bridges"][0]["workers"]
+        expect("messages", sum(worker["queued"] for worker in workers), accepted)
+
+
 def check_bridged_images(program: str) -> None:
     count = 6
     with ExitStack() as stack:
@@ -175,7 +198,13 @@ def check_expensive_template(program: str) -> None:
 
 def main() -> int:
     arguments = script.parser(__doc__).parse_args()
-    checks = [check_uploads_and_slow_readers, check_unfinished_uploads, check_too_many_copies, check_bridged_images]
+    checks = [
+        check_uploads_and_slow_readers,
+        check_unfinished_uploads,
+        check_too_many_copies,
+        check_workers_whose_target_is_down,
+        check_bridged_images,
+    ]
     for check in checks + [check_expensive_template] * ROUNDS:
         check(arguments.program)
         print(f"ok: {check.__name__}", flush=True)

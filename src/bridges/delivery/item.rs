@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::codec::PacketId;
 use flockmq_runtime::budget::UNRESERVED_BYTES_MAX;
+use flockmq_runtime::headroom::{Headroom, Hold, Work};
 use flockmq_runtime::workers::{Event, EventKind};
 
 use crate::connector::Rejection;
@@ -35,10 +36,12 @@ pub(crate) struct Item {
 }
 
 /// A record that is too large to be kept while its event waits. It is rendered again for each attempt, within a budget.
-#[derive(Clone, Copy)]
 pub(crate) struct DiscardedRecord {
-    pub(crate) size: usize,
+    /// The memory that an attempt takes.
+    pub(crate) attempt_bytes: usize,
     digest: u64,
+    /// Keeps the messages of other workers from taking that memory meanwhile.
+    _memory: Hold,
 }
 
 impl DiscardedRecord {
@@ -48,7 +51,13 @@ impl DiscardedRecord {
         let is_payload =
             event.message.as_ref().is_some_and(|message| message.payload.as_ptr() == record.body.as_ptr());
         let own_bytes = if is_payload { size - record.body.len() } else { size };
-        (UNRESERVED_BYTES_MAX < own_bytes).then(|| Self { size, digest: std::mem::take(record).digest() })
+        // Most sinks copy a record once.
+        let attempt_bytes = 2 * size;
+        (UNRESERVED_BYTES_MAX < own_bytes).then(|| Self {
+            attempt_bytes,
+            digest: std::mem::take(record).digest(),
+            _memory: Headroom::shared().hold(Work::Record, attempt_bytes),
+        })
     }
 }
 
@@ -132,7 +141,7 @@ fn templates_of(rule: usize) -> u64 {
 impl Item {
     /// The [digest](Record::digest) of its record; 0 if it has none.
     pub(super) fn digest(&self) -> u64 {
-        match self.discarded {
+        match &self.discarded {
             Some(discarded) => discarded.digest,
             None if self.flaw.is_some() => 0,
             None => self.record.digest(),

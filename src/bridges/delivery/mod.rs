@@ -193,6 +193,7 @@ impl<'a> Delivery<'a> {
         let bytes = record.size().max(event.message.as_ref().map_or(1, |it| it.payload.len()));
         let discarded =
             self.discards_records.then(|| DiscardedRecord::take_if_large(&mut record, &event)).flatten();
+        let goes_alone = flaw.is_some() || awaits_rule || discarded.is_some();
         let item = Item {
             id,
             event,
@@ -208,7 +209,7 @@ impl<'a> Delivery<'a> {
         };
         let mut job = self.policy.job(item, route, bytes);
         job.is_retried = is_retried;
-        if flaw.is_some() || awaits_rule || discarded.is_some() {
+        if goes_alone {
             job.batch_max = 1;
         }
         match flaw.is_some_and(|flaw| !awaits_rule && self.renderer.convicts(flaw)) {

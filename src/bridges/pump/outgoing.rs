@@ -99,8 +99,8 @@ impl<'a> Outgoing<'a> {
     async fn send(&self, batch: Batch, limit: Duration) -> (Batch, Attempt) {
         self.pacer.admit(batch.jobs.len()).await;
         let attempt = match &batch.jobs[..] {
-            [job] if let Some(discarded) = job.item.discarded => {
-                Box::pin(self.send_large(&job.item.event, discarded.size, limit)).await
+            [job] if let Some(discarded) = &job.item.discarded => {
+                Box::pin(self.send_large(&job.item.event, discarded.attempt_bytes, limit)).await
             }
             jobs => {
                 let records: Vec<&Record> = jobs.iter().map(|job| &job.item.record).collect();
@@ -110,10 +110,9 @@ impl<'a> Outgoing<'a> {
         (batch, attempt)
     }
 
-    /// Renders an event whose record of this size was not kept, and sends it.
-    async fn send_large(&self, event: &Event, size: usize, limit: Duration) -> Attempt {
-        // Most sinks copy a record once.
-        let _reservation = Budget::for_records().reserve(2 * size).await;
+    /// Renders an event whose record was not kept, and sends it.
+    async fn send_large(&self, event: &Event, attempt_bytes: usize, limit: Duration) -> Attempt {
+        let _reservation = Budget::for_records().reserve(attempt_bytes).await;
         match Record::render(&self.worker.context, event) {
             Ok(record) => self.attempt(&[&record], limit).await,
             Err(rejection) => Attempt::Failed(SendError::Rejected(rejection)),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use flockmq_runtime::budget::{Budget, UNRESERVED_BYTES_MAX};
+use flockmq_runtime::tasks;
 use minijinja::value::Object;
 use minijinja::{State, Value};
 
@@ -53,8 +54,11 @@ pub(super) fn within_budget<T>(
     let budget = Budget::shared();
     let wanted = RESERVATION_BYTES_MIN.max(payload_len.saturating_mul(RESERVATION_PER_BYTE));
     let reserved_bytes = wanted.min(budget.capacity());
-    let _reservation = budget.reserve_blocking(reserved_bytes);
-    attempt(reserved_bytes, true).ok_or(OverBudget { reserved_bytes })
+    // The wait and the work can take seconds, in which the other tasks of this thread must go on.
+    tasks::in_bulk(reserved_bytes, || {
+        let _reservation = budget.reserve_blocking(reserved_bytes);
+        attempt(reserved_bytes, true).ok_or(OverBudget { reserved_bytes })
+    })
 }
 
 impl Allowance {

@@ -143,6 +143,17 @@ impl Backpressure {
         is_waiting
     }
 
+    /// The least memory that the copies of a new message need, as a multiple of its size.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn memory_per_byte(&self) -> usize {
+        let is_only_delivered = self.context.store.is_none()
+            && self.context.cluster.is_none()
+            && !self.publish.admission.capacity.capture.is_on();
+        // The others are in the store's batch and memtable, in a bridge's queue, and on the way to peers.
+        if is_only_delivered { 1 } else { 5 }
+    }
+
     /// Stops reading from the client until [`Backpressure::resume`]. Returns false if the connection is about
     /// to close; the handler of its next packet reports that.
     pub(crate) fn pause(

@@ -50,6 +50,12 @@ pub(super) struct Doubts {
     pub(super) no_match: bool,
 }
 
+impl Doubts {
+    pub(super) fn deny_all(&mut self) {
+        *self = Self { authentication: true, sources: true, no_match: true, ..*self };
+    }
+}
+
 impl<'a> Draft<'a> {
     pub(super) fn new(request: Request<'a>) -> Self {
         let folder = request.config.parent().unwrap_or(request.config);

@@ -100,7 +100,7 @@ pub(super) fn read(draft: &mut Draft<'_>) -> Result<Node, ImportError> {
             file.display()
         );
         draft.missing(&Node::subject(named_at, ""), text);
-        draft.doubts = Doubts { authentication: true, sources: true, no_match: true, ..draft.doubts };
+        draft.doubts.deny_all();
     }
     Ok(root)
 }
@@ -123,7 +123,7 @@ fn report_unknown_access(draft: &mut Draft<'_>, root: &Node) {
             node,
             format!("{problem}, so all access is denied: correct or remove it, and import again"),
         );
-        draft.doubts = Doubts { authentication: true, sources: true, no_match: true, ..draft.doubts };
+        draft.doubts.deny_all();
     }
 }
 

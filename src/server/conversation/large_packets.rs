@@ -13,12 +13,14 @@ use parking_lot::Mutex;
 
 use super::{Conversation, End};
 
-/// The memory that the copies of a new message take at first, as a multiple of its size: in the session, in the store's
-/// batch and memtable, and on the way to peers. A merge of the store's tables follows.
-const MEMORY_PER_BYTE: usize = 5;
-/// The multiple of its size that each packet but the longest waiting one must leave free as well. That one then goes first,
-/// and still fits if the node's other memory grows a little.
-const SLACK_PER_BYTE: usize = 5;
+/// The free memory with which a packet need not wait, as a multiple of its size. A message that is retained, replicated and
+/// bridged takes that much.
+const AMPLE_PER_BYTE: usize = 10;
+/// The claim of a packet. It is a little more, so that a small node takes nothing else meanwhile.
+const CLAIM_PER_BYTE: usize = 12;
+/// With less than ample memory, only the packet that has waited longest is read. It is handled after this pause, in which
+/// the node's other large messages get done.
+const SETTLING_TIME: Duration = Duration::from_secs(3);
 /// The time for which a packet goes first. An upload on a slow line must then let the others pass.
 const TURN_TIME: Duration = Duration::from_secs(3);
 /// The longest pause, after which the connection is closed.
@@ -87,14 +89,21 @@ impl Conversation {
 
     fn has_memory(&mut self, now: Instant, packet_len: usize, rest: usize) -> bool {
         let headroom = Headroom::shared();
-        let needed = packet_len.saturating_mul(MEMORY_PER_BYTE).saturating_add(rest);
-        if !headroom.has(needed.saturating_add(packet_len.saturating_mul(SLACK_PER_BYTE))) {
-            let since = self.memory_wait(now).since;
-            if !self.shared.longest_memory_wait.is_mine(now, since) {
-                return false;
+        let take = |factor| {
+            let needed = packet_len.saturating_mul(factor).saturating_add(rest);
+            match rest {
+                0 => headroom.claim(needed, packet_len.saturating_mul(CLAIM_PER_BYTE)),
+                _ => headroom.has(needed),
             }
+        };
+        if take(AMPLE_PER_BYTE) {
+            return true;
         }
-        if rest == 0 { headroom.claim(needed) } else { headroom.has(needed) }
+        let &mut MemoryWait { since, paused_at, .. } = self.memory_wait(now);
+        let has_settled = paused_at.is_some_and(|at| at + SETTLING_TIME <= now);
+        self.shared.longest_memory_wait.is_mine(now, since)
+            && (0 < rest || has_settled)
+            && take(self.shared.broker.backpressure().memory_per_byte())
     }
 
     fn memory_wait(&mut self, now: Instant) -> &mut MemoryWait {

@@ -29,8 +29,8 @@ pub const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const MEMORY_PER_READ_BYTE: usize = 3;
 /// The same for an [`Arrival`], which may have to be stored.
 const MEMORY_PER_ARRIVING_BYTE: usize = 4;
-/// The time after which an [`Arrival`] may use the memory of a [`Hold`].
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The time for which an [`Arrival`] waits for the room for its whole claim, beside the records of bridges.
+const PATIENCE: Duration = Duration::from_secs(3);
 /// The time after which it makes do with the room for one copy.
 const LAST_PATIENCE: Duration = Duration::from_secs(30);
 /// The claim of both kinds of messages. Most need less, but one that is retained, replicated and bridged does not, and the next one
@@ -251,8 +251,8 @@ impl Arrival {
         let since = self.waits_since.unwrap_or(now);
         let mut state = headroom.state.lock();
         let (copies, respected): (usize, &[Work]) = match now.saturating_sub(since) {
-            waited if waited < PATIENCE => (MEMORY_PER_ARRIVING_BYTE, &[Work::Merge, Work::Record]),
-            waited if waited < LAST_PATIENCE => (MEMORY_PER_ARRIVING_BYTE, &[]),
+            waited if waited < PATIENCE => (CLAIM_PER_ACCEPTED_BYTE, &[Work::Merge, Work::Record]),
+            waited if waited < LAST_PATIENCE => (MEMORY_PER_ARRIVING_BYTE, &[Work::Merge]),
             _ => (1, &[]),
         };
         let is_free = state.has_beside(now, respected, message_bytes.saturating_mul(copies));
@@ -360,7 +360,7 @@ mod tests {
 
     #[test]
     fn an_arrival_asks_for_less_as_time_goes_on() {
-        for (used_mib, expected) in [(70, Duration::ZERO), (170, PATIENCE), (220, LAST_PATIENCE)] {
+        for (used_mib, expected) in [(40, Duration::ZERO), (170, PATIENCE), (220, LAST_PATIENCE)] {
             let (headroom, _) = process(used_mib);
             let _hold = headroom.hold(Work::Record, 100 * MIB);
             let _ignored = headroom.hold(Work::DueMerge, 100 * MIB);

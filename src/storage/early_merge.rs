@@ -1,6 +1,6 @@
 //! Keeps the merges of huge values within the memory of a small node.
 //!
-//! A merge holds two values of each run of tables that it reads, and two that it writes. fjall waits for four new runs, so
+//! A merge holds up to two values of each run of tables that it reads or writes. fjall waits for four new runs, so
 //! values of 16 MB take 150 MiB. On a node that cannot spare this, each new run with such a value is merged at once. That
 //! writes more to the disk, and so is not done anywhere else.
 
@@ -19,12 +19,12 @@ use super::keys::Keys;
 
 /// A value is huge if it exceeds this fraction of the memory. A usual merge would then take more than a quarter.
 const MEMORY_DIVISOR: u64 = 40;
-/// The values that a merge holds for each run that it reads or writes.
-const VALUES_PER_RUN: usize = 2;
-/// The most new runs that fjall leaves unmerged.
-const NEW_RUNS_MAX: usize = 3;
+/// The values that a merge holds at once, by the number of new runs. The figures for one and four runs are measured.
+const VALUES_HELD: [usize; 5] = [0, 6, 7, 9, 10];
+/// The number of new runs from which even the messages of peers wait, so that fjall does not get its four.
+const URGENT_RUNS: usize = 2;
 /// The longest wait for memory. Large messages wait for the merge, so it must not wait for them for ever.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(8);
 /// The most merges for one new run. fjall may choose a deeper level first.
 const MERGES_MAX: usize = 8;
 
@@ -91,14 +91,13 @@ impl EarlyMerges {
         // The merge would keep the flushed memtables allocated.
         keys.drop_old_versions(database)?;
         let (memtables, new_runs) = keys.pending();
-        // It reads the new runs and an old one, and writes one.
-        let bytes = VALUES_PER_RUN * (memtables + new_runs + 2) * merge.value_bytes;
+        let runs = (memtables + new_runs).min(VALUES_HELD.len() - 1);
+        let bytes = VALUES_HELD[runs] * merge.value_bytes;
         let headroom = Headroom::shared();
         let is_ready = memtables == 0
             && database.active_compactions() == 0
             && (headroom.has_for_held_work(bytes) || merge.due_since + PATIENCE <= since_boot());
-        // One more run could start fjall's own merge.
-        let is_urgent = NEW_RUNS_MAX <= memtables + new_runs;
+        let is_urgent = URGENT_RUNS <= runs;
         merge.memory =
             Some(headroom.hold(if is_ready || is_urgent { Work::Merge } else { Work::DueMerge }, bytes));
         if is_ready {

@@ -33,6 +33,7 @@ out = [{ source = "in", target = "out", body = "${json.samples | sort | first}" 
 IMAGE = b"x" * 16_000_000
 CLIENT_COUNT = 20
 PATIENCE_S = 90
+REFUSALS = 'protocol_errors_total{reason="QuotaExceeded"}'
 COPIER = """
 [[bridge]]
 name = "NAME"
@@ -82,12 +83,23 @@ def patient_client(node: Node, timeout_s: float = PATIENCE_S) -> Client:
     return client
 
 
+def retain_image(node: Node, number: int) -> None:
+    with closing(patient_client(node)) as client:
+        client.publish(Message(f"images/{number}", IMAGE, 1, True))
+
+
 def retain_images(nodes: list[Node], count: int) -> None:
     """Publishes each image on a connection of its own, all at once."""
 
     def retain(number: int) -> None:
-        with closing(patient_client(nodes[number % len(nodes)])) as client:
-            client.publish(Message(f"images/{number}", IMAGE, 1, True))
+        node = nodes[number % len(nodes)]
+        try:
+            retain_image(node, number)
+        except ConnectionError:
+            # A node closes an upload that has waited for 30 s, and the device sends it again.
+            expect("the node runs", node.is_running(), True)
+            expect("the node has counted it", node.metric(REFUSALS) > 0, True)
+            retain_image(node, number)
 
     with ThreadPoolExecutor(count) as pool:
         list(pool.map(retain, range(count)))
@@ -122,12 +134,11 @@ def check_unfinished_uploads(program: str) -> None:
                 client.stream.sendall(mqtt.publish("images/0", IMAGE, version=5)[:-1])
         with closing(connect(node.mqtt)) as bystander:
             bystander.publish(Message("medium", b"x" * (1 << 20), 1))
-        refusals = 'protocol_errors_total{reason="QuotaExceeded"}'
-        wait(lambda: node.metric(refusals) > 0, PATIENCE_S, goal="a waiting upload is refused")
+        wait(lambda: node.metric(REFUSALS) > 0, PATIENCE_S, goal="a waiting upload is refused")
 
         for client in clients:
             client.stream.close()
-        retain_images([node], 1)
+        retain_image(node, 0)
 
 
 def check_too_many_copies(program: str) -> None:
@@ -135,7 +146,7 @@ def check_too_many_copies(program: str) -> None:
         node = start_alone(stack, program, "".join(COPIER.replace("NAME", name) for name in "abc"))
         code = 0
         try:
-            retain_images([node], 1)
+            retain_image(node, 0)
         except Refused as refusal:
             code = refusal.code
         expect("the message is refused", code >= 0x80, True)

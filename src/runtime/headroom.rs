@@ -28,13 +28,14 @@ pub const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// that a node finishes its work before it takes more.
 const MEMORY_PER_READ_BYTE: usize = 3;
 /// The same for an [`Arrival`], which may have to be stored.
-const MEMORY_PER_ARRIVING_BYTE: usize = 4;
-/// The time for which an [`Arrival`] waits for the room for its whole claim, beside the records of bridges.
+const MEMORY_PER_ARRIVING_BYTE: usize = 5;
+/// The time for which an [`Arrival`] waits for the room for its whole claim, beside the margin and the records of
+/// bridges.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// The time after which it makes do with the room for one copy.
+/// The time after which it makes do with the room for its frame and one copy.
 const LAST_PATIENCE: Duration = Duration::from_secs(30);
-/// The claim of both kinds of messages. Most need less, but one that is retained, replicated and bridged does not, and the next one
-/// must not start meanwhile.
+/// The claim of both kinds of messages. Most need less, but one that is retained, replicated and bridged does not, and the
+/// next one must not start meanwhile.
 const CLAIM_PER_ACCEPTED_BYTE: usize = 6;
 /// A claim lasts for as long as its bytes take to be copied and stored at this rate: about a second for the largest message.
 const CLAIMED_BYTES_PER_MS: usize = 128 << 10;
@@ -150,8 +151,8 @@ impl Headroom {
         Hold { headroom: self, work, bytes }
     }
 
-    /// Calls `run` when there is room to read a message of this size from the disk: at once if possible, and otherwise later on
-    /// another thread. Dropping the `requester` cancels the call.
+    /// Calls `run` when there is room to read a message of this size from the disk: at once if possible, and otherwise
+    /// later on another thread. Dropping the `requester` cancels the call.
     pub fn when_message_fits(
         &'static self,
         message_bytes: usize,
@@ -250,14 +251,18 @@ impl Arrival {
     fn claim_from(&mut self, headroom: &Headroom, now: Duration, message_bytes: usize) -> bool {
         let since = self.waits_since.unwrap_or(now);
         let mut state = headroom.state.lock();
-        let (copies, respected): (usize, &[Work]) = match now.saturating_sub(since) {
-            waited if waited < PATIENCE => (CLAIM_PER_ACCEPTED_BYTE, &[Work::Merge, Work::Record]),
-            waited if waited < LAST_PATIENCE => (MEMORY_PER_ARRIVING_BYTE, &[Work::Merge]),
-            _ => (1, &[]),
+        let times = |factor| message_bytes.saturating_mul(factor);
+        let is_free = match now.saturating_sub(since) {
+            waited if waited < PATIENCE => {
+                state.has_beside(now, &[Work::Merge, Work::Record], times(CLAIM_PER_ACCEPTED_BYTE))
+            }
+            waited if waited < LAST_PATIENCE => {
+                state.has_with_margin(now, &[Work::Merge], times(MEMORY_PER_ARRIVING_BYTE))
+            }
+            _ => state.has_with_margin(now, &[], times(2)),
         };
-        let is_free = state.has_beside(now, respected, message_bytes.saturating_mul(copies));
         if is_free {
-            state.add_claim(now, message_bytes.saturating_mul(CLAIM_PER_ACCEPTED_BYTE));
+            state.add_claim(now, times(CLAIM_PER_ACCEPTED_BYTE));
         }
         self.waits_since = (!is_free).then_some(since);
         is_free
@@ -270,6 +275,12 @@ impl State {
     }
 
     fn has_beside(&mut self, now: Duration, work: &[Work], bytes: usize) -> bool {
+        let margin = self.limit.get(now).map_or(0, |limit| (limit / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX));
+        self.has_with_margin(now, work, bytes.saturating_add(margin))
+    }
+
+    /// Whether this many bytes are free beside the holds of this work, if the margin may be used too.
+    fn has_with_margin(&mut self, now: Duration, work: &[Work], bytes: usize) -> bool {
         let held: usize = work.iter().filter_map(|work| self.holds[*work as usize].keys().next_back()).sum();
         let is_free = bytes <= self.unclaimed(now).saturating_sub(held);
         if !is_free {
@@ -278,7 +289,7 @@ impl State {
         is_free
     }
 
-    /// The free memory without the margin and the claims.
+    /// The free memory without the claims.
     fn unclaimed(&mut self, now: Duration) -> usize {
         while let Some(&Reverse((end, bytes))) = self.claims.peek()
             && end <= now
@@ -287,8 +298,7 @@ impl State {
             self.claimed_bytes = self.claimed_bytes.saturating_sub(bytes);
         }
         let Some((limit, usage)) = self.limit.get(now).zip(self.usage.get(now)) else { return usize::MAX };
-        let margin = (limit / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX);
-        limit.saturating_sub(usage + margin).saturating_sub(self.claimed_bytes)
+        limit.saturating_sub(usage).saturating_sub(self.claimed_bytes)
     }
 
     fn claim(&mut self, now: Duration, needed: usize, most: usize) -> bool {

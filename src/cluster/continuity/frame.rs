@@ -11,8 +11,10 @@ use crate::takeover::frame::Applicant;
 pub(super) const FEATURE_CONTINUITY: u64 = 1 << 39;
 
 /// The kinds of these frames.
-pub(super) const KINDS: &[Kinds] =
-    &[Kinds::control(GAP..=GAP_ACK, "continuity").announced_by(FEATURE_CONTINUITY)];
+pub(super) const KINDS: &[Kinds] = &[
+    Kinds::control(GAP..=GAP_ACK, "continuity").announced_by(FEATURE_CONTINUITY),
+    Kinds::control(GAP_SO_FAR..=GAP_SO_FAR, "continuity").announced_by(FEATURE_CONTINUITY),
+];
 
 const GAP: u8 = 0x87;
 const CONNECTS_REQUEST: u8 = 0x88;
@@ -20,6 +22,7 @@ const CONNECTED: u8 = 0x89;
 const CONNECTS_END: u8 = 0x8a;
 const EXPIRED: u8 = 0x8b;
 const GAP_ACK: u8 = 0x8c;
+const GAP_SO_FAR: u8 = 0x8e;
 
 /// Each new connection repeats these frames. Their numbers ascend within the sender's incarnation, so that the receiver can
 /// ignore a repeat.
@@ -62,7 +65,8 @@ impl ControlFrame for ContinuityFrame {
     fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
         match self {
             Self::Gap { number, includes_persistent, outage_ms, is_final } => {
-                put(out, GAP, &(number, includes_persistent, outage_ms, is_final))
+                let kind = if *is_final { GAP } else { GAP_SO_FAR };
+                put(out, kind, &(number, includes_persistent, outage_ms))
             }
             Self::ConnectsRequest { number } => put(out, CONNECTS_REQUEST, number),
             Self::Connected(Connect { client, epoch, by }) => {
@@ -83,9 +87,9 @@ impl ControlFrame for ContinuityFrame {
 
     fn decode(kind: u8, body: &[u8]) -> Result<Self, FrameError> {
         match kind {
-            GAP => {
-                let (number, includes_persistent, outage_ms, is_final) = get(body)?;
-                Ok(Self::Gap { number, includes_persistent, outage_ms, is_final })
+            GAP | GAP_SO_FAR => {
+                let (number, includes_persistent, outage_ms) = get(body)?;
+                Ok(Self::Gap { number, includes_persistent, outage_ms, is_final: kind == GAP })
             }
             CONNECTS_REQUEST => Ok(Self::ConnectsRequest { number: get(body)? }),
             CONNECTED => decode_connect(get(body)?).map(Self::Connected),

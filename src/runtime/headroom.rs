@@ -12,11 +12,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::{LazyLock, Weak};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::net::clock::since_boot;
 use crate::{memory, warn};
 
 /// Messages up to this size need no check. The limits of the queues bound their memory.
@@ -32,6 +31,8 @@ const MEMORY_PER_ARRIVING_BYTE: usize = 5;
 /// The time for which an [`Arrival`] waits for the room for its whole claim, beside the margin and the records of
 /// bridges.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// The time after which it counts as stalled.
+const STALL_TIME: Duration = Duration::from_millis(500);
 /// The time after which it makes do with the room for its frame and one copy.
 const LAST_PATIENCE: Duration = Duration::from_secs(30);
 /// The claim of both kinds of messages. Most need less, but one that is retained, replicated and bridged does not, and the
@@ -57,6 +58,13 @@ static SHARED: LazyLock<Headroom> = LazyLock::new(|| {
     )
 });
 
+/// The time since the first check.
+fn uptime() -> Duration {
+    #[expect(clippy::disallowed_methods, reason = "the memory of the process is real, also in a simulation")]
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    START.elapsed()
+}
+
 /// Measures a size in bytes; `None` if it is unknown.
 type Probe = Box<dyn Fn() -> Option<usize> + Send + Sync>;
 
@@ -75,6 +83,8 @@ struct State {
     /// For each kind of [`Work`], the number of holds by size.
     holds: [BTreeMap<usize, usize>; 3],
     shortage: Option<Shortage>,
+    /// Whether an [`Arrival`] has waited for longer than [`STALL_TIME`], since the last look.
+    has_stalled: bool,
 }
 
 struct Measurement {
@@ -117,6 +127,7 @@ impl Headroom {
             claimed_bytes: 0,
             holds: Default::default(),
             shortage: None,
+            has_stalled: false,
         };
         Self { state: Mutex::new(state), deferred: Mutex::default() }
     }
@@ -124,19 +135,25 @@ impl Headroom {
     /// Whether this many bytes are free. Where the memory cannot be measured, they are.
     #[must_use]
     pub fn has(&self, bytes: usize) -> bool {
-        self.state.lock().has(since_boot(), bytes)
+        self.state.lock().has(uptime(), bytes)
     }
 
     /// Like [`Self::has`], for the work of a [`Hold`], which may use the held memory.
     #[must_use]
     pub fn has_for_held_work(&self, bytes: usize) -> bool {
-        self.state.lock().has_beside(since_boot(), &[], bytes)
+        self.state.lock().has_beside(uptime(), &[], bytes)
+    }
+
+    /// Whether a link or a bridge has stalled for lack of memory since the last call.
+    #[must_use]
+    pub fn take_stall(&self) -> bool {
+        std::mem::take(&mut self.state.lock().has_stalled)
     }
 
     /// Makes a claim for the most that a message may take, if the bytes that it needs are free.
     #[must_use]
     pub fn claim(&self, needed: usize, most: usize) -> bool {
-        self.state.lock().claim(since_boot(), needed, most)
+        self.state.lock().claim(uptime(), needed, most)
     }
 
     fn claim_for_read(&self, message_bytes: usize) -> bool {
@@ -239,7 +256,7 @@ impl Arrival {
             self.waits_since = None;
             return true;
         }
-        self.claim_from(Headroom::shared(), since_boot(), message_bytes)
+        self.claim_from(Headroom::shared(), uptime(), message_bytes)
     }
 
     /// Whether the last claim has failed.
@@ -264,6 +281,7 @@ impl Arrival {
         if is_free {
             state.add_claim(now, times(CLAIM_PER_ACCEPTED_BYTE));
         }
+        state.has_stalled |= !is_free && since + STALL_TIME <= now;
         self.waits_since = (!is_free).then_some(since);
         is_free
     }

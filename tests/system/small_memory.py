@@ -189,6 +189,21 @@ def check_bridged_images(program: str) -> None:
         expect("killed nodes", [node.name for node in cluster.nodes if not node.is_running()], [])
 
 
+def check_stalled_readers_beside_a_link(program: str) -> None:
+    with ExitStack() as stack:
+        near, far, _ = start_cluster(stack, program, COPIER.replace("NAME", "copies")).nodes
+        with closing(patient_client(far)) as publisher, closing(patient_client(near)) as bystander:
+            bystander.subscribe("last", 1)
+            for number in range(40):
+                reader = patient_client(near)
+                stack.callback(reader.stream.close)
+                reader.subscribe(f"stalled/{number}", 1)
+                publisher.publish(Message(f"stalled/{number}", IMAGE[:8_000_000], 1))
+            publisher.publish(Message("last", b"small", 1))
+            expect("the message behind the large ones", bystander.receive(1)[0].payload, b"small")
+        expect("some readers are closed", near.metric(REFUSALS) > 0, True)
+
+
 def check_expensive_template(program: str) -> None:
     with ExitStack() as stack:
         cluster = start_cluster(stack, program, BRIDGE)
@@ -215,6 +230,7 @@ def main() -> int:
         check_too_many_copies,
         check_workers_whose_target_is_down,
         check_bridged_images,
+        check_stalled_readers_beside_a_link,
     ]
     for check in checks + [check_expensive_template] * ROUNDS:
         check(arguments.program)

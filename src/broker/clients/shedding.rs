@@ -1,14 +1,26 @@
-//! Sends persistent clients to other nodes while this node's disk hangs. They would get no acknowledgement here.
+//! Closes connections for the sake of a node that is in trouble.
+//!
+//! While its disk hangs, it sends the persistent clients to other nodes, because they would get no acknowledgement here.
+//! While a link or a bridge stalls for lack of memory, it closes the slow readers that hold that memory.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::codec::ReasonCode;
+use flockmq_runtime::headroom::{Headroom, SMALL_BYTES_MAX};
 use parking_lot::Mutex;
 
+use super::state::Output;
 use super::{Client, Clients};
 use crate::context::Context;
 
-/// Closes connections at `cluster.drain_rate`, in one batch each second.
+/// Slow readers are at fault for a lack of memory if they hold this multiple of `sessions.max_outbox_memory`. They can
+/// exceed that limit, because each may have one message of any size.
+const OUTBOX_EXCESS: usize = 4;
+/// One batch closes the readers that hold this fraction of those bytes.
+const FREED_DIVISOR: usize = 3;
+
+/// Closes at most one batch of connections each second.
 pub(crate) struct Shedding {
     context: Context,
     clients: Arc<Clients>,
@@ -21,9 +33,10 @@ impl Shedding {
     }
 
     pub(crate) fn on_tick(&self, now: Instant) {
-        let Some(cluster) = self.context.cluster.as_ref().filter(|_| self.context.sheds_sessions()) else {
+        let is_stalled = Headroom::shared().take_stall();
+        if !is_stalled && !self.context.sheds_sessions() {
             return;
-        };
+        }
         {
             let mut next_at = self.next_at.lock();
             if next_at.is_some_and(|at| now < at) {
@@ -31,6 +44,41 @@ impl Shedding {
             }
             *next_at = Some(now + Duration::from_secs(1));
         }
+        if is_stalled {
+            self.close_slow_readers();
+        }
+        self.send_away_persistent_clients();
+    }
+
+    fn close_slow_readers(&self) {
+        let mut readers = Vec::new();
+        for client in self.clients.select(|_, client| !client.is_worker()) {
+            let state = client.state.lock();
+            let bytes = state.outbox.len();
+            if state.output == Output::Blocked && !state.closing && SMALL_BYTES_MAX < bytes {
+                readers.push((bytes, state.generation, Arc::clone(&client)));
+            }
+        }
+        let total: usize = readers.iter().map(|(bytes, ..)| bytes).sum();
+        if total / OUTBOX_EXCESS < self.clients.settings().outbox_memory_max {
+            return;
+        }
+        readers.sort_by_key(|(bytes, ..)| *bytes);
+        let mut freed = 0;
+        while freed < total / FREED_DIVISOR
+            && let Some((bytes, generation, client)) = readers.pop()
+        {
+            let detail = "it reads too slowly, and the node needs the memory of its messages";
+            self.clients.refuse_because(&client, generation, ReasonCode::QuotaExceeded, &detail);
+            freed += bytes;
+        }
+    }
+
+    /// Closes at most `cluster.drain_rate` connections.
+    fn send_away_persistent_clients(&self) {
+        let Some(cluster) = self.context.cluster.as_ref().filter(|_| self.context.sheds_sessions()) else {
+            return;
+        };
         let is_due = |client: &Client| {
             let state = client.state.lock();
             state.is_connected() && !state.closing && state.session.is_persistent()

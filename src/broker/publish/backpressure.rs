@@ -143,15 +143,19 @@ impl Backpressure {
         is_waiting
     }
 
-    /// The least memory that the copies of a new message need, as a multiple of its size.
+    /// The least and the most memory that the copies of a new message take, as multiples of its size.
     #[doc(hidden)]
     #[must_use]
-    pub fn memory_per_byte(&self) -> usize {
-        let is_only_delivered = self.context.store.is_none()
-            && self.context.cluster.is_none()
-            && !self.publish.admission.capacity.capture.is_on();
-        // The others are in the store's batch and memtable, in a bridge's queue, and on the way to peers.
-        if is_only_delivered { 1 } else { 5 }
+    pub fn memory_per_byte(&self) -> (usize, usize) {
+        if self.context.cluster.is_some() || self.publish.admission.capacity.capture.is_on() {
+            // The most is for a message that is retained, replicated and bridged.
+            (5, 10)
+        } else if self.context.store.is_some() {
+            // The store has a copy in its batch and in its memtable, and two while it writes a table.
+            (5, 5)
+        } else {
+            (1, 1)
+        }
     }
 
     /// Stops reading from the client until [`Backpressure::resume`]. Returns false if the connection is about

@@ -158,7 +158,8 @@ pub fn remedy(reason: &str) -> &'static str {
         }
         "outbox_full" => "the client reads too slowly for QoS 0",
         "packet_too_large" => {
-            "the packet exceeds the client's Maximum Packet Size; for a refused publisher, see mqtt.max_payload_size"
+            "the packet exceeds the client's Maximum Packet Size; for a refused publisher, see mqtt.max_payload_size \
+             and the node's free memory"
         }
         "unreadable" => "the data directory is damaged: `flockmq store check`",
         _ => "",

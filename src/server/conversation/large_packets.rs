@@ -8,18 +8,17 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_runtime::headroom::{Headroom, RETRY_PAUSE};
-use flockmq_runtime::metrics::ReasonLabel;
+use flockmq_runtime::metrics::{DropReason, ReasonLabel};
 use parking_lot::Mutex;
 
 use super::{Conversation, End};
 
-/// The free memory with which a packet need not wait, as a multiple of its size. A message that is retained, replicated and
-/// bridged takes that much.
-const AMPLE_PER_BYTE: usize = 10;
-/// The claim of a packet. It is a little more, so that a small node takes nothing else meanwhile.
-const CLAIM_PER_BYTE: usize = 12;
-/// With less than ample memory, only the packet that has waited longest is read. It is handled after this pause, in which
-/// the node's other large messages get done.
+/// The free memory with which any number of packets are read at once, as a multiple of a packet's size. Unfinished packets
+/// must leave room for the finished ones, for those of peers and for the store. With less, only the packet that has waited
+/// longest is read.
+const AMPLE_PER_BYTE: usize = 16;
+/// The time for which a finished packet waits for the most memory that it may take. The node's other large messages get done
+/// meanwhile.
 const SETTLING_TIME: Duration = Duration::from_secs(3);
 /// The time for which a packet goes first. An upload on a slow line must then let the others pass.
 const TURN_TIME: Duration = Duration::from_secs(3);
@@ -89,21 +88,19 @@ impl Conversation {
 
     fn has_memory(&mut self, now: Instant, packet_len: usize, rest: usize) -> bool {
         let headroom = Headroom::shared();
-        let take = |factor| {
-            let needed = packet_len.saturating_mul(factor).saturating_add(rest);
-            match rest {
-                0 => headroom.claim(needed, packet_len.saturating_mul(CLAIM_PER_BYTE)),
-                _ => headroom.has(needed),
-            }
+        let times = |factor| packet_len.saturating_mul(factor);
+        let (least, most) = self.shared.broker.backpressure().memory_per_byte();
+        // The claim is a little more than the most, so that a small node takes nothing else meanwhile.
+        let take = |factor| match rest {
+            0 => headroom.claim(times(factor), times(most + 2)),
+            _ => headroom.has(times(factor).saturating_add(rest)),
         };
-        if take(AMPLE_PER_BYTE) {
+        if take(if rest == 0 { most } else { AMPLE_PER_BYTE }) {
             return true;
         }
         let &mut MemoryWait { since, paused_at, .. } = self.memory_wait(now);
         let has_settled = paused_at.is_some_and(|at| at + SETTLING_TIME <= now);
-        self.shared.longest_memory_wait.is_mine(now, since)
-            && (0 < rest || has_settled)
-            && take(self.shared.broker.backpressure().memory_per_byte())
+        self.shared.longest_memory_wait.is_mine(now, since) && (0 < rest || has_settled) && take(least)
     }
 
     fn memory_wait(&mut self, now: Instant) -> &mut MemoryWait {
@@ -122,6 +119,7 @@ impl Conversation {
             self.connection.on_heard(self.shared.ms(now));
             return Ok(());
         }
+        self.shared.metrics.dropped(DropReason::PacketTooLarge).inc();
         if let Some(attached) = self.attached() {
             let detail = format_args!("the node has no memory for a packet of {packet_len} bytes");
             let clients = self.shared.broker.clients();

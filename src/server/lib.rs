@@ -99,7 +99,7 @@ pub struct Shared {
     /// Total bytes of incomplete or unhandled CONNECTs.
     unfinished: Arc<AtomicUsize>,
     held: conversation::HoldBudget,
-    longest_memory_wait: conversation::LongestWait,
+    scarce_uploads: Arc<tokio::sync::Semaphore>,
     connect_queue: Arc<ConnectQueue>,
     newcomers: Arc<Newcomers>,
     parking: Arc<Parking>,
@@ -213,7 +213,7 @@ impl Shared {
             bulk_turn: tokio::sync::Semaphore::new(1),
             publish_turns: conversation::publish_turns(workers),
             event_budget: EventBudget::new(workers),
-            longest_memory_wait: conversation::LongestWait::default(),
+            scarce_uploads: conversation::scarce_uploads(),
             grants: GrantKeepers::new(&broker, tasks, &password_checks),
             broker,
             tracer: Tracer::new(metrics.black_box.clone()),

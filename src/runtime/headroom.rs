@@ -16,7 +16,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::{memory, warn};
+use crate::memory;
+use crate::warn;
 
 /// Messages up to this size need no check. The limits of the queues bound their memory.
 pub const SMALL_BYTES_MAX: usize = 256 << 10;
@@ -58,8 +59,9 @@ static SHARED: LazyLock<Headroom> = LazyLock::new(|| {
     )
 });
 
-/// The time since the first check.
-fn uptime() -> Duration {
+/// The clock of all waits for memory: the time since its first reading.
+#[must_use]
+pub fn uptime() -> Duration {
     #[expect(clippy::disallowed_methods, reason = "the memory of the process is real, also in a simulation")]
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     START.elapsed()

@@ -610,7 +610,7 @@ impl Conversation {
                     if let Some(unfinished) = header.filter(|_| !self.has_backlog)
                         && SMALL_BYTES_MAX < unfinished.total_len
                     {
-                        self.must_wait_for_memory(now, unfinished.total_len, bytes.len() - used)?;
+                        large_packets::must_wait(self, now, unfinished.total_len, bytes.len() - used)?;
                     }
                     return Ok(used);
                 }
@@ -622,7 +622,7 @@ impl Conversation {
                 return Ok(used);
             }
             if SMALL_BYTES_MAX < header.total_len
-                && self.must_wait_for_memory(now, header.total_len, header.total_len)?
+                && large_packets::must_wait(self, now, header.total_len, header.total_len)?
             {
                 return Ok(used);
             }

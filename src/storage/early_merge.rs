@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use fjall::compaction::Leveled;
 use fjall::{AbstractTree as _, Database, Keyspace, SeqNo};
-use flockmq_runtime::headroom::{Headroom, Hold, Work};
-use flockmq_runtime::net::clock::since_boot;
-use flockmq_runtime::{memory, warn};
+use flockmq_runtime::headroom::{Headroom, Hold, Work, uptime};
+use flockmq_runtime::memory;
+use flockmq_runtime::warn;
 
 use super::engine::EngineError;
 use super::keys::Keys;
@@ -85,7 +85,7 @@ impl EarlyMerges {
             && let Some(value_bytes) = self.due_bytes.take()
         {
             keys.begin_flush()?;
-            self.current = Some(Merge { value_bytes, due_since: since_boot(), thread: None, memory: None });
+            self.current = Some(Merge { value_bytes, due_since: uptime(), thread: None, memory: None });
         }
         let Some(merge) = self.current.as_mut().filter(|merge| merge.thread.is_none()) else { return Ok(()) };
         // The merge would keep the flushed memtables allocated.
@@ -96,7 +96,7 @@ impl EarlyMerges {
         let headroom = Headroom::shared();
         let is_ready = memtables == 0
             && database.active_compactions() == 0
-            && (headroom.has_for_held_work(bytes) || merge.due_since + PATIENCE <= since_boot());
+            && (headroom.has_for_held_work(bytes) || merge.due_since + PATIENCE <= uptime());
         let is_urgent = URGENT_RUNS <= runs;
         merge.memory =
             Some(headroom.hold(if is_ready || is_urgent { Work::Merge } else { Work::DueMerge }, bytes));

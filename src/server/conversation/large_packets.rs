@@ -41,80 +41,79 @@ pub(crate) fn scarce_uploads() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(SCARCE_UPLOADS_MAX))
 }
 
-impl Conversation {
-    /// Whether a large packet must wait, of which `arrived` bytes have been read. The client is then paused.
-    #[cold]
-    pub(super) fn must_wait_for_memory(
-        &mut self,
-        now: Instant,
-        packet_len: usize,
-        arrived: usize,
-    ) -> Result<bool, End> {
-        let may_go_on = match packet_len.saturating_sub(arrived) {
-            _ if self.takes_all => true,
-            0 => self.claim_memory(now, packet_len),
-            rest => self.may_read_more(packet_len, rest),
-        };
-        if !may_go_on {
-            return self.pause_for_memory(now, packet_len).map(|()| true);
-        }
-        if let Some(paused_at) = self.memory_wait.as_mut().and_then(|wait| wait.paused_at.take()) {
-            self.shared
-                .metrics
-                .throttled_seconds
-                .inc_by(now.saturating_duration_since(paused_at).as_secs_f64());
-        }
-        if packet_len <= arrived {
-            self.memory_wait = None;
-        }
-        Ok(false)
+/// Whether a large packet must wait, of which `arrived` bytes have been read. The client is then paused.
+#[cold]
+pub(super) fn must_wait(
+    conversation: &mut Conversation,
+    now: Instant,
+    packet_len: usize,
+    arrived: usize,
+) -> Result<bool, End> {
+    let may_go_on = match packet_len.saturating_sub(arrived) {
+        _ if conversation.takes_all => true,
+        0 => claim_memory(conversation, now, packet_len),
+        rest => may_read_more(conversation, packet_len, rest),
+    };
+    if !may_go_on {
+        return pause(conversation, now, packet_len).map(|()| true);
     }
+    if let Some(paused_at) = conversation.memory_wait.as_mut().and_then(|wait| wait.paused_at.take()) {
+        conversation
+            .shared
+            .metrics
+            .throttled_seconds
+            .inc_by(now.saturating_duration_since(paused_at).as_secs_f64());
+    }
+    if packet_len <= arrived {
+        conversation.memory_wait = None;
+    }
+    Ok(false)
+}
 
-    fn may_read_more(&mut self, packet_len: usize, rest: usize) -> bool {
-        let fits = |factor| Headroom::shared().has(packet_len.saturating_mul(factor).saturating_add(rest));
-        if fits(AMPLE_PER_BYTE) {
-            return true;
-        }
-        let (least, _) = self.shared.broker.backpressure().memory_per_byte();
-        if !fits(least) {
-            return false;
-        }
-        let wait = self.memory_wait.get_or_insert_default();
-        if wait.permit.is_none() {
-            wait.permit = Arc::clone(&self.shared.scarce_uploads).try_acquire_owned().ok();
-        }
-        wait.permit.is_some()
+fn may_read_more(conversation: &mut Conversation, packet_len: usize, rest: usize) -> bool {
+    let fits = |factor| Headroom::shared().has(packet_len.saturating_mul(factor).saturating_add(rest));
+    if fits(AMPLE_PER_BYTE) {
+        return true;
     }
+    let (least, _) = conversation.shared.broker.backpressure().memory_per_byte();
+    if !fits(least) {
+        return false;
+    }
+    let wait = conversation.memory_wait.get_or_insert_default();
+    if wait.permit.is_none() {
+        wait.permit = Arc::clone(&conversation.shared.scarce_uploads).try_acquire_owned().ok();
+    }
+    wait.permit.is_some()
+}
 
-    /// Claims the memory for the copies of a finished packet.
-    fn claim_memory(&self, now: Instant, packet_len: usize) -> bool {
-        let (least, most) = self.shared.broker.backpressure().memory_per_byte();
-        let paused_at = self.memory_wait.as_ref().and_then(|wait| wait.paused_at);
-        let needed = if paused_at.is_some_and(|at| at + SETTLING_TIME <= now) { least } else { most };
-        // The claim is a little more than the most, so that a small node takes nothing else meanwhile.
-        Headroom::shared().claim(packet_len.saturating_mul(needed), packet_len.saturating_mul(most + 2))
-    }
+/// Claims the memory for the copies of a finished packet.
+fn claim_memory(conversation: &Conversation, now: Instant, packet_len: usize) -> bool {
+    let (least, most) = conversation.shared.broker.backpressure().memory_per_byte();
+    let paused_at = conversation.memory_wait.as_ref().and_then(|wait| wait.paused_at);
+    let needed = if paused_at.is_some_and(|at| at + SETTLING_TIME <= now) { least } else { most };
+    // The claim is a little more than the most, so that a small node takes nothing else meanwhile.
+    Headroom::shared().claim(packet_len.saturating_mul(needed), packet_len.saturating_mul(most + 2))
+}
 
-    fn pause_for_memory(&mut self, now: Instant, packet_len: usize) -> Result<(), End> {
-        let wait = self.memory_wait.get_or_insert_default();
-        if wait.paused_at.is_none() {
-            self.shared.metrics.throttled.get_or_create(&ReasonLabel { reason: "memory" }).inc();
-        }
-        if now < *wait.paused_at.get_or_insert(now) + PAUSE_MAX {
-            wait.retry_at = Some(now + RETRY_PAUSE);
-            // The client is not read, so the pause does not count as idle.
-            self.connection.on_heard(self.shared.ms(now));
-            return Ok(());
-        }
-        self.shared.metrics.dropped(DropReason::PacketTooLarge).inc();
-        if let Some(attached) = self.attached() {
-            let detail = format_args!("the node has no memory for a packet of {packet_len} bytes");
-            let clients = self.shared.broker.clients();
-            clients.refuse_because(&attached.client, attached.generation, ReasonCode::QuotaExceeded, &detail);
-        }
-        // The other waiting packets need this memory before the connection has ended.
-        self.tail = Vec::new();
-        self.memory_wait = None;
-        Err(End::Ours)
+fn pause(conversation: &mut Conversation, now: Instant, packet_len: usize) -> Result<(), End> {
+    let wait = conversation.memory_wait.get_or_insert_default();
+    if wait.paused_at.is_none() {
+        conversation.shared.metrics.throttled.get_or_create(&ReasonLabel { reason: "memory" }).inc();
     }
+    if now < *wait.paused_at.get_or_insert(now) + PAUSE_MAX {
+        wait.retry_at = Some(now + RETRY_PAUSE);
+        // The client is not read, so the pause does not count as idle.
+        conversation.connection.on_heard(conversation.shared.ms(now));
+        return Ok(());
+    }
+    conversation.shared.metrics.dropped(DropReason::PacketTooLarge).inc();
+    if let Some(attached) = conversation.attached() {
+        let detail = format_args!("the node has no memory for a packet of {packet_len} bytes");
+        let clients = conversation.shared.broker.clients();
+        clients.refuse_because(&attached.client, attached.generation, ReasonCode::QuotaExceeded, &detail);
+    }
+    // The other waiting packets need this memory before the connection has ended.
+    conversation.tail = Vec::new();
+    conversation.memory_wait = None;
+    Err(End::Ours)
 }

@@ -27,15 +27,15 @@ pub const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// The room that a message needs on its way from the disk, as a multiple of its size. A client's new message needs more, so
 /// that a node finishes its work before it takes more.
 const MEMORY_PER_READ_BYTE: usize = 3;
-/// The same for an [`Arrival`], which may have to be stored.
+/// The room that an [`Arrival`] needs, as a multiple of its size. It may have to be stored.
 const MEMORY_PER_ARRIVING_BYTE: usize = 5;
 /// The time for which an [`Arrival`] waits for the room for its whole claim, beside the margin and the records of
 /// bridges.
-const PATIENCE: Duration = Duration::from_secs(3);
+const FULL_CLAIM_TIME: Duration = Duration::from_secs(3);
 /// The time after which it counts as stalled.
 const STALL_TIME: Duration = Duration::from_millis(500);
 /// The time after which it makes do with the room for its frame and one copy.
-const LAST_PATIENCE: Duration = Duration::from_secs(30);
+const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The claim of both kinds of messages. Most need less, but one that is retained, replicated and bridged does not, and the
 /// next one must not start meanwhile.
 const CLAIM_PER_ACCEPTED_BYTE: usize = 6;
@@ -46,7 +46,7 @@ const MARGIN_DIVISOR: usize = 16;
 const MARGIN_BYTES_MAX: usize = 64 << 20;
 /// The time for which a measurement of the used memory is valid.
 const USAGE_AGE_MAX: Duration = Duration::from_millis(1);
-/// The same for the limit, which takes several files to read, and changes only when a container is resized.
+/// The time for which a reading of the limit is valid. It takes several files, and changes only when a container is resized.
 const LIMIT_AGE_MAX: Duration = Duration::from_secs(5);
 /// A shortage is logged when it has lasted this long, and then at this interval.
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
@@ -272,10 +272,10 @@ impl Arrival {
         let mut state = headroom.state.lock();
         let times = |factor| message_bytes.saturating_mul(factor);
         let is_free = match now.saturating_sub(since) {
-            waited if waited < PATIENCE => {
+            waited if waited < FULL_CLAIM_TIME => {
                 state.has_beside(now, &[Work::Merge, Work::Record], times(CLAIM_PER_ACCEPTED_BYTE))
             }
-            waited if waited < LAST_PATIENCE => {
+            waited if waited < ARRIVAL_WAIT_MAX => {
                 state.has_with_margin(now, &[Work::Merge], times(MEMORY_PER_ARRIVING_BYTE))
             }
             _ => state.has_with_margin(now, &[], times(2)),
@@ -390,7 +390,7 @@ mod tests {
 
     #[test]
     fn an_arrival_asks_for_less_as_time_goes_on() {
-        for (used_mib, expected) in [(40, Duration::ZERO), (170, PATIENCE), (220, LAST_PATIENCE)] {
+        for (used_mib, expected) in [(40, Duration::ZERO), (170, FULL_CLAIM_TIME), (220, ARRIVAL_WAIT_MAX)] {
             let (headroom, _) = process(used_mib);
             let _hold = headroom.hold(Work::Record, 100 * MIB);
             let _ignored = headroom.hold(Work::DueMerge, 100 * MIB);
@@ -406,8 +406,8 @@ mod tests {
         let (headroom, _) = process(140);
         let is_left = |mib: usize| headroom.has(mib * MIB) && !headroom.has(mib * MIB + 1);
         let _merge = headroom.hold(Work::Merge, 10 * MIB);
-        let [_small, large, twin] = [20, 30, 30].map(|mib| headroom.hold(Work::Record, mib * MIB));
-        drop(twin);
+        let [_small, large, equal] = [20, 30, 30].map(|mib| headroom.hold(Work::Record, mib * MIB));
+        drop(equal);
         assert!(is_left(60));
         drop(large);
         assert!(is_left(70));

@@ -24,7 +24,7 @@ const VALUES_HELD: [usize; 5] = [0, 6, 7, 9, 10];
 /// The number of new runs from which even the messages of peers wait, so that fjall does not get its four.
 const URGENT_RUNS: usize = 2;
 /// The longest wait for memory. Large messages wait for the merge, so it must not wait for them for ever.
-const PATIENCE: Duration = Duration::from_secs(8);
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(8);
 /// The most merges for one new run. fjall may choose a deeper level first.
 const MERGES_MAX: usize = 8;
 
@@ -96,7 +96,7 @@ impl EarlyMerges {
         let headroom = Headroom::shared();
         let is_ready = memtables == 0
             && database.active_compactions() == 0
-            && (headroom.has_for_held_work(bytes) || merge.due_since + PATIENCE <= uptime());
+            && (headroom.has_for_held_work(bytes) || merge.due_since + MEMORY_WAIT_MAX <= uptime());
         let is_urgent = URGENT_RUNS <= runs;
         merge.memory =
             Some(headroom.hold(if is_ready || is_urgent { Work::Merge } else { Work::DueMerge }, bytes));

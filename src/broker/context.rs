@@ -15,6 +15,7 @@ use flockmq_storage::{self as storage, Store, Ticket, Turn};
 use tokio::sync::Notify;
 
 use super::long_queues::LongQueues;
+use super::unacknowledged::Unacknowledged;
 use crate::backup_watch::BackupWatch;
 use crate::counters::BrokerMetrics;
 use crate::event_queue::EventQueue;
@@ -43,6 +44,7 @@ pub(super) struct Context {
 pub(crate) struct Recorders {
     pub(crate) events: Arc<EventQueue>,
     pub(crate) long_queues: Arc<LongQueues>,
+    pub(crate) unacknowledged: Unacknowledged,
 }
 
 impl Context {

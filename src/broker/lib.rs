@@ -41,6 +41,7 @@ mod takeover;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod unacknowledged;
 mod wills;
 mod wiring;
 mod workers;

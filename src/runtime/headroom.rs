@@ -7,6 +7,8 @@
 //! The copies of a message for the store and for peers are made by other threads, a little later. A *claim* keeps their
 //! room until the measurement shows them.
 
+mod copies;
+
 use std::any::Any;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -16,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+pub use self::copies::Copies;
 use crate::memory;
 use crate::warn;
 
@@ -24,11 +27,6 @@ pub const SMALL_BYTES_MAX: usize = 256 << 10;
 /// The pause between two checks of a message that waits.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// The room that a message needs on its way from the disk, as a multiple of its size. A client's new message needs more, so
-/// that a node finishes its work before it takes more.
-const MEMORY_PER_READ_BYTE: usize = 3;
-/// The room that an [`Arrival`] needs, as a multiple of its size. It may have to be stored.
-const MEMORY_PER_ARRIVING_BYTE: usize = 5;
 /// The time for which an [`Arrival`] waits for the room for its whole claim, beside the margin and the records of
 /// bridges.
 const FULL_CLAIM_TIME: Duration = Duration::from_secs(3);
@@ -36,9 +34,6 @@ const FULL_CLAIM_TIME: Duration = Duration::from_secs(3);
 const STALL_TIME: Duration = Duration::from_millis(500);
 /// The time after which it makes do with the room for its frame and one copy.
 const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(30);
-/// The claim of both kinds of messages. Most need less, but one that is retained, replicated and bridged does not, and the
-/// next one must not start meanwhile.
-const CLAIM_PER_ACCEPTED_BYTE: usize = 6;
 /// A claim lasts for as long as its bytes take to be copied and stored at this rate: about a second for the largest message.
 const CLAIMED_BYTES_PER_MS: usize = 128 << 10;
 /// This fraction of the memory stays free for small messages and for the kernel.
@@ -160,7 +155,7 @@ impl Headroom {
 
     fn claim_for_read(&self, message_bytes: usize) -> bool {
         let times = |factor| message_bytes.saturating_mul(factor);
-        self.claim(times(MEMORY_PER_READ_BYTE), times(CLAIM_PER_ACCEPTED_BYTE))
+        self.claim(times(Copies::READ.most), times(Copies::READ.claimed))
     }
 
     /// Counts this many bytes as used until the result is dropped, whether or not they are free. Of the holds for one kind
@@ -273,15 +268,15 @@ impl Arrival {
         let times = |factor| message_bytes.saturating_mul(factor);
         let is_free = match now.saturating_sub(since) {
             waited if waited < FULL_CLAIM_TIME => {
-                state.has_beside(now, &[Work::Merge, Work::Record], times(CLAIM_PER_ACCEPTED_BYTE))
+                state.has_beside(now, &[Work::Merge, Work::Record], times(Copies::ARRIVING.most))
             }
             waited if waited < ARRIVAL_WAIT_MAX => {
-                state.has_with_margin(now, &[Work::Merge], times(MEMORY_PER_ARRIVING_BYTE))
+                state.has_using_margin(now, &[Work::Merge], times(Copies::ARRIVING.least))
             }
-            _ => state.has_with_margin(now, &[], times(2)),
+            _ => state.has_using_margin(now, &[], times(Copies::BARE)),
         };
         if is_free {
-            state.add_claim(now, times(CLAIM_PER_ACCEPTED_BYTE));
+            state.add_claim(now, times(Copies::ARRIVING.claimed));
         }
         state.has_stalled |= !is_free && since + STALL_TIME <= now;
         self.waits_since = (!is_free).then_some(since);
@@ -296,11 +291,11 @@ impl State {
 
     fn has_beside(&mut self, now: Duration, work: &[Work], bytes: usize) -> bool {
         let margin = self.limit.get(now).map_or(0, |limit| (limit / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX));
-        self.has_with_margin(now, work, bytes.saturating_add(margin))
+        self.has_using_margin(now, work, bytes.saturating_add(margin))
     }
 
     /// Whether this many bytes are free beside the holds of this work, if the margin may be used too.
-    fn has_with_margin(&mut self, now: Duration, work: &[Work], bytes: usize) -> bool {
+    fn has_using_margin(&mut self, now: Duration, work: &[Work], bytes: usize) -> bool {
         let held: usize = work.iter().filter_map(|work| self.holds[*work as usize].keys().next_back()).sum();
         let is_free = bytes <= self.unclaimed(now).saturating_sub(held);
         if !is_free {

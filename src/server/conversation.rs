@@ -14,8 +14,9 @@ mod turn;
 use std::cell::OnceCell;
 use std::cell::RefCell;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use flockmq_broker::external::Login;
 use flockmq_broker::{Attached, Burst, Candidate, Claim, Duty, PasswordCheck, Wire as _};
@@ -126,6 +127,8 @@ pub(super) struct Conversation {
     /// The client's rate limiter, once it has a session and if rates are limited.
     throttle: Option<Box<Throttle>>,
     memory_wait: Option<Box<MemoryWait>>,
+    /// The time for which the client is not read, because it has exceeded its rate limit or its packet waits for memory.
+    held: Option<Box<Range<Instant>>>,
     /// The number of reloads before the rates in `throttle`.
     reloads: u32,
     reads: ReadCount,
@@ -155,6 +158,7 @@ impl Conversation {
             has_more: false,
             throttle: None,
             memory_wait: None,
+            held: None,
             reads: ReadCount::default(),
             has_published: false,
         }
@@ -406,19 +410,24 @@ impl Conversation {
         }
     }
 
-    /// The end of the current pause, if the client has exceeded its rate limit or its packet waits for memory.
+    /// The end of the current pause, if there is one.
     fn held_until(&self) -> Option<Instant> {
-        let for_rate = self.throttle.as_ref().and_then(|throttle| throttle.held_until());
-        for_rate.or_else(|| self.memory_wait.as_ref()?.retry_at)
+        self.held.as_ref().map(|held| held.end)
     }
 
     /// Pauses the client's input until its rate limit allows more.
     fn hold(&mut self, now: Instant, limit: Limit) {
         if let Some(throttle) = &mut self.throttle {
-            throttle.hold(now, limit);
+            let pause = throttle.pause(now, limit);
             self.shared.metrics.throttled.get_or_create(&ReasonLabel { reason: limit.name() }).inc();
-            self.connection.on_heard(self.shared.ms(now));
+            self.hold_for(now, pause);
         }
+    }
+
+    /// Pauses the client's input. The client is not read meanwhile, so that time does not count as idle.
+    fn hold_for(&mut self, now: Instant, pause: Duration) {
+        self.held = Some(Box::new(now..now + pause));
+        self.connection.on_heard(self.shared.ms(now));
     }
 
     /// Resumes a throttled client.
@@ -428,13 +437,9 @@ impl Conversation {
     }
 
     fn end_hold(&mut self, now: Instant) {
-        if let Some(wait) = &mut self.memory_wait {
-            wait.retry_at = None;
-        }
-        let held = self.throttle.as_mut().filter(|throttle| throttle.held_until().is_some());
-        if let Some(throttle) = held {
-            self.shared.metrics.throttled_seconds.inc_by(throttle.release(now).as_secs_f64());
-            // The client was not read during the pause, so that time does not count as idle.
+        if let Some(held) = self.held.take() {
+            let pause = now.saturating_duration_since(held.start);
+            self.shared.metrics.throttled_seconds.inc_by(pause.as_secs_f64());
             self.connection.on_heard(self.shared.ms(now));
         }
     }

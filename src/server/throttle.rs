@@ -29,18 +29,11 @@ pub(super) enum Limit {
     Bytes,
 }
 
-/// The token buckets of one connection, and its current pause.
+/// The token buckets of one connection.
 #[derive(Debug)]
 pub(super) struct Throttle {
     messages: Option<Bucket>,
     bytes: Option<Bucket>,
-    held: Option<Held>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Held {
-    since: Instant,
-    until: Instant,
 }
 
 /// The rates of single clients and users.
@@ -98,7 +91,7 @@ impl Throttle {
         let bucket = |rate| NonZeroU64::new(rate).map(|rate| Bucket::new(now, rate));
         let (messages, bytes) = (bucket(messages.into()), bucket(bytes));
         let is_limited = messages.is_some() || bytes.is_some();
-        is_limited.then_some(Self { messages, bytes, held: None })
+        is_limited.then_some(Self { messages, bytes })
     }
 
     /// Number of bytes that may be read now.
@@ -121,24 +114,13 @@ impl Throttle {
         self.messages.as_mut().is_none_or(|bucket| bucket.take(now, 1))
     }
 
-    /// Pauses the client because it reached `limit`.
-    pub(super) fn hold(&mut self, now: Instant, limit: Limit) {
+    /// The pause for a client that has reached `limit`.
+    pub(super) fn pause(&mut self, now: Instant, limit: Limit) -> Duration {
         let bucket = match limit {
             Limit::Messages => &mut self.messages,
             Limit::Bytes => &mut self.bytes,
         };
-        let pause = bucket.as_mut().map_or(Duration::ZERO, |bucket| bucket.pause_for_a_part(now, PORTIONS));
-        self.held = Some(Held { since: now, until: now + pause });
-    }
-
-    /// The end of the current pause, if any.
-    pub(super) fn held_until(&self) -> Option<Instant> {
-        self.held.map(|held| held.until)
-    }
-
-    /// Ends the pause and returns its duration.
-    pub(super) fn release(&mut self, now: Instant) -> Duration {
-        self.held.take().map_or(Duration::ZERO, |held| now.saturating_duration_since(held.since))
+        bucket.as_mut().map_or(Duration::ZERO, |bucket| bucket.pause_for_a_part(now, PORTIONS))
     }
 }
 
@@ -177,12 +159,9 @@ mod tests {
         let check = |rate: u32, pause: u64| {
             let mut throttle = throttle(now, rate, 0);
             assert!((0..rate).all(|_| throttle.take_message(now)) && !throttle.take_message(now));
-            throttle.hold(now, Limit::Messages);
-            let until = now + Duration::from_millis(pause);
-            assert_eq!(throttle.held_until(), Some(until), "{rate} per second");
-            assert_eq!(throttle.release(until), Duration::from_millis(pause));
-            assert_eq!(throttle.held_until(), None);
-            assert!(throttle.take_message(until));
+            let pause = Duration::from_millis(pause);
+            assert_eq!(throttle.pause(now, Limit::Messages), pause, "{rate} per second");
+            assert!(throttle.take_message(now + pause));
         };
         check(1, 1_000);
         check(4, 250);

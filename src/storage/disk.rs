@@ -23,6 +23,7 @@ use super::engine::{Condition, Engine, EngineError};
 use super::garbage::Garbage;
 use super::journals::{Certain, all_certain, write_again};
 use super::keys::{Keys, TABLE_BYTES_MAX};
+use super::merge_thread::MergeThread;
 use super::record::number_of;
 use super::reserve::Reserve;
 use super::sweep::{Sweeper, discarded_by};
@@ -74,7 +75,8 @@ pub struct Disk {
 }
 
 pub(super) struct Opened {
-    /// Dropped first, because a sweep uses the database.
+    /// Dropped first, because a merge uses the database.
+    pub(super) merge_thread: MergeThread,
     pub(super) sweeper: Sweeper,
     pub(super) early_merges: EarlyMerges,
     pub(super) database: Database,
@@ -266,7 +268,7 @@ impl Engine for Disk {
     fn is_sweeping(&self) -> bool {
         self.opened
             .as_ref()
-            .is_some_and(|opened| opened.sweeper.is_running() || opened.early_merges.is_running())
+            .is_some_and(|opened| opened.merge_thread.is_busy() || opened.early_merges.is_pending())
     }
 
     fn tend(&mut self) -> Condition {
@@ -350,6 +352,7 @@ impl Opened {
             keys.flush(&database)?;
         }
         Ok(Self {
+            merge_thread: MergeThread::default(),
             sweeper: Sweeper::default(),
             early_merges: EarlyMerges::default(),
             database,

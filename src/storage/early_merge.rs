@@ -5,7 +5,6 @@
 //! writes more to the disk, and so is not done anywhere else.
 
 use std::sync::{Arc, LazyLock};
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use fjall::compaction::Leveled;
@@ -16,6 +15,7 @@ use flockmq_runtime::warn;
 
 use super::engine::EngineError;
 use super::keys::Keys;
+use super::merge_thread::MergeThread;
 
 /// A value is huge if it exceeds this fraction of the memory. A usual merge would then take more than a quarter.
 const MEMORY_DIVISOR: u64 = 40;
@@ -31,7 +31,7 @@ const MERGES_MAX: usize = 8;
 static USUAL_VALUE_BYTES_MAX: LazyLock<u64> =
     LazyLock::new(|| memory::limit().map_or(u64::MAX, |bytes| bytes / MEMORY_DIVISOR));
 
-/// The early merges of one open database. Dropping it waits for the one that runs.
+/// The early merges of one open database.
 pub(super) struct EarlyMerges {
     usual_value_bytes_max: u64,
     /// The size of the largest huge value that no merge has begun for.
@@ -42,8 +42,8 @@ pub(super) struct EarlyMerges {
 struct Merge {
     value_bytes: usize,
     due_since: Duration,
-    /// `None` while it waits for the flush of the memtable, or for memory.
-    thread: Option<JoinHandle<()>>,
+    /// False while it waits for the flush of the memtable, for another merge, or for memory.
+    has_started: bool,
     /// Makes further large messages wait.
     memory: Option<Hold>,
 }
@@ -65,29 +65,27 @@ impl EarlyMerges {
         }
     }
 
-    pub(super) fn is_running(&self) -> bool {
+    pub(super) fn is_pending(&self) -> bool {
         self.current.is_some()
     }
 
     /// Takes the next step. A merge starts only if `may_start`, and otherwise fjall does it in its own time.
     pub(super) fn tend(
         &mut self,
+        thread: &mut MergeThread,
         database: &Database,
         keys: &Keys,
         may_start: bool,
     ) -> Result<(), EngineError> {
-        let has_ended = |merge: &mut Merge| merge.thread.as_ref().map_or(!may_start, JoinHandle::is_finished);
-        if self.current.take_if(has_ended).is_some() {
-            keys.drop_old_versions(database)?;
-        }
+        self.current.take_if(|merge| if merge.has_started { !thread.is_busy() } else { !may_start });
         let Some(keyspace) = keys.sole_keyspace().filter(|_| may_start) else { return Ok(()) };
         if self.current.is_none()
             && let Some(value_bytes) = self.due_bytes.take()
         {
             keys.begin_flush()?;
-            self.current = Some(Merge { value_bytes, due_since: uptime(), thread: None, memory: None });
+            self.current = Some(Merge { value_bytes, due_since: uptime(), has_started: false, memory: None });
         }
-        let Some(merge) = self.current.as_mut().filter(|merge| merge.thread.is_none()) else { return Ok(()) };
+        let Some(merge) = self.current.as_mut().filter(|merge| !merge.has_started) else { return Ok(()) };
         // The merge would keep the flushed memtables allocated.
         keys.drop_old_versions(database)?;
         let (memtables, new_runs) = keys.pending();
@@ -95,6 +93,7 @@ impl EarlyMerges {
         let bytes = VALUES_HELD[runs] * merge.value_bytes;
         let headroom = Headroom::shared();
         let is_ready = memtables == 0
+            && !thread.is_busy()
             && database.active_compactions() == 0
             && (headroom.has_for_held_work(bytes) || merge.due_since + MEMORY_WAIT_MAX <= uptime());
         let is_urgent = URGENT_RUNS <= runs;
@@ -105,18 +104,10 @@ impl EarlyMerges {
             let oldest_read = database.visible_seqno();
             let table_bytes = keys.new_table_bytes();
             let keyspace = keyspace.clone();
-            let builder = thread::Builder::new().name("store-merge".to_owned());
-            merge.thread = Some(builder.spawn(move || merge_new_runs(&keyspace, table_bytes, oldest_read))?);
+            thread.start("store-merge", move || merge_new_runs(&keyspace, table_bytes, oldest_read))?;
+            merge.has_started = true;
         }
         Ok(())
-    }
-}
-
-impl Drop for EarlyMerges {
-    fn drop(&mut self) {
-        if let Some(thread) = self.current.as_mut().and_then(|merge| merge.thread.take()) {
-            _ = thread.join(); // The panic hook has reported a failure.
-        }
     }
 }
 
@@ -141,13 +132,14 @@ mod tests {
         let mut batch = Batch::default();
         batch.put(vec![b'b', key], value.to_vec());
         disk.commit(&batch, true).unwrap();
-        let Opened { early_merges, database, keys, .. } = disk.opened().unwrap();
+        let Opened { merge_thread, early_merges, database, keys, .. } = disk.opened().unwrap();
         loop {
-            early_merges.tend(database, keys, true).unwrap();
-            if !early_merges.is_running() {
+            merge_thread.finish(database, keys).unwrap();
+            early_merges.tend(merge_thread, database, keys, true).unwrap();
+            if !early_merges.is_pending() {
                 return keys.pending().1;
             }
-            thread::sleep(Duration::from_millis(5));
+            std::thread::sleep(Duration::from_millis(5));
         }
     }
 

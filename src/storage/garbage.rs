@@ -69,7 +69,7 @@ impl Disk {
     fn give_back(&mut self, room: Room) -> Result<bool, EngineError> {
         let (is_short, removed) = (self.garbage.is_short, self.garbage.bytes);
         let store = self.data_dir.join(STORE_DIRECTORY);
-        let Opened { sweeper, early_merges, database, keys, workers } = self.opened()?;
+        let Opened { merge_thread, sweeper, early_merges, database, keys, workers } = self.opened()?;
         match (keys.has_large_memtable(0 < *workers), *workers) {
             (true, 0) => keys.flush(database)?,
             (true, _) => keys.begin_flush()?,
@@ -77,10 +77,11 @@ impl Disk {
         }
         let is_compacting = keys.is_compacting();
         let has_room = room.missing(true) == 0 && !is_compacting;
-        early_merges.tend(database, keys, has_room && 0 < *workers)?;
+        merge_thread.finish(database, keys)?;
+        early_merges.tend(merge_thread, database, keys, has_room && 0 < *workers)?;
         if has_room {
-            if !early_merges.is_running() {
-                sweeper.tend(database, keys, room)?;
+            if !early_merges.is_pending() {
+                sweeper.tend(merge_thread, keys, room)?;
             }
             return Ok(false);
         }

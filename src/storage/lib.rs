@@ -23,6 +23,7 @@ mod identity;
 mod journals;
 mod keys;
 mod log;
+mod merge_thread;
 mod moment;
 mod record;
 mod recovery;

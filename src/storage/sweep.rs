@@ -3,15 +3,16 @@
 //! A long queue writes ascending keys and deletes the lowest ones much later. fjall moves its new tables down without a merge,
 //! so the deletions never meet their entries. A *sweep* merges all tables, on a thread of its own.
 
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::Duration;
 
-use fjall::{Database, Keyspace};
+use fjall::Keyspace;
 use flockmq_runtime::warn;
 
 use super::batch::Batch;
 use super::engine::EngineError;
 use super::keys::Keys;
+use super::merge_thread::MergeThread;
 use super::reserve::Room;
 
 /// The fewest discarded bytes that are worth a sweep.
@@ -22,12 +23,11 @@ const DISCARDED_PART_MIN: u64 = 3;
 const FLUSH_PAUSE: Duration = Duration::from_millis(10);
 const FLUSH_LOOKS_MAX: usize = 3_000;
 
-/// The sweeps of one open database. Dropping it waits for the one that runs.
+/// The sweeps of one open database.
 #[derive(Default)]
 pub(super) struct Sweeper {
     /// The bytes that were discarded since the last sweep began.
     discarded: u64,
-    running: Option<JoinHandle<()>>,
 }
 
 impl Sweeper {
@@ -35,16 +35,14 @@ impl Sweeper {
         self.discarded += bytes;
     }
 
-    pub(super) fn is_running(&self) -> bool {
-        self.running.is_some()
-    }
-
-    /// Deletes the tables that a finished sweep has replaced, and starts the next one when it is due and fits the disk.
-    pub(super) fn tend(&mut self, database: &Database, keys: &Keys, room: Room) -> Result<(), EngineError> {
-        if self.running.take_if(|thread| thread.is_finished()).is_some() {
-            keys.drop_old_versions(database)?;
-        }
-        let is_due = self.running.is_none()
+    /// Starts a sweep when it is due and fits the disk.
+    pub(super) fn tend(
+        &mut self,
+        thread: &mut MergeThread,
+        keys: &Keys,
+        room: Room,
+    ) -> Result<(), EngineError> {
+        let is_due = !thread.is_busy()
             && DISCARDED_MIN <= self.discarded
             && keys.table_bytes() / DISCARDED_PART_MIN <= self.discarded;
         if !is_due || room.free < keys.table_bytes() + 2 * room.reserve {
@@ -52,18 +50,9 @@ impl Sweeper {
         }
         let Some(keyspace) = keys.sole_keyspace().cloned() else { return Ok(()) };
         keys.begin_flush()?;
-        let started = thread::Builder::new().name("store-sweep".to_owned()).spawn(move || sweep(&keyspace));
-        self.running = Some(started?);
+        thread.start("store-sweep", move || sweep(&keyspace))?;
         self.discarded = 0;
         Ok(())
-    }
-}
-
-impl Drop for Sweeper {
-    fn drop(&mut self) {
-        if let Some(thread) = self.running.take() {
-            _ = thread.join(); // The panic hook has reported a failure.
-        }
     }
 }
 
@@ -129,12 +118,11 @@ mod tests {
         let counted = disk.opened().unwrap().sweeper.discarded;
 
         let mut bytes_after = |discarded: u64, free: u64| {
-            let Opened { sweeper, database, keys, .. } = disk.opened().unwrap();
+            let Opened { sweeper, keys, .. } = disk.opened().unwrap();
             sweeper.on_discarded(discarded);
-            sweeper.tend(database, keys, Room { free, file: 0, reserve: 0 }).unwrap();
-            if let Some(thread) = sweeper.running.take() {
-                thread.join().unwrap();
-            }
+            let mut thread = MergeThread::default();
+            sweeper.tend(&mut thread, keys, Room { free, file: 0, reserve: 0 }).unwrap();
+            drop(thread);
             keys.table_bytes()
         };
         assert!(1_000_000 < bytes_after(DISCARDED_MIN - counted - 1, 1 << 30), "no sweep is due");

@@ -5,10 +5,10 @@ Needs root, for the control groups, and an optimised binary, because a debug bui
 
 import os
 import shlex
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
+from typing import Any
 
 from tests.harness import mqtt, script
 from tests.harness.checks import expect, wait
@@ -83,6 +83,10 @@ def patient_client(node: Node, timeout_s: float = PATIENCE_S) -> Client:
     return client
 
 
+def count_shortages(node: Node) -> int:
+    return node.config.with_suffix(".log").read_text().count("large messages are waiting for memory")
+
+
 def retain_image(node: Node, number: int) -> None:
     with closing(patient_client(node)) as client:
         client.publish(Message(f"images/{number}", IMAGE, 1, True))
@@ -115,8 +119,9 @@ def check_uploads_and_slow_readers(program: str) -> None:
         for number, reader in enumerate(readers):
             stack.callback(reader.stream.close)
             reader.subscribe(f"images/{number}", 0)
-        # Nobody reads for a while, so each image that the node has loaded stays in its memory.
-        time.sleep(3)
+        # Nobody reads yet, so each image that the node has loaded stays in its memory.
+        earlier = count_shortages(node)
+        wait(lambda: count_shortages(node) > earlier, PATIENCE_S, goal="the other images have waited for long")
         with closing(connect(node.mqtt)) as bystander:
             bystander.publish(Message("small", b"x", 1))
         with ThreadPoolExecutor(CLIENT_COUNT) as pool:
@@ -170,9 +175,13 @@ def check_workers_whose_target_is_down(program: str) -> None:
         node.kill()
         node.start()
         node.wait_ready()
-        time.sleep(5)
-        workers = node.api("bridges")["bridges"][0]["workers"]
-        expect("messages", sum(worker["queued"] for worker in workers), accepted)
+
+        def busy_workers() -> list[dict[str, Any]]:
+            return [worker for worker in node.api("bridges")["bridges"][0]["workers"] if worker["queued"]]
+
+        wait(busy_workers, goal="the workers have their queues")
+        wait(lambda: all(worker.get("last_error") for worker in busy_workers()), PATIENCE_S, goal="each one has tried")
+        expect("messages", sum(worker["queued"] for worker in busy_workers()), accepted)
 
 
 def check_bridged_images(program: str) -> None:
@@ -204,6 +213,26 @@ def check_stalled_readers_beside_a_link(program: str) -> None:
         expect("some readers are closed", near.metric(REFUSALS) > 0, True)
 
 
+def check_interrupted_downloads(program: str) -> None:
+    """Each device goes offline while its image is in flight. Together the images exceed the memory."""
+    count = 40
+    with ExitStack() as stack:
+        near, far, third = start_cluster(stack, program, COPIER.replace("NAME", "copies")).nodes
+        with closing(patient_client(far)) as publisher:
+            for number in range(count):
+                qos = 1 + number % 2
+                device = connect(near.mqtt, f"device{number}", clean=False)
+                with closing(device.stream):
+                    device.subscribe(f"download/{number}", qos)
+                    publisher.publish(Message(f"download/{number}", IMAGE[:8_000_000], qos))
+                    expect("the download has begun", len(device.stream.recv(1)), 1)
+        near.kill()
+        for number in range(count):
+            with closing(Client(dial(third.mqtt, timeout_s=PATIENCE_S))) as device:
+                expect("CONNACK", device.connect(f"device{number}", clean=False), 0)
+                expect("the image is whole", device.receive(1)[0].payload == IMAGE[:8_000_000], True)
+
+
 def check_expensive_template(program: str) -> None:
     with ExitStack() as stack:
         cluster = start_cluster(stack, program, BRIDGE)
@@ -231,6 +260,7 @@ def main() -> int:
         check_workers_whose_target_is_down,
         check_bridged_images,
         check_stalled_readers_beside_a_link,
+        check_interrupted_downloads,
     ]
     for check in checks + [check_expensive_template] * ROUNDS:
         check(arguments.program)

@@ -558,7 +558,8 @@ impl Client {
                         state.output = Output::Broken;
                         // Stay open if the connection task can still process the packets that have arrived.
                         state.closing |= !wire.takes_last_packets();
-                        state.discard_output();
+                        let (session, outbox) = state.session_and_outbox();
+                        session.discard_output_after(&packets, written, outbox);
                         state.on_loss();
                     }
                     true

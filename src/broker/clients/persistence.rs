@@ -75,6 +75,8 @@ pub(super) struct Holdings {
     reading: Option<ReadSlot>,
     /// Size of one read, in queue bytes.
     read_ahead: usize,
+    /// Whether the session has been reported to [`Unacknowledged`](crate::unacknowledged::Unacknowledged) since its last connection.
+    is_reported: bool,
     /// Spilled messages up to this queue position were queued under different rights.
     pub(super) withheld_through: u64,
 }
@@ -191,6 +193,7 @@ impl ClientState {
             holdings.awaited = Ticket::default();
             holdings.awaits_peers = Arc::default();
             holdings.reading = None;
+            holdings.is_reported = false;
         }
     }
 
@@ -237,6 +240,20 @@ impl ClientState {
         let Some(kept) = &mut self.kept else { return };
         kept.holdings.withheld_through = self.session.spilled_through();
         kept.holdings.session.inspect(|number| kept.store.append(Entry::Awaited(*number, Vec::new())));
+    }
+
+    /// Puts the large unacknowledged messages of an offline client back into its queue. Returns whether there were any.
+    pub(super) fn requeue_large(&mut self) -> bool {
+        let is_idle = !self.ended && self.rare.moving.is_none() && !self.is_reserved;
+        let Some(kept) = self.kept.as_mut().filter(|kept| is_idle && !kept.is_pinned) else { return false };
+        if self.session.requeue_large() == 0 {
+            return false;
+        }
+        if kept.holdings.withheld_through != 0 {
+            // The messages that have not been checked against the client's rights have new positions.
+            kept.holdings.withheld_through = self.session.spilled_through();
+        }
+        true
     }
 
     /// Returns the snapshot of a session that ends by a merge on this node. A spilled queue becomes a staged one.
@@ -491,6 +508,11 @@ impl Client {
         let Some(number) = kept.holdings.session.filter(|_| kept.store.has_disk() && !kept.is_pinned) else {
             return;
         };
+        if wire.is_none() && session.has_large_in_flight() && !kept.holdings.is_reported && !self.is_worker()
+        {
+            kept.holdings.is_reported = true;
+            queue_metrics.unacknowledged().report(self.id());
+        }
         if session.queued_here() == 0 && !session.has_spilled() {
             return;
         }

@@ -11,6 +11,7 @@ use flockmq_runtime::net::clock;
 use crate::context::Recorders;
 use crate::event_queue::EventQueue;
 use crate::long_queues::LongQueues;
+use crate::unacknowledged::Unacknowledged;
 
 /// One client's share of the gauges, subtracted on drop.
 pub(crate) struct QueueMetrics {
@@ -210,6 +211,10 @@ impl QueueMetrics {
             Fullness::High => QueueRoom::Little,
             Fullness::Full => QueueRoom::Nothing,
         }
+    }
+
+    pub(super) fn unacknowledged(&self) -> &Unacknowledged {
+        &self.account.metrics().extension::<Recorders>().unacknowledged
     }
 
     fn long_queues(&self) -> &LongQueues {

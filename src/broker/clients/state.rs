@@ -204,13 +204,16 @@ impl ClientState {
         if !self.outbox.is_held() {
             wire.count(self.outbox.take_contents());
         }
-        self.discard_output();
         let is_lost = self.output != Output::Idle && !packets.is_empty();
-        if self.output != Output::Writing {
-            // Nobody reads the result: the connection ends either way.
-            _ = write_all(&*wire, &packets);
-        } else if reason.is_some() {
-            self.leave_to_writer(packets);
+        if self.output == Output::Writing {
+            self.discard_output();
+            if reason.is_some() {
+                self.leave_to_writer(packets);
+            }
+        } else {
+            // An error changes nothing: the connection ends either way.
+            let (written, _) = write_all(&*wire, &packets);
+            self.session.discard_output_after(&packets, written, &mut self.outbox);
         }
         // Unwritten output is lost, including any retained messages in it.
         if is_lost {

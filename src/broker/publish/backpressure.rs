@@ -24,6 +24,7 @@ use std::time::Instant;
 use flockmq_cluster::NodeId;
 use flockmq_cluster::forwarding::driver::Recipients;
 use flockmq_mqtt::codec::{Publish, Qos};
+use flockmq_runtime::headroom::Copies;
 use flockmq_runtime::metrics::{Metrics, ReasonLabel};
 use parking_lot::Mutex;
 
@@ -143,18 +144,16 @@ impl Backpressure {
         is_waiting
     }
 
-    /// The least and the most memory that the copies of a new message take, as multiples of its size.
+    /// The copies that this node may make of a client's message.
     #[doc(hidden)]
     #[must_use]
-    pub fn memory_per_byte(&self) -> (usize, usize) {
+    pub fn copies(&self) -> Copies {
         if self.context.cluster.is_some() || self.publish.admission.capacity.capture.is_on() {
-            // The most is for a message that is retained, replicated and bridged.
-            (5, 10)
+            Copies::DISTRIBUTED
         } else if self.context.store.is_some() {
-            // The store has a copy in its batch and in its memtable, and two while it writes a table.
-            (5, 5)
+            Copies::STORED
         } else {
-            (1, 1)
+            Copies::IN_MEMORY
         }
     }
 

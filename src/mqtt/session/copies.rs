@@ -206,7 +206,7 @@ fn append_shared(message: &Arc<Message>, now: Instant, address: &Address<'_>, du
     let encoded = outgoing(&publication, now, address, dup).encode_head(address.version, out.bytes_mut());
     debug_assert!(encoded.is_ok(), "a received message does not encode: {encoded:?}");
     if encoded.is_ok() {
-        out.push_payload(Arc::clone(message));
+        out.push_payload(Arc::clone(message), address.packet_id);
     }
 }
 

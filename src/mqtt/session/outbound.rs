@@ -754,6 +754,11 @@ impl Inflight {
         u16::try_from(payload_len / WEIGHT_BYTES).unwrap_or(u16::MAX)
     }
 
+    /// Whether this is a QoS 2 message that was sent on the present connection, and awaits its PUBREC.
+    fn is_sent_exactly_once(&self) -> bool {
+        self.sent && self.pending().is_some_and(|pending| pending.qos == Qos::ExactlyOnce)
+    }
+
     /// The message, until PUBREC has come.
     fn pending(&self) -> Option<&Pending> {
         match &self.stage {

@@ -425,8 +425,14 @@ impl Outbox {
     }
 
     /// Appends the payload of a PUBLISH packet whose head was appended just now.
-    pub(super) fn push_payload(&mut self, message: Arc<Message>) {
-        self.packets.push_payload(message);
+    pub(super) fn push_payload(&mut self, message: Arc<Message>, id: Option<PacketId>) {
+        self.packets.push_payload(message, id);
+    }
+
+    /// The large messages that wait. Other clients may share them.
+    #[doc(hidden)]
+    pub fn shared_messages(&self) -> impl Iterator<Item = &Arc<Message>> {
+        self.packets.shared_messages()
     }
 }
 

@@ -1,5 +1,8 @@
 //! A session whose queue is larger than its share of memory: the driver reads from the disk what is sent next.
 
+use std::sync::Arc;
+use std::time::Instant;
+
 use super::changes::Change;
 use super::outbox::Outbox;
 use super::shared::Returned;
@@ -89,6 +92,31 @@ impl Session {
     pub fn spill(&mut self, bytes_max: usize) {
         let len_min = usize::from(self.connected.is_some());
         self.outbound.spill(bytes_max, len_min);
+    }
+
+    /// Whether [`Self::large_in_flight`] has any.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn has_large_in_flight(&self) -> bool {
+        self.outbound.has_large_in_flight()
+    }
+
+    /// The unacknowledged messages of 64 KiB or more, with the times at which this node first sent them.
+    #[doc(hidden)]
+    pub fn large_in_flight(&self) -> impl Iterator<Item = (&Arc<Message>, Option<Instant>)> {
+        self.outbound.large_in_flight()
+    }
+
+    /// Puts the large unacknowledged messages of an offline client back into its queue, where they can spill. They are later
+    /// sent as new messages, so a QoS 2 message that the client may have stays in flight. Returns their number. If there are
+    /// any, all queued messages have new positions.
+    #[doc(hidden)]
+    pub fn requeue_large(&mut self) -> usize {
+        if self.connected.is_some() {
+            return 0;
+        }
+        self.outbound.requeue_large(&self.settings)
     }
 
     /// Returns the positions of about `bytes_max` of messages to read ahead; none while half that much is

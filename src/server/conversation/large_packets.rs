@@ -8,15 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::codec::ReasonCode;
-use flockmq_runtime::headroom::{Headroom, RETRY_PAUSE};
+use flockmq_runtime::headroom::{Copies, Headroom, RETRY_PAUSE};
 use flockmq_runtime::metrics::{DropReason, ReasonLabel};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{Conversation, End};
 
-/// The free memory that is ample, as a multiple of a packet's size. Unfinished packets must leave room for the finished
-/// ones, for those of peers and for the store.
-const AMPLE_PER_BYTE: usize = 16;
 /// The packets that are read while memory is not ample. With two, one upload on a slow line holds up nobody.
 const SCARCE_UPLOADS_MAX: usize = 2;
 /// The time for which a finished packet waits for the most memory that it may take. The node's other large messages get done
@@ -30,10 +27,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 pub(super) struct MemoryWait {
     /// One of the [`scarce_uploads`].
     permit: Option<OwnedSemaphorePermit>,
-    /// The start of the current pause.
+    /// The first of the attempts that have failed in a row.
     paused_at: Option<Instant>,
-    /// The time of the next attempt.
-    pub(super) retry_at: Option<Instant>,
 }
 
 /// The permits to read a large packet while memory is not ample.
@@ -57,26 +52,20 @@ pub(super) fn must_wait(
     if !may_go_on {
         return pause(conversation, now, packet_len).map(|()| true);
     }
-    if let Some(paused_at) = conversation.memory_wait.as_mut().and_then(|wait| wait.paused_at.take()) {
-        conversation
-            .shared
-            .metrics
-            .throttled_seconds
-            .inc_by(now.saturating_duration_since(paused_at).as_secs_f64());
-    }
     if packet_len <= arrived {
         conversation.memory_wait = None;
+    } else if let Some(wait) = &mut conversation.memory_wait {
+        wait.paused_at = None;
     }
     Ok(false)
 }
 
 fn may_read_more(conversation: &mut Conversation, packet_len: usize, rest: usize) -> bool {
     let fits = |factor| Headroom::shared().has(packet_len.saturating_mul(factor).saturating_add(rest));
-    if fits(AMPLE_PER_BYTE) {
+    if fits(Copies::AMPLE) {
         return true;
     }
-    let (least, _) = conversation.shared.broker.backpressure().memory_per_byte();
-    if !fits(least) {
+    if !fits(conversation.shared.broker.backpressure().copies().least) {
         return false;
     }
     let wait = conversation.memory_wait.get_or_insert_default();
@@ -88,11 +77,10 @@ fn may_read_more(conversation: &mut Conversation, packet_len: usize, rest: usize
 
 /// Claims the memory for the copies of a finished packet.
 fn claim_memory(conversation: &Conversation, now: Instant, packet_len: usize) -> bool {
-    let (least, most) = conversation.shared.broker.backpressure().memory_per_byte();
+    let Copies { least, most, claimed } = conversation.shared.broker.backpressure().copies();
     let paused_at = conversation.memory_wait.as_ref().and_then(|wait| wait.paused_at);
     let needed = if paused_at.is_some_and(|at| at + SETTLING_TIME <= now) { least } else { most };
-    // The claim is a little more than the most, so that a small node takes nothing else meanwhile.
-    Headroom::shared().claim(packet_len.saturating_mul(needed), packet_len.saturating_mul(most + 2))
+    Headroom::shared().claim(packet_len.saturating_mul(needed), packet_len.saturating_mul(claimed))
 }
 
 fn pause(conversation: &mut Conversation, now: Instant, packet_len: usize) -> Result<(), End> {
@@ -101,9 +89,7 @@ fn pause(conversation: &mut Conversation, now: Instant, packet_len: usize) -> Re
         conversation.shared.metrics.throttled.get_or_create(&ReasonLabel { reason: "memory" }).inc();
     }
     if now < *wait.paused_at.get_or_insert(now) + PAUSE_MAX {
-        wait.retry_at = Some(now + RETRY_PAUSE);
-        // The client is not read, so the pause does not count as idle.
-        conversation.connection.on_heard(conversation.shared.ms(now));
+        conversation.hold_for(now, RETRY_PAUSE);
         return Ok(());
     }
     conversation.shared.metrics.dropped(DropReason::PacketTooLarge).inc();

@@ -78,6 +78,7 @@ pub(crate) const BROKER: Folders = Folders {
         folder("events", &[]),
         folder("long_queues", &[]),
         folder("settings", &[]),
+        folder("unacknowledged", &[]),
     ],
     open: &[
         "clients",
@@ -88,5 +89,6 @@ pub(crate) const BROKER: Folders = Folders {
         "events",
         "long_queues",
         "settings",
+        "unacknowledged",
     ],
 };

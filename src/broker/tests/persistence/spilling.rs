@@ -557,3 +557,68 @@ fn leaving_session_with_a_queue_on_the_disk_takes_older_messages_in_order() {
     let received: Vec<String> = (0..8).flat_map(|_| place.consume(&peer)).collect();
     assert_eq!(received, ["t:1", "t:2", "t:3", "t:4"]);
 }
+
+/// Has a client go offline with a small message and nine large ones in flight, and with two more in its queue. Returns the
+/// payloads, without their padding.
+fn leave_large_messages_in_flight(place: &mut Place, qos: Qos, reads: bool) -> Vec<String> {
+    let to = place.disk_node.connect("receiver");
+    to.send_subscribe("q/#", flockmq_mqtt::codec::SubscribeOptions::with_qos(qos), None);
+    place.disk_node.writer.write();
+    to.received();
+    if !reads {
+        to.stop_reading();
+    }
+    let from = place.disk_node.node.client("sender");
+    let send = |place: &mut Place, number: u16, padding: usize| {
+        publish(&from, number + 1, &format!("{number}{}", ".".repeat(padding)), qos, false);
+        place.disk_node.writer.write();
+        if reads {
+            to.received();
+        }
+    };
+    send(place, 0, 0);
+    to.received();
+    (1..10).for_each(|number| send(place, number, 2 << 20));
+    to.received();
+    to.lose_connection();
+    (10..12).for_each(|number| send(place, number, 0));
+    place.disk_node.node.advance(Duration::from_secs(1));
+    place.disk_node.writer.write();
+    expected(0..12)
+}
+
+fn place_for_large_messages() -> Place {
+    let bytes_max = 64 << 20;
+    let sessions = session::Settings {
+        queue_bytes_max: bytes_max,
+        outbox_bytes_max: bytes_max,
+        ..session::Settings::default()
+    };
+    Place::new(1 << 20, sessions)
+}
+
+#[test]
+fn large_messages_in_flight_spill_when_their_client_has_gone() {
+    for (qos, reads) in [(Qos::AtLeastOnce, true), (Qos::AtLeastOnce, false), (Qos::ExactlyOnce, false)] {
+        for restarts in [false, true] {
+            let mut place = place_for_large_messages();
+            let messages = leave_large_messages_in_flight(&mut place, qos, reads);
+            if restarts {
+                place.restart();
+            }
+            assert_eq!(place.queued()[0], 11, "{qos:?}: only the small message is still in flight");
+            assert!(place.bytes_here() < 1 << 20);
+            let to = place.disk_node.connect("receiver");
+            assert_eq!(place.consume(&to), messages);
+        }
+    }
+}
+
+#[test]
+fn large_qos_2_messages_that_the_client_may_have_keep_their_packet_identifiers() {
+    let mut place = place_for_large_messages();
+    let messages = leave_large_messages_in_flight(&mut place, Qos::ExactlyOnce, true);
+    assert_eq!(place.queued()[0], 2);
+    let to = place.disk_node.connect("receiver");
+    assert_eq!(place.consume(&to), messages);
+}

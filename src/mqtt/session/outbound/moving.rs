@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
 use super::{Inflight, Outbound, Pending, Rest, Stage};
-use crate::codec::Qos;
+use crate::codec::{PacketId, Qos};
 use crate::message::{MessageId, Step};
 use crate::session::changes::Change;
 use crate::session::history::{History, Name};
@@ -45,12 +45,15 @@ impl Outbound {
         self.inflight.iter().map(is_unseen).collect()
     }
 
+    /// Counts the QoS 2 messages for the present connection, from the message with this identifier on.
+    pub(in crate::session) fn exactly_once_from(&self, id: PacketId) -> usize {
+        let later = self.inflight.iter().skip_while(|entry| entry.id != id);
+        later.filter(|entry| entry.is_sent_exactly_once()).count()
+    }
+
     /// Records that the last `count` QoS 2 messages for the present connection have not been written.
     pub(in crate::session) fn on_unwritten(&mut self, count: usize) {
-        let is_meant = |entry: &&mut Inflight| {
-            entry.sent && entry.pending().is_some_and(|it| it.qos == Qos::ExactlyOnce)
-        };
-        for entry in self.inflight.iter_mut().rev().filter(is_meant).take(count) {
+        for entry in self.inflight.iter_mut().rev().filter(|entry| entry.is_sent_exactly_once()).take(count) {
             entry.writes = entry.writes.saturating_sub(1);
         }
     }

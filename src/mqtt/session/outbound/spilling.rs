@@ -1,13 +1,17 @@
 //! Spills queued messages to disk and reads them back.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Instant;
 
+use super::joining::Waiting;
 use super::spilled::Spilled;
-use super::{Outbound, Pending};
+use super::{Inflight, Outbound, Pending, Stage};
 use crate::codec::Qos;
 use crate::message::{Message, Step};
 use crate::session::changes::Change;
 use crate::session::outbox::Outbox;
+use crate::session::settings::Settings;
 use crate::session::shared::Returned;
 use crate::session::snapshot::Queued;
 use crate::session::spilling::{Page, ReadCopy};
@@ -62,6 +66,71 @@ impl Outbound {
         if self.queue.is_empty() {
             self.queue.shrink_to_fit();
         }
+    }
+
+    /// Whether a message in flight is large enough to count for the limit on in-flight bytes.
+    #[inline]
+    pub(in crate::session) fn has_large_in_flight(&self) -> bool {
+        self.weight != 0
+    }
+
+    /// The large messages in flight, with the times at which this node first sent them.
+    pub(in crate::session) fn large_in_flight(
+        &self,
+    ) -> impl Iterator<Item = (&Arc<Message>, Option<Instant>)> {
+        let large = self.inflight.iter().filter(|entry| 0 < entry.weight());
+        large.filter_map(|entry| Some((&entry.pending()?.message, entry.sent_at)))
+    }
+
+    /// Moves the large messages in flight to the front of the queue, and with them the later ones of their QoS. Returns
+    /// their number.
+    pub(in crate::session) fn requeue_large(&mut self, settings: &Settings) -> usize {
+        let is_chosen = self.choose_to_requeue();
+        let chosen = self.inflight.iter().zip(&is_chosen).filter(|(_, is_chosen)| **is_chosen);
+        let sizes: Vec<usize> = chosen.filter_map(|(entry, _)| entry.pending()).map(Pending::bytes).collect();
+        let (queued, queued_bytes) = self.queued();
+        let (len_max, bytes_max) = settings.queue_capacity();
+        // The next CONNECT would drop the excess.
+        let fits = queued + sizes.len() <= len_max && queued_bytes + sizes.iter().sum::<usize>() <= bytes_max;
+        if sizes.is_empty() || !fits {
+            return 0;
+        }
+        let mut queue = VecDeque::new();
+        let mut ended = Vec::new();
+        for (entry, is_chosen) in std::mem::take(&mut self.inflight).into_iter().zip(is_chosen) {
+            match entry.stage {
+                Stage::Published(pending) if is_chosen => {
+                    ended.push(pending.gone());
+                    self.steps.note(pending.tag(&self.history), Step::Queued);
+                    queue.push_back(Waiting::Here(Pending { place: 0, ..pending }));
+                }
+                _ => self.inflight.push_back(entry),
+            }
+        }
+        self.recount();
+        queue.append(&mut self.take_queue());
+        self.line_up(queue);
+        // The new copies come first, so that the store keeps the bodies.
+        for change in ended {
+            self.journal.note(|| change);
+        }
+        sizes.len()
+    }
+
+    /// Returns a flag for each entry in flight. A QoS 2 message that the client may have must keep its Packet Identifier,
+    /// and no message may fall behind a later one of its QoS.
+    fn choose_to_requeue(&self) -> Vec<bool> {
+        let mut is_chosen = vec![false; self.inflight.len()];
+        for qos in [Qos::AtLeastOnce, Qos::ExactlyOnce] {
+            let has_qos = |(_, entry): &(usize, &Inflight)| entry.pending().is_some_and(|it| it.qos == qos);
+            let newest_first = self.inflight.iter().enumerate().rev().filter(has_qos);
+            let movable: Vec<_> =
+                newest_first.take_while(|(_, entry)| qos == Qos::AtLeastOnce || entry.writes == 0).collect();
+            for (index, _) in movable.into_iter().rev().skip_while(|(_, entry)| entry.weight() == 0) {
+                is_chosen[index] = true;
+            }
+        }
+        is_chosen
     }
 
     /// Puts one message behind all others.

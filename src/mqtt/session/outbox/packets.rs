@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use crate::codec;
+use crate::codec::{self, PacketId};
 use crate::message::Message;
 
 /// Minimum size of a shared payload. Copying a smaller one costs no more than a separate chunk, and is
@@ -14,6 +14,9 @@ pub(in crate::session) const SHARED_BYTES_MIN: usize = 8 << 10;
 /// Size at which a new chunk starts, so that a long backlog is never reallocated. A client that reads never
 /// has more than half of this pending.
 const PIECE_BYTES: usize = 128 << 10;
+/// The most bytes that a failed write may have sent. TLS and WebSocket take bytes into a buffer, and may pass a part of it to
+/// the socket before they report an error.
+const FAILED_WRITE_BYTES_MAX: usize = 192 << 10;
 /// Maximum slices per vectored write.
 const SLICES_MAX: usize = 64;
 
@@ -37,14 +40,15 @@ struct Front {
 #[derive(Debug)]
 enum Piece {
     Packets(Vec<u8>),
-    Payload(Arc<Message>),
+    /// The end of a PUBLISH, with its Packet Identifier.
+    Payload(Arc<Message>, Option<PacketId>),
 }
 
 impl Piece {
     fn bytes(&self) -> &[u8] {
         match self {
             Self::Packets(bytes) => bytes,
-            Self::Payload(message) => message.payload(),
+            Self::Payload(message, _) => message.payload(),
         }
     }
 }
@@ -131,9 +135,33 @@ impl Packets {
     }
 
     /// Appends the payload of this message. Its packet's head was appended before.
-    pub(super) fn push_payload(&mut self, message: Arc<Message>) {
+    pub(super) fn push_payload(&mut self, message: Arc<Message>, id: Option<PacketId>) {
         self.end_piece();
-        self.front.get_or_insert_default().push(Piece::Payload(message));
+        self.front.get_or_insert_default().push(Piece::Payload(message, id));
+    }
+
+    /// The messages whose payloads are shared.
+    pub(super) fn shared_messages(&self) -> impl Iterator<Item = &Arc<Message>> {
+        self.front.iter().flat_map(|front| &front.pieces).filter_map(|piece| match piece {
+            Piece::Payload(message, _) => Some(message),
+            Piece::Packets(_) => None,
+        })
+    }
+
+    /// The Packet Identifier of the first shared payload whose end the socket has certainly not got, if a write has taken
+    /// the first `written` bytes and has then failed.
+    pub(in crate::session) fn first_incomplete(&self, written: usize) -> Option<PacketId> {
+        let front = self.front.as_ref()?;
+        let mut end = 0;
+        for (piece, bytes) in front.pieces.iter().zip(front.slices()) {
+            end += bytes.len();
+            if let Piece::Payload(_, Some(id)) = piece
+                && written + FAILED_WRITE_BYTES_MAX < end
+            {
+                return Some(*id);
+            }
+        }
+        None
     }
 
     fn end_piece(&mut self) {
@@ -328,7 +356,7 @@ mod tests {
                         row.extend(std::iter::repeat_n(byte, len));
                     }
                     Step::Share(byte, len) => {
-                        packets.push_payload(payload(byte, len));
+                        packets.push_payload(payload(byte, len), None);
                         row.extend(std::iter::repeat_n(byte, len));
                     }
                     Step::Write(taken, gone) => {
@@ -353,7 +381,7 @@ mod tests {
     fn large_payload_is_shared_and_a_long_backlog_wastes_no_memory() {
         let message = payload(7, 1 << 20);
         let mut packets = [Packets::default(), Packets::default()];
-        packets.iter_mut().for_each(|it| it.push_payload(Arc::clone(&message)));
+        packets.iter_mut().for_each(|it| it.push_payload(Arc::clone(&message), None));
         assert_eq!((Arc::strong_count(&message), packets[1].len()), (3, 1 << 20));
 
         let mut long = Packets::default();
@@ -363,7 +391,7 @@ mod tests {
         let pieces = &long.front.as_ref().unwrap().pieces;
         let memory = |piece: &Piece| match piece {
             Piece::Packets(bytes) => bytes.capacity(),
-            Piece::Payload(_) => 0,
+            Piece::Payload(..) => 0,
         };
         let memory = pieces.iter().map(memory).sum::<usize>() + long.end.capacity();
         assert!(memory < long.len() * 11 / 10, "{memory} bytes for {}", long.len());

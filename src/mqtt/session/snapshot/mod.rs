@@ -18,7 +18,7 @@ use super::changes::Change;
 use super::connect::Expiry;
 use super::history::{History, Name};
 use super::outbound::{Rest, Spilled, queued_bytes};
-use super::outbox::Outbox;
+use super::outbox::{Outbox, Packets};
 use super::settings::Settings;
 use super::staging::StagedQueue;
 use super::will::Will;
@@ -592,7 +592,16 @@ impl Session {
 
     /// Discards the output of a connection that is ending. A merge may send its QoS 2 messages as new ones.
     pub fn discard_output(&mut self, out: &mut Outbox) {
-        self.outbound.if_used().into_iter().for_each(|it| it.on_unwritten(out.untaken_exactly_once()));
+        self.discard_output_after(&Packets::default(), 0, out);
+    }
+
+    /// Like [`Self::discard_output`], after the last write. The socket has taken `written` bytes of the `last` packets.
+    #[doc(hidden)]
+    pub fn discard_output_after(&mut self, last: &Packets, written: usize, out: &mut Outbox) {
+        if let Some(outbound) = self.outbound.if_used() {
+            let incomplete = last.first_incomplete(written).map_or(0, |id| outbound.exactly_once_from(id));
+            outbound.on_unwritten(incomplete.max(out.untaken_exactly_once()));
+        }
         out.clear();
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_runtime::debug;
 use flockmq_runtime::net::clock::now;
 use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption};
@@ -163,6 +164,13 @@ impl RaftNetwork<Types> for Channel {
             else {
                 return Err(unreachable().into());
             };
+            debug!(
+                voter = self.network.context.name_of(self.node),
+                ?wanted,
+                ?vote,
+                is_granted,
+                "a voter has answered"
+            );
             let response = VoteResponse::new(openraft::Vote::from(vote), last.map(Into::into), is_granted);
             let is_too_early =
                 vote.is_won && vote.term < wanted.term && response.last_log_id <= request.last_log_id;

@@ -148,6 +148,12 @@ impl Context {
         self.awaited.lock().wait_max()
     }
 
+    /// Whether this node has just come out of a pause, so that its input may be old.
+    pub(super) fn was_paused(&self) -> bool {
+        let now = now();
+        self.pauses.watch().earliest(now) < now
+    }
+
     /// The name of this node or of a peer, for a log line.
     pub(super) fn name_of(&self, node: NodeId) -> String {
         if node == self.me() { self.identity.name.clone() } else { self.names.get(node) }

@@ -116,10 +116,12 @@ pub enum Bug {
     ExpiredResumed,
     /// A starved Raft leader goes on sending heartbeats while all leases run out.
     StarvedLeaderStays,
+    /// A Raft candidate with a shorter log keeps the voter with the longer one from winning.
+    ShorterLogBlocks,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 54] = [
+pub const BUGS: [(Bug, &str); 55] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -174,6 +176,7 @@ pub const BUGS: [(Bug, &str); 54] = [
     (Bug::WillCancelled, "will_cancelled"),
     (Bug::ExpiredResumed, "expired_resumed"),
     (Bug::StarvedLeaderStays, "starved_leader_stays"),
+    (Bug::ShorterLogBlocks, "shorter_log_blocks"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

@@ -84,7 +84,7 @@ def patient_client(node: Node, timeout_s: float = PATIENCE_S) -> Client:
 
 
 def count_shortages(node: Node) -> int:
-    return node.config.with_suffix(".log").read_text().count("large messages are waiting for memory")
+    return node.output().count("large messages are waiting for memory")
 
 
 def retain_image(node: Node, number: int) -> None:

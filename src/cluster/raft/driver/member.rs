@@ -15,6 +15,7 @@ use tokio::time::{sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::barriers::Barriers;
+use super::elections;
 use super::engine::{Engine, Stored};
 use super::fences::Fences;
 use super::leader::Leadership;
@@ -140,7 +141,14 @@ impl Member {
         match question {
             Question::Protocol(to, request) if to == self.identity.raft_id => self.spawn(reply, async move {
                 let is_append = matches!(request, Request::Append { .. });
+                let candidate = match request {
+                    Request::Vote { vote, last } => Some((vote, last)),
+                    Request::Append { .. } | Request::Snapshot { .. } => None,
+                };
                 let answer = this.engine.answer(request).await.unwrap_or(Answer::Refused);
+                if let Some((vote, last)) = candidate {
+                    elections::outbid(&this, vote, last, &answer).await;
+                }
                 if is_append && matches!(answer, Answer::Done | Answer::Conflict) {
                     this.on_leader_heard();
                 }

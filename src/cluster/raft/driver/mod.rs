@@ -3,6 +3,7 @@
 mod barriers;
 mod claim;
 mod disk;
+mod elections;
 mod engine;
 mod fences;
 mod leader;

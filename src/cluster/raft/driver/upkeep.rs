@@ -7,6 +7,7 @@ use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::{info, warn};
 
+use super::elections::{ElectionBackoff, is_election_due};
 use super::engine::Leader;
 use super::member::Member;
 use crate::membership::peers::PeerState;
@@ -18,8 +19,6 @@ use crate::raft::table::{Mode, NodeRecord, NodeState};
 /// A snapshot is due when the log has grown by this much, and by the size of the table.
 const SNAPSHOT_BYTES_MIN: u64 = 4 << 20;
 const CLAIM_BYTES: u64 = 32;
-/// The longest pause between two elections, in shortest election timeouts.
-const BACKOFF_MAX: u32 = 8;
 
 pub(super) struct Upkeep {
     /// The time, the appended bytes and the mode at the last snapshot.
@@ -28,32 +27,6 @@ pub(super) struct Upkeep {
     leader: Option<Leader>,
     states: BTreeMap<NodeId, NodeState>,
     backoff: ElectionBackoff,
-}
-
-/// Gives each further election more time, so that one succeeds even if votes take longer than the election timeout.
-struct ElectionBackoff {
-    term: u64,
-    /// The number of terms since a leader was last heard.
-    elections: u32,
-    until: Instant,
-}
-
-impl ElectionBackoff {
-    /// Follows the term, and returns whether the pause after the last election is over.
-    fn on_tick(&mut self, member: &Member) -> bool {
-        let (now, term) = (now(), member.engine.progress().term);
-        let is_new = std::mem::replace(&mut self.term, term) != term;
-        if member.hears_leader() {
-            // A leader that is heard and already deposed is transferring leadership. Its successor gets a head start.
-            let is_transfer = member.engine.leader().is_none();
-            self.until = if is_transfer { now + member.parts.settings().election_min } else { now };
-            self.elections = 0;
-        } else if is_new {
-            self.until = now + self.elections * member.parts.settings().election_min;
-            self.elections = BACKOFF_MAX.min(self.elections + 1);
-        }
-        self.until <= now
-    }
 }
 
 /// The names of the nodes that are in and have no working link to this one. A node that joined without them would hold up
@@ -72,7 +45,7 @@ pub(super) fn unlinked(member: &Member) -> Vec<String> {
 impl Upkeep {
     pub(super) fn new(member: &Member) -> Self {
         let mode = member.replicated.with_head(|head| head.mode);
-        let backoff = ElectionBackoff { term: 0, elections: 0, until: now() };
+        let backoff = ElectionBackoff::new();
         Self { snapshot: (now(), 0, mode), leader: None, states: BTreeMap::new(), backoff }
     }
 
@@ -204,15 +177,6 @@ fn forget_ended(member: &Member) {
             Some(NodeState::In) if !is_back => _ = member.parts.ended.lock().insert(node),
             _ => {}
         }
-    }
-}
-
-/// Stands in for a pre-vote: an election begins only if a quorum has recently said that it hears no leader.
-fn is_election_due(member: &Member) -> bool {
-    !member.hears_leader() && {
-        let standings = member.parts.peers.standings(member.parts.settings().election_max);
-        let has_no_leader = |id| standings.values().any(|it| it.raft_id == id && !it.hears_leader);
-        member.engine.progress().roster.has_quorum(|id| id == member.identity.raft_id || has_no_leader(id))
     }
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_runtime::debug;
-use flockmq_runtime::net::clock::now;
 use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
@@ -78,14 +77,10 @@ impl Network {
     /// election only where the end of the leases would close the clients, and where two followers can hold one.
     fn is_silent(&self, vote: Vote) -> bool {
         let settings = &self.context.settings;
-        let was_paused = || {
-            let now = now();
-            self.context.pauses.watch().earliest(now) < now
-        };
         settings.raft.isolated == Isolated::Close
             && self.lease.outlasts(Duration::ZERO)
             && !self.lease.outlasts(settings.dead_after * 2 / 3)
-            && was_paused()
+            && self.context.was_paused()
             && 2 <= self.confirmed.lock().of(vote).len()
             && !seeded_bugs::has(Bug::StarvedLeaderStays)
     }

@@ -239,15 +239,16 @@ impl WillDriver {
         let is_linked =
             |peer: NodeId| self.context.links.get(peer).is_some_and(|link| link.session_sender.is_open());
         out_of_reach.extend(fenced().into_iter().filter(|peer| !is_linked(*peer)));
+        // A starved owner gives a sign of life now and then, but may never get as far as the claim.
+        let mut unlinked: Vec<NodeId> = self.membership.with_peers(|peers| {
+            peers.iter().map(|(id, _)| id).filter(|id| !peers.is_minority_without(*id, since)).collect()
+        });
+        unlinked.retain(|peer| !is_linked(*peer));
+        let is_out_of_reach = |owner, waited| {
+            out_of_reach.contains(&owner) || self.claim_wait() * 3 / 4 <= waited && unlinked.contains(&owner)
+        };
         self.drive(|wills, out| {
-            handover::before_connect(
-                wills,
-                now,
-                client,
-                mountpoint,
-                |owner| out_of_reach.contains(&owner),
-                out,
-            )
+            handover::before_connect(wills, now, client, mountpoint, is_out_of_reach, out)
         });
     }
 

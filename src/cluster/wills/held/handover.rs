@@ -123,16 +123,21 @@ pub(in crate::wills) fn has_will_of(wills: &mut Wills, client: &ClientId) -> boo
 }
 
 /// Publishes the Wills of a client that is about to be accepted here, if their owners are out of reach.
+/// `is_out_of_reach` gets an owner, and the time for which its Will has been waiting here since a handover.
 pub(in crate::wills) fn before_connect(
     wills: &mut Wills,
     now: Instant,
     client: &ClientId,
     mountpoint: Option<&Mountpoint>,
-    is_out_of_reach: impl Fn(NodeId) -> bool,
+    is_out_of_reach: impl Fn(NodeId, Duration) -> bool,
     out: &mut Vec<Action>,
 ) {
+    let waited = |held: &Held| match held.is_handed_over {
+        true => now.saturating_duration_since(held.told_at),
+        false => Duration::ZERO,
+    };
     let due: Vec<(ClientId, NodeId)> = of_client(&mut wills.held, client)
-        .filter(|((_, owner), held)| held.is_orphan || held.is_raced || is_out_of_reach(*owner))
+        .filter(|((_, owner), held)| held.is_orphan || held.is_raced || is_out_of_reach(*owner, waited(held)))
         .filter(|(_, held)| held.is_due_at_connect(now, mountpoint))
         .map(|(key, _)| key.clone())
         .collect();

@@ -18,6 +18,9 @@ use crate::stamp::Stamp;
 /// Memory overhead of an entry, in addition to the Will and the Client Identifier.
 const OVERHEAD: usize = size_of::<Held>() + 128;
 
+/// The time after which a claim has ended, also with the longest waits of a CONNECT.
+const CLAIM_TIME_MAX: Duration = Duration::from_secs(10);
+
 /// A Will replica held for another node.
 #[derive(Debug)]
 pub(super) struct Held {
@@ -330,7 +333,12 @@ impl Wills {
         let me = self.me;
         let Some(held) = self.held.get_mut(key) else { return };
         if held.is_back {
-            self.give_up(key, out);
+            // Giving up tells the owner to discard the Will, which the claimant may still be leaving to it.
+            let is_with_claimant =
+                held.handed_to.is_some() && held.claimed_at.is_some_and(|at| now < at + CLAIM_TIME_MAX);
+            if !is_with_claimant {
+                self.give_up(key, out);
+            }
             return;
         }
         if held.yields_to_owner(now) || !held.is_orphan && self.deferred.contains(&key.1) {

@@ -132,6 +132,7 @@ pub struct Broker {
     publish: Arc<PublishHandler>,
     backpressure: Backpressure,
     shedding: clients::shedding::Shedding,
+    requeuing: clients::requeuing::Requeuing,
     wills: Arc<Wills>,
     lifecycle: Arc<Lifecycle>,
     dedup_window: Arc<DedupWindow>,
@@ -319,6 +320,7 @@ impl Broker {
         self.backpressure.on_serving(now);
         self.publish.admission.capacity.full_queues.on_tick(now);
         self.shedding.on_tick(now);
+        self.requeuing.on_tick(now);
         self.admin().rebalancer.on_tick(now);
         self.context.metrics.traffic.on_tick();
         let in_doubt = self.wall_clock.doubted_before(now).is_some();

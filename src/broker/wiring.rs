@@ -21,6 +21,7 @@ use super::backup::{Backups, Parts};
 use super::bans::Bans;
 use super::capture::Capture;
 use super::clients::Clients;
+use super::clients::requeuing::Requeuing;
 use super::clients::shedding::Shedding;
 use super::connect::{Connector, Gatekeeper};
 use super::context::Context;
@@ -112,6 +113,7 @@ impl Broker {
             publish: delivery.publish,
             backpressure: delivery.backpressure,
             shedding: delivery.shedding,
+            requeuing: delivery.requeuing,
             wills: sessions.wills,
             lifecycle: sessions.lifecycle,
             dedup_window: sessions.dedup_window,
@@ -212,6 +214,7 @@ struct Delivery {
     publish: Arc<PublishHandler>,
     backpressure: Backpressure,
     shedding: Shedding,
+    requeuing: Requeuing,
 }
 
 impl Delivery {
@@ -251,6 +254,7 @@ impl Delivery {
             publish,
             backpressure,
             shedding: Shedding::new(context, clients),
+            requeuing: Requeuing::new(context, clients),
         }
     }
 }

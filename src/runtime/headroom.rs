@@ -27,8 +27,7 @@ pub const SMALL_BYTES_MAX: usize = 256 << 10;
 /// The pause between two checks of a message that waits.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// The time for which an [`Arrival`] waits for the room for its whole claim, beside the margin and the records of
-/// bridges.
+/// The time for which an [`Arrival`] waits for the room for its whole claim, beside the records of bridges.
 const FULL_CLAIM_TIME: Duration = Duration::from_secs(3);
 /// The time after which it counts as stalled.
 const STALL_TIME: Duration = Duration::from_millis(500);
@@ -271,7 +270,7 @@ impl Arrival {
                 state.has_beside(now, &[Work::Merge, Work::Record], times(Copies::ARRIVING.most))
             }
             waited if waited < ARRIVAL_WAIT_MAX => {
-                state.has_using_margin(now, &[Work::Merge], times(Copies::ARRIVING.least))
+                state.has_beside(now, &[Work::Merge], times(Copies::ARRIVING.least))
             }
             _ => state.has_using_margin(now, &[], times(Copies::BARE)),
         };

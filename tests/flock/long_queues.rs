@@ -296,35 +296,35 @@ fn the_backlog_of_a_bridge_takes_little_memory_however_large_the_machine_is() {
 #[test]
 fn interrupted_downloads_leave_the_memory_and_outlive_their_node() {
     let image = |number: u8| vec![number; 9_000_000];
+    let devices = [("first", 1), ("second", 2), ("third", 1), ("fourth", 2)];
     let mut flock = Flock::start_with(3, |_, spec| {
         with_little_memory(spec);
         spec.auth_lines = spec.auth_lines.replace("[mqtt]", "max_queue_memory = \"1MiB\"\n[mqtt]");
     });
     wait_copies(&flock, 0..3, 2);
     let owner = &flock.nodes[0];
-    for qos in [1, 2] {
-        let name = format!("device{qos}");
-        let mut device = connect(owner, &name);
-        device.subscribe(&name, qos);
+    for (name, qos) in devices {
+        let mut device = connect(owner, name);
+        device.subscribe(name, qos);
         let mut publisher = Client::connect(owner.mqtt(), &Options::new(Version::V5, "publisher"));
-        publisher.publish(&name, &image(qos), qos);
-        publisher.publish(&name, b"later", qos);
+        publisher.publish(name, &image(qos), qos);
+        publisher.publish(name, b"later", qos);
         publisher.disconnect();
         drop(device);
         wait_metric(owner, "flockmq_connections", |count| count == 0.0);
     }
-    wait_metric(owner, "flockmq_queued_messages", |count| count == 4.0);
+    // One image is within the limit of 16 MiB.
+    wait_metric(owner, "flockmq_queued_messages", |count| 6.0 <= count);
     wait_metric(owner, "flockmq_queued_memory_bytes", |bytes| bytes < 1e6);
     // The standby has all earlier changes when this message is acknowledged.
     leave_queue(owner, "witness", 0..1);
     wait_copies(&flock, [0], 2);
     destroy(&mut flock, 0);
-    for qos in [1, 2] {
-        let name = format!("device{qos}");
-        let mut device = connect(&flock.nodes[usize::from(qos)], &name);
+    for (name, qos) in devices {
+        let mut device = connect(&flock.nodes[usize::from(qos)], name);
         assert!(device.message(PATIENCE).is_some_and(|message| message.payload == image(qos)));
         assert_eq!(device.message(PATIENCE).expect("the later message").payload, b"later");
-        device.publish(&name, b"end", qos);
+        device.publish(name, b"end", qos);
         assert_eq!(device.message(PATIENCE).expect("the last message").payload, b"end");
     }
 }

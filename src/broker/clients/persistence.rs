@@ -25,6 +25,7 @@ use super::Screen;
 use super::client::{Client, Generation, Wire};
 use super::state::ClientState;
 use crate::context::stored_stamp;
+use crate::events::is_of_worker;
 
 /// Initial read-ahead, in queue bytes. Doubles, up to the session's share of memory, whenever the client
 /// drains its queue before the next read completes.
@@ -254,6 +255,16 @@ impl ClientState {
             kept.holdings.withheld_through = self.session.spilled_through();
         }
         true
+    }
+
+    /// Keeps the large messages of a persistent session on the disk while too many are in flight on this node.
+    pub(super) fn look_at_unacknowledged(&mut self) {
+        let holds_back = self.queue_metrics.unacknowledged().is_full()
+            && self.session.is_persistent()
+            && !is_of_worker(self.session.client_id().as_str());
+        if let Some(outbox) = self.outbox.if_needed(holds_back) {
+            outbox.set_holds_back_large(holds_back);
+        }
     }
 
     /// Returns the snapshot of a session that ends by a merge on this node. A spilled queue becomes a staged one.
@@ -502,7 +513,8 @@ impl Client {
     /// Keeps the session's queue within its share of memory and starts the next read-ahead. Called with the
     /// lock held, after all changes have been pushed to the store.
     fn balance(&self, state: &mut ClientState) {
-        let ClientState { session, kept: Some(kept), wire, queue_metrics, closing, .. } = state else {
+        let ClientState { session, kept: Some(kept), wire, outbox, queue_metrics, closing, .. } = state
+        else {
             return;
         };
         let Some(number) = kept.holdings.session.filter(|_| kept.store.has_disk() && !kept.is_pinned) else {
@@ -525,11 +537,17 @@ impl Client {
         // The next read starts when half of the read-ahead is left, and a single message may exceed it.
         kept.holdings.read_ahead = kept.holdings.read_ahead.min(share / 2).max(READ_AHEAD_MIN);
         session.spill(share.max(if wire.is_some() { 2 * kept.holdings.read_ahead } else { 0 }));
+        if outbox.holds_back_large() {
+            session.spill_large();
+        }
         if !session.has_spilled() || kept.holdings.reading.is_some() || *closing {
             return;
         }
         let Some(wire) = wire else { return };
-        let places = session.next_spilled(kept.holdings.read_ahead);
+        let mut places = session.next_spilled(kept.holdings.read_ahead);
+        if outbox.holds_back_large() {
+            places.truncate(session.spilled_before_large(places.len()));
+        }
         // Only the last message can exceed the read-ahead, and with it the session's share of memory.
         let Some(last_bytes) = places.last().map(|place| session.spilled_bytes_at(*place)) else { return };
         let slot = Arc::downgrade(kept.holdings.reading.insert(ReadSlot::default()));

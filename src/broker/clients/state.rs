@@ -160,6 +160,7 @@ impl ClientState {
         self.touched = false;
         // The last connection may have left the outbox closed.
         self.look_at_room();
+        self.look_at_unacknowledged();
         self.generation
     }
 

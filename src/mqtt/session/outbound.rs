@@ -211,7 +211,9 @@ impl Outbound {
                 _ => self.deliver_at_most_once(now, copies, delivery, window, settings, out),
             };
         }
-        let Some(window) = window.filter(|window| self.is_open(window, settings, out)) else {
+        let is_held_back = out.holds_back_large() && WEIGHT_BYTES <= copies.publication().payload.len();
+        let Some(window) = window.filter(|window| self.is_open(window, settings, out) && !is_held_back)
+        else {
             let own = Delivery { receipt: delivery.receipt.filter(|_| window.is_some()), ..*delivery };
             self.enqueue(copies, qos, &own, settings, out);
             return;

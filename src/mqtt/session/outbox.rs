@@ -134,6 +134,7 @@ pub struct Outbox {
     queue_room: QueueRoom,
     crowding: Crowding,
     is_overflow_full: bool,
+    holds_back_large: bool,
     /// The QoS 2 messages that have never been taken and are in no held range.
     exactly_once: u16,
     contents: Contents,
@@ -168,6 +169,7 @@ impl Outbox {
             queue_room: QueueRoom::Plenty,
             crowding: _,
             is_overflow_full: false,
+            holds_back_large: false,
             exactly_once: 0,
             contents,
             publishes: [0, 0, 0],
@@ -240,6 +242,19 @@ impl Outbox {
     #[doc(hidden)]
     pub fn set_overflow_full(&mut self, is_full: bool) {
         self.is_overflow_full = is_full;
+    }
+
+    /// Whether large QoS 1 and 2 messages go to the queue, because the node has too many in flight.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn holds_back_large(&self) -> bool {
+        self.holds_back_large
+    }
+
+    /// Sets [`Self::holds_back_large`].
+    #[doc(hidden)]
+    pub fn set_holds_back_large(&mut self, holds_back: bool) {
+        self.holds_back_large = holds_back;
     }
 
     /// Takes all bytes and leaves an empty outbox without memory of its own.

@@ -94,6 +94,19 @@ impl Session {
         self.outbound.spill(bytes_max, len_min);
     }
 
+    /// Like [`Self::spill`], for the first large message of the queue and all behind it.
+    #[doc(hidden)]
+    pub fn spill_large(&mut self) {
+        self.outbound.spill_large();
+    }
+
+    /// The number of spilled messages before the first large one, up to `max`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn spilled_before_large(&self, max: usize) -> usize {
+        self.outbound.spilled_before_large(max)
+    }
+
     /// Whether [`Self::large_in_flight`] has any.
     #[doc(hidden)]
     #[must_use]

@@ -23,7 +23,7 @@ impl Copies {
     /// A client's message in a cluster or with bridges. The most is for one that is retained, replicated and bridged.
     pub const DISTRIBUTED: Self = Self { least: 5, most: 10, claimed: 12 };
     /// A message from a peer or from a bridge. It may have to be stored.
-    pub(super) const ARRIVING: Self = Self { least: 5, most: 6, claimed: 6 };
+    pub(super) const ARRIVING: Self = Self { least: 4, most: 6, claimed: 6 };
     /// A message that is read from the disk, perhaps for a bridge.
     pub(super) const READ: Self = Self { least: 3, most: 3, claimed: 6 };
 

@@ -622,3 +622,38 @@ fn large_qos_2_messages_that_the_client_may_have_keep_their_packet_identifiers()
     let to = place.disk_node.connect("receiver");
     assert_eq!(place.consume(&to), messages);
 }
+
+#[test]
+fn large_messages_stay_on_the_disk_while_too_many_cannot_leave_the_memory() {
+    let mut place = place_for_large_messages();
+    let other = place.disk_node.connect("other");
+    other.send_subscribe("other", flockmq_mqtt::codec::SubscribeOptions::with_qos(Qos::AtLeastOnce), None);
+    let holder = place.disk_node.connect("holder");
+    holder.send_subscribe("q/#", flockmq_mqtt::codec::SubscribeOptions::with_qos(Qos::ExactlyOnce), None);
+    let from = place.disk_node.node.client("sender");
+    for id in 1..=9 {
+        publish(&from, id, &".".repeat(8 << 20), Qos::ExactlyOnce, false);
+        place.disk_node.writer.write();
+        holder.received();
+    }
+    holder.lose_connection();
+    place.disk_node.node.advance(Duration::from_secs(1));
+
+    for (id, payload) in
+        (10..).zip(["first".to_owned(), format!("large{}", ".".repeat(1 << 20)), "last".to_owned()])
+    {
+        let publish = Publish::new("other", payload.as_bytes());
+        from.send(&Packet::Publish(Publish {
+            qos: Qos::AtLeastOnce,
+            packet_id: PacketId::new(id),
+            ..publish
+        }));
+    }
+    assert_eq!(place.consume(&other), ["other:first"]);
+    assert_eq!(place.bytes_here(), 0);
+
+    let holder = place.disk_node.connect("holder");
+    assert_eq!(place.consume(&holder).len(), 9);
+    place.disk_node.node.advance(Duration::from_secs(1));
+    assert_eq!(place.consume(&other), ["other:large", "other:last"]);
+}

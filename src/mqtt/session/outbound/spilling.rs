@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::joining::Waiting;
 use super::spilled::Spilled;
-use super::{Inflight, Outbound, Pending, Stage};
+use super::{Inflight, Outbound, Pending, Stage, WEIGHT_BYTES};
 use crate::codec::Qos;
 use crate::message::{Message, Step};
 use crate::session::changes::Change;
@@ -66,6 +66,18 @@ impl Outbound {
         if self.queue.is_empty() {
             self.queue.shrink_to_fit();
         }
+    }
+
+    /// Spills the first large message of the queue, and all behind it.
+    pub(in crate::session) fn spill_large(&mut self) {
+        if let Some(index) = self.queue.iter().position(|pending| WEIGHT_BYTES <= pending.bytes()) {
+            self.spill(0, index);
+        }
+    }
+
+    /// The number of spilled messages before the first large one, up to `max`.
+    pub(in crate::session) fn spilled_before_large(&self, max: usize) -> usize {
+        self.spilled.iter().take(max).take_while(|spilled| spilled.bytes() < WEIGHT_BYTES).count()
     }
 
     /// Whether a message in flight is large enough to count for the limit on in-flight bytes.

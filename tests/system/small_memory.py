@@ -233,6 +233,29 @@ def check_interrupted_downloads(program: str) -> None:
                 expect("the image is whole", device.receive(1)[0].payload == IMAGE[:8_000_000], True)
 
 
+def check_failover_of_downloads(program: str) -> None:
+    """Every node serves slow downloads, and then one of them has to take over those of another."""
+    count = 16
+    with ExitStack() as stack:
+        nodes = start_cluster(stack, program, COPIER.replace("NAME", "copies")).nodes
+        for node in nodes:
+            with closing(patient_client(node)) as publisher:
+                for number in range(count):
+                    name = f"{node.name}-{number}"
+                    device = connect(node.mqtt, name, clean=False)
+                    stack.callback(device.stream.close)
+                    device.subscribe(name, 1)
+                    publisher.publish(Message(name, IMAGE[:8_000_000], 1))
+        lost, *others = nodes
+        wait(lost.has_replicas, goal="the standby has all images")
+        lost.kill()
+        for number in range(count):
+            with closing(Client(dial(others[0].mqtt, timeout_s=PATIENCE_S))) as device:
+                expect("CONNACK", device.connect(f"{lost.name}-{number}", clean=False), 0)
+                expect("the image is whole", device.receive(1)[0].payload == IMAGE[:8_000_000], True)
+        expect("killed nodes", [node.name for node in others if not node.is_running()], [])
+
+
 def check_expensive_template(program: str) -> None:
     with ExitStack() as stack:
         cluster = start_cluster(stack, program, BRIDGE)
@@ -261,6 +284,7 @@ def main() -> int:
         check_bridged_images,
         check_stalled_readers_beside_a_link,
         check_interrupted_downloads,
+        check_failover_of_downloads,
     ]
     for check in checks + [check_expensive_template] * ROUNDS:
         check(arguments.program)

@@ -35,11 +35,13 @@ struct State<L> {
     unsent: Vec<u8>,
     /// The stream has ended: the socket below is finished once `unsent` is empty.
     is_finished: bool,
+    /// A write has failed without reporting it.
+    is_broken: bool,
 }
 
 impl<L: Layer> Layered<L> {
     pub(super) fn new(below: Box<dyn Socket>, layer: L) -> Self {
-        let state = Mutex::new(State { layer, unsent: Vec::new(), is_finished: false });
+        let state = Mutex::new(State { layer, unsent: Vec::new(), is_finished: false, is_broken: false });
         Self {
             below,
             state,
@@ -175,7 +177,7 @@ impl<L: Layer> Socket for Layered<L> {
             return self.below.try_write_pieces(pieces);
         }
         let state = &mut *self.state.lock();
-        if state.is_finished {
+        if state.is_finished || state.is_broken {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
         self.send(state)?;
@@ -187,6 +189,11 @@ impl<L: Layer> Socket for Layered<L> {
             if WRITE_BYTES <= state.unsent.len() || chunks.peek().is_none() {
                 match self.send(state) {
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                    // An error would hide that whole packets have gone out. The next write reports it.
+                    Err(_) if 2 * WRITE_BYTES < taken => {
+                        state.is_broken = true;
+                        break;
+                    }
                     sent => sent?,
                 }
             }

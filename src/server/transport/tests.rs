@@ -145,6 +145,8 @@ struct Ends {
     input: Vec<u8>,
     output: VecDeque<u8>,
     room: usize,
+    /// Whether a write fails, instead of blocking, when there is no room.
+    breaks: bool,
     is_finished: bool,
 }
 
@@ -181,12 +183,24 @@ impl Socket for Narrow {
         let len = bytes.len().min(ends.room);
         ends.room -= len;
         ends.output.extend(&bytes[..len]);
-        Some(len).filter(|len| 0 < *len).ok_or(io::ErrorKind::WouldBlock.into())
+        let error = if ends.breaks { io::ErrorKind::ConnectionReset } else { io::ErrorKind::WouldBlock };
+        Some(len).filter(|len| 0 < *len).ok_or(error.into())
     }
 
     fn finish(&self) {
         self.0.lock().is_finished = true;
     }
+}
+
+#[test]
+fn long_write_that_fails_reports_the_bytes_that_may_have_gone_out() {
+    let narrow = Narrow::default();
+    *narrow.0.lock() = Ends { input: REQUEST.into(), room: 500_000, breaks: true, ..Ends::default() };
+    let socket = Layered::new(Box::new(narrow.clone()), websocket());
+    assert_eq!(socket.read_arrived(&mut [0; 1_024]).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    assert!(500_000 <= socket.try_write(&vec![0; 1 << 20]).unwrap());
+    narrow.0.lock().room = 1_000;
+    assert!(socket.try_write(b"more").is_err(), "the stream has a hole");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use flockmq_mqtt::session_log::{Replica, StoredInFlight};
+use flockmq_runtime::headroom::{Copies, Headroom};
 use flockmq_runtime::warn;
 use tokio::sync::oneshot;
 
@@ -28,6 +29,11 @@ pub(super) async fn prepare(context: &Context, host: &dyn StandbyHost, replica: 
     while store.disk_state().has_room() && 0 < replica.spill_long(&store, SPILL_STEP_BYTES) {
         context.await_disk().await;
         share.after_slice().await;
+    }
+    // The downloads that the owner was serving may have filled its memory, and this node has its own.
+    let in_flight_bytes = replica.stored_in_flight_bytes();
+    if 0 < in_flight_bytes && !Headroom::shared().has(in_flight_bytes.saturating_mul(Copies::STORED.most)) {
+        replica.requeue_large();
     }
     let read = |StoredInFlight { session, queue, places }| {
         let (tell, told) = oneshot::channel();

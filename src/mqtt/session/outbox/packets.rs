@@ -14,8 +14,8 @@ pub(in crate::session) const SHARED_BYTES_MIN: usize = 8 << 10;
 /// Size at which a new chunk starts, so that a long backlog is never reallocated. A client that reads never
 /// has more than half of this pending.
 const PIECE_BYTES: usize = 128 << 10;
-/// The most bytes that a failed write may have sent. TLS and WebSocket take bytes into a buffer, and may pass a part of it to
-/// the socket before they report an error.
+/// The most bytes that a failed write may have sent. TLS and WebSocket take up to 128 KiB into a buffer, and may pass a part
+/// of it to the socket before they report an error.
 const FAILED_WRITE_BYTES_MAX: usize = 192 << 10;
 /// Maximum slices per vectored write.
 const SLICES_MAX: usize = 64;

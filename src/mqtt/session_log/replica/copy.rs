@@ -70,6 +70,10 @@ impl KeptCopy {
         self.bytes as usize
     }
 
+    pub(super) fn qos(&self) -> Qos {
+        self.qos
+    }
+
     /// Drops the copy, and returns its id.
     #[inline]
     pub(super) fn release(self, memory: &mut Memory) -> Option<MessageId> {

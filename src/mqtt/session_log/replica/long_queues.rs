@@ -119,6 +119,23 @@ impl Replica {
         self.long_queues().filter_map(read).filter(|it| !it.places.is_empty()).collect()
     }
 
+    /// The size of the messages of [`Replica::stored_in_flight`]. A message counts once for each session.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stored_in_flight_bytes(&self) -> usize {
+        self.long_queues().map(|(_, queue)| queue.stored_in_flight_bytes()).sum()
+    }
+
+    /// Leaves the large QoS 1 messages in flight on the disk. They will be sent as new ones.
+    #[doc(hidden)]
+    pub fn requeue_large(&mut self) {
+        for number in &self.long {
+            if let Some(session) = self.sessions.get_mut(number) {
+                session.queue.requeue_large(&mut self.memory);
+            }
+        }
+    }
+
     /// Takes messages in flight back into memory. One that could not be read stays at the front of the queue.
     pub fn on_read(&mut self, session: u64, copies: Vec<ReadCopy>) {
         let Some(found) = self.sessions.get_mut(&session) else { return };

@@ -7,6 +7,7 @@ use super::gaps::Gaps;
 use super::memory::Memory;
 use super::place_map::PlaceMap;
 use super::stored::StoredQueue;
+use crate::codec::Qos;
 use crate::message::MessageId;
 use crate::session::{QueueStore, Queued, Snapshot, SnapshotError};
 
@@ -14,6 +15,9 @@ use crate::session::{QueueStore, Queued, Snapshot, SnapshotError};
 const DELIVERY_BYTES: usize = 224;
 /// Estimated memory of a message that is on the standby's disk, and of a run of missing ones.
 pub const STUB_BYTES: usize = 48;
+
+/// The size from which a message in flight is worth leaving on the disk.
+const LARGE_BYTES: usize = 64 << 10;
 
 /// The deliveries by their positions at the owner.
 #[derive(Debug, Default)]
@@ -194,6 +198,34 @@ impl Queue {
     pub(super) fn stored_in_flight(&self) -> Vec<(u64, u64)> {
         let sent = self.deliveries.iter().filter(|(_, it)| it.packet.is_some());
         sent.filter_map(|(place, _)| Some((*place, self.stored()?.locate(*place)?))).collect()
+    }
+
+    /// The size of the messages of [`Self::stored_in_flight`].
+    pub(super) fn stored_in_flight_bytes(&self) -> usize {
+        let described = self.stored_in_flight().into_iter().filter_map(|(place, _)| self.stored()?.describe(place));
+        described.map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Turns the first large QoS 1 delivery that is on the disk back into a queued message, and all later ones of that QoS.
+    pub(super) fn requeue_large(&mut self, memory: &mut Memory) {
+        let describe = |(place, delivery): &(u64, Delivery)| {
+            delivery.packet?;
+            let (qos, stored_bytes) = match &delivery.copy {
+                Some(copy) => (copy.qos(), 0),
+                None => self.stored()?.describe(*place)?,
+            };
+            (qos == Qos::AtLeastOnce).then_some((*place, stored_bytes))
+        };
+        let sent = self.deliveries.iter().filter_map(describe);
+        let places: Vec<u64> =
+            sent.skip_while(|(_, stored_bytes)| *stored_bytes < LARGE_BYTES).map(|(place, _)| place).collect();
+        for place in places {
+            if let Some(delivery) = self.deliveries.get_mut(place).filter(|delivery| delivery.copy.is_some()) {
+                delivery.packet = None;
+            } else if self.deliveries.remove(place).is_some() {
+                memory.bytes -= DELIVERY_BYTES;
+            }
+        }
     }
 
     /// Adds the deliveries to a snapshot. A partly stored queue is stored whole.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::codec::Qos;
 use crate::message::MessageId;
 use crate::seeded_bugs::{self, Bug};
 use crate::session::{Change, QueueStore, Queued, Snapshot, StagedQueue};
@@ -32,6 +33,7 @@ struct Source {
     /// The node and the incarnation in the message id.
     origin: Option<(u128, u64)>,
     share: Option<Arc<SubscriptionFilter>>,
+    qos: Qos,
 }
 
 impl StoredQueue {
@@ -62,10 +64,16 @@ impl StoredQueue {
         self.stubs.contains_key(&place).then(|| staged_place(place))
     }
 
+    /// The QoS and the size of the message, if it is here.
+    pub(super) fn describe(&self, place: u64) -> Option<(Qos, usize)> {
+        let stub = self.stubs.get(&place)?;
+        Some((self.sources.get(stub.source as usize)?.qos, stub.bytes as usize))
+    }
+
     /// Adds a message at a free position.
     pub(super) fn add(&mut self, place: u64, copy: Queued) {
-        let source =
-            Source { origin: copy.id.map(|id| (id.node, id.incarnation)), share: copy.share.clone() };
+        let origin = copy.id.map(|id| (id.node, id.incarnation));
+        let source = Source { origin, share: copy.share.clone(), qos: copy.qos };
         let source = self.sources.iter().rposition(|known| *known == source).unwrap_or_else(|| {
             self.sources.push(source);
             self.sources.len() - 1

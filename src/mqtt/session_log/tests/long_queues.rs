@@ -8,7 +8,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::{SESSIONS, Stage, apply, begun, copy, head, message, play, steps, supplied};
+use super::{SESSIONS, Stage, apply, begun, copy, head, message, packet, play, steps, supplied};
+use crate::codec::Qos;
 use crate::session::{Change, DiskState, Outbox, Place, QueueStore, Queued, Session, Snapshot};
 use crate::session_log::{Entry, Replica, STUB_BYTES, StoredInFlight};
 use crate::test_clock::now;
@@ -90,6 +91,30 @@ fn with_queue() -> Replica {
 
 fn adopt(replica: &mut Replica) -> Snapshot {
     replica.take_session(now(), now()).unwrap().unwrap().snapshot
+}
+
+#[test]
+fn large_qos_1_messages_in_flight_can_stay_on_the_disk_with_the_later_ones() {
+    let mut replica = Replica::default();
+    let mut disk = Disk::new();
+    let sent = |place, qos, len| Change::Kept {
+        place,
+        copy: Queued { message: message(&vec![0; len]), qos, ..copy(place) },
+        id: Some(packet(place)),
+    };
+    apply(&mut replica, now(), &begun(1, None));
+    let first = vec![sent(1, Qos::AtLeastOnce, 1), sent(2, Qos::AtLeastOnce, 100_000), sent(3, Qos::ExactlyOnce, 100_000)];
+    apply(&mut replica, now(), &[Entry::Changes(1, first)]);
+    assert_eq!(replica.spill(1, &disk.store, usize::MAX), 3);
+    apply(&mut replica, now(), &[Entry::Changes(1, vec![sent(4, Qos::AtLeastOnce, 1)])]);
+    assert!(200_000 < replica.stored_in_flight_bytes());
+
+    replica.requeue_large();
+    for StoredInFlight { session, queue, places } in replica.stored_in_flight() {
+        let copies = places.iter().map(|place| (*place, Ok(disk.committed()[&(queue, *place)].clone())));
+        replica.on_read(session, copies.collect());
+    }
+    assert_eq!(disk.queue_of(&adopt(&mut replica)), [2, 4]);
 }
 
 #[test]

@@ -256,6 +256,24 @@ def check_failover_of_downloads(program: str) -> None:
         expect("killed nodes", [node.name for node in others if not node.is_running()], [])
 
 
+def check_drain_of_large_queues(program: str) -> None:
+    count = 36
+    with ExitStack() as stack:
+        drained, *others = start_cluster(stack, program, COPIER.replace("NAME", "copies")).nodes
+        with closing(patient_client(drained)) as publisher:
+            for number in range(count):
+                with closing(connect(drained.mqtt, f"device{number}", clean=False)) as device:
+                    device.subscribe(f"download/{number}", 1)
+                publisher.publish(Message(f"download/{number}", IMAGE[:8_000_000], 1))
+        drained.api("cluster/drain", "POST")
+        wait(lambda: not drained.is_running(), PATIENCE_S, goal="the drained node has stopped")
+        expect("killed nodes", [node.name for node in others if not node.is_running()], [])
+        for number in range(count):
+            with closing(Client(dial(others[number % 2].mqtt, timeout_s=PATIENCE_S))) as device:
+                expect("CONNACK", device.connect(f"device{number}", clean=False), 0)
+                expect("the image is whole", device.receive(1)[0].payload == IMAGE[:8_000_000], True)
+
+
 def check_expensive_template(program: str) -> None:
     with ExitStack() as stack:
         cluster = start_cluster(stack, program, BRIDGE)
@@ -285,6 +303,7 @@ def main() -> int:
         check_stalled_readers_beside_a_link,
         check_interrupted_downloads,
         check_failover_of_downloads,
+        check_drain_of_large_queues,
     ]
     for check in checks + [check_expensive_template] * ROUNDS:
         check(arguments.program)

@@ -13,6 +13,7 @@ pub(super) mod socket;
 mod states;
 pub(super) mod stream;
 pub(super) mod table;
+mod transfer_budget;
 
 use std::any::Any;
 use std::sync::Arc;

@@ -2,12 +2,13 @@
 //! frames (in order), long lists and session chunks.
 
 use std::collections::VecDeque;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use flockmq_mqtt::session::Snapshot;
 use parking_lot::Mutex;
 
 use super::LinkError;
+use super::transfer_budget::TransferBudget;
 use crate::frame::{ControlFrame, PIECE_BYTES_MAX};
 use crate::stamp::Stamp;
 use crate::takeover::frame::SessionFrame;
@@ -19,6 +20,8 @@ const FRAMES_PER_TURN_MAX: usize = 256;
 
 /// Bytes of a spilled session queue to read from disk at a time.
 const READ_BYTES: usize = 1 << 20;
+/// The least pause between two empty pieces of a waiting session. The link's heartbeat bounds the longest.
+const REMINDER_PAUSE: Duration = Duration::from_millis(100);
 
 /// The session sender of a link. Refuses everything unless connected to a peer that supports session frames.
 #[derive(Default)]
@@ -30,6 +33,10 @@ struct SendQueue {
 
     frames: VecDeque<Box<dyn ControlFrame>>,
     transfers: VecDeque<Transfer>,
+    /// Large sessions that wait for the budget, oldest first, with their sizes.
+    waiting: VecDeque<(usize, Transfer)>,
+    budget: TransferBudget,
+    reminded_at: Option<Instant>,
     /// Transfers waiting for a disk read, each with the number of that read.
     incomplete: Vec<(u64, Transfer)>,
     /// The number of the last disk read. Kept across connections, so a late result cannot match another read.
@@ -92,9 +99,30 @@ impl SessionSender {
         // A resend or a tail replaces the transfer in progress for the same request.
         queue.transfers.retain(|transfer| transfer.request != request);
         queue.incomplete.retain(|(_, transfer)| transfer.request != request);
-        if queue.is_open {
-            queue.transfers.push_back(Transfer { request, epoch, has_begun: false, snapshot });
+        queue.waiting.retain(|(_, transfer)| transfer.request != request);
+        queue.budget.release(request);
+        if !queue.is_open {
+            return;
         }
+        let bytes = snapshot.message_bytes() + snapshot.spilled_bytes();
+        let transfer = Transfer { request, epoch, has_begun: false, snapshot };
+        if epoch.is_some() && TransferBudget::concerns(bytes) {
+            queue.waiting.push_back((bytes, transfer));
+        } else {
+            queue.transfers.push_back(transfer);
+        }
+    }
+
+    /// Forgets a session that the peer has refused, unless it is on its way.
+    pub(crate) fn on_refused(&self, request: u64) {
+        self.0.lock().waiting.retain(|(_, transfer)| transfer.request != request);
+    }
+
+    /// The requests of the sessions that wait for the budget, if their empty pieces went out at this time.
+    pub(crate) fn reminded(&self, now: Instant) -> Vec<u64> {
+        let queue = self.0.lock();
+        let waiting = queue.waiting.iter().take_while(|_| queue.reminded_at == Some(now));
+        waiting.map(|(_, transfer)| transfer.request).collect()
     }
 
     /// Sends a list that may be long.
@@ -108,11 +136,12 @@ impl SessionSender {
     /// Appends the next frames: short ones, then about one piece of the sessions whose turn it is. Returns their number,
     /// without those of remote queries.
     pub(crate) fn encode_next(&self, now: Instant, out: &mut Vec<u8>) -> Result<u64, LinkError> {
-        let (frames, mut transfer, list) = {
+        let (frames, reminders, mut transfer, list) = {
             let mut queue = self.0.lock();
+            queue.admit_waiting(now);
             let count = queue.frames.len().min(FRAMES_PER_TURN_MAX);
             let frames: Vec<Box<dyn ControlFrame>> = queue.frames.drain(..count).collect();
-            (frames, queue.transfers.pop_front(), queue.lists.pop_front())
+            (frames, queue.take_reminders(now), queue.transfers.pop_front(), queue.lists.pop_front())
         };
         let mut sent = 0;
         let mut put = |frame: &dyn ControlFrame| {
@@ -120,6 +149,7 @@ impl SessionSender {
             frame.encode(out)
         };
         frames.into_iter().try_for_each(|frame| put(&*frame))?;
+        reminders.iter().try_for_each(|frame| put(frame))?;
         if let Some(mut list) = list
             && let Some(frame) = list.next()
         {
@@ -165,6 +195,7 @@ impl SessionSender {
             sent += 1;
             let Some(bytes) = transfer.snapshot.give_piece(now, PIECE_BYTES_MAX) else {
                 SessionFrame::End { request, is_last: epoch.is_none() }.encode(out)?;
+                self.0.lock().budget.on_sent(now, request);
                 return Ok(sent);
             };
             SessionFrame::Piece { request, bytes }.encode(out)?;
@@ -199,15 +230,90 @@ impl SessionSender {
 impl SendQueue {
     fn has(&self, request: u64) -> bool {
         let incomplete = self.incomplete.iter().map(|(_, transfer)| transfer);
-        self.transfers.iter().chain(incomplete).any(|transfer| transfer.request == request)
+        let waiting = self.waiting.iter().map(|(_, transfer)| transfer);
+        self.transfers.iter().chain(incomplete).chain(waiting).any(|transfer| transfer.request == request)
+    }
+
+    fn admit_waiting(&mut self, now: Instant) {
+        if self.waiting.is_empty() {
+            return;
+        }
+        self.budget.expire(now);
+        while let Some((_, transfer)) =
+            self.waiting.pop_front_if(|(bytes, transfer)| self.budget.admit(transfer.request, *bytes))
+        {
+            self.transfers.push_back(transfer);
+        }
+    }
+
+    /// Returns a frame for each waiting session: its beginning, and later empty pieces. The peer gives up a claim that gets
+    /// none.
+    fn take_reminders(&mut self, now: Instant) -> Vec<SessionFrame> {
+        if self.waiting.is_empty() || self.reminded_at.is_some_and(|at| now < at + REMINDER_PAUSE) {
+            return Vec::new();
+        }
+        self.reminded_at = Some(now);
+        let remind = |(_, transfer): &mut (usize, Transfer)| {
+            let Transfer { request, epoch, .. } = *transfer;
+            match std::mem::replace(&mut transfer.has_begun, true) {
+                false => SessionFrame::Begin { request, epoch },
+                true => SessionFrame::Piece { request, bytes: Vec::new() },
+            }
+        };
+        self.waiting.iter_mut().map(remind).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use flockmq_mqtt::message::{Publication, Qos, Tag};
+    use flockmq_mqtt::topic::TopicRef;
     use flockmq_runtime::net::clock::now;
 
     use super::*;
+    use crate::node_id::NodeId;
+
+    /// A session with one message of this size.
+    fn session(bytes: usize) -> Box<Snapshot> {
+        let publication = Publication {
+            topic: TopicRef::parse("a").unwrap(),
+            payload: &vec![0; bytes],
+            qos: Qos::AtLeastOnce,
+            retain: false,
+            properties: &[],
+            expires_at: None,
+            publisher: None,
+            tag: Tag::NONE,
+        };
+        Box::new(Snapshot::of_session([publication.to_message()]))
+    }
+
+    /// Writes until nothing is due. Returns the number of whole megabytes, and that of the frames in the last write.
+    fn write_all(sender: &SessionSender, now: Instant) -> (usize, u64) {
+        let mut out = Vec::new();
+        let frames = std::iter::repeat_with(|| sender.encode_next(now, &mut out).unwrap());
+        let last = frames.take_while(|frames| 0 < *frames).last();
+        (out.len() / 1_000_000, last.unwrap_or(0))
+    }
+
+    #[test]
+    fn large_sessions_wait_for_the_budget_and_keep_their_claims_alive() {
+        let sender = SessionSender::default();
+        sender.open();
+        sender.0.lock().budget = TransferBudget::new(2_500_000);
+        let epoch = Some(Stamp { time: 1, node: NodeId::new(1) });
+        (1..=6).for_each(|request| sender.send_session(request, epoch, session(1_000_000)));
+        let start = now();
+        assert_eq!(write_all(&sender, start).0, 2);
+        assert_eq!(write_all(&sender, start + REMINDER_PAUSE), (0, 4));
+        assert_eq!(sender.reminded(start + REMINDER_PAUSE), [3, 4, 5, 6]);
+
+        sender.send_session(1, None, Box::default());
+        assert_eq!(write_all(&sender, start + REMINDER_PAUSE).0, 1, "a tail makes room");
+        sender.on_refused(4);
+        assert_eq!(write_all(&sender, start + Duration::from_secs(3)).0, 2, "and so does time");
+        assert!(sender.0.lock().waiting.is_empty());
+    }
 
     #[test]
     fn many_small_sessions_share_a_write() {

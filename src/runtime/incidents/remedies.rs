@@ -154,12 +154,11 @@ pub fn remedy(reason: &str) -> &'static str {
         // Messages that are dropped.
         "queue_full" => {
             "the client reads too slowly or has been offline for too long: raise mqtt.max_queue or \
-             mqtt.max_queue_bytes"
+             mqtt.max_queue_bytes, or the same keys of a bridge"
         }
         "outbox_full" => "the client reads too slowly for QoS 0",
         "packet_too_large" => {
-            "the packet exceeds the client's Maximum Packet Size; for a refused publisher, see mqtt.max_payload_size \
-             and the node's free memory"
+            "the packet exceeds the node's free memory, mqtt.max_payload_size or its subscriber's Maximum Packet Size"
         }
         "unreadable" => "the data directory is damaged: `flockmq store check`",
         _ => "",

@@ -474,6 +474,9 @@ impl Feature for TakeoverDriver {
     fn on_control(&self, link: &Link, _: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
         let frame = SessionFrame::decode(kind, body)?;
         let piece_of = if let SessionFrame::Piece { request, .. } = &frame { Some(*request) } else { None };
+        if let SessionFrame::Refuse { request } = &frame {
+            link.session_sender.on_refused(*request);
+        }
         self.on_frame(link.peer, frame);
         let (bytes_max, store) = (self.context.settings.copy_bytes_max, || self.context.queue_store());
         if piece_of
@@ -509,7 +512,11 @@ struct SessionWriter<'a> {
 
 impl ControlWriter for SessionWriter<'_> {
     fn write(&mut self, out: &mut Vec<u8>) -> Result<(), LinkError> {
-        let frames = self.link.session_sender.encode_next(now(), out)?;
+        let now = now();
+        let frames = self.link.session_sender.encode_next(now, out)?;
+        for request in self.link.session_sender.reminded(now) {
+            self.driver.takeover.lock().on_sending(now, MoveId { to: self.link.peer, request });
+        }
         self.driver.context.counters.session_frames.inc_by(frames);
         if 0 < frames {
             self.driver.context.ticker.on_activity();

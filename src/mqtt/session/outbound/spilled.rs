@@ -105,7 +105,7 @@ impl Rest {
     }
 
     /// Returns the total size charged to the queue.
-    pub(super) fn bytes(&self) -> usize {
+    pub(in crate::session) fn bytes(&self) -> usize {
         self.bytes
     }
 

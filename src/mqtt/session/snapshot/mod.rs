@@ -217,6 +217,13 @@ impl Snapshot {
         self.copies_in_memory().map(Queued::bytes).sum()
     }
 
+    /// The size of the messages that are only on the disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn spilled_bytes(&self) -> usize {
+        self.spilled.bytes()
+    }
+
     fn copies_in_memory(&self) -> impl Iterator<Item = &Queued> {
         self.inflight.iter().filter_map(|entry| entry.copy.as_ref()).chain(&self.queue)
     }

@@ -202,7 +202,8 @@ impl Queue {
 
     /// The size of the messages of [`Self::stored_in_flight`].
     pub(super) fn stored_in_flight_bytes(&self) -> usize {
-        let described = self.stored_in_flight().into_iter().filter_map(|(place, _)| self.stored()?.describe(place));
+        let described =
+            self.stored_in_flight().into_iter().filter_map(|(place, _)| self.stored()?.describe(place));
         described.map(|(_, bytes)| bytes).sum()
     }
 
@@ -217,10 +218,13 @@ impl Queue {
             (qos == Qos::AtLeastOnce).then_some((*place, stored_bytes))
         };
         let sent = self.deliveries.iter().filter_map(describe);
-        let places: Vec<u64> =
-            sent.skip_while(|(_, stored_bytes)| *stored_bytes < LARGE_BYTES).map(|(place, _)| place).collect();
+        let places: Vec<u64> = sent
+            .skip_while(|(_, stored_bytes)| *stored_bytes < LARGE_BYTES)
+            .map(|(place, _)| place)
+            .collect();
         for place in places {
-            if let Some(delivery) = self.deliveries.get_mut(place).filter(|delivery| delivery.copy.is_some()) {
+            if let Some(delivery) = self.deliveries.get_mut(place).filter(|delivery| delivery.copy.is_some())
+            {
                 delivery.packet = None;
             } else if self.deliveries.remove(place).is_some() {
                 memory.bytes -= DELIVERY_BYTES;

@@ -103,7 +103,11 @@ fn large_qos_1_messages_in_flight_can_stay_on_the_disk_with_the_later_ones() {
         id: Some(packet(place)),
     };
     apply(&mut replica, now(), &begun(1, None));
-    let first = vec![sent(1, Qos::AtLeastOnce, 1), sent(2, Qos::AtLeastOnce, 100_000), sent(3, Qos::ExactlyOnce, 100_000)];
+    let first = vec![
+        sent(1, Qos::AtLeastOnce, 1),
+        sent(2, Qos::AtLeastOnce, 100_000),
+        sent(3, Qos::ExactlyOnce, 100_000),
+    ];
     apply(&mut replica, now(), &[Entry::Changes(1, first)]);
     assert_eq!(replica.spill(1, &disk.store, usize::MAX), 3);
     apply(&mut replica, now(), &[Entry::Changes(1, vec![sent(4, Qos::AtLeastOnce, 1)])]);

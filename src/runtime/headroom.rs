@@ -33,6 +33,9 @@ const FULL_CLAIM_TIME: Duration = Duration::from_secs(3);
 const STALL_TIME: Duration = Duration::from_millis(500);
 /// The time after which it makes do with the room for its frame and one copy.
 const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The time without any read from the disk after which the waiting ones count as stalled. It is long, because they hold up only
+/// their own clients, and the downloads that have the memory may just be slow.
+const READ_STALL_TIME: Duration = Duration::from_secs(30);
 /// A claim lasts for as long as its bytes take to be copied and stored at this rate: about a second for the largest message.
 const CLAIMED_BYTES_PER_MS: usize = 128 << 10;
 /// This fraction of the memory stays free for small messages and for the kernel.
@@ -79,7 +82,7 @@ struct State {
     /// For each kind of [`Work`], the number of holds by size.
     holds: [BTreeMap<usize, usize>; 3],
     shortage: Option<Shortage>,
-    /// Whether an [`Arrival`] has waited for longer than [`STALL_TIME`], since the last look.
+    /// Whether an [`Arrival`] or the reads from the disk have stalled, since the last look.
     has_stalled: bool,
 }
 
@@ -140,7 +143,7 @@ impl Headroom {
         self.state.lock().has_beside(uptime(), &[], bytes)
     }
 
-    /// Whether a link or a bridge has stalled for lack of memory since the last call.
+    /// Whether a link, a bridge or the reads from the disk have stalled for lack of memory since the last call.
     #[must_use]
     pub fn take_stall(&self) -> bool {
         std::mem::take(&mut self.state.lock().has_stalled)
@@ -187,6 +190,7 @@ impl Headroom {
 
     /// Runs the deferred jobs as they fit, and returns when none is left.
     fn run_deferred(&self) {
+        let mut progress_at = uptime();
         loop {
             thread::sleep(RETRY_PAUSE);
             let is_cancelled = |job: &Job| job.requester.strong_count() == 0;
@@ -197,6 +201,11 @@ impl Headroom {
                 deferred.has_thread = !deferred.jobs.is_empty();
                 (ended, !deferred.has_thread)
             };
+            if !ended.is_empty() {
+                progress_at = uptime();
+            } else if progress_at + READ_STALL_TIME <= uptime() {
+                self.state.lock().has_stalled = true;
+            }
             for job in ended.into_iter().filter(|job| !is_cancelled(job)) {
                 (job.run)();
             }

@@ -1,7 +1,7 @@
 //! Closes connections for the sake of a node that is in trouble.
 //!
 //! While its disk hangs, it sends the persistent clients to other nodes, because they would get no acknowledgement here.
-//! While a link or a bridge stalls for lack of memory, it closes the slow readers that hold that memory.
+//! While other messages stall for lack of memory, it closes the slow readers that hold that memory.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

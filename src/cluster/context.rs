@@ -1,12 +1,13 @@
 //! The context of all features: identity, settings, metrics, tasks, the clock of stamps, and the links. It calls no feature.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::message::MessageId;
 use flockmq_mqtt::session::{DiskState, QueueStore};
+use flockmq_runtime::headroom::Headroom;
 use flockmq_runtime::metrics::{Metrics, ReasonLabel};
 use flockmq_runtime::net::clock::{now, unix_ms};
 use flockmq_runtime::tasks::Tasks;
@@ -261,8 +262,15 @@ impl Context {
 
     /// Waits while the disk is behind, for at most [`DISK_WAIT_MAX`].
     pub(super) async fn await_disk(&self) {
-        let (store, until) = (self.queue_store(), now() + DISK_WAIT_MAX);
-        while store.as_ref().is_some_and(|it| it.disk_state() == DiskState::Behind) && now() < until {
+        self.await_disk_and_memory(0).await;
+    }
+
+    /// Like [`Self::await_disk`], and also waits while fewer than `memory_bytes` are free.
+    pub(super) async fn await_disk_and_memory(&self, memory_bytes: usize) {
+        let Some(store) = self.queue_store() else { return };
+        let deadline = now() + DISK_WAIT_MAX;
+        let lacks_memory = || 0 < memory_bytes && !Headroom::shared().has(memory_bytes);
+        while (store.disk_state() == DiskState::Behind || lacks_memory()) && now() < deadline {
             tokio::time::sleep(RECHECK_PAUSE).await;
         }
     }
@@ -377,15 +385,26 @@ impl Context {
 
 /// Marks a link whose last control frames have brought messages for the disk, so that its reader keeps the disk's pace.
 #[derive(Default)]
-pub(super) struct DiskPacing(AtomicBool);
+pub(super) struct DiskPacing {
+    is_requested: AtomicBool,
+    memory_bytes: AtomicUsize,
+}
 
 impl DiskPacing {
     pub(super) fn request(&self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.is_requested.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn take(&self) -> bool {
-        self.0.swap(false, Ordering::Relaxed)
+    /// Also lets the reader wait for this much free memory. The store frees its copies of a large message only some time
+    /// after the commit.
+    pub(super) fn request_memory(&self, bytes: usize) {
+        self.memory_bytes.store(bytes, Ordering::Relaxed);
+        self.request();
+    }
+
+    /// Returns the free memory to wait for, if there has been a request since the last call.
+    pub(super) fn take(&self) -> Option<usize> {
+        self.is_requested.swap(false, Ordering::Relaxed).then(|| self.memory_bytes.swap(0, Ordering::Relaxed))
     }
 }
 

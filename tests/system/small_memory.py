@@ -265,7 +265,7 @@ def check_drain_of_large_queues(program: str) -> None:
                 with closing(connect(drained.mqtt, f"device{number}", clean=False)) as device:
                     device.subscribe(f"download/{number}", 1)
                 publisher.publish(Message(f"download/{number}", IMAGE[:8_000_000], 1))
-        drained.api("cluster/drain", "POST")
+        drained.api("cluster/drain", "POST", {})
         wait(lambda: not drained.is_running(), PATIENCE_S, goal="the drained node has stopped")
         expect("killed nodes", [node.name for node in others if not node.is_running()], [])
         for number in range(count):

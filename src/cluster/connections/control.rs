@@ -316,8 +316,8 @@ async fn read_dialer(
                 }
             }
         }
-        if pacing.take() {
-            connections.context.await_disk().await;
+        if let Some(memory_bytes) = pacing.take() {
+            connections.context.await_disk_and_memory(memory_bytes).await;
             // The dialer's pings wait behind the unread frames.
             pong.lock().get_or_insert(0);
             needs_answer = true;

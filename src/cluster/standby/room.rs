@@ -54,13 +54,11 @@ pub(super) fn make_room(
     }
     // A shared message is freed with its last copy, so one round may not be enough.
     while let Some(disk) = disk.filter(|_| 0 < excess(all, bytes_max)) {
-        let (mut queues, before) = (longest_first(all), relief.spilled);
-        while let (bytes @ 1.., Some((_, index, Reverse(session)))) = (excess(all, target), queues.pop()) {
-            relief.spilled += all[index].replica.spill(session, disk, bytes);
-        }
-        if relief.spilled == before {
+        let spilled = spill_longest(all, target, disk);
+        if spilled == 0 {
             break;
         }
+        relief.spilled += spilled;
     }
     if let Some(disk) = disk.filter(|_| 0 < excess(all, bytes_max)) {
         for index in 0..all.len() {
@@ -72,6 +70,18 @@ pub(super) fn make_room(
         cut_longest(all, bytes_max, target, &mut relief);
     }
     Relief { fits: excess(all, bytes_max) == 0, ..relief }
+}
+
+/// Writes the longest queues to the disk until the replicas take at most `target` bytes, and returns the number of messages.
+pub(super) fn spill_longest(all: &mut [Occupant<'_>], target: usize, disk: &Arc<dyn QueueStore>) -> usize {
+    let mut queues = longest_first(all);
+    let mut spilled = 0;
+    while let bytes @ 1.. = excess(all, target)
+        && let Some((_, index, Reverse(session))) = queues.pop()
+    {
+        spilled += all[index].replica.spill(session, disk, bytes);
+    }
+    spilled
 }
 
 fn cut_longest(all: &mut [Occupant<'_>], bytes_max: usize, target: usize, relief: &mut Relief) {
@@ -176,6 +186,21 @@ mod tests {
         assert_eq!(relieve(200 * PAYLOAD, true, true), (Relief { fits: true, ..Relief::default() }, 0));
         let (Relief { dropped, fits, .. }, on_disk) = relieve(50 * PAYLOAD, true, false);
         assert_eq!((dropped, fits, on_disk), (0, true, 1));
+    }
+
+    #[test]
+    fn a_spill_for_lack_of_memory_stops_at_its_target_and_drops_nothing() {
+        let mut replica = replica(&[3, 100]);
+        let target = replica.bytes() - 10 * PAYLOAD;
+        let mut all = [Occupant { replica: &mut replica, may_cut: true, has_grown: true }];
+        let disk: Arc<dyn QueueStore> = Arc::new(Sink);
+        let spilled = spill_longest(&mut all, target, &disk);
+        assert!((10..=11).contains(&spilled), "{spilled} messages have gone to the disk");
+        assert_eq!(spill_longest(&mut all, target, &disk), 0);
+
+        spill_longest(&mut all, 0, &disk);
+        assert_eq!(replica.cut_sessions().count(), 0);
+        assert!(replica.queue_sizes().all(|queue| 0 < queue.disk));
     }
 
     #[test]

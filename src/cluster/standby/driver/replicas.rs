@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::session::{ClientId, DiskState};
 use flockmq_mqtt::session_log::Replica;
+use flockmq_runtime::headroom::{Copies, Headroom, SMALL_BYTES_MAX};
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::tasks::drop_in_bulk;
 use flockmq_runtime::warn;
@@ -17,7 +18,7 @@ use crate::link::Link;
 use crate::link::handshake::Hello;
 use crate::node_id::NodeId;
 use crate::standby::frame::{Assembly, FEATURE_SHORTAGE, Piece, Progress, Shortage, WANTED_MAX};
-use crate::standby::room::{Occupant, Relief, make_room};
+use crate::standby::room::{Occupant, Relief, make_room, spill_longest};
 
 /// Bytes of a replica's long queues that go to the disk in one step.
 pub(super) const SPILL_STEP_BYTES: usize = 4 << 20;
@@ -88,6 +89,15 @@ impl Replicas {
         let is_next = |held: &&mut Held| (held.stream, held.through) == (stream, before) && !held.is_refused;
         let Some(held) = all.get_mut(&owner).filter(is_next) else { return Ok(false) };
         let number = piece.number;
+        let bytes_before = others + held.replica.bytes();
+        let batch_bytes = piece.offset + piece.bytes.len();
+        let is_memory_short = SMALL_BYTES_MAX < batch_bytes
+            && !Headroom::shared().has(batch_bytes.saturating_mul(Copies::AMPLE));
+        // A fill comes as fast as it is confirmed. Other batches come at the pace at which their owner admits messages, and
+        // slowing them down would only make them larger.
+        if is_memory_short && !held.replica.is_full() {
+            link.state::<DiskPacing>().request_memory(batch_bytes.saturating_mul(Copies::STORED.most));
+        }
         if let Some(batch) = held.assembly.add(piece)? {
             if let Err(error) = held.replica.apply(now(), &batch) {
                 warn!(owner = self.context.name_of(owner.0), %error, "dropped the replica of a node");
@@ -103,19 +113,32 @@ impl Replicas {
             || is_over && !self.relieve(&mut all, link, owner);
         if is_refused {
             _dropped = all.get_mut(&owner).map(|held| self.refuse(owner, held));
+        } else if is_applied && is_memory_short {
+            self.spill_growth(&mut all, owner, bytes_before);
         }
         Ok(is_applied || is_refused)
+    }
+
+    /// Keeps the replicas from growing into the memory that the node needs for its own large messages. Nothing is dropped
+    /// for that, because the replicas are within their limit. Nor is anything written if the store's copies would not fit.
+    fn spill_growth(&self, all: &mut BTreeMap<Life, Held>, owner: Life, bytes_before: usize) {
+        let bytes: usize = all.values().map(|held| held.replica.bytes()).sum();
+        let growth = bytes.saturating_sub(bytes_before);
+        let store_bytes = growth.saturating_mul(Copies::STORED.most);
+        if let Some(disk) = self.context.queue_store()
+            && disk.disk_state().has_room()
+            && Headroom::shared().claim(store_bytes, store_bytes)
+        {
+            let spilled = spill_longest(&mut occupants(all, owner), bytes_before, &disk);
+            self.context.copies_counters.spilled.inc_by(spilled as u64);
+        }
     }
 
     /// Brings the replicas back within their limit after a batch of this owner. Returns false if that is not possible.
     fn relieve(&self, all: &mut BTreeMap<Life, Held>, link: &Link, owner: Life) -> bool {
         let disk = self.context.queue_store().filter(|store| store.disk_state().has_room());
-        let (owners, mut occupants): (Vec<Life>, Vec<Occupant<'_>>) = all
-            .iter_mut()
-            .map(|(life, it)| {
-                (*life, Occupant { replica: &mut it.replica, may_cut: it.may_cut, has_grown: *life == owner })
-            })
-            .unzip();
+        let owners: Vec<Life> = all.keys().copied().collect();
+        let mut occupants = occupants(all, owner);
         let Relief { spilled, dropped, cut, fits } =
             make_room(now(), &mut occupants, self.context.settings.copy_bytes_max, disk.as_ref());
         self.context.copies_counters.spilled.inc_by(spilled as u64);
@@ -259,6 +282,17 @@ impl Replicas {
             metrics.disk_bytes.set(all.values().map(|held| held.replica.disk_bytes()).sum::<usize>() as i64);
         }
     }
+}
+
+/// The replicas in the order of their owners, after a batch of the owner `grown`.
+fn occupants(all: &mut BTreeMap<Life, Held>, grown: Life) -> Vec<Occupant<'_>> {
+    all.iter_mut()
+        .map(|(owner, held)| Occupant {
+            replica: &mut held.replica,
+            may_cut: held.may_cut,
+            has_grown: *owner == grown,
+        })
+        .collect()
 }
 
 impl Drop for Held {

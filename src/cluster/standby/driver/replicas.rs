@@ -93,9 +93,9 @@ impl Replicas {
         let batch_bytes = piece.offset + piece.bytes.len();
         let is_memory_short = SMALL_BYTES_MAX < batch_bytes
             && !Headroom::shared().has(batch_bytes.saturating_mul(Copies::AMPLE));
-        // A fill comes as fast as it is confirmed. Other batches come at the pace at which their owner admits messages, and
-        // slowing them down would only make them larger.
-        if is_memory_short && !held.replica.is_full() {
+        // Fills and supplies come as fast as they are confirmed. Other batches come at the pace at which their owner admits
+        // messages, and slowing them down would only make them larger.
+        if is_memory_short && !(held.replica.is_full() && held.replica.is_whole()) {
             link.state::<DiskPacing>().request_memory(batch_bytes.saturating_mul(Copies::STORED.most));
         }
         if let Some(batch) = held.assembly.add(piece)? {

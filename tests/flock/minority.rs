@@ -180,6 +180,24 @@ fn node_on_which_the_majority_depends_is_neither_drained_nor_restarted() {
 }
 
 #[test]
+fn doctor_names_the_zone_on_which_the_majority_depends() {
+    let zones = ["north", "north", "south"];
+    let mut flock = start("forever", |node, spec| {
+        spec.environment.push(("FLOCKMQ__NODE__ZONE".to_owned(), zones[node].to_owned()));
+    });
+    let findings = |flock: &Flock| json(&flock.nodes[2], "/api/v1/doctor")["findings"].to_string();
+    let warning = r#"If the zone \"north\" fails"#;
+    wait_until("the zone is named", PATIENCE, || findings(&flock), |text| text.contains(warning));
+
+    flock.nodes[0].kill();
+    flock.nodes[0].spec.environment.push(("FLOCKMQ__NODE__ZONE".to_owned(), "west".to_owned()));
+    flock.nodes[0].restart();
+    flock.nodes[0].wait_ready();
+    flock.wait_converged(3);
+    wait_until("no zone decides", PATIENCE, || findings(&flock), |text| !text.contains("If the zone"));
+}
+
+#[test]
 fn one_returning_node_restores_the_majority() {
     let mut flock = start("forever", |_, _| ());
     let sleeper = sleeper(&flock.nodes[2]);

@@ -183,6 +183,7 @@ async fn examine_flock(state: &State, audience: &Audience) -> Vec<Finding> {
     // Certificates have a check of their own.
     findings.retain(|it| it.subject != "certificate");
     findings.extend(state.examiner.as_ref().map(|it| it.compare(nodes)).unwrap_or_default());
+    findings.extend(examine_zones(state));
     findings
 }
 
@@ -217,6 +218,14 @@ fn examine_majority(state: &State) -> Option<Finding> {
         majority.reachable, majority.members
     );
     let remedy = "Keep at least three nodes running, and remove lost ones with `flockmq cluster forget`.";
+    Some(Finding::new("majority", Severity::Warning, text, remedy))
+}
+
+fn examine_zones(state: &State) -> Option<Finding> {
+    let zone = state.cluster.as_ref()?.standby().decisive_zone()?;
+    let text =
+        format!("If the zone {zone:?} fails, the nodes in other zones have no majority and stop serving.");
+    let remedy = "Spread the nodes over at least three zones, with fewer than half of them in each.";
     Some(Finding::new("majority", Severity::Warning, text, remedy))
 }
 

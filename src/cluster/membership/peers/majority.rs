@@ -130,6 +130,12 @@ impl Peers {
         }
     }
 
+    /// Whether the other members would be a majority without those that are `lost`, if all of them responded.
+    pub(crate) fn keeps_majority_without(&self, is_lost: impl Fn(NodeId) -> bool) -> bool {
+        let members = self.members().map(|(id, _)| id).chain(self.unmet()).chain([self.me]);
+        is_majority(members.map(|id| (id, !is_lost(id))))
+    }
+
     /// Each other member, and whether it has responded after `since`.
     fn responses(&self, since: Instant) -> impl Iterator<Item = (NodeId, bool)> {
         let has_responded = move |peer: &Peer| !peer.state().is_gone() && Some(since) < peer.responded_at;

@@ -1,6 +1,7 @@
 //! The one judgement of whether this node may decide without the peers that it does not hear: serve clients, replace a
 //! standby, or seal an owner. The evidence is a majority's responses, or in Raft mode with `isolated = "close"` the lease.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -101,6 +102,24 @@ impl Majority {
     pub(super) fn status(&self, now: Instant) -> Option<MajorityStatus> {
         self.wait().filter(|_| self.lease().is_none())?;
         Some(self.membership.with_peers(|peers| peers.majority_status(self.responses_count_from(now))))
+    }
+
+    /// The zone without which the members in other zones would have no majority. At most one zone can be that large.
+    pub(super) fn decisive_zone(&self) -> Option<Arc<str>> {
+        self.wait().filter(|_| self.lease().is_none())?;
+        let peers: Vec<NodeId> =
+            self.membership.with_peers(|peers| peers.members().map(|(id, _)| id).collect());
+        let zone_of = |peer: NodeId| Some((peer, self.context.links.get(peer)?.zone()?));
+        let mut zones: BTreeMap<NodeId, Arc<str>> = peers.into_iter().filter_map(zone_of).collect();
+        zones.extend(self.context.settings.zone.as_deref().map(|zone| (self.context.me(), Arc::from(zone))));
+        let names: BTreeSet<&Arc<str>> = zones.values().collect();
+        let is_decisive = |name: &&Arc<str>| {
+            !self
+                .membership
+                .with_peers(|peers| peers.keeps_majority_without(|id| zones.get(&id) == Some(*name)))
+        };
+        // Nobody expects a cluster in one zone to survive its loss.
+        (1 < names.len()).then(|| names.into_iter().find(is_decisive).cloned())?
     }
 
     fn responses_count_from(&self, now: Instant) -> Instant {

@@ -286,6 +286,12 @@ impl StandbyDriver {
         self.sender.majority.status(now())
     }
 
+    /// The zone whose loss would leave the other zones without the majority that `cluster.minority_wait` requires.
+    #[must_use]
+    pub fn decisive_zone(&self) -> Option<Arc<str>> {
+        self.sender.majority.decisive_zone()
+    }
+
     /// The names of the members whose older release keeps a configured `cluster.minority_wait` from taking effect.
     #[must_use]
     pub fn members_without_minority_wait(&self) -> Vec<String> {

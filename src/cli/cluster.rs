@@ -83,8 +83,8 @@ only when all nodes respond and are in sync; nodes that have left are skipped.")
   flockmq cluster join 10.0.0.6:7946
   flockmq cluster join node2.example:7946 --node 10.0.0.5:8080
 
-The address is that node's cluster.advertise or cluster.listen. It is remembered until the joining node stops. \
-To join at every start, list the address in its cluster.node_address.")]
+The address is that node's cluster.advertise or cluster.listen. Nodes with a data_dir find each other again \
+after a restart. A node without one needs the address in its cluster.node_address.")]
     Join {
         /// Cluster address of any member
         #[arg(value_name = "HOST:PORT", value_parser = parse_host_port)]

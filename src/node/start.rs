@@ -27,7 +27,7 @@ use super::doctor::NodeExaminer;
 use super::http_files::{self, HttpFiles};
 use super::identity_api::IdentityApi;
 use super::identity_sources::{self, ChainInForce};
-use super::invitation::{NodeInviter, keep_members, recorded_members};
+use super::invitation::{NodeInviter, recorded_members};
 use super::machine_metrics::MachineMetrics;
 use super::managed_access::ManagedAccess;
 use super::reload::{self, ConfigInForce, Process, Reloader};
@@ -281,6 +281,9 @@ impl Base {
         }
         if let Some((backing, cluster)) = self.backing.as_ref().zip(cluster.as_ref()) {
             backing.attach(cluster, tasks);
+            for address in config.data_dir.as_deref().map(recorded_members).unwrap_or_default() {
+                cluster.add_seed(&address).await;
+            }
         }
         Ok(cluster)
     }
@@ -312,16 +315,11 @@ impl Base {
         Ok((Some(store), recovered))
     }
 
-    /// Answers health checks once the start has to wait for other nodes, and looks for these. Never returns.
+    /// Answers health checks once the start has to wait for other nodes. Never returns.
     async fn attend_delayed_start(&self, cluster: Option<&Cluster>, http: &http::Server) {
         if let Some(cluster) = cluster {
             cluster.standby().start_delayed().await;
-            let search = async {
-                for address in self.config.data_dir.as_deref().map(recorded_members).unwrap_or_default() {
-                    cluster.add_seed(&address).await;
-                }
-            };
-            tokio::join!(search, http.answer_probes(LAST_PEERS_OBSTACLE, &self.tasks));
+            http.answer_probes(LAST_PEERS_OBSTACLE, &self.tasks).await;
         }
         std::future::pending().await
     }
@@ -386,9 +384,6 @@ impl Running<'_> {
         cluster.set_http(http_address);
         cluster.access().set_registry(registry);
         cluster.start(Arc::clone(self.broker) as Arc<dyn Inbound>);
-        if let Some(data_dir) = &self.base.config.data_dir {
-            keep_members(data_dir, cluster, &self.base.tasks);
-        }
     }
 
     /// Starts the listeners, which accept from `configured` until `closing`, and the timers of traces and of the broker.

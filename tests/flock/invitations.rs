@@ -274,14 +274,24 @@ fn invited_nodes_find_each_other_again_without_their_only_seed() {
         // Nodes that are invited at the same moment have only this seed.
         ports.start(&terminal, &format!("{line} {} -d {data} --seed {}", ports.flags(), first.cluster))
     });
-    let recorded = || std::fs::read_to_string(terminal.path("second/invited/members")).unwrap_or_default();
-    wait_until("both peers are recorded", PATIENCE, recorded, |text| text.lines().count() == 2);
+    terminal.run(&format!("flockmq cluster wait --converged --nodes 3 --node {}", second.http));
+    // The acknowledgement follows a commit, so the node has stored the members too.
+    Client::connect(second.mqtt, &Options::new(Version::V5, "writer")).retain("stored", b"yes");
     drop((inviter, nodes));
 
-    let _nodes = invited.map(|(ports, data)| ports.start(&terminal, &format!("flockmq serve -d {data}")));
-    terminal.run(&format!("flockmq cluster wait --converged --nodes 2 --node {}", second.http));
-    let seeds = terminal.run(&format!("flockmq cluster seeds --node {}", second.http));
-    assert!(!seeds.contains(&third.cluster.to_string()), "{seeds}");
+    let restart = || {
+        let nodes = invited.map(|(ports, data)| ports.start(&terminal, &format!("flockmq serve -d {data}")));
+        terminal.run(&format!("flockmq cluster wait --converged --nodes 2 --node {}", second.http));
+        let seeds = terminal.run(&format!("flockmq cluster seeds --node {}", second.http));
+        assert!(!seeds.contains(&third.cluster.to_string()), "{seeds}");
+        drop(nodes);
+    };
+    restart();
+
+    // Release 0.4.0 kept the addresses in a file, and not in the store.
+    terminal.run("rm -r second/store second/last-commit third/store third/last-commit");
+    terminal.save("second/invited/members", &format!("{}\n{}\n", first.cluster, third.cluster));
+    restart();
 }
 
 #[test]

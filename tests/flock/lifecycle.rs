@@ -207,6 +207,62 @@ fn a_dead_node_is_named_and_hides_no_retained_message() {
     assert!(problem.starts_with("node3 could not be queried: it is down"), "{said}");
 }
 
+/// Three nodes without seeds, of which the first has joined the other two.
+fn joined_cluster() -> Flock {
+    let mut flock = Flock::empty();
+    for number in 1..=3 {
+        let index = flock.spawn(Spec::new(&format!("node{number}")));
+        flock.nodes[index].wait_ready();
+    }
+    for other in &flock.nodes[1..] {
+        succeeded(&cluster(&flock.nodes[0], &["join", &other.spec.mesh_address()]), &["joined via"]);
+    }
+    flock.wait_converged(3);
+    // Each acknowledgement follows a commit of its node, which then has stored the members too.
+    for node in &flock.nodes {
+        Client::connect(node.mqtt(), &Options::new(Version::V5, "writer")).retain("stored", b"yes");
+    }
+    flock
+}
+
+#[test]
+fn joined_nodes_find_each_other_after_all_were_killed_and_the_joining_one_is_lost() {
+    let mut flock = joined_cluster();
+    flock.nodes.iter_mut().for_each(Node::kill);
+    flock.nodes[1..].iter_mut().for_each(Node::restart);
+    flock.nodes[1..].iter_mut().for_each(Node::wait_ready);
+    flock.wait_state(1, "node3", &["live"]);
+    flock.wait_state(2, "node2", &["live"]);
+}
+
+#[test]
+fn joined_nodes_find_each_other_after_all_have_stopped_together() {
+    let mut flock = joined_cluster();
+    flock.nodes.iter().for_each(Node::terminate);
+    for node in &mut flock.nodes {
+        assert!(node.wait_exit().success());
+    }
+    flock.nodes.iter_mut().for_each(Node::restart);
+    flock.nodes.iter_mut().for_each(Node::wait_ready);
+    flock.wait_converged(3);
+}
+
+#[test]
+fn a_running_node_stays_forgotten_when_all_that_knew_it_have_restarted() {
+    let mut flock = Flock::start_with(2, |node, spec| spec.in_memory = node == 1);
+    flock.nodes[1].pause();
+    flock.wait_state(0, "node2", &["down"]);
+    succeeded(&cluster(&flock.nodes[0], &["forget", "node2"]), &["node2"]);
+    flock.nodes[0].terminate();
+    assert!(flock.nodes[0].wait_exit().success());
+    flock.nodes[0].restart();
+    flock.nodes[0].wait_ready();
+
+    flock.nodes[1].resume();
+    flock.wait_state(1, "node2", &["forgotten"]);
+    assert!(flock.nodes[0].status().node("node2").is_none());
+}
+
 #[test]
 fn a_node_without_seeds_joins_at_run_time() {
     let mut flock = Flock::empty();

@@ -48,7 +48,12 @@ impl Forgotten {
 
     /// All entries, by id.
     pub(crate) fn list(&self) -> Vec<Floor> {
-        self.floors.iter().map(|(id, floor)| (*id, *floor)).collect()
+        self.iter().collect()
+    }
+
+    /// Like [`Self::list`], without a copy.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Floor> {
+        self.floors.iter().map(|(id, floor)| (*id, *floor))
     }
 
     /// Number of changes so far.

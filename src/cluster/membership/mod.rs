@@ -7,5 +7,6 @@ pub mod gossip;
 pub(crate) mod minority;
 pub(super) mod past;
 pub(super) mod peers;
+pub(super) mod roster;
 pub(super) mod seeds;
 pub(super) mod twins;

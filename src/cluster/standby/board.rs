@@ -122,10 +122,15 @@ impl Board {
         bytes
     }
 
-    /// Encodes the records for the store, followed by the running peers, the displaced records and all members.
-    pub(super) fn encode_stored(&self, peers: &BTreeSet<NodeId>, members: &BTreeSet<NodeId>) -> Vec<u8> {
+    /// Encodes the records for the store, followed by the running peers, the displaced records, all members and the roster.
+    pub(super) fn encode_stored(
+        &self,
+        peers: &BTreeSet<NodeId>,
+        members: &BTreeSet<NodeId>,
+        roster: &[u8],
+    ) -> Vec<u8> {
         let rest = (peers, Vec::from_iter(self.displaced.values()), members);
-        [self.encode(Vec::new()), postcard::to_stdvec(&rest).unwrap_or_default()].concat()
+        [self.encode(Vec::new()), postcard::to_stdvec(&rest).unwrap_or_default(), roster.to_vec()].concat()
     }
 
     /// Reads all records of [`Board::encode_stored`]. The store of an earlier release has no displaced ones.
@@ -151,6 +156,12 @@ impl Board {
     pub(super) fn decode_members(bytes: &[u8]) -> BTreeSet<NodeId> {
         let stored = postcard::from_bytes::<(Self, BTreeSet<NodeId>, Vec<Adopted>, BTreeSet<NodeId>)>(bytes);
         stored.map_or_else(|_| Self::decode_peers(bytes), |(_, _, _, members)| members)
+    }
+
+    /// The bytes of the roster in [`Board::encode_stored`]. The store of an earlier release has none.
+    pub(super) fn stored_roster(bytes: &[u8]) -> &[u8] {
+        type BeforeRoster = (Board, BTreeSet<NodeId>, Vec<Adopted>, BTreeSet<NodeId>);
+        postcard::take_from_bytes::<BeforeRoster>(bytes).map(|(_, roster)| roster).unwrap_or_default()
     }
 
     /// Encodes the records, with these owners as pending.
@@ -272,7 +283,7 @@ mod tests {
         let (mut board, peers) = (Board::default(), BTreeSet::from([1, 2].map(NodeId::new)));
         board.add(adopted(1, 5, 10));
         let members = [7, 8, 9].map(NodeId::new).into();
-        let bytes = board.encode_stored(&peers, &members);
+        let bytes = board.encode_stored(&peers, &members, &[]);
         assert_eq!(Board::decode_members(&bytes), members);
         let released = postcard::to_stdvec(&(&board, &peers, Vec::<Adopted>::new())).unwrap();
         assert_eq!(Board::decode_members(&released), peers);
@@ -299,7 +310,7 @@ mod tests {
         let (mut board, oldest) = (Board::default(), adopted(0, 5, 0));
         (0..100).for_each(|owner| assert!(board.add(adopted(owner, 5, owner as u64))));
         let mut restarted = Board::default();
-        restarted.merge(&Board::decode_stored(&board.encode_stored(&BTreeSet::new(), &BTreeSet::new())));
+        restarted.merge(&Board::decode_stored(&board.encode_stored(&BTreeSet::new(), &BTreeSet::new(), &[])));
         let gossip = |starting| Board::decode(&restarted.with_first(&starting).encode(Vec::new()));
         let mut owners = gossip(BTreeSet::new());
         assert_eq!(owners.get(oldest.owner), None);

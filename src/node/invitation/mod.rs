@@ -15,7 +15,7 @@ use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::invited::Invited;
-pub(super) use self::members::{keep_members, recorded_members};
+pub(super) use self::members::recorded_members;
 use super::reload::ConfigInForce;
 use crate::config::{Config, Inheritance};
 

@@ -1,4 +1,4 @@
-//! Operator commands at run time: join a cluster, and forget a node.
+//! Joining a cluster and forgetting a node at run time, and the roster that makes both last.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 use super::MembershipDriver;
 use crate::link::probe::{ProbeError, probe};
 use crate::membership::peers::{PeerState, Peers};
+use crate::membership::roster::Roster;
 use crate::node_id::NodeId;
 
 /// Time that `join` waits for gossip after a node has answered over TCP.
@@ -93,6 +94,36 @@ fn ids(nodes: &[NodeId]) -> String {
 }
 
 impl MembershipDriver {
+    /// Takes the roster of the last run, and begins to look for its members.
+    pub(crate) fn recover_roster(&self, stored: &[u8]) {
+        let roster = Roster::recover(stored, &self.context.settings.node_address);
+        self.search_members(roster.addresses_to_search(Duration::ZERO));
+        let mut state = self.state.lock();
+        state.peers.restore_forgotten(roster.forgotten());
+        state.roster = roster;
+    }
+
+    /// Updates the roster. Returns true if it must be stored again.
+    pub(crate) fn review_roster(&self) -> bool {
+        let uptime = self.context.age();
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        let is_changed = state.peers.observed(uptime).is_some_and(|observed| state.roster.update(observed));
+        let addresses = state.roster.addresses_to_search(uptime);
+        drop(guard);
+        self.search_members(addresses);
+        is_changed
+    }
+
+    pub(crate) fn roster(&self) -> Roster {
+        self.state.lock().roster.clone()
+    }
+
+    fn search_members(&self, mut addresses: Vec<String>) {
+        addresses.retain(|address| !self.context.settings.node_address.contains(address));
+        self.gossip.search(addresses);
+    }
+
     /// Makes the whole cluster forget a node: its routes are removed, and only a later incarnation may
     /// rejoin. `word` is an id, or an unambiguous short id or name.
     ///
@@ -140,8 +171,8 @@ impl MembershipDriver {
     }
 
     /// Joins the cluster of the node at `address` (`host:port`) and discovers the other nodes through it.
-    /// Returns that node's identity once the routes have arrived, or after a few seconds. Idempotent; the
-    /// effect lasts until this node stops.
+    /// Returns that node's identity once the routes have arrived, or after a few seconds. Idempotent. Nodes
+    /// with a store find each other again after a restart.
     ///
     /// # Errors
     /// No node of this cluster answers there within about 7 seconds.

@@ -22,6 +22,7 @@ use super::frame::MemberFrame;
 use super::gossip::{Member, Membership};
 use super::past::Past;
 use super::peers::{Peer, PeerEvent, PeerState, Peers};
+use super::roster::Roster;
 use super::twins::Renewal;
 use crate::context::{Context, Wakeup};
 use crate::feature::Feature;
@@ -95,7 +96,11 @@ impl MembershipDriver {
             context: Arc::clone(context),
             gossip,
             observer,
-            state: Mutex::new(State { peers, barriers: SubackBarriers::default() }),
+            state: Mutex::new(State {
+                roster: Roster::default(),
+                peers,
+                barriers: SubackBarriers::default(),
+            }),
             past: Mutex::new(Past::new(settings.data_of, settings.data_until_ms)),
             born_at: now(),
             barriers_changed: Notify::default(),
@@ -467,6 +472,7 @@ impl Feature for MembershipDriver {
 
 /// State that must change under one lock.
 struct State {
+    roster: Roster,
     peers: Peers,
     barriers: SubackBarriers,
 }

@@ -124,6 +124,8 @@ pub trait Membership: Send + Sync + 'static {
     async fn advertise(&self, advertised: Advertised);
     /// Adds a gossip seed, `host:port`. Returns false if [`JOINED_MAX`] seeds have been added already.
     async fn join(&self, address: &str) -> bool;
+    /// Replaces the addresses of members from earlier runs, which are contacted like seeds.
+    fn search(&self, _addresses: Vec<String>) {}
     /// Says goodbye and stops gossiping.
     async fn stop(&self);
 }
@@ -216,8 +218,7 @@ pub struct Gossip {
     seeds: Arc<SeedList>,
     /// This node, as the sources of the seeds make it known.
     local_node: LocalNode,
-    /// The addresses that were added at run time.
-    joined: Arc<Mutex<Vec<String>>>,
+    added: Arc<Mutex<AddedSeeds>>,
     /// Stops the tasks that poll and greet the seeds.
     stop: CancellationToken,
 }
@@ -308,7 +309,7 @@ impl Gossip {
                 listen_port: local_address.port(),
             },
             stop: tasks.stopping().child_token(),
-            joined: Arc::default(),
+            added: Arc::default(),
         };
         gossip.write(&[]).await;
         gossip.watch(tasks);
@@ -320,7 +321,7 @@ impl Gossip {
         self.seeds.start(sources, &self.local_node, tasks, &self.stop);
         let greeter = Greeter {
             seeds: Arc::clone(&self.seeds),
-            joined: Arc::clone(&self.joined),
+            added: Arc::clone(&self.added),
             local_address: self.local_address,
             handle: Arc::clone(&self.handle),
             stop: self.stop.clone(),
@@ -442,7 +443,7 @@ impl Membership for Gossip {
 
     async fn join(&self, address: &str) -> bool {
         {
-            let mut seeds = self.joined.lock();
+            let seeds = &mut self.added.lock().joined;
             if !seeds.iter().any(|seed| seed == address) {
                 if JOINED_MAX <= seeds.len() {
                     return false;
@@ -452,6 +453,14 @@ impl Membership for Gossip {
         }
         self.seeds.changed.notify_one();
         true
+    }
+
+    fn search(&self, addresses: Vec<String>) {
+        let searched = &mut self.added.lock().searched;
+        if addresses.iter().any(|address| !searched.contains(address)) {
+            self.seeds.changed.notify_one();
+        }
+        *searched = addresses;
     }
 
     async fn stop(&self) {
@@ -541,10 +550,19 @@ fn chitchat_config(settings: &GossipSettings, process: ChitchatId, listen: Socke
     }
 }
 
+/// The addresses that are contacted although the configuration does not list them.
+#[derive(Default)]
+struct AddedSeeds {
+    /// See [`Membership::join`].
+    joined: Vec<String>,
+    /// See [`Membership::search`].
+    searched: Vec<String>,
+}
+
 /// Contacts the addresses that sources list or that were added at run time. Chitchat takes its seeds only once.
 struct Greeter {
     seeds: Arc<SeedList>,
-    joined: Arc<Mutex<Vec<String>>>,
+    added: Arc<Mutex<AddedSeeds>>,
     local_address: SocketAddr,
     handle: Arc<ChitchatHandle>,
     stop: CancellationToken,
@@ -569,8 +587,11 @@ impl Greeter {
 
     async fn greet(&self) {
         self.send_to(self.seeds.discovered());
-        let joined = self.joined.lock().clone();
-        for (seed, found) in names::look_up_all(joined, RESOLVE_MAX).await {
+        let added = {
+            let added = self.added.lock();
+            [added.joined.as_slice(), &added.searched].concat()
+        };
+        for (seed, found) in names::look_up_all(added, RESOLVE_MAX).await {
             match found {
                 Ok(addresses) => self.send_to(addresses),
                 Err(error) => debug!(seed, %error, "seed does not resolve"),

@@ -23,6 +23,7 @@ pub(crate) use self::peer::Peer;
 use super::forgotten::{Floor, Forgotten};
 use super::gossip::Member;
 use super::past::EarlierLife;
+use super::roster::{Listing, Observed};
 use crate::node_id::NodeId;
 use crate::routing::table::Digest;
 
@@ -642,6 +643,29 @@ impl Peers {
         }
         events.push(PeerEvent::Forgotten { peer: id, floor: incarnation });
         true
+    }
+
+    /// Takes the forgotten nodes of an earlier run, which has removed their state already.
+    pub(crate) fn restore_forgotten(&mut self, floors: &[Floor]) {
+        for floor in floors.iter().filter(|(id, _)| *id != self.me) {
+            self.forgotten.insert(*floor);
+        }
+    }
+
+    /// The membership as the roster follows it; `None` once the cluster has forgotten this incarnation. The table is empty
+    /// then, but the next incarnation needs the addresses to rejoin.
+    pub(crate) fn observed(&self, uptime: Duration) -> Option<Observed<'_>> {
+        let listing = |peer: &Peer| Listing {
+            incarnation: peer.incarnation,
+            address: peer.address.clone(),
+            has_left: peer.has_left,
+        };
+        (!self.is_over).then(|| Observed {
+            peers: self.iter().map(|(id, peer)| (id, listing(peer))).collect(),
+            own_address: &self.address,
+            forgotten: &self.forgotten,
+            is_autoclean_over: self.autoclean.is_some_and(|autoclean| autoclean <= uptime),
+        })
     }
 
     /// Removes all peers permanently, because the cluster has forgotten this incarnation.

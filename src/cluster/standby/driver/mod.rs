@@ -128,7 +128,8 @@ impl StandbyDriver {
     ) -> Arc<Self> {
         Arc::new_cyclic(|this: &Weak<Self>| {
             let questions = Questions::new(context, membership, this.clone());
-            let (replicas, records) = (Replicas::new(context), Records::new(context, gossip));
+            let replicas = Replicas::new(context);
+            let records = Records::new(context, gossip, membership);
             let relay = Relay::new(context, membership, routing, forwarding, &questions);
             let majority = Majority::new(context, membership, raft.clone());
             let sender = Arc::new(LogSender::new(context, membership, majority, address));
@@ -311,9 +312,12 @@ impl StandbyDriver {
         self.replicas.owners().into_iter().for_each(|(owner, _)| self.replicas.discard(owner));
     }
 
-    /// Restores the record of adopted nodes. Call before [`crate::Cluster::start`].
+    /// Restores the record of adopted nodes and of the members. Call before [`crate::Cluster::start`].
     pub fn recover(&self, adoptions: &[u8]) {
         self.records.recover(adoptions);
+        for (node, floor) in self.membership.forgotten().1 {
+            self.adopter.routing.forget_lives(node, floor);
+        }
         self.membership.expect_members(self.records.stored_peers());
     }
 

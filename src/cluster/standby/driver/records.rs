@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::replicas::Life;
 use crate::context::Context;
+use crate::membership::driver::MembershipDriver;
 use crate::membership::gossip::{Advertised, Member, Membership};
 use crate::node_id::NodeId;
 use crate::standby::board::{Adopted, Board, ReplicaSize};
@@ -71,6 +72,7 @@ impl Heartbeats {
 pub(super) struct Records {
     context: Arc<Context>,
     gossip: Arc<dyn Membership>,
+    membership: Arc<MembershipDriver>,
     board: Mutex<Board>,
     /// The running peers as the store has them. Lock order: after the board.
     peers: Mutex<BTreeSet<NodeId>>,
@@ -96,11 +98,16 @@ pub(super) struct Records {
 }
 
 impl Records {
-    pub(super) fn new(context: &Arc<Context>, gossip: Arc<dyn Membership>) -> Arc<Self> {
+    pub(super) fn new(
+        context: &Arc<Context>,
+        gossip: Arc<dyn Membership>,
+        membership: &Arc<MembershipDriver>,
+    ) -> Arc<Self> {
         let (board, own, is_advertised, settled, settled_by) = Default::default();
         Arc::new(Self {
             context: Arc::clone(context),
             gossip,
+            membership: Arc::clone(membership),
             board,
             replica_size: Mutex::default(),
             peers: Mutex::default(),
@@ -124,11 +131,13 @@ impl Records {
         self.board.lock().merge(&stored);
         *self.peers.lock() = Board::decode_peers(bytes);
         *self.members.lock() = Members::recover(Board::decode_members(bytes));
+        self.membership.recover_roster(Board::stored_roster(bytes));
     }
 
-    /// Stores the members. See [`Members::update`].
+    /// Stores the members and the roster. See [`Members::update`].
     pub(super) fn remember_members(&self, listed: BTreeSet<NodeId>, departed: &BTreeSet<NodeId>) {
-        self.change(|_| self.members.lock().update(listed, departed));
+        let is_roster_changed = self.membership.review_roster();
+        self.change(|_| self.members.lock().update(listed, departed) || is_roster_changed);
     }
 
     pub(super) fn has_unmet_members(&self) -> bool {
@@ -288,7 +297,8 @@ impl Records {
     fn change(&self, is_changed: impl FnOnce(&mut Board) -> bool) {
         let mut board = self.board.lock();
         if is_changed(&mut board) {
-            let bytes = board.encode_stored(&self.peers.lock(), &self.members.lock().to_store());
+            let roster = self.membership.roster().encode();
+            let bytes = board.encode_stored(&self.peers.lock(), &self.members.lock().to_store(), &roster);
             self.context.standby_host().inspect(|host| host.keep_adoptions(bytes));
         }
     }

@@ -34,8 +34,10 @@ fn remember_members(driver: &StandbyDriver) {
         }
     });
     if driver.records.has_unmet_members() {
-        let (_, forgotten) = driver.membership.forgotten();
-        departed.extend(forgotten.into_iter().map(|(id, _)| id));
+        // A node may have rejoined since it was forgotten, and then the roster has its later incarnation.
+        let roster = driver.membership.roster();
+        let forgotten = roster.forgotten().iter().map(|(id, _)| *id);
+        departed.extend(forgotten.filter(|id| !roster.has(*id)));
     }
     driver.records.remember_members(listed, &departed);
 }

@@ -389,7 +389,7 @@ impl StandbyDriver {
         }
         let had_absence = self.context.awaited.lock().had_absence(now(), DOUBT_MAX);
         had_absence
-            || self.adopter.takeover.had_timeout(now(), DOUBT_MAX)
+            || self.adopter.takeover.had_doubt(now(), DOUBT_MAX)
             || !(self.relay.fresh_adoptions().is_empty() && self.unadopted_peers().is_empty())
     }
 

@@ -304,6 +304,11 @@ impl Resumption {
         let (adopter, sessions) = (self.context.name_of(seal.adopter), moved.len());
         info!(adopter, sessions, "this node's sessions failed over, and it has released those that moved");
         self.context.copies_counters.given_up.inc_by(sessions as u64);
+        // A claim from before the pause may have fetched one of these sessions. The client's next connection joins that claim,
+        // and would conclude from its responses that the session is nowhere.
+        if self.takeover.is_claiming_any() {
+            self.takeover.doubt_claims();
+        }
         self.drive(fencing, |it, out| it.on_given_up(seal, self.forwarding.has_unconfirmed_spooled(), out))
     }
 

@@ -72,7 +72,7 @@ impl TakeoverDriver {
             Action::Released { request, client } => self.session_registry.close_claim(request, &client),
             Action::Failed(failure) => {
                 if failure == Failure::Timeout {
-                    *self.unanswered_at.lock() = Some(now());
+                    self.doubt_claims();
                 }
                 let label = ReasonLabel { reason: failure.as_str() };
                 self.context.counters.takeovers_failed.get_or_create(&label).inc();

@@ -52,8 +52,8 @@ pub struct TakeoverDriver {
     takeover: Mutex<Takeover>,
     /// The waiters for pending claims. Lock order: after `takeover`.
     claimants: Mutex<BTreeMap<Ticket, oneshot::Sender<Claimed>>>,
-    /// The last time that a claim timed out waiting for a peer.
-    unanswered_at: Mutex<Option<Instant>>,
+    /// The last time that the responses to a claim were missing or outdated.
+    doubted_at: Mutex<Option<Instant>>,
     /// The claims whose long queues are on their way to the standbys, each with the end of its wait.
     unsupplied: Mutex<Vec<(u64, Instant)>>,
     /// Woken after each step of the state machine, which may have ended a departure.
@@ -84,7 +84,7 @@ impl TakeoverDriver {
                 context.identity.incarnation,
             )),
             claimants: Mutex::default(),
-            unanswered_at: Mutex::default(),
+            doubted_at: Mutex::default(),
             unsupplied: Mutex::default(),
             stepped: Wakeup::default(),
         })
@@ -126,10 +126,10 @@ impl TakeoverDriver {
         self.has_heard_everybody_for(now, UNANSWERED_MAX)
     }
 
-    /// Like [`Self::hears_everybody`], with the time for which no claim may have timed out.
+    /// Like [`Self::hears_everybody`], with the time for which no claim may have been doubted.
     #[must_use]
     pub fn has_heard_everybody_for(&self, now: Instant, time: Duration) -> bool {
-        !self.had_timeout(now, time)
+        !self.had_doubt(now, time)
             && self.routing.offline_interest().is_empty()
             && self.membership.with_peers(|peers| {
                 peers.iter().all(|(_, peer)| peer.state() == PeerState::Left || peer.link_up)
@@ -268,9 +268,14 @@ impl TakeoverDriver {
                 .is_some_and(|it| it.has(FEATURE_PATIENCE) && it.has(FEATURE_COPIED))
     }
 
-    /// Whether a claim has timed out within this time.
-    pub(crate) fn had_timeout(&self, now: Instant, within: Duration) -> bool {
-        self.unanswered_at.lock().is_some_and(|at| now.saturating_duration_since(at) < within)
+    /// Notes that an open claim may end without a session although a peer has one.
+    pub(crate) fn doubt_claims(&self) {
+        *self.doubted_at.lock() = Some(now());
+    }
+
+    /// Whether claims have been [doubted](Self::doubt_claims) within this time.
+    pub(crate) fn had_doubt(&self, now: Instant, within: Duration) -> bool {
+        self.doubted_at.lock().is_some_and(|at| now.saturating_duration_since(at) < within)
     }
 
     /// Starts a claim if there are peers to ask.

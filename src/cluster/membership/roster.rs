@@ -40,7 +40,7 @@ pub(crate) struct Observed<'a> {
 /// The stored part of the membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Roster {
-    /// The hashes of the configured seeds, whose text may contain a password.
+    /// The hashes of the configured seeds, whose text may contain a password. Without seeds, the node's own address stands in.
     seeds: BTreeSet<u64>,
     members: BTreeMap<NodeId, Listing>,
     forgotten: Vec<Floor>,
@@ -52,19 +52,25 @@ pub(crate) struct Roster {
 impl Roster {
     /// Reads a stored roster for a run with these seeds. The store of an earlier release has none.
     ///
-    /// The addresses are dropped if a seed has been removed. The operator has then pointed the node elsewhere, for example
-    /// to test a copy of its data directory, and it must not return to its old cluster.
-    pub(crate) fn recover(bytes: &[u8], seeds: &[String]) -> Self {
+    /// The addresses are dropped, and returned, if a seed has been removed or a node without seeds has another address. The
+    /// operator has then pointed the node elsewhere, for example to test a copy of its data directory, and it must not return
+    /// to its old cluster.
+    pub(crate) fn recover(bytes: &[u8], seeds: &[String], own_address: &str) -> (Self, Vec<String>) {
         let mut stored: Self = postcard::from_bytes(bytes).unwrap_or_default();
-        let seeds: BTreeSet<u64> = seeds.iter().map(|seed| fnv(FNV_OFFSET, seed.as_bytes())).collect();
-        if !stored.seeds.is_subset(&seeds) {
-            stored.members.clear();
+        let hash = |address: &str| fnv(FNV_OFFSET, address.as_bytes());
+        let mut seeds: BTreeSet<u64> = seeds.iter().map(|seed| hash(seed)).collect();
+        let mut dropped = Vec::new();
+        if !stored.seeds.iter().all(|seed| seeds.contains(seed) || *seed == hash(own_address)) {
+            dropped.extend(std::mem::take(&mut stored.members).into_values().map(|listing| listing.address));
+        }
+        if seeds.is_empty() {
+            seeds.insert(hash(own_address));
         }
         let mut members = Vec::from_iter(stored.members);
         members.sort_cold_by_key(|(_, listing)| (listing.has_left, std::cmp::Reverse(listing.incarnation)));
         members.truncate(UNMET_MAX);
         let unmet = members.iter().map(|(id, _)| *id).collect();
-        Self { seeds, members: members.into_iter().collect(), forgotten: stored.forgotten, unmet }
+        (Self { seeds, members: members.into_iter().collect(), forgotten: stored.forgotten, unmet }, dropped)
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -131,7 +137,8 @@ mod tests {
     }
 
     fn restart(roster: &Roster, seeds: &[&str]) -> Roster {
-        Roster::recover(&roster.encode(), &Vec::from_iter(seeds.iter().map(|seed| (*seed).to_owned())))
+        let seeds = Vec::from_iter(seeds.iter().map(|seed| (*seed).to_owned()));
+        Roster::recover(&roster.encode(), &seeds, OWN).0
     }
 
     /// The roster of a node with the seed `a:1` that has restarted after meeting two peers.
@@ -192,6 +199,18 @@ mod tests {
             assert_eq!(searched(&roster), ["a:1"]);
             assert!(roster.addresses_to_search(LEFT_SEARCH_TIME).is_empty());
         }
+    }
+
+    #[test]
+    fn a_node_without_seeds_keeps_its_addresses_only_at_its_own_address() {
+        let mut roster = restart(&Roster::default(), &[]);
+        roster.update(observed(&[(1, "a:1")], &Forgotten::default()));
+        assert_eq!(searched(&restart(&roster, &[])), ["a:1"]);
+        assert_eq!(searched(&restart(&roster, &["c:1"])), ["a:1"]);
+
+        let (copy, dropped) = Roster::recover(&roster.encode(), &[], "copy:1");
+        assert!(searched(&copy).is_empty());
+        assert_eq!(dropped, ["a:1"]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use flockmq_runtime::info;
+use flockmq_runtime::{info, warn};
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 use utoipa::ToSchema;
@@ -96,7 +96,17 @@ fn ids(nodes: &[NodeId]) -> String {
 impl MembershipDriver {
     /// Takes the roster of the last run, and begins to look for its members.
     pub(crate) fn recover_roster(&self, stored: &[u8]) {
-        let roster = Roster::recover(stored, &self.context.settings.node_address);
+        let seeds = &self.context.settings.node_address;
+        let (roster, mut dropped) =
+            self.with_peers(|peers| Roster::recover(stored, seeds, peers.own_address()));
+        dropped.retain(|address| !seeds.contains(address));
+        if !dropped.is_empty() {
+            warn!(
+                addresses = dropped.join(" "),
+                "this node's seeds or address have changed, so it does not look for the members of its last run: if it \
+                 stays alone, use `flockmq cluster join` with one of them"
+            );
+        }
         self.search_members(roster.addresses_to_search(Duration::ZERO));
         let mut state = self.state.lock();
         state.peers.restore_forgotten(roster.forgotten());

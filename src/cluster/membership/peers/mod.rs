@@ -169,6 +169,10 @@ impl Peers {
         }
     }
 
+    pub(crate) fn own_address(&self) -> &str {
+        &self.address
+    }
+
     pub(crate) fn get(&self, peer: NodeId) -> Option<&Peer> {
         self.peers.get(&peer)
     }

@@ -31,7 +31,7 @@ def serve(listener: socket.socket) -> None:
             while await reader.readuntil(b"}"):
                 await asyncio.sleep(SOURCE_DELAY_S)
                 writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
-        except (asyncio.IncompleteReadError, OSError):
+        except asyncio.IncompleteReadError, OSError:
             writer.close()
 
     async def run() -> None:
@@ -96,7 +96,7 @@ async def storm(stack: ExitStack, node: Node, clients: int) -> int:
 
 def returning_clients(node: Node, clients: int) -> str:
     ours, theirs = multiprocessing.Pipe()
-    multiprocessing.Process(target=probe, args=(node, theirs), daemon=True).start()
+    multiprocessing.get_context("fork").Process(target=probe, args=(node, theirs), daemon=True).start()
     ours.recv()
     with ExitStack() as stack:
         began = time.monotonic()
@@ -125,7 +125,7 @@ def main() -> None:
     program = arguments.program
     with ExitStack() as stack:
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
-        multiprocessing.Process(target=serve, args=(listener,), daemon=True).start()
+        multiprocessing.get_context("fork").Process(target=serve, args=(listener,), daemon=True).start()
         url = f"http://127.0.0.1:{listener.getsockname()[1]}/"
         node = start(stack, program, f'[[auth.source]]\ntype = "http"\nurl = "{url}"')
         print("logins from the cache:", cached_logins(node, 300))

@@ -2,8 +2,8 @@
 
 root="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 cd "$root"
-# The first directory exists only if scripts/setup-tests had to install a newer Node.js.
-export PATH="$root/target/tools/nodejs/bin:$HOME/.cargo/bin:$PATH"
+# The first two directories exist only if scripts/setup-tests had to install a newer Node.js or Python.
+export PATH="$root/target/tools/nodejs/bin:$root/target/tools/python/bin:$HOME/.cargo/bin:$PATH"
 
 # seconds_since START: START is a value of $EPOCHREALTIME. Prints seconds with two decimals.
 seconds_since() {
@@ -12,8 +12,11 @@ seconds_since() {
     printf '%d.%02d' $((hundredths / 100)) $((hundredths % 100))
 }
 
+# Pulsar's client library, which tests/servers needs, has no build for Python 3.15.
+python_version_min=3.14
+
 has_python() {
-    python3 -c 'import ensurepip, venv' 2>/dev/null
+    python3 -c "import ensurepip, sys, venv; sys.exit(sys.version_info < (${python_version_min/./, }))" 2>/dev/null
 }
 
 fail() {

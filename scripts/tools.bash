@@ -1,9 +1,7 @@
 # shellcheck shell=bash disable=SC2154 # timed.bash sets root.
 # Sourced after timed.bash by the scripts that install tools: from Debian, from conda-forge or from source.
 
-# The oldest Node.js that the packages of tests/dashboard accept, and the one that is installed in its place.
-node_major_min=20
-node_major_installed=24
+node_major_min=26
 
 # Succeeds if packages can be installed without asking for a password.
 is_root_with_apt() {
@@ -64,6 +62,22 @@ check_target_directory() {
         "Move the checkout, or set CARGO_TARGET_DIR to a directory without one."
 }
 
+# Installs Python below target/tools unless PATH has a suitable one. If it cannot, it says what to do, and fails.
+get_python() {
+    has_python && return
+    local prefix="$root/target/tools/python"
+    if from_conda_forge "$prefix/conda" "python=$python_version_min"; then
+        # timed.bash puts this directory into PATH.
+        mkdir -p "$prefix/bin"
+        ln -sf -t "$prefix/bin" ../conda/bin/python3
+        hash -r
+        has_python && return
+    fi
+    echo "The tests need Python $python_version_min or later with venv. This machine has" \
+        "$(python3 --version 2>/dev/null || echo none). Put it into PATH, or micromamba, which can install it." >&2
+    return 1
+}
+
 has_suitable_node() {
     command -v npm >/dev/null && node -e "process.exit(parseInt(process.versions.node) >= $node_major_min ? 0 : 1)"
 }
@@ -72,7 +86,7 @@ has_suitable_node() {
 get_node() {
     has_suitable_node && return
     local prefix="$root/target/tools/nodejs"
-    if from_conda_forge "$prefix/conda" "nodejs=$node_major_installed"; then
+    if from_conda_forge "$prefix/conda" "nodejs=$node_major_min"; then
         # timed.bash puts this directory into PATH. The package's other programs, such as openssl, must stay out of it.
         mkdir -p "$prefix/bin"
         ln -sf -t "$prefix/bin" ../conda/bin/{node,npm,npx}

@@ -31,7 +31,7 @@ class Side:
             head += await self.reader.readexactly(1)
         return head, await self.reader.readexactly(sum((it & 0x7F) << 7 * place for place, it in enumerate(head[1:])))
 
-    async def receive(self, other: "Side") -> None:
+    async def receive(self, other: Side) -> None:
         while True:
             head, rest = await self.packet()
             kind, qos = head[0] >> 4, head[0] >> 1 & 3

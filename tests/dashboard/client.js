@@ -66,7 +66,7 @@ export class Client {
       packet(CONNECT, 0, [text("MQTT"), Buffer.from([4, flags]), word(0), text(this.id), ...this.will.map(text)]),
     );
     let buffered = Buffer.alloc(0);
-    socket.on("data", (bytes) => {
+    socket.on("data", (/** @type {Buffer} */ bytes) => {
       buffered = Buffer.concat([buffered, bytes]);
       for (;;) {
         let [length, start] = [0, 1];

@@ -48,7 +48,7 @@ make_passwords() {
 make_certificates() {
     local new=(openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -config request.cnf)
     printf '[req]\ndistinguished_name=name\n[name]\n' >request.cnf
-    "${new[@]}" -subj /CN=authority -addext basicConstraints=CA:true -addext keyUsage=keyCertSign,cRLSign \
+    "${new[@]}" -subj /CN=authority -addext basicConstraints=critical,CA:true -addext keyUsage=keyCertSign,cRLSign \
         -keyout ca.key -out ca.crt
     for name in server ann bob; do
         "${new[@]}" -subj "/O=home/CN=$name" -addext subjectAltName=IP:127.0.0.1 -CA ca.crt -CAkey ca.key \

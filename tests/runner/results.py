@@ -25,7 +25,7 @@ class Results:
     def get(self, name: str) -> Result:
         try:
             return Result(**json.loads((self.directory / f"{name}.json").read_text()))
-        except (FileNotFoundError, ValueError, TypeError):
+        except FileNotFoundError, ValueError, TypeError:
             return Result()
 
     def set(self, name: str, result: Result) -> None:

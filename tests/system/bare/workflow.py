@@ -51,6 +51,7 @@ class Job:
             "actions/checkout": self.checkout,
             "actions/download-artifact": self.download_artifact,
             "actions/setup-node": self.setup_node,
+            "actions/setup-python": self.setup_python,
             "actions/upload-artifact": self.upload_artifact,
             "azure/setup-helm": self.setup_helm,
         }
@@ -87,6 +88,10 @@ class Job:
 
     def setup_node(self, inputs: Inputs) -> None:
         self.lend_tool("node", f"nodejs={inputs['node-version']}")
+
+    def setup_python(self, inputs: Inputs) -> None:
+        version = self.machine.path(f"{CHECKOUT}/{inputs['python-version-file']}").read_text().strip()
+        self.lend_tool("python3", f"python={version}")
 
     def setup_helm(self, inputs: Inputs) -> None:
         self.lend_tool("helm", f"kubernetes-helm={inputs['version'].removeprefix('v')}")

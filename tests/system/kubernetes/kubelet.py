@@ -31,7 +31,7 @@ POLL_S = 0.5
 
 
 class Pod:
-    def __init__(self, kubelet: "Kubelet", manifest: Any, number: int) -> None:
+    def __init__(self, kubelet: Kubelet, manifest: Any, number: int) -> None:
         self.kubelet, self.api, self.spec = kubelet, kubelet.plane.request, manifest["spec"]
         self.name: str = manifest["metadata"]["name"]
         self.namespace: str = manifest["metadata"]["namespace"]
@@ -74,7 +74,7 @@ class Pod:
                     raise Failure(f"ended by itself: {self.log.read_text()[-1000:]}")
                 self.probe()
             self.stop(process)
-        except (Failure, OSError, LookupError, subprocess.SubprocessError):
+        except Failure, OSError, LookupError, subprocess.SubprocessError:
             self.kubelet.failures.append(f"{self.log}: {traceback.format_exc()}")
         self.is_gone = True
 

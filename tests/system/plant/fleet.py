@@ -23,7 +23,7 @@ BACKEND_MEMBERS = 3
 class Device(Session):
     """Publishes a reading every second, receives those of its neighbour, and retains its status."""
 
-    def __init__(self, fleet: "Fleet", number: int, neighbour: int) -> None:
+    def __init__(self, fleet: Fleet, number: int, neighbour: int) -> None:
         name = f"d{number}"
         super().__init__(fleet.endpoint, name, name, f"plant/d{neighbour}/data", fleet.neighbours.add, qos=2)
         self.fleet, self.number, self.qos = fleet, number, 1 + number % 2

@@ -82,7 +82,7 @@ max_age = "10m"
 
 
 class Member(Process):
-    def __init__(self, stack: ExitStack, site: "Site", machine: Machine) -> None:
+    def __init__(self, stack: ExitStack, site: Site, machine: Machine) -> None:
         self.site, self.name, self.address = site, machine.name, machine.address
         self.data, self.config, log = (site.directory / f"{self.name}{it}" for it in ("", ".toml", ".log"))
         self.enter = machine.enter.split()

@@ -1,5 +1,5 @@
 # Builds the image from source. `packaging/make image` makes it without Docker, with the settings in packaging/image.json.
-FROM --platform=$BUILDPLATFORM rust:1.95.0-bookworm AS build
+FROM --platform=$BUILDPLATFORM rust:1.100.1-bookworm AS build
 ARG TARGETARCH
 WORKDIR /source
 COPY . .

@@ -24,13 +24,15 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # The tests create namespaces.
-    container: { image: "rust:1.95.0-bookworm", options: --privileged --init }
+    container: { image: "rust:1.100.1-bookworm", options: --privileged --init }
     steps:
       - uses: actions/checkout@v5
         with: { persist-credentials: false }
-      # The Node.js of Debian 12 is too old for the browser tests.
+      # The Node.js and the Python of Debian 12 are too old for the tests.
       - uses: actions/setup-node@v6
-        with: { node-version: 24, package-manager-cache: false }
+        with: { node-version: 26, package-manager-cache: false }
+      - uses: actions/setup-python@v6
+        with: { python-version-file: .python-version }
       - run: .ci/run | tee /tmp/gate.log
       # Elsewhere a check that the machine cannot run is only listed. Here every check must run.
       - name: Fail if a check was skipped

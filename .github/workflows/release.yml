@@ -32,7 +32,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # The trials create namespaces.
-    container: { image: "rust:1.95.0-bookworm", options: --privileged --init }
+    container: { image: "rust:1.100.1-bookworm", options: --privileged --init }
     strategy:
       matrix:
         arch: [x86_64, aarch64, armv7]
@@ -47,7 +47,7 @@ jobs:
         with: { persist-credentials: false }
       # The linter of the Dockerfiles needs it.
       - uses: actions/setup-node@v6
-        with: { node-version: 24, package-manager-cache: false }
+        with: { node-version: 26, package-manager-cache: false }
       - run: packaging/make --arch ${{ matrix.arch }}
       - run: packaging/try --arch ${{ matrix.arch }}
       - uses: actions/upload-artifact@v4
@@ -60,7 +60,7 @@ jobs:
     needs: [test, packages]
     runs-on: ubuntu-24.04
     # The same system as the other jobs, so that nothing depends on the tools that a runner happens to have.
-    container: { image: "rust:1.95.0-bookworm" }
+    container: { image: "rust:1.100.1-bookworm" }
     permissions:
       contents: write
       packages: write

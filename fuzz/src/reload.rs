@@ -71,7 +71,7 @@ pub fn check(input: &[u8]) {
             Some(key) => (key.as_str(), VALUES.get(choice % (VALUES.len() + 1)).copied()),
             None => {
                 let (key, text) = SECTIONS[choice % SECTIONS.len()];
-                (key, Some(text).filter(|_| at != usize::from(u8::MAX)))
+                (key, (at != usize::from(u8::MAX)).then_some(text))
             }
         };
         match text {

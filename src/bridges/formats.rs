@@ -255,7 +255,7 @@ fn emqx(scope: &Scope<'_>, object: &mut Object<'_>) {
     object.put("node", &event.node);
     object.put("timestamp", scope.unix_ms());
     // A message without a publisher comes from the HTTP API.
-    let of_api = Some("http_api").filter(|_| event.kind == EventKind::MessagePublish);
+    let of_api = (event.kind == EventKind::MessagePublish).then_some("http_api");
     object.put_some("clientid", event.client_id.as_deref().or(of_api));
     object.put("username", event.user.as_deref().unwrap_or(UNDEFINED));
     let host = event.address.map(|address| address.ip().to_canonical());

@@ -160,7 +160,6 @@ enum Command {
 }
 
 /// Runs the command given on the command line. Any error is printed as one line on stderr.
-#[must_use]
 pub fn run() -> ExitCode {
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,

@@ -49,7 +49,7 @@ impl ServiceManager {
         awaits_operator: bool,
     ) -> Infallible {
         if !self.is_present {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
         let mut reported = None;
         loop {

@@ -62,7 +62,7 @@ pub(super) fn render(
         columns = fit(columns, width.saturating_sub(usize::from(has_rules)));
     }
     let mut table = Table::new();
-    table.load_preset(if has_rules { UTF8_HORIZONTAL_ONLY } else { NOTHING });
+    table.load_style(if has_rules { UTF8_HORIZONTAL_ONLY } else { NOTHING });
     table.set_content_arrangement(ContentArrangement::Disabled);
     let lines = columns.first().map_or(0, Vec::len);
     let line = |n: usize| columns.iter().map(move |column| column[n].as_str());

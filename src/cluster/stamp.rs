@@ -71,7 +71,7 @@ impl StampClock {
     pub fn stamp(&self, unix_ms: u64) -> Stamp {
         let wall = unix_ms.saturating_mul(1 << LOGICAL_BITS);
         let next = |last: u64| wall.max(last.saturating_add(1));
-        let last = self.last.fetch_update(Ordering::AcqRel, Ordering::Acquire, |last| Some(next(last)));
+        let last = self.last.try_update(Ordering::AcqRel, Ordering::Acquire, |last| Some(next(last)));
         // The closure never declines.
         let (Ok(last) | Err(last)) = last;
         Stamp { time: next(last), node: self.node }

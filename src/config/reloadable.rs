@@ -191,7 +191,7 @@ mod tests {
         let with = |key: &str, value: &str| {
             let variable = (format!("FLOCKMQ__{}", key.replace('.', "__").to_uppercase()), value.to_owned());
             let cluster = ("FLOCKMQ__CLUSTER__NAME".to_owned(), "flock".to_owned());
-            let variables = [Some(cluster).filter(|_| key != "cluster.name"), Some(variable)];
+            let variables = [(key != "cluster.name").then_some(cluster), Some(variable)];
             load(None, variables.into_iter().flatten(), &Overrides::default()).ok()
         };
         let settings = |config: &Config| {

@@ -43,7 +43,7 @@ impl Allowance {
     }
 
     fn update(&self, change: impl Fn(usize) -> usize) {
-        _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| Some(change(left)));
+        _ = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| Some(change(left)));
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use flockmq_cluster::NodeId;
 use flockmq_runtime::net::ask::Method;
 use flockmq_runtime::secret::Secret;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde::Deserialize;
 use serde_json::Value;
 use sha2::Sha256;
@@ -44,7 +44,8 @@ impl HiddenValues {
         let fingerprint = |(key, value): &(String, Secret)| {
             let hmac = Hmac::<Sha256>::new_from_slice(hmac_key.as_bytes()).ok()?;
             let hmac = hmac.chain_update(key).chain_update([0]).chain_update(value.expose());
-            Some((key.clone(), format!("{:x}", hmac.finalize().into_bytes())))
+            let digits = hmac.finalize().into_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
+            Some((key.clone(), digits))
         };
         self.values.iter().filter_map(fingerprint).collect()
     }

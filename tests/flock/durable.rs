@@ -50,7 +50,7 @@ pub(crate) fn check_kills_under_load(spec: Spec, mut before_kill: impl FnMut(u32
             let mut publisher = Client::connect(mqtt, &Options::new(Version::V5, "publisher"));
             // The loop panics when the node dies, at any step of a QoS flow.
             let _ = std::panic::catch_unwind(AssertUnwindSafe(|| {
-                for number in 0_u32.. {
+                for number in 0..u32::MAX {
                     let qos = if number % 2 == 0 { 1 } else { 2 };
                     publisher.publish("load/x", (base + number).to_string().as_bytes(), qos);
                     counted.fetch_add(1, Ordering::SeqCst);

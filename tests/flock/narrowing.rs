@@ -42,8 +42,8 @@ fn a_new_denial_leaves_wildcard_subscribers_their_other_topics_and_names_them() 
     let added =
         flockmq(&["rules", "add", "deny", "--action", "subscribe", "--topic", "payroll/#", "--node", &node]);
     let said = String::from_utf8_lossy(&added.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
-    for at in 0..2 {
-        let mut probe = Client::connect(flock.nodes[at].mqtt(), &Options::new(Version::V5, "probe"));
+    for node in &flock.nodes[..2] {
+        let mut probe = Client::connect(node.mqtt(), &Options::new(Version::V5, "probe"));
         wait_until(
             "the rule holds",
             PATIENCE,

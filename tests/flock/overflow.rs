@@ -198,8 +198,8 @@ fn queue_that_never_drops_refuses_publishers_on_all_nodes_and_after_a_failover()
 fn shared_subscription_that_never_drops_refuses_publishers_once_every_member_is_full() {
     let flock = Flock::start_with(3, |_, spec| spec.listener_lines += NEVER);
     let worker = |node: usize| Options::new(Version::V5, &format!("worker-{node}")).persistent();
-    for node in 0..2 {
-        let mut client = Client::connect(flock.nodes[node].mqtt(), &worker(node));
+    for (number, node) in flock.nodes[..2].iter().enumerate() {
+        let mut client = Client::connect(node.mqtt(), &worker(number));
         client.subscribe("$share/archive/pictures/+", 1);
         client.disconnect();
     }

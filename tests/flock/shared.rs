@@ -103,8 +103,8 @@ fn shared_subscription_affinity_strategies_work_across_nodes() {
         }
         std::thread::sleep(Duration::from_millis(300));
         let mut homes: BTreeMap<String, BTreeSet<usize>> = BTreeMap::new();
-        for n in 0..3 {
-            let mut publisher = at(&flock.nodes[n], &format!("publisher {}", n % 2));
+        for (n, node) in flock.nodes[..3].iter().enumerate() {
+            let mut publisher = at(node, &format!("publisher {}", n % 2));
             for message in 0..120 {
                 let topic = format!("jobs/{}", message % topics);
                 publisher.publish(&topic, format!("{message}").as_bytes(), 1);

@@ -107,7 +107,7 @@ LIBRARIES = "build --locked --package={tikv-jemalloc,aws-lc,zstd}-sys"
 INSTALL = """
     source="file://$PWD" commit="$(git rev-parse HEAD)" toolchain="$(rustc --print sysroot)"
     # Cargo assumes that its own checkouts never change, and would reuse our crates from a build of another commit.
-    rm -rf "$TARGET_DIR"/release/.fingerprint/flockmq-*
+    rm -rf "$TARGET_DIR"/release/build/flockmq*/*/fingerprint
     cd /
     PATH="$toolchain/bin:$PATH" cargo install --locked --git "$source" --rev "$commit" \
         --root "$CHECK_DIR/installed" --target-dir "$TARGET_DIR"

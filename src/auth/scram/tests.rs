@@ -2,7 +2,6 @@
 
 use std::num::NonZeroU32;
 
-use base64::Engine as _;
 use proptest::prelude::{any, prop_oneof};
 use proptest::strategy::Strategy;
 use sha2::{Digest as _, Sha256};

@@ -98,7 +98,7 @@ impl Bridge for ConfiguredStream {
     fn is_behind(&self, queued: (usize, usize)) -> bool {
         let size = &self.feed.stream.size;
         // A queue that arrives may be larger than this node's limit, and only the keeper learns the stream's own.
-        _ = size.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |known| (known == 0).then_some(queued.1));
+        _ = size.try_update(Ordering::Relaxed, Ordering::Relaxed, |known| (known == 0).then_some(queued.1));
         let bytes_max = size.load(Ordering::Relaxed).max(self.retention.bytes_max);
         Retention { bytes_max, ..self.retention }.is_overrun(queued)
     }

@@ -720,7 +720,7 @@ struct KeptAfter(AtomicUsize);
 
 impl Keep for KeptAfter {
     fn has_kept(&self, _number: u64) -> bool {
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_err()
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_err()
     }
 
     fn on_kept(&self, _number: u64, call: Box<dyn FnOnce() + Send>) {

@@ -11,7 +11,7 @@ pub(super) fn compress(method: Compression, bytes: &[u8]) -> io::Result<Vec<u8>>
     let (tag, body) = match method {
         Compression::None => (0, bytes.to_vec()),
         Compression::Zstd => (1, zstd::encode_all(bytes, 1)?),
-        Compression::Lz4 => (2, lz4_flex::compress_prepend_size(bytes)),
+        Compression::Lz4 => (2, lz4_flex::block::compress_prepend_size(bytes)),
         #[cfg(feature = "raft")]
         Compression::Zlib => {
             let mut encoder = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::fast());
@@ -35,7 +35,7 @@ pub(super) fn decompress(bytes: &[u8]) -> Option<Vec<u8>> {
         1 => read_all(zstd::Decoder::new(body).ok()?),
         2 => {
             let (len, block) = lz4_flex::block::uncompressed_size(body).ok().filter(|(len, _)| fits(len))?;
-            lz4_flex::decompress(block, len).ok()
+            lz4_flex::block::decompress(block, len).ok()
         }
         #[cfg(feature = "raft")]
         3 => read_all(flate2::read::ZlibDecoder::new(body)),

@@ -90,6 +90,13 @@ impl Journal {
         self.purged = Some(through);
     }
 
+    /// Drops a log that ends before the stored snapshot does. A crash between a received snapshot and its purge leaves one.
+    pub(super) fn follow_snapshot(&mut self, last: Position) {
+        if self.next_index() <= last.index {
+            self.purge(last);
+        }
+    }
+
     /// Encodes the whole file.
     pub(super) fn encode(&self) -> Vec<u8> {
         let begin = [Some(Record::Begin(self.identity, self.purged)), self.vote.map(Record::Vote)];

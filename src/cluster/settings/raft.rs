@@ -76,8 +76,8 @@ impl RaftSettings {
         Self::REQUEST_HEARTBEATS * self.heartbeat_interval
     }
 
-    /// Longest time from a leader's death to an election. A follower waits for two timeouts, and looks at its timer
-    /// every one and a half heartbeats.
+    /// Longest time from a leader's death to an election. A follower waits for two timeouts, and a released node
+    /// looks at its timer only every one and a half heartbeats.
     #[must_use]
     pub fn election_time(&self) -> Duration {
         2 * self.election_max + 3 * self.heartbeat_interval

@@ -115,7 +115,9 @@ async fn is_primary(connection: &mut RedisConnection) -> Result<bool, RedisFailu
             Ok(fields(connection.ask(&redis::cmd("ROLE")).await?).first().is_some_and(|it| is(it, "master")))
         }
         hello => {
-            Ok(fields(hello?).chunks_exact(2).any(|pair| is(&pair[0], "role") && is(&pair[1], "master")))
+            let fields = fields(hello?);
+            let (pairs, _) = fields.as_chunks();
+            Ok(pairs.iter().any(|[name, value]| is(name, "role") && is(value, "master")))
         }
     }
 }

@@ -154,7 +154,7 @@ pub(super) fn database_url(
             .replace("%5F", "_")
     };
     let has_tls = node.flag("ssl.enable") == Some(true);
-    let default_user = Some("root").filter(|_| scheme == "mysql");
+    let default_user = (scheme == "mysql").then_some("root");
     let user = node
         .text("username")
         .or(default_user)

@@ -40,9 +40,9 @@ def build_release(version: str) -> str:
         return str(binary)
     source = binary.with_name("source")
     source.mkdir(parents=True, exist_ok=True)
-    # The files get the commit's time, so unpacking them again rebuilds nothing.
+    # The files get the commit's time, so unpacking them again rebuilds nothing. Today's toolchain builds them.
     archive = subprocess.check_output(["git", "archive", release.commit], cwd=ROOT)
-    subprocess.run(["tar", "-xf", "-"], input=archive, cwd=source, check=True)
+    subprocess.run(["tar", "-xf", "-", "--exclude=rust-toolchain.toml"], input=archive, cwd=source, check=True)
     command = ["cargo", "build", "--locked", "--bin", "flockmq", "--target-dir", "target"]
     # This drops jemalloc from 0.3.0 on. Before that it is not optional.
     features = ["--no-default-features", "--features", release.features]

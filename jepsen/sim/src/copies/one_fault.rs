@@ -227,7 +227,7 @@ impl World {
             // A node that cannot reach the leader loses its lease.
             Fault::Stall if closes_isolated => Some(nodes[..2].to_vec()),
             Fault::Stall => Some(Vec::new()),
-            _ => Some(vec![nodes[0]]).filter(|_| 3 <= nodes.len()),
+            _ => (3 <= nodes.len()).then(|| vec![nodes[0]]),
         };
         let is_cut = matches!(fault, Fault::CutOff | Fault::Mute | Fault::Deaf);
         // Messages that wait for a link can be overtaken by those of the client's next connection, at another node.

@@ -21,7 +21,7 @@
 
 use std::time::Instant;
 
-use chacha20poly1305::aead::{AeadInPlace, KeyInit};
+use chacha20poly1305::aead::{AeadInOut, KeyInit};
 use chacha20poly1305::{Tag, XChaCha20Poly1305, XNonce};
 
 use super::fragments::Partials;
@@ -50,6 +50,10 @@ pub(super) const FRAGMENTS_MAX: usize = MESSAGE_BYTES_MAX.div_ceil(FRAGMENT_BYTE
 
 // The fragments of one message must stay within the replay window in any arrival order.
 const _: () = assert!(4 * FRAGMENTS_MAX <= WINDOW as usize);
+
+fn nonce_of(header: &[u8; HEADER_BYTES]) -> XNonce {
+    XNonce::from_fn(|index| header[NONCE + index])
+}
 
 /// Why a datagram was refused. Nothing is ever answered to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -145,10 +149,10 @@ impl Sealer {
         let mut datagram = Vec::with_capacity(HEADER_BYTES + fragment.len() + TAG_BYTES);
         datagram.extend_from_slice(&self.header);
         datagram.extend_from_slice(fragment);
-        let nonce = XNonce::from_slice(&self.header[NONCE..FRAGMENT]);
+        let nonce = nonce_of(&self.header);
         let tag = self
             .cipher
-            .encrypt_in_place_detached(nonce, &self.header, &mut datagram[HEADER_BYTES..])
+            .encrypt_inout_detached(&nonce, &self.header, (&mut datagram[HEADER_BYTES..]).into())
             .expect("a fragment is far below the cipher's limit of 256 GiB");
         datagram.extend_from_slice(&tag);
         datagram
@@ -247,10 +251,10 @@ impl Opener {
         if header[3] != VERSION {
             return Err(Refused::Version);
         }
-        let nonce = XNonce::from_slice(&header[NONCE..FRAGMENT]);
+        let nonce = nonce_of(header);
         // A cipher checks the tag first, so a failed attempt leaves the body as it is.
         let is_authentic = self.ciphers.iter().any(|cipher| {
-            cipher.decrypt_in_place_detached(nonce, &header[..], body, Tag::from_slice(tag)).is_ok()
+            cipher.decrypt_inout_detached(&nonce, &header[..], (&mut *body).into(), &Tag::from(*tag)).is_ok()
         });
         if !is_authentic {
             return Err(Refused::Unsealed);

@@ -388,7 +388,7 @@ async fn read(disk: &dyn RaftDisk) -> io::Result<Result<Option<Stored>, Damaged>
         .and_then(|journal| journal.map(|journal| with_snapshot(journal, &snapshot)).transpose()))
 }
 
-fn with_snapshot(journal: Journal, file: &[u8]) -> Result<Stored, Damaged> {
+fn with_snapshot(mut journal: Journal, file: &[u8]) -> Result<Stored, Damaged> {
     let snapshot = match decode_snapshot(journal.identity.raft_id, file)? {
         Some((head, bytes)) => {
             let table = decompress(bytes).and_then(|bytes| Table::decode(&bytes)).ok_or(Damaged)?;
@@ -396,8 +396,11 @@ fn with_snapshot(journal: Journal, file: &[u8]) -> Result<Stored, Damaged> {
         }
         None => None,
     };
-    let covered = snapshot.as_ref().and_then(|(head, ..)| head.last).map(|last| last.index);
-    if covered < journal.purged.map(|last| last.index) {
+    let covered = snapshot.as_ref().and_then(|(head, ..)| head.last);
+    if let Some(last) = covered {
+        journal.follow_snapshot(last);
+    }
+    if covered.map(|last| last.index) < journal.purged.map(|last| last.index) {
         Err(Damaged)
     } else {
         Ok(Stored { journal, snapshot })

@@ -58,7 +58,7 @@ impl Upkeep {
         audit(member);
         forget_ended(member);
         member.barriers.on_tick(member);
-        member.engine.allow_elections(self.backoff.on_tick(member) && is_election_due(member));
+        member.engine.elect_if_due(self.backoff.on_tick(member) && is_election_due(member)).await;
         let has_commands = {
             let proposals = &mut member.replicated.replica.lock().proposals;
             proposals.hurry();

@@ -42,6 +42,16 @@ fn torn_raft_log_opens_without_its_last_record() {
 }
 
 #[test]
+fn raft_log_that_ends_before_its_snapshot_goes_on_after_that_snapshot() {
+    let (_, mut journal) = file().1.pop().unwrap();
+    journal.follow_snapshot(Position { term: 1, leader: 3, index: 3 });
+    assert_eq!((journal.entries.len(), journal.next_index()), (4, 4));
+
+    journal.follow_snapshot(Position { term: 0, leader: 2, index: 20 });
+    assert_eq!((journal.entries.len(), journal.next_index()), (0, 21));
+}
+
+#[test]
 fn damage_before_the_last_record_of_a_raft_log_is_noticed() {
     let (bytes, states) = file();
     for at in 0..states[states.len() - 2].0 {

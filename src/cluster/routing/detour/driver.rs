@@ -171,11 +171,13 @@ impl DetourDriver {
     /// Ends the waits and repeats the requests, until the cluster stops.
     pub(crate) async fn run(&self) {
         let run = async {
-            for round in 0.. {
+            let mut round: usize = 0;
+            loop {
                 if self.waiting.lock().is_empty() {
                     self.has_waiting.notified().await;
                 }
                 self.on_round(round / REQUESTS_PER_RELAY);
+                round = round.wrapping_add(1);
                 tokio::time::sleep(PAUSE).await;
             }
         };

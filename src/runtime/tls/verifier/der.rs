@@ -25,12 +25,12 @@ pub(super) fn fields(sequence: &[u8]) -> Result<Vec<&[u8]>, Error> {
 }
 
 pub(super) fn has_tag(value: &[u8], tag: Tag) -> bool {
-    value.first() == Some(&tag.octet())
+    SliceReader::new(value).and_then(|mut reader| Tag::decode(&mut reader)) == Ok(tag)
 }
 
 /// The tag `[number] EXPLICIT`.
-pub(super) const fn explicit(number: u8) -> Tag {
-    Tag::ContextSpecific { constructed: true, number: TagNumber::new(number) }
+pub(super) const fn explicit(number: u32) -> Tag {
+    Tag::ContextSpecific { constructed: true, number: TagNumber(number) }
 }
 
 /// Encodes a value whose content is all of `parts`.

@@ -75,7 +75,7 @@ impl Engine {
         match *self {}
     }
 
-    pub(in crate::raft::driver) fn allow_elections(&self, _: bool) {
+    pub(in crate::raft::driver) async fn elect_if_due(&self, _: bool) {
         match *self {}
     }
 

@@ -5,21 +5,20 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{LogId, LogState, RaftLogReader, StorageError, StorageIOError};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
+use openraft::{LogState, RaftLogReader};
 use parking_lot::Mutex;
 
 use super::running::Types;
 use super::state_machine::Snapshots;
-use crate::raft::command::{Proposal, RaftId};
+use crate::raft::command::Proposal;
 use crate::raft::driver::disk::{RaftDisk, RaftFile};
 use crate::raft::journal::{Journal, Record};
 use crate::raft::log::{Entry, Payload};
 
 /// An upper bound of the encoded size of a command for a client, and of the rest of a batch or an entry.
 const COMMAND_BYTES: usize = 44;
-
-pub(super) type Outcome<T> = Result<T, StorageError<RaftId>>;
 
 #[derive(Clone)]
 pub(super) struct LogStore {
@@ -34,10 +33,6 @@ struct State {
     /// The bytes of the entries in the journal, and of all that were ever in it.
     bytes: usize,
     appended: u64,
-}
-
-pub(super) fn failed(error: &io::Error) -> StorageError<RaftId> {
-    StorageIOError::write(error).into()
 }
 
 fn bytes_of(entry: &Entry) -> usize {
@@ -98,7 +93,7 @@ impl RaftLogReader<Types> for LogStore {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: R,
-    ) -> Outcome<Vec<openraft::Entry<Types>>> {
+    ) -> io::Result<Vec<EntryOf<Types>>> {
         let start = match range.start_bound() {
             Bound::Included(index) => *index,
             Bound::Excluded(index) => index + 1,
@@ -109,11 +104,11 @@ impl RaftLogReader<Types> for LogStore {
         Ok(entries.cloned().map(Into::into).collect())
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Outcome<Vec<openraft::Entry<Types>>> {
+    async fn read_vote(&mut self) -> io::Result<Option<VoteOf<Types>>> {
+        Ok(self.state.lock().journal.vote.map(Into::into))
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<EntryOf<Types>>> {
         let (state, mut bytes) = (self.state.lock(), 0);
         let entries = state.from(start).take_while(|entry| {
             bytes += bytes_of(entry);
@@ -126,7 +121,7 @@ impl RaftLogReader<Types> for LogStore {
 impl RaftLogStorage<Types> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Outcome<LogState<Types>> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let Journal { purged, entries, .. } = &self.state.lock().journal;
         let last = entries.back().map(|entry| entry.position).or(*purged);
         Ok(LogState { last_purged_log_id: purged.map(Into::into), last_log_id: last.map(Into::into) })
@@ -136,37 +131,33 @@ impl RaftLogStorage<Types> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &openraft::Vote<RaftId>) -> Outcome<()> {
-        self.write(Record::Vote((*vote).into())).await.map_err(|error| failed(&error))
+    async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
+        self.write(Record::Vote((*vote).into())).await
     }
 
-    async fn read_vote(&mut self) -> Outcome<Option<openraft::Vote<RaftId>>> {
-        Ok(self.state.lock().journal.vote.map(Into::into))
-    }
-
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Outcome<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
     where
-        I: IntoIterator<Item = openraft::Entry<Types>, IntoIter: Send> + Send,
+        I: IntoIterator<Item = EntryOf<Types>, IntoIter: Send> + Send,
     {
         let entries: Vec<Entry> = entries.into_iter().map(Into::into).collect();
         let bytes: usize = entries.iter().map(bytes_of).sum();
-        self.write(Record::Entries(entries)).await.map_err(|error| failed(&error))?;
+        self.write(Record::Entries(entries)).await?;
         let mut state = self.state.lock();
         state.bytes += bytes;
         state.appended += bytes as u64;
-        callback.log_io_completed(Ok(()));
+        callback.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, from: LogId<RaftId>) -> Outcome<()> {
-        self.write(Record::Truncated(from.index)).await.map_err(|error| failed(&error))?;
+    async fn truncate_after(&mut self, last: Option<LogIdOf<Types>>) -> io::Result<()> {
+        self.write(Record::Truncated(last.map_or(0, |last| last.index + 1))).await?;
         self.state.lock().recount();
         Ok(())
     }
 
-    async fn purge(&mut self, through: LogId<RaftId>) -> Outcome<()> {
+    async fn purge(&mut self, through: LogIdOf<Types>) -> io::Result<()> {
         // The library purges while a received snapshot is still being written.
-        self.snapshots.await_stored(through.index).await.map_err(|error| failed(&error))?;
+        self.snapshots.await_stored(through.index).await?;
         let file = {
             let mut state = self.state.lock();
             state.journal.purge(through.into());
@@ -174,6 +165,6 @@ impl RaftLogStorage<Types> for LogStore {
             self.disk.as_ref().map(|disk| (disk, state.journal.encode()))
         };
         let Some((disk, bytes)) = file else { return Ok(()) };
-        disk.replace(RaftFile::Log, bytes).await.map_err(|error| failed(&error))
+        disk.replace(RaftFile::Log, bytes).await
     }
 }

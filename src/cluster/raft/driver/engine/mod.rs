@@ -15,6 +15,8 @@ mod running;
 mod runtime;
 #[cfg(feature = "raft")]
 mod state_machine;
+#[cfg(feature = "raft")]
+mod timer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,16 +7,19 @@ use std::time::Duration;
 
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_runtime::debug;
-use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
+use flockmq_runtime::net::clock::now;
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::{RaftNetwork, RaftNetworkFactory, Snapshot};
+use openraft::type_config::alias::VoteOf;
+use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use super::running::Types;
+use super::running::{Snapshot, Types};
+use super::timer::ElectionTimer;
 use crate::context::Context;
 use crate::node_id::NodeId;
 use crate::raft::command::{GroupId, RaftId};
@@ -24,9 +27,9 @@ use crate::raft::driver::lease::Lease;
 use crate::raft::driver::peers::Peers;
 use crate::raft::frame::{Answer, Question, Request};
 use crate::raft::log::{Member, Position, Vote};
-use crate::settings::Isolated;
+use crate::settings::{Isolated, RaftSettings};
 
-type Outcome<T> = Result<T, RPCError<RaftId, Member, RaftError<RaftId>>>;
+type Outcome<T> = Result<T, RPCError<Types>>;
 
 #[derive(Clone)]
 pub(super) struct Network {
@@ -35,6 +38,7 @@ pub(super) struct Network {
     group: GroupId,
     confirmed: Arc<Mutex<Confirmed>>,
     lease: Arc<Lease>,
+    timer: Arc<Mutex<ElectionTimer>>,
 }
 
 /// The last index that each member has confirmed to this leader.
@@ -58,6 +62,7 @@ impl Network {
         context: &Arc<Context>,
         peers: &Arc<Peers>,
         lease: &Arc<Lease>,
+        timer: &Arc<Mutex<ElectionTimer>>,
         group: GroupId,
     ) -> Self {
         Self {
@@ -66,6 +71,7 @@ impl Network {
             group,
             confirmed: Arc::default(),
             lease: Arc::clone(lease),
+            timer: Arc::clone(timer),
         }
     }
 
@@ -101,39 +107,45 @@ pub(super) struct Channel {
     node: NodeId,
 }
 
-fn unreachable() -> Unreachable {
+fn unreachable() -> Unreachable<Types> {
     Unreachable::new(&io::Error::from(io::ErrorKind::NotConnected))
 }
 
 impl Channel {
-    async fn ask(&self, request: Request) -> Answer {
-        self.network.peers.ask(self.node, self.network.group, Question::Protocol(self.id, request)).await
+    /// The library never ends a request, so each one has a limit here.
+    async fn ask(&self, limit: Duration, request: Request) -> Answer {
+        let question = Question::Protocol(self.id, request);
+        let answer = self.network.peers.ask(self.node, self.network.group, question);
+        timeout(limit, answer).await.unwrap_or(Answer::Refused)
     }
 }
 
-impl RaftNetwork<Types> for Channel {
+impl RaftNetworkV2<Types> for Channel {
+    type SnapshotData = Arc<[u8]>;
+
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Outcome<AppendEntriesResponse<RaftId>> {
+    ) -> Outcome<AppendResult<Types>> {
         let (vote, previous): (Vote, Option<Position>) =
             (request.vote.into(), request.prev_log_id.map(Into::into));
         if self.network.is_silent(vote) {
             return Err(unreachable().into());
         }
-        let last = request.entries.last().map(|entry| entry.log_id.index).or(previous.map(|it| it.index));
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         let confirmed = self.network.confirmed.lock().of(vote).get(&self.id).copied();
         let entries = request.entries.into_iter().map(Into::into).collect();
         let committed = request.leader_commit.map(Into::into);
-        match self.ask(Request::Append { vote, previous, entries, committed }).await {
+        let limit = self.network.context.settings.raft.request_timeout();
+        match self.ask(limit, Request::Append { vote, previous, entries, committed }).await {
             Answer::Done => {
                 if let Some(last) = last {
                     let mut confirmed = self.network.confirmed.lock();
                     let known = confirmed.of(vote).entry(self.id).or_default();
-                    *known = last.max(*known);
+                    *known = last.index.max(*known);
                 }
-                Ok(AppendEntriesResponse::Success)
+                Ok(Ok(last))
             }
             // The member has lost entries, which the library takes for a bug.
             Answer::Conflict
@@ -142,20 +154,27 @@ impl RaftNetwork<Types> for Channel {
                 self.network.peers.outdate(self.node, self.id);
                 Err(unreachable().into())
             }
-            Answer::Conflict => Ok(AppendEntriesResponse::Conflict),
-            Answer::Vote(higher) => Ok(AppendEntriesResponse::HigherVote(higher.into())),
+            Answer::Conflict => {
+                // An append at the start of the log cannot conflict.
+                let log_id = request.prev_log_id.ok_or_else(unreachable)?;
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
+            }
+            Answer::Vote(higher) => Ok(Err(AppendError::HigherVote(higher.into()))),
             _ => Err(unreachable().into()),
         }
     }
 
     /// A voter refuses every candidate for one election timeout after it has heard a leader, also during a leadership
-    /// transfer. The request is repeated until that is over, or until the library's timeout ends it.
-    async fn vote(&mut self, request: VoteRequest<RaftId>, _: RPCOption) -> Outcome<VoteResponse<RaftId>> {
+    /// transfer. The request is repeated until that is over, or until its time is up.
+    async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Outcome<VoteResponse<Types>> {
         let (wanted, own_last): (Vote, Option<Position>) =
             (request.vote.into(), request.last_log_id.map(Into::into));
+        let settings = &self.network.context.settings.raft;
+        let deadline = now() + RaftSettings::REQUEST_HEARTBEATS * settings.election_min;
         loop {
+            let limit = deadline.saturating_duration_since(now());
             let Answer::Ballot { vote, is_granted, last } =
-                self.ask(Request::Vote { vote: wanted, last: own_last }).await
+                self.ask(limit, Request::Vote { vote: wanted, last: own_last }).await
             else {
                 return Err(unreachable().into());
             };
@@ -166,23 +185,26 @@ impl RaftNetwork<Types> for Channel {
                 is_granted,
                 "a voter has answered"
             );
-            let response = VoteResponse::new(openraft::Vote::from(vote), last.map(Into::into), is_granted);
+            let response = VoteResponse::new(VoteOf::<Types>::from(vote), last.map(Into::into), is_granted);
+            if request.last_log_id < response.last_log_id {
+                self.network.timer.lock().on_longer_log(wanted);
+            }
             let is_too_early =
                 vote.is_won && vote.term < wanted.term && response.last_log_id <= request.last_log_id;
-            if !is_too_early {
+            if !is_too_early || deadline <= now() {
                 return Ok(response);
             }
-            sleep(self.network.context.settings.raft.heartbeat_interval / 3).await;
+            sleep(settings.heartbeat_interval / 3).await;
         }
     }
 
     async fn full_snapshot(
         &mut self,
-        vote: openraft::Vote<RaftId>,
-        snapshot: Snapshot<Types>,
+        vote: VoteOf<Types>,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
-    ) -> Result<SnapshotResponse<RaftId>, StreamingError<Types, Fatal<RaftId>>> {
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let settings = &self.network.context.settings.raft;
         let send = async {
             let mut offset = 0;
@@ -195,9 +217,9 @@ impl RaftNetwork<Types> for Channel {
                     bytes: piece.to_vec(),
                     head,
                 };
-                match timeout(settings.timeout, self.ask(request)).await {
-                    Ok(Answer::Done) => offset = end,
-                    Ok(Answer::Vote(vote)) => return Ok(SnapshotResponse::new(vote.into())),
+                match self.ask(settings.timeout, request).await {
+                    Answer::Done => offset = end,
+                    Answer::Vote(vote) => return Ok(SnapshotResponse::new(vote.into())),
                     _ => break,
                 }
             }
@@ -209,7 +231,7 @@ impl RaftNetwork<Types> for Channel {
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(self.network.context.settings.raft.heartbeat_interval))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(self.network.context.settings.raft.heartbeat_interval)))
     }
 }

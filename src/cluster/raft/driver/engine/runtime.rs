@@ -1,14 +1,13 @@
-//! The library's runtime: tokio, with tasks that a simulation can pause with their node, and longer timeouts.
+//! The library's runtime: tokio, with tasks that a simulation can pause with their node.
 
 use std::time::Duration;
 
 use flockmq_runtime::tasks;
-use openraft::{AsyncRuntime, TokioRuntime as Tokio};
+use openraft::AsyncRuntime;
+use openraft_rt_tokio::TokioRuntime as Tokio;
 
-use crate::settings::RaftSettings;
-
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Runtime;
+#[derive(Debug)]
+pub(super) struct Runtime(Tokio);
 
 impl AsyncRuntime for Runtime {
     type JoinError = <Tokio as AsyncRuntime>::JoinError;
@@ -18,9 +17,10 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = <Tokio as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + Send> = <Tokio as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = <Tokio as AsyncRuntime>::ThreadLocalRng;
-    type OneshotSender<T: Send> = <Tokio as AsyncRuntime>::OneshotSender<T>;
-    type OneshotReceiverError = <Tokio as AsyncRuntime>::OneshotReceiverError;
-    type OneshotReceiver<T: Send> = <Tokio as AsyncRuntime>::OneshotReceiver<T>;
+    type Mpsc = <Tokio as AsyncRuntime>::Mpsc;
+    type Watch = <Tokio as AsyncRuntime>::Watch;
+    type Oneshot = <Tokio as AsyncRuntime>::Oneshot;
+    type Mutex<T: Send + 'static> = <Tokio as AsyncRuntime>::Mutex<T>;
 
     fn spawn<T: Future<Output: Send + 'static> + Send + 'static>(future: T) -> Self::JoinHandle<T::Output> {
         tasks::spawn_for_library(future)
@@ -34,10 +34,8 @@ impl AsyncRuntime for Runtime {
         Tokio::sleep_until(deadline)
     }
 
-    /// The library gives a request only one heartbeat, or one election timeout for a vote, and has no setting for
-    /// that. No distant member and no slow disk could answer in time.
     fn timeout<R, F: Future<Output = R> + Send>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        Tokio::timeout(duration.saturating_mul(RaftSettings::REQUEST_HEARTBEATS), future)
+        Tokio::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + Send>(
@@ -55,7 +53,11 @@ impl AsyncRuntime for Runtime {
         Tokio::thread_rng()
     }
 
-    fn oneshot<T: Send>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>) {
-        Tokio::oneshot()
+    fn new(threads: usize) -> Self {
+        Self(Tokio::new(threads))
+    }
+
+    fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
+        self.0.block_on(future)
     }
 }

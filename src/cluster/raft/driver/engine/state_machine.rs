@@ -3,19 +3,20 @@
 use std::io;
 use std::sync::Arc;
 
-use openraft::storage::RaftStateMachine;
-use openraft::{EntryPayload, LogId, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StoredMembership};
+use futures_util::{Stream, TryStreamExt as _};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, StoredMembershipOf};
+use openraft::{EntryPayload, RaftSnapshotBuilder, SnapshotMeta};
 use tokio::sync::{Semaphore, watch};
 
-use super::log_store::{Outcome, failed};
-use super::running::Types;
+use super::running::{Snapshot, Types};
 use super::{StateMachine, convert};
 use crate::context::Context;
 use crate::raft::command::RaftId;
 use crate::raft::compression::{compress, decompress};
 use crate::raft::driver::disk::{RaftDisk, RaftFile};
 use crate::raft::journal::encode_snapshot;
-use crate::raft::log::{Member, SnapshotHead};
+use crate::raft::log::SnapshotHead;
 use crate::raft::table::Table;
 
 /// Work on fewer claims, or on fewer kilobytes, is too short for a thread of its own.
@@ -45,8 +46,8 @@ impl Latest {
     }
 }
 
-fn snapshot(head: SnapshotHead, bytes: Arc<[u8]>) -> Snapshot<Types> {
-    Snapshot { meta: head.into(), snapshot: Box::new(bytes) }
+fn snapshot(head: SnapshotHead, bytes: Arc<[u8]>) -> Snapshot {
+    Snapshot { meta: head.into(), snapshot: bytes }
 }
 
 impl Snapshots {
@@ -120,19 +121,21 @@ impl Machine {
 }
 
 impl RaftStateMachine<Types> for Machine {
+    type SnapshotData = Arc<[u8]>;
     type SnapshotBuilder = Builder;
 
-    async fn applied_state(&mut self) -> Outcome<(Option<LogId<RaftId>>, StoredMembership<RaftId, Member>)> {
-        let SnapshotMeta { last_log_id, last_membership, .. } = self.applied.clone().into();
+    async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)> {
+        let SnapshotMeta { last_log_id, last_membership } =
+            SnapshotMetaOf::<Types>::from(self.applied.clone());
         Ok((last_log_id, last_membership))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Outcome<Vec<()>>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = openraft::Entry<Types>, IntoIter: Send> + Send,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
-        let entries: Vec<_> = entries.into_iter().collect();
-        self.table.apply(&mut entries.iter().map(|entry| {
+        let entries: Vec<_> = entries.try_collect().await?;
+        self.table.apply(&mut entries.iter().map(|(entry, _)| {
             self.applied.last = Some(entry.log_id.into());
             let proposal = match &entry.payload {
                 EntryPayload::Normal(proposal) => Some(proposal),
@@ -145,7 +148,10 @@ impl RaftStateMachine<Types> for Machine {
             };
             ((entry.log_id.index, entry.log_id.leader_id.term), proposal)
         }));
-        Ok(vec![(); entries.len()])
+        for responder in entries.into_iter().filter_map(|(_, responder)| responder) {
+            responder.send(());
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
@@ -156,22 +162,13 @@ impl RaftStateMachine<Types> for Machine {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Outcome<Box<Arc<[u8]>>> {
-        Ok(Box::default())
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta<RaftId, Member>,
-        bytes: Box<Arc<[u8]>>,
-    ) -> Outcome<()> {
-        self.install(meta.into(), *bytes).await.map_err(|error| {
+    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, bytes: Arc<[u8]>) -> io::Result<()> {
+        self.install(meta.into(), bytes).await.inspect_err(|_| {
             self.snapshots.latest.send_replace(Latest::Failed);
-            failed(&error)
         })
     }
 
-    async fn get_current_snapshot(&mut self) -> Outcome<Option<Snapshot<Types>>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let latest = self.snapshots.latest.borrow().clone();
         Ok(if let Latest::Stored(head, bytes) = latest { Some(snapshot(head, bytes)) } else { None })
     }
@@ -185,14 +182,16 @@ pub(super) struct Builder {
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
-    async fn build_snapshot(&mut self) -> Outcome<Snapshot<Types>> {
+    type SnapshotData = Arc<[u8]>;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (table, method) =
             (std::mem::take(&mut self.table), self.snapshots.context.settings.raft.compression);
         let bytes =
             self.snapshots.compute(table.claim_count(), move || compress(method, &table.encode())).await;
         let bytes = bytes.unwrap_or_else(|| Err(io::ErrorKind::Interrupted.into()));
-        let bytes: Arc<[u8]> = bytes.map_err(|error| failed(&error))?.into();
-        self.snapshots.store(&self.head, &bytes).await.map_err(|error| failed(&error))?;
+        let bytes: Arc<[u8]> = bytes?.into();
+        self.snapshots.store(&self.head, &bytes).await?;
         Ok(snapshot(self.head.clone(), bytes))
     }
 }

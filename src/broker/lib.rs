@@ -333,11 +333,7 @@ impl Broker {
         self.fetcher.on_tick(now);
         self.backups.on_tick(now);
         self.dedup_window.narrow_when_settled(now);
-        let standby = self.context.cluster.as_ref().map(|cluster| cluster.standby());
-        let has_holds = self
-            .clients
-            .holds()
-            .release_due(now, |since| standby.is_some_and(|it| it.may_get_tail(now, since)));
+        let has_holds = self.takeover.release_holds(now);
         let mut burst = Burst::default();
         let mut is_more_due = has_holds || expired == EXPIRED_MAX;
         is_more_due |= self.retained.delete_outdated();

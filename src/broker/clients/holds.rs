@@ -59,7 +59,7 @@ impl Holds {
             let notes = (std::mem::take(&mut state.merged), std::mem::take(&mut state.settled_at));
             drop(state);
             drop_in_bulk(notes.0.len() + notes.1.len(), notes);
-            self.release_due(now, |_| true);
+            self.release_due(now, |_, _| true);
         }
     }
 
@@ -117,16 +117,20 @@ impl Holds {
         sessions.iter().for_each(|held| held.client.flush());
     }
 
-    /// Releases the sessions that have nothing left to wait for. `may_get_tail` judges a wait for a tail by its start.
-    /// Call periodically. Returns true if more may be due.
-    pub(crate) fn release_due(&self, now: Instant, may_get_tail: impl Fn(Instant) -> bool) -> bool {
+    /// Releases the sessions that have nothing left to wait for. `may_get_tail` gets a client that waits for its
+    /// tail, and the start of that wait. Call periodically. Returns true if more may be due.
+    pub(crate) fn release_due(
+        &self,
+        now: Instant,
+        may_get_tail: impl Fn(&ClientId, Instant) -> bool,
+    ) -> bool {
         let mut state = self.state.lock();
         if self.expects_copies() {
             return false;
         }
-        let due = state
-            .held
-            .extract_if(.., |_, sessions| !sessions.iter().any(|held| held.since.is_some_and(&may_get_tail)));
+        let due = state.held.extract_if(.., |id, sessions| {
+            !sessions.iter().filter_map(|held| held.since).any(|since| may_get_tail(id, since))
+        });
         let clients: Vec<Arc<Client>> =
             due.take(Self::SLICE_MAX).flat_map(|(_, sessions)| sessions).map(|held| held.client).collect();
         clients.iter().for_each(|client| release(now, client));

@@ -1,10 +1,11 @@
 //! Installs the sessions of an adopted node. Each arrives like a moved session, but enters the table of clients only
 //! when it has its tail: until then no claim and no CONNECT can get it without its older messages.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::Instant;
 
-use flockmq_cluster::{NodeId, Sessions as _, Stamp};
+use flockmq_cluster::{NodeId, Sessions as _, Stamp, WAIT_MAX};
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::message::{MessageId, Tag};
 use flockmq_mqtt::session::{ClientId, Place, Snapshot};
@@ -44,6 +45,16 @@ impl Takeover {
         self.subscribe.subscribe_again(&client, &subscriptions);
         self.replayer.resume(now, &client, outstanding);
         client
+    }
+
+    /// Releases the queues that wait for older messages which can no longer come. Returns true if more may be due.
+    pub(crate) fn release_holds(&self, now: Instant) -> bool {
+        let Some(cluster) = &self.context.cluster else { return false };
+        let owed_tails = LazyCell::new(|| cluster.takeover().owed_tails());
+        self.clients.holds().release_due(now, |client, since| {
+            cluster.standby().may_get_tail(now, since)
+                || now < since + WAIT_MAX && owed_tails.contains(client)
+        })
     }
 
     /// Puts messages that were spooled for the owner before those that have come directly.

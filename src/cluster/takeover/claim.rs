@@ -26,7 +26,7 @@ const DETOURS_MAX: u8 = 8;
 /// A claim of this node.
 #[derive(Debug)]
 pub(super) struct Claim {
-    client: ClientId,
+    pub(super) client: ClientId,
     pub(super) epoch: Stamp,
     /// The epoch of the requests in the current round. A later connection raises only `epoch`.
     round: Stamp,

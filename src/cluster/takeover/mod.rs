@@ -472,6 +472,12 @@ impl Takeover {
         self.claims.values_mut().for_each(|claim| claim.prolong(now, awaited));
     }
 
+    /// The clients for which one of these peers still has to send a tail.
+    pub(crate) fn owed_tails(&self, awaited: &AwaitedPeers) -> BTreeSet<ClientId> {
+        let claims = self.claims.values().filter(|claim| claim.awaits_tail(awaited));
+        claims.map(|claim| claim.client.clone()).collect()
+    }
+
     /// Times out claims and departures, and announces late messages that are due.
     pub fn on_timeout(&mut self, now: Instant, out: &mut Vec<Action>) {
         let due: Vec<u64> =

@@ -18,14 +18,17 @@ impl Claim {
         }
         let is_waiting = match self.phase {
             Phase::Asking => self.waiter.is_some() && self.waiting.iter().any(|peer| awaited.is_heard(*peer)),
-            Phase::Installing | Phase::AwaitingTail => {
-                self.arrivals.iter().any(|(peer, it)| it.stage != Stage::Closed && awaited.contains(*peer))
-            }
+            Phase::Installing | Phase::AwaitingTail => self.awaits_tail(awaited),
             Phase::Settled => false,
         };
         if is_waiting {
             (self.deadline, self.prolonged) = (now + STEP, self.prolonged + STEP);
         }
+    }
+
+    /// Whether one of these peers has begun to send a session, and has not finished its tail.
+    pub(in crate::takeover) fn awaits_tail(&self, awaited: &AwaitedPeers) -> bool {
+        self.arrivals.iter().any(|(peer, arrival)| arrival.stage != Stage::Closed && awaited.contains(*peer))
     }
 
     /// Whether this peer has begun to send a session.
@@ -56,6 +59,25 @@ mod tests {
         claim.arrivals.insert(PEER, arrival);
         (0..1_000).for_each(|_| claim.prolong(claim.deadline, awaited));
         claim.deadline - began
+    }
+
+    #[test]
+    fn an_awaited_peer_owes_its_tail_also_after_the_client_is_admitted() {
+        let now = clock::now();
+        let epoch = Stamp { time: 1, node: PEER };
+        let owes = |stage, awaited: &AwaitedPeers| {
+            let mut claim = Claim::new(ClientId::parse("device", 64).unwrap(), epoch, now);
+            claim.phase = Phase::Settled;
+            claim.arrivals.insert(PEER, Arrival { epoch, snapshot: Snapshot::default(), bytes: 0, stage });
+            claim.awaits_tail(awaited)
+        };
+        let mut awaited = AwaitedPeers::default();
+        awaited.on_tick(now, &[(PEER, 1)]);
+        assert!(owes(Stage::AwaitingTail, &awaited));
+        assert!(!owes(Stage::Closed, &awaited));
+        awaited.on_tick(now, &[]);
+        awaited.release((PEER, 1));
+        assert!(!owes(Stage::AwaitingTail, &awaited), "the peer has been failed over");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 mod actions;
 mod late_messages;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -196,6 +196,13 @@ impl TakeoverDriver {
     /// Whether sessions are being fetched to be merged, or because a peer has offered them.
     pub(crate) fn is_fetching_sessions(&self) -> bool {
         self.takeover.lock().has_fetches()
+    }
+
+    /// The clients whose old nodes have yet to send a tail, and have not been failed over.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn owed_tails(&self) -> BTreeSet<ClientId> {
+        self.takeover.lock().owed_tails(&self.context.awaited.lock())
     }
 
     /// Whether this node is claiming a session.

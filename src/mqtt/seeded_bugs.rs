@@ -118,10 +118,22 @@ pub enum Bug {
     StarvedLeaderStays,
     /// A Raft candidate with a shorter log keeps the voter with the longer one from winning.
     ShorterLogBlocks,
+    /// The replicas of a published Will are revoked before the peers have received it.
+    WillRevokedEarly,
+    /// A Will that two nodes have published is delivered twice.
+    WillRepeated,
+    /// A moved session's queue is released although its old node is back and still owes the tail.
+    TailNotAwaited,
+    /// A new session stays although the CONNACK that announces it was discarded.
+    NewSessionUnannounced,
+    /// A Raft leader that receives nothing goes on sending heartbeats while all leases run out.
+    DeafLeaderStays,
+    /// Clean sessions never get the messages that a failover has passed on, but get the later ones.
+    RelayedMessagesSkipped,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 55] = [
+pub const BUGS: [(Bug, &str); 61] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -177,6 +189,12 @@ pub const BUGS: [(Bug, &str); 55] = [
     (Bug::ExpiredResumed, "expired_resumed"),
     (Bug::StarvedLeaderStays, "starved_leader_stays"),
     (Bug::ShorterLogBlocks, "shorter_log_blocks"),
+    (Bug::WillRevokedEarly, "will_revoked_early"),
+    (Bug::WillRepeated, "will_repeated"),
+    (Bug::TailNotAwaited, "tail_not_awaited"),
+    (Bug::NewSessionUnannounced, "new_session_unannounced"),
+    (Bug::DeafLeaderStays, "deaf_leader_stays"),
+    (Bug::RelayedMessagesSkipped, "relayed_messages_skipped"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

@@ -75,20 +75,26 @@ impl Network {
         }
     }
 
-    /// Whether this leader is starved, and sends no appends so that the others elect a new one in time.
+    /// Whether this leader is starved or receives nothing, and sends no appends so that the others elect a new one in time.
     ///
     /// A leader that runs for a moment now and then sends a heartbeat each time, which restarts the election timers. But a
-    /// lease takes it several steps, and so is granted too late. The silence begins when its own lease has not been renewed
-    /// for a third of its length, and ends with that lease, so a leader that nobody can replace goes on. It is worth an
-    /// election only where the end of the leases would close the clients, and where two followers can hold one.
+    /// lease takes it several steps, and so is granted too late. A leader that can only send grants none at all.
+    ///
+    /// The silence begins when its own lease has not been renewed for a third of its length, and ends with that lease, so a
+    /// leader that nobody can replace goes on. It is worth an election only where the end of the leases would close the clients,
+    /// and where two followers can hold one.
     fn is_silent(&self, vote: Vote) -> bool {
         let settings = &self.context.settings;
+        let is_starved = || self.context.was_paused() && !seeded_bugs::has(Bug::StarvedLeaderStays);
+        let is_deaf = || {
+            self.peers.standings(settings.dead_after / 3).is_empty()
+                && !seeded_bugs::has(Bug::DeafLeaderStays)
+        };
         settings.raft.isolated == Isolated::Close
             && self.lease.outlasts(Duration::ZERO)
             && !self.lease.outlasts(settings.dead_after * 2 / 3)
-            && self.context.was_paused()
+            && (is_starved() || is_deaf())
             && 2 <= self.confirmed.lock().of(vote).len()
-            && !seeded_bugs::has(Bug::StarvedLeaderStays)
     }
 }
 

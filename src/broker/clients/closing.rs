@@ -205,6 +205,10 @@ impl ClientState {
         self.is_isolated = true;
         // No DISCONNECT may precede the CONNACK [MQTT5-3.14.0-1].
         let lacks_connack = self.outbox.starts_with_connack();
+        if lacks_connack && !seeded_bugs::has(Bug::NewSessionUnannounced) {
+            self.session.on_connack_discarded(&self.outbox);
+            self.on_other_head();
+        }
         self.discard_output();
         self.session.say_goodbye(ReasonCode::UseAnotherServer, &mut self.outbox);
         // A DISCONNECT behind a part of a packet would be read as the rest of that packet.

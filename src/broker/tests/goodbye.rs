@@ -254,3 +254,28 @@ fn node_without_a_lease_writes_only_a_disconnect_whatever_closes_the_connection(
         assert_eq!(disconnect[2], ReasonCode::UseAnotherServer as u8);
     }
 }
+
+/// Otherwise the client would take the empty session for its expired one.
+#[test]
+fn new_session_ends_if_the_node_discards_its_connack() {
+    let node = Node::new();
+    let lose_connack = |name| {
+        let connect = resuming(name, 3_600);
+        let Ok(Admission::Granted(negotiated)) =
+            node.broker.gatekeeper().admit(&connect, &node.sessions, 1, None)
+        else {
+            panic!("the CONNECT is accepted")
+        };
+        let wire: Arc<dyn Wire> = Arc::new(Interrupted::default());
+        let mut burst = Burst::default();
+        let Attached { client, generation } =
+            node.broker.connector().connect(node.clock.now(), &negotiated, &wire, &mut burst).unwrap();
+        client.close_isolated();
+        node.broker.flush(&mut burst);
+        node.broker.lifecycle().on_closed(node.clock.now(), &client, generation);
+        node.connect(&connect).take("CONNACK")
+    };
+    node.durable("known").disconnect();
+    assert_eq!(lose_connack("known"), "Success present");
+    assert_eq!(lose_connack("new"), "Success");
+}

@@ -211,7 +211,14 @@ impl Outbox {
     #[doc(hidden)]
     #[must_use]
     pub fn starts_with_connack(&self) -> bool {
-        self.packets.first_byte() == Some(CONNACK)
+        self.packets.bytes().next() == Some(CONNACK)
+    }
+
+    /// Whether the first packet is a CONNACK without Session Present.
+    pub(super) fn announces_new_session(&self) -> bool {
+        // The flags follow the Remaining Length, whose last byte is the first without the high bit.
+        let flags = self.packets.bytes().skip(1).skip_while(|byte| byte & 0x80 != 0).nth(1);
+        self.starts_with_connack() && flags == Some(0)
     }
 
     /// Returns the room left under the node-wide queue limits.

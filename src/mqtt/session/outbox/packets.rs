@@ -79,8 +79,8 @@ impl Packets {
         self.front.is_none() && self.end.is_empty()
     }
 
-    pub(in crate::session) fn first_byte(&self) -> Option<u8> {
-        self.front.iter().flat_map(|front| front.slices()).flatten().chain(&self.end).next().copied()
+    pub(in crate::session) fn bytes(&self) -> impl Iterator<Item = u8> {
+        self.front.iter().flat_map(|front| front.slices()).flatten().chain(&self.end).copied()
     }
 
     /// All bytes in one piece.

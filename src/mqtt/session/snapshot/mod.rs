@@ -612,6 +612,20 @@ impl Session {
         out.clear();
     }
 
+    /// Makes a new and empty session end with its connection. Call before a CONNACK in `out` is discarded.
+    ///
+    /// That CONNACK was to tell the client that its earlier session is gone. If the new session stayed, the next CONNACK would
+    /// have Session Present, and the client would rely on subscriptions that no longer exist.
+    #[doc(hidden)]
+    pub fn on_connack_discarded(&mut self, out: &Outbox) {
+        let is_empty = self.subscriptions().next().is_none()
+            && self.pending() == 0
+            && self.inbound.unreleased().next().is_none();
+        if is_empty && out.announces_new_session() {
+            self.expiry = Expiry::AtClose;
+        }
+    }
+
     /// Merges another session of the client into this one, without duplicates and in order per origin. The
     /// last `direct` queued messages arrived here during the move; merged messages go before them. Messages
     /// that do not fit are dropped and counted.

@@ -234,12 +234,17 @@ impl ContinuityDriver {
     }
 
     fn views(&self, now: Instant, peers: &Peers) -> Vec<PeerView> {
-        let responses_from = Some(self.responses_count_from(now));
-        let view = |(id, peer): (NodeId, &Peer)| PeerView {
-            id,
-            incarnation: peer.incarnation,
-            is_responding: peer.state() == PeerState::Live && responses_from < peer.responded_at,
-            has_ended: peer.has_ended(),
+        let responses_from = self.responses_count_from(now);
+        let view = |(id, peer): (NodeId, &Peer)| {
+            let is_responding = peer.state() == PeerState::Live && Some(responses_from) < peer.responded_at;
+            let is_silent = !is_responding && !peer.state().is_gone() && peer.responded_at.is_some();
+            PeerView {
+                id,
+                incarnation: peer.incarnation,
+                is_responding,
+                has_ended: peer.has_ended(),
+                is_missed_by_minority: is_silent && peers.is_minority_without(id, responses_from),
+            }
         };
         peers.iter().map(view).collect()
     }

@@ -61,6 +61,8 @@ pub(crate) struct PeerView {
     pub(crate) is_responding: bool,
     /// Whether its process is known to have ended.
     pub(crate) has_ended: bool,
+    /// Whether it is silent without being down, while this node hears less than half of the cluster.
+    pub(crate) is_missed_by_minority: bool,
 }
 
 /// A time in which messages for a peer were dropped.
@@ -103,6 +105,9 @@ impl Closing {
 struct Record {
     incarnation: u64,
     outage: Option<Outage>,
+    /// Whether this node has been in a minority since the peer fell silent. Other peers may be back by the time that this one
+    /// is declared down.
+    was_minority: bool,
     /// The latest gap report for the peer, with its number.
     report: Option<(u64, Outage)>,
     /// The number of the peer's latest report whose subscribers get no more messages.
@@ -151,8 +156,10 @@ impl Continuity {
     }
 
     /// Notes that messages for this incarnation of a peer are being dropped.
-    pub(crate) fn on_outage(&mut self, peer: NodeId, incarnation: u64, new: Outage) {
-        record(&mut self.peers, peer, incarnation).outage.get_or_insert(new).extend(new);
+    pub(crate) fn on_outage(&mut self, peer: NodeId, incarnation: u64, mut new: Outage) {
+        let record = record(&mut self.peers, peer, incarnation);
+        new.is_minority |= record.was_minority;
+        record.outage.get_or_insert(new).extend(new);
     }
 
     pub(crate) fn outage(&self, peer: NodeId) -> Option<Outage> {
@@ -171,6 +178,7 @@ impl Continuity {
         let mut has_report = false;
         for peer in peers {
             let record = record(&mut self.peers, peer.id, peer.incarnation);
+            record.was_minority = !peer.is_responding && (record.was_minority || peer.is_missed_by_minority);
             if !peer.is_responding {
                 record.responds_since = None;
                 record.connects_from =

@@ -28,7 +28,8 @@ impl Pair {
     }
 
     fn tick_a(&mut self, incarnation: u64, is_responding: bool, has_qos0: bool) {
-        let view = PeerView { id: B, incarnation, is_responding, has_ended: false };
+        let view =
+            PeerView { id: B, incarnation, is_responding, has_ended: false, is_missed_by_minority: false };
         self.a.on_tick(self.now, FRESH, &[view], |_| has_qos0);
     }
 
@@ -190,4 +191,26 @@ fn a_paused_node_gets_the_connects_since_its_silence() {
     pair.tick_a(1, true, false);
     assert!(!pair.a.logs_connects());
     assert_eq!(pair.connect_a_to_b(), []);
+}
+
+/// The cut of A heals at the moment at which it declares B down, so A already hears a third node again.
+#[test]
+fn a_node_that_was_cut_off_reports_no_gap_to_the_peer_that_returns_last() {
+    let mut pair = Pair::new();
+    let view = PeerView {
+        id: B,
+        incarnation: 1,
+        is_responding: false,
+        has_ended: false,
+        is_missed_by_minority: true,
+    };
+    pair.a.on_tick(pair.now, FRESH, &[view], |_| false);
+    pair.lose_b(false);
+    pair.tick_a(1, true, false);
+    pair.connect_a_to_b();
+    assert_eq!(pair.b.closing(), None);
+    assert_eq!(pair.a.closing().unwrap().publishers_since, Some(pair.now));
+
+    pair.lose_b(false);
+    assert!(!pair.a.outage(B).unwrap().is_minority, "the next outage is judged anew");
 }

@@ -108,6 +108,11 @@ impl Client {
     /// Handles the packets that the broker has written. `view` returns the node's current view of its peers.
     pub fn read(&mut self, now: Instant, at: Duration, view: &dyn Fn() -> View, history: &Mutex<History>) {
         loop {
+            // After a full outbox, the broker leaves the next write to the connection's task.
+            let Attached { client, generation } = &self.attached;
+            if matches!(client.duty(*generation), Duty::AwaitRoom | Duty::AwaitRoomOnly) {
+                self.broker.on_writable(now, client, *generation);
+            }
             let bytes = self.line.take();
             if bytes.is_empty() {
                 return;

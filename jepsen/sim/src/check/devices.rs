@@ -58,7 +58,8 @@ pub fn in_order(history: &History) -> Result<(), String> {
 /// Checks that a Will reaches a subscriber at most once, and never after a DISCONNECT.
 ///
 /// Exception: the connection's node lost a link or stopped, so that other nodes may publish the Will too. A
-/// retained Will also comes again as a correction, after an older message that it has overtaken.
+/// retained Will also comes again as a correction, after an older message that it has overtaken or a later one that
+/// was dated to a pause.
 pub fn wills(history: &History) -> Result<(), String> {
     let mut came = BTreeSet::new();
     let mut shown = BTreeMap::new();
@@ -70,8 +71,12 @@ pub fn wills(history: &History) -> Result<(), String> {
             continue;
         }
         let is_first = came.insert((delivery.life, delivery.client, delivery.message));
-        let is_correction =
-            is_retained(connection.device) && previous.is_some_and(|previous| previous < delivery.message);
+        let counts_as_older = |previous: usize| {
+            let later = history.messages[previous].connection.map(|place| &history.connections[place]);
+            previous < delivery.message
+                || delivery.message < previous && later.is_some_and(|later| may_be_backdated(history, later))
+        };
+        let is_correction = is_retained(connection.device) && previous.is_some_and(counts_as_older);
         let is_wanted = (is_first || is_correction) && connection.close != Some(Close::Disconnect);
         if !is_wanted && !was_apart(history, connection, delivery.at) {
             let fault = if is_first { "after its DISCONNECT" } else { "twice" };

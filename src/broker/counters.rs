@@ -14,6 +14,8 @@ flockmq_runtime::metrics! {
             "Connections closed for a client's protocol error. Label: `reason`";
         connections_outlived: Counter = "connections_closed_after_will",
             "Connections closed because another node had published their Will or ended their session";
+        wills_deduplicated: Counter = "wills_deduplicated",
+            "Wills that a second node published after a fault, and that this node did not deliver again";
         closes_after_gap: Family<ReasonLabel, Counter> = "connections_closed_after_gap",
             "Connections closed because a fault had made the cluster lose messages for them or from them. The `reason` is \
              `subscriber`, `publisher`, `link_full` or `session_expired`";

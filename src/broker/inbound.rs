@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use flockmq_cluster::{
     self as cluster, Inbound, InboundBurst, Members, NodeId, OutOfDate, PublishRun, RetainedStore, Sessions,
-    SpoolStore, Stamp,
+    SpoolStore, Stamp, WillId,
 };
 use flockmq_mqtt::codec::PublishProperties;
 use flockmq_mqtt::log_position::LogPosition;
@@ -16,7 +16,8 @@ use flockmq_storage::{Ticket, Write};
 
 use super::Broker;
 use super::clients::Burst;
-use super::publish::Bottleneck;
+use super::publish::{Bottleneck, SessionKinds};
+use super::retained::LiveDelivery;
 use super::shared::Ask;
 use super::takeover::LateQueues;
 
@@ -26,8 +27,8 @@ struct PeerBurst<'a> {
     burst: Burst,
     /// The spool watermark to persist together with the next message.
     spooled: Option<(NodeId, LogPosition)>,
-    /// Whether the message that comes next is for persistent sessions only.
-    is_late: bool,
+    /// The subscribers for which the next message is.
+    recipients: SessionKinds,
     /// Messages for sessions that have left.
     late_queues: LateQueues,
     /// The highest ticket of this burst's writes.
@@ -40,7 +41,7 @@ impl Inbound for Broker {
             broker: self,
             burst: Burst::default(),
             spooled: None,
-            is_late: false,
+            recipients: SessionKinds::ALL,
             late_queues: LateQueues::new(),
             ticket: 0,
         })
@@ -131,16 +132,24 @@ impl PeerBurst<'_> {
         self.broker.context.record(now, Some(id), Step::Received, publication)
     }
 
-    fn publish(&mut self, now: Instant, from: NodeId, id: MessageId, publication: &Publication<'_>) {
-        self.broker.late_messages.collect_for_moved(
-            from,
-            &PublishRun::single(id, publication),
-            &mut self.late_queues,
-        );
-        if std::mem::take(&mut self.is_late) {
-            self.broker.fan_out.publish_late(now, id, publication, &mut self.burst);
+    fn publish(
+        &mut self,
+        now: Instant,
+        from: NodeId,
+        id: MessageId,
+        publication: &Publication<'_>,
+        will: Option<WillId>,
+    ) {
+        let recipients = std::mem::replace(&mut self.recipients, SessionKinds::ALL);
+        if recipients.persistent {
+            let run = PublishRun::single(id, publication);
+            self.broker.late_messages.collect_for_moved(from, &run, &mut self.late_queues);
+        }
+        let fan_out = &self.broker.fan_out;
+        if will.is_none() && recipients == SessionKinds::ALL {
+            fan_out.publish_from_peer(now, id, publication, &mut self.burst);
         } else {
-            self.broker.fan_out.publish_from_peer(now, id, publication, &mut self.burst);
+            fan_out.publish_to_some(now, id, publication, will, recipients, &mut self.burst);
         }
     }
 
@@ -156,10 +165,20 @@ impl InboundBurst for PeerBurst<'_> {
     fn on_publish(&mut self, now: Instant, from: NodeId, id: MessageId, publication: &Publication<'_>) {
         let _transaction = self.broker.context.transaction();
         self.keep_progress();
-        if self.is_sound(publication) && !self.broker.delayed.take_from_peer(now, publication) {
-            self.publish(now, from, id, &self.receive(now, id, publication));
+        // A delayed message that comes again has been stored the first time, and has no subscribers yet.
+        let is_delayed = || match self.recipients {
+            SessionKinds::CLEAN => publication.topic.as_str().starts_with(DELAY_PREFIX),
+            _ => self.broker.delayed.take_from_peer(now, publication),
+        };
+        if self.is_sound(publication) && !is_delayed() {
+            if WillId::is_in(publication) {
+                let (publication, will) = WillId::split_off(publication);
+                self.publish(now, from, id, &self.receive(now, id, &publication), will);
+            } else {
+                self.publish(now, from, id, &self.receive(now, id, publication), None);
+            }
         }
-        self.is_late = false;
+        self.recipients = SessionKinds::ALL;
         self.ticket = self.ticket.max(self.broker.context.ticket().number());
     }
 
@@ -169,10 +188,12 @@ impl InboundBurst for PeerBurst<'_> {
         let _transaction = broker.context.transaction();
         let followers = run.payloads.len().saturating_sub(1) as u64;
         self.spooled = spooled_at.map(|first| (from, LogPosition { seq: first.seq + followers, ..first }));
-        self.is_late = false;
+        self.recipients = SessionKinds::ALL;
         self.keep_progress();
-        if !has_sound_properties(run.publication) || run.publication.topic.as_str().starts_with(DELAY_PREFIX)
-        {
+        let is_special = !has_sound_properties(run.publication)
+            || run.publication.topic.as_str().starts_with(DELAY_PREFIX)
+            || WillId::is_in(run.publication);
+        if is_special {
             return run.messages().for_each(|(id, message)| self.on_publish(now, from, id, &message));
         }
         let payloads = run.payloads.iter().copied();
@@ -184,7 +205,12 @@ impl InboundBurst for PeerBurst<'_> {
     }
 
     fn on_spooled(&mut self, from: NodeId, position: LogPosition, is_late: bool) {
-        (self.spooled, self.is_late) = (Some((from, position)), is_late);
+        self.spooled = Some((from, position));
+        self.recipients = if is_late { SessionKinds::PERSISTENT } else { SessionKinds::ALL };
+    }
+
+    fn on_repeated(&mut self) {
+        self.recipients = SessionKinds::CLEAN;
     }
 
     fn ticket(&self) -> u64 {
@@ -244,28 +270,29 @@ impl InboundBurst for PeerBurst<'_> {
         // Reserved topics are local to each node.
         if self.is_sound(publication) && !publication.topic.is_reserved() {
             let is_live = arrival == cluster::Arrival::Live;
-            let publication = &if is_live { self.receive(now, id, publication) } else { *publication };
+            let (publication, will) = WillId::split_off(publication);
+            let publication = &if is_live { self.receive(now, id, &publication) } else { publication };
             // Retain before delivering, as on the publishing node.
             match arrival {
                 cluster::Arrival::Fetched(fetch) if !publication.payload.is_empty() => {
                     self.broker.fetcher.on_fetched_message(fetch, publication, stamp);
                 }
                 _ => {
-                    self.broker.retained.retain_from_peer(
-                        now,
-                        from,
-                        publication,
-                        stamp,
-                        arrival,
-                        self.is_late,
-                    );
+                    let is_repeated = will.is_some_and(|will| self.broker.fan_out.is_repeated_will(will, id));
+                    let delivery = match self.recipients {
+                        _ if is_repeated => LiveDelivery::None,
+                        SessionKinds::PERSISTENT => LiveDelivery::PersistentOnly,
+                        _ => LiveDelivery::Complete,
+                    };
+                    self.broker.retained.retain_from_peer(now, from, publication, stamp, arrival, delivery);
                     self.broker.wills.outlived.on_retained_elsewhere(now, publication, stamp);
                 }
             }
             if is_live {
-                self.publish(now, from, id, publication);
+                self.publish(now, from, id, publication, will);
             }
         }
+        self.recipients = SessionKinds::ALL;
         self.ticket = self.ticket.max(self.broker.context.ticket().number());
     }
 }

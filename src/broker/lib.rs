@@ -333,6 +333,7 @@ impl Broker {
         self.fetcher.on_tick(now);
         self.backups.on_tick(now);
         self.dedup_window.narrow_when_settled(now);
+        self.fan_out.expire_delivered_wills(now);
         let has_holds = self.takeover.release_holds(now);
         let mut burst = Burst::default();
         let mut is_more_due = has_holds || expired == EXPIRED_MAX;

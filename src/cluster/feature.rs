@@ -41,7 +41,8 @@ pub(super) trait Feature: Send + Sync {
         false
     }
 
-    /// Like [`Self::holds_back_data`], for the writing of a new data connection to the peer.
+    /// Like [`Self::holds_back_data`], for the writing of a new data connection to the peer. The feature must end this
+    /// hold by itself.
     fn holds_back_own_data(&self, _link: &Link) -> bool {
         false
     }

@@ -154,6 +154,10 @@ pub trait InboundBurst: Send {
     /// message's effects. A message that `is_late` is for persistent sessions only.
     fn on_spooled(&mut self, _from: NodeId, _mark: LogPosition, _is_late: bool) {}
 
+    /// Says that the next message is for clean sessions only. It has come before as a late one.
+    #[doc(hidden)]
+    fn on_repeated(&mut self) {}
+
     /// The ticket of everything that this burst has written so far.
     fn ticket(&self) -> u64 {
         0

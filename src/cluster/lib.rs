@@ -145,6 +145,8 @@ pub use self::takeover::sessions::{Claimant, LAST_PACKETS_WAIT_MAX, LocalSession
 pub use self::takeover::{Arrived, Claimed, Demand, MoveId, TakeoverReply, TakeoverRequest};
 pub use self::wills::WillReplica;
 use self::wills::driver::WillDriver;
+#[doc(hidden)]
+pub use self::wills::{HeldWill, WillId};
 
 /// This node's part in the cluster.
 pub struct Cluster {

@@ -168,3 +168,57 @@ pub(crate) fn a_will_published_during_a_partition_is_not_published_again_after_i
     flock.nodes[2].kill();
     assert_eq!(wills(&mut watcher, Duration::from_secs(5)), Vec::<String>::new());
 }
+
+/// The Will has reached one node when its owner dies. The other node's subscribers need a second publication.
+#[test]
+fn a_will_that_its_owner_has_sent_to_only_one_node_arrives_once_on_both() {
+    let Some(network) = Network::new(3) else { return };
+    let mut flock = Flock::start_with(3, |node, spec| network.place(node, spec));
+    let mut unreached = watcher(&flock.nodes[0]);
+    let mut reached = at(&flock.nodes[1], &Options::new(Version::V5, "other watcher"));
+    reached.subscribe("will/#", 1);
+    let client = at(&flock.nodes[2], &mortal("torn"));
+    wait_until("its Will is held", PATIENCE, || held(&flock, &[0, 1]), |held| *held == 2.0);
+    network.cut(Traffic::Tcp, &[0], &[2]);
+    client.die();
+    assert_eq!(reached.expect_message().topic, "will/torn");
+    flock.nodes[2].kill();
+
+    assert_eq!(unreached.expect_message().topic, "will/torn");
+    let repetitions = || flock.nodes[1].metric("flockmq_wills_deduplicated_total");
+    wait_until("the second one is recognised", PATIENCE, repetitions, |repetitions| *repetitions == 1.0);
+    for watcher in [&mut reached, &mut unreached] {
+        assert_eq!(wills(watcher, Duration::from_secs(1)), Vec::<String>::new());
+    }
+}
+
+/// While a link stalls, a retained Will is backdated. The peers once took it for a message that had been deleted since.
+#[test]
+fn a_retained_will_on_a_new_topic_survives_a_stalled_link() {
+    let Some(network) = Network::new(3) else { return };
+    let flock = Flock::start_with(3, |node, spec| network.place(node, spec));
+    let mut watcher = watcher(&flock.nodes[1]);
+    let client =
+        at(&flock.nodes[2], &Options::new(Version::V5, "pump").retained_will("will/pump", b"gone", 1));
+    wait_until("its Will is held", PATIENCE, || held(&flock, &[0, 1]), |held| *held == 2.0);
+    // The nodes compare their retained messages every two seconds.
+    assert_eq!(wills(&mut watcher, Duration::from_secs(5)), Vec::<String>::new());
+    network.cut(Traffic::All, &[0], &[2]);
+    assert_eq!(wills(&mut watcher, Duration::from_millis(1_200)), Vec::<String>::new());
+    client.die();
+    assert_eq!(watcher.expect_message().payload, b"gone");
+    network.heal();
+    flock.wait_converged(3);
+
+    for node in &flock.nodes {
+        wait_until(
+            "the Will is retained",
+            PATIENCE,
+            || node.metric("flockmq_retained"),
+            |count| *count == 1.0,
+        );
+    }
+    while let Some(message) = watcher.message(Duration::from_secs(1)) {
+        assert_eq!(message.payload, b"gone", "nobody has deleted it");
+    }
+}

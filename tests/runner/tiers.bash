@@ -191,7 +191,7 @@ simulations() {
         lone_release moved_session_kept absent_peer_skipped share_not_redirected spilled_copy_lost zone_ignored \
         suback_times_out will_outlived minority_serves request_overtakes replay_fills_outbox gap_unreported \
         publisher_kept gap_overtaken moved_client_read retained_uncorrected will_cancelled expired_resumed \
-        starved_leader_stays
+        starved_leader_stays deaf_leader_stays will_repeated
 }
 
 lints() {

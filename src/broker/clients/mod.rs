@@ -49,7 +49,7 @@ pub(super) use replays::Replay;
 #[cfg(test)]
 pub(super) use replays::TURN_VISITS_MAX;
 pub(super) use roster::Roster;
-pub(super) use state::{ClientState, PendingWill};
+pub(super) use state::{ClientState, Detached, PendingWill};
 use table::ClientTable;
 pub(super) use table::Walk;
 pub(super) use timers::Due;

@@ -79,6 +79,16 @@ pub(crate) struct PendingWill {
     pub(crate) at: Option<Instant>,
 }
 
+/// The work that is left when a connection has been detached.
+pub(crate) struct Detached {
+    /// The epoch of that connection.
+    pub(crate) epoch: Stamp,
+    /// Its Will, and the time at which that is due.
+    pub(crate) will: Option<(Box<Will>, Instant)>,
+    /// The end of the session; `None` if it is kept for ever.
+    pub(crate) ends_at: Option<Instant>,
+}
+
 /// A client's backlog, as the sweep for slow subscribers finds it.
 pub(crate) struct BacklogLook {
     pub(crate) queued: usize,
@@ -172,7 +182,7 @@ impl ClientState {
         now: Instant,
         closing: Closing,
         reason: Option<ReasonCode>,
-    ) -> Option<Farewell> {
+    ) -> Option<Detached> {
         self.wire.as_ref()?;
         drop(self.take_notice());
         let cause = match self.goodbye.take().or(reason) {
@@ -226,7 +236,7 @@ impl ClientState {
         if !is_kept {
             wire.wake();
         }
-        farewell
+        farewell.map(|Farewell { will, ends_at }| Detached { epoch: self.epoch, will, ends_at })
     }
 
     /// Discards the output of a connection that is ending.

@@ -9,14 +9,14 @@ use std::time::Instant;
 pub use admission::{Admission, Candidate, Gatekeeper};
 use flockmq_cluster::Stamp;
 use flockmq_mqtt::codec::ReasonCode;
-use flockmq_mqtt::session::{Closing, Farewell, Negotiated, Session};
+use flockmq_mqtt::session::{Closing, Negotiated, Session};
 use flockmq_runtime::debug;
 use flockmq_runtime::metrics::FromLabel;
 use leased::LeasedWire;
 
 use super::access::{Access, lacks_answers};
 use super::bans::Bans;
-use super::clients::{Attached, Burst, Client, Clients, LastPackets, Wire, client_events};
+use super::clients::{Attached, Burst, Client, Clients, Detached, LastPackets, Wire, client_events};
 use super::context::Context;
 use super::sessions::Lifecycle;
 use super::shared::Dispatcher;
@@ -213,7 +213,13 @@ impl Connector {
         }
         if let Some(cluster) = self.context.cluster.as_ref().filter(|_| !negotiated.is_assigned()) {
             let fenced = || cluster.raft().map_or_else(Vec::new, |raft| raft.fenced_peers());
-            cluster.wills().before_connect(&negotiated.client_id, negotiated.mountpoint(), fenced);
+            let unanswered = || cluster.takeover().unanswered(&negotiated.client_id);
+            cluster.wills().before_connect(
+                &negotiated.client_id,
+                negotiated.mountpoint(),
+                unanswered,
+                fenced,
+            );
         }
         loop {
             let attached = match known {
@@ -374,7 +380,8 @@ impl Connector {
             // Resuming the session cancels a pending Will, unless its delay has already passed.
             let will_at = state.will_at().filter(|at| *at <= now);
             let due = self.wills.take_pending(state).zip(will_at);
-            farewell = farewell.or(due.map(|due| Farewell { will: Some(due), ends_at: None }));
+            farewell =
+                farewell.or(due.map(|due| Detached { epoch: state.epoch, will: Some(due), ends_at: None }));
             if state.is_leaving() {
                 state.session.stay();
                 self.dedup_window.on_widened();
@@ -394,8 +401,8 @@ impl Connector {
             self.context.metrics.incidents.on_takeover(client.id().as_str(), from, to);
             self.context.metrics.connections.dec();
         }
-        if let Some((will, _)) = farewell.and_then(|farewell| farewell.will) {
-            self.wills.publish(now, client.id(), &will, burst);
+        if let Some(Detached { epoch, will: Some((will, _)), .. }) = farewell {
+            self.wills.publish(now, client.id(), epoch, &will, burst);
         }
         let generation = match continued {
             Ok(continued) => continued,

@@ -1,18 +1,23 @@
 //! One message in, copies out: to this node's clients, and to the peers that have a route.
 
+mod wills;
+
 use std::collections::BTreeSet;
 use std::slice;
 use std::sync::Arc;
 use std::time::Instant;
 
 use flockmq_cluster::retained::RetainingClient;
-use flockmq_cluster::{PublishRun, RemoteGroup, Stamp};
+use flockmq_cluster::{PublishRun, RemoteGroup, Stamp, WillId};
 use flockmq_mqtt::codec::{Qos, ReasonCode, Sequel};
 use flockmq_mqtt::message::{MessageId, Publication, Step};
 use flockmq_mqtt::session::{Copies, Delivery};
 use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::workers::EventKind;
+use parking_lot::Mutex;
 
+use super::delivered_wills::DeliveredWills;
+use super::session_kinds::SessionKinds;
 use super::tap::Tap;
 use crate::capture::{Capture, Publisher};
 use crate::clients::{Burst, Client, Clients};
@@ -30,6 +35,16 @@ pub(crate) struct FanOut {
     dispatcher: Arc<Dispatcher>,
     pub(crate) tap: Arc<Tap>,
     pub(crate) capture: Arc<Capture>,
+    delivered_wills: Mutex<DeliveredWills>,
+}
+
+/// The facts about a single message that the peers need beside its contents.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Labels {
+    /// The stamp with which it was retained, if it was.
+    pub(crate) stamp: Option<Stamp>,
+    /// Its ID, if it is a Will that another node may publish too.
+    pub(crate) will: Option<WillId>,
 }
 
 /// The number of copies made of a message.
@@ -67,6 +82,7 @@ impl FanOut {
             dispatcher: Arc::clone(dispatcher),
             tap: Arc::default(),
             capture,
+            delivered_wills: Mutex::default(),
         }
     }
 
@@ -79,13 +95,26 @@ impl FanOut {
         publisher: Publisher<'_>,
         burst: &mut Burst,
     ) -> Reached {
+        self.publish_as(now, publication, publisher, None, burst)
+    }
+
+    /// Like [`FanOut::publish_now`], for a message that may be a Will.
+    pub(crate) fn publish_as(
+        &self,
+        now: Instant,
+        publication: &Publication<'_>,
+        publisher: Publisher<'_>,
+        will: Option<WillId>,
+        burst: &mut Burst,
+    ) -> Reached {
         let (id, publication) = &self.accept(now, publication);
         // Retain before delivering: a replay must not send an older message after this one.
         let stamp = if publication.retain { self.retain(now, publication, publisher) } else { None };
+        let labels = Labels { stamp, will };
         if self.context.events.wants(EventKind::MessagePublish) {
-            return self.capture_and_send(now, *id, publication, publisher, stamp, burst);
+            return self.capture_and_send(now, *id, publication, publisher, labels, burst);
         }
-        self.send(now, *id, publication, stamp, burst)
+        self.send(now, *id, publication, labels, burst)
     }
 
     /// Whether a message is retained or captured before its subscribers are looked up, so that it is part of no run.
@@ -135,17 +164,17 @@ impl FanOut {
         Some(RetainingClient { epoch: state.epoch, has_copies: 1 < copies && state.is_kept() })
     }
 
-    /// Sends a message to everybody who wants it. `stamp` is the one with which it was retained, if it was.
+    /// Sends a message to everybody who wants it, without retaining it.
     pub(crate) fn spread(
         &self,
         now: Instant,
         publication: &Publication<'_>,
         publisher: Publisher<'_>,
-        stamp: Option<Stamp>,
+        labels: Labels,
         burst: &mut Burst,
     ) -> Reached {
         let (id, publication) = self.accept(now, publication);
-        self.capture_and_send(now, id, &publication, publisher, stamp, burst)
+        self.capture_and_send(now, id, &publication, publisher, labels, burst)
     }
 
     /// Publishes the node's own message about an event. It takes no waiting events, so an observer may call it.
@@ -153,7 +182,7 @@ impl FanOut {
         burst.links().promise_room(); // No publisher can be paused.
         let (id, publication) = self.accept(now, publication);
         self.capture.copy_message(now, &self.capture.bridges(), &publication, Publisher::Absent(None), burst);
-        self.send(now, id, &publication, None, burst);
+        self.send(now, id, &publication, Labels::default(), burst);
     }
 
     /// Makes the copies for bridges first, so that the message's event precedes those of its deliveries.
@@ -164,12 +193,12 @@ impl FanOut {
         id: Option<MessageId>,
         publication: &Publication<'_>,
         publisher: Publisher<'_>,
-        stamp: Option<Stamp>,
+        labels: Labels,
         burst: &mut Burst,
     ) -> Reached {
         let publication = &self.capture.tagged(id, publication);
         let captured = self.capture.on_published(now, publication, publisher, burst);
-        let Reached { here, peers, .. } = self.send(now, id, publication, stamp, burst);
+        let Reached { here, peers, .. } = self.send(now, id, publication, labels, burst);
         burst.links().durability_wait().extend(&captured.durability_wait);
         Reached {
             here: here + captured.here,
@@ -222,29 +251,33 @@ impl FanOut {
         now: Instant,
         id: Option<MessageId>,
         publication: &Publication<'_>,
-        stamp: Option<Stamp>,
+        labels: Labels,
         burst: &mut Burst,
     ) -> Reached {
         let targets = self.look_up(publication);
         let mut copies = Copies::new(*publication, now, targets.len()).named(id);
-        self.send_run(now, slice::from_mut(&mut copies), &targets, stamp, burst)
+        self.send_run(now, slice::from_mut(&mut copies), &targets, Some(&labels), burst)
     }
 
-    /// Sends messages with the same topic, flags and publisher. Only a run of one has a `stamp`.
+    /// Sends messages with the same topic, flags and publisher. Only a run of one has `labels`.
     fn send_run(
         &self,
         now: Instant,
         run: &mut [Copies<'_>],
         targets: &Targets,
-        stamp: Option<Stamp>,
+        labels: Option<&Labels>,
         burst: &mut Burst,
     ) -> Reached {
         // Deliver locally before looking up routes. A moving session collects here until every peer has its
         // new route; in the opposite order a message could miss the session on both nodes.
         burst.spend(targets.looked_at * run.len());
         let chosen = self.choose_for_first(run, &targets.named);
-        self.copy_run(now, &targets.plain, run, burst);
-        let forwarded = self.forward(run, stamp, burst);
+        let forwarded = if let Some(&Labels { stamp, will: Some(will) }) = labels {
+            self.send_will(now, run, &targets.plain, stamp, will, burst)
+        } else {
+            self.copy_run(now, &targets.plain, run, burst);
+            self.forward(run, labels.and_then(|labels| labels.stamp), burst)
+        };
         let groups = burst.links().take_groups();
         let mut reached = Reached {
             here: targets.plain.len() * run.len(),
@@ -400,17 +433,20 @@ impl FanOut {
         self.copy_to(now, id, publication, targets, burst)
     }
 
-    /// Delivers a message that was published while this node was down. Only persistent sessions get it, since
-    /// the other subscriptions did not exist then.
-    pub(crate) fn publish_late(
+    /// Like [`FanOut::publish_from_peer`], for a Will or for a message that only some subscribers get.
+    pub(crate) fn publish_to_some(
         &self,
         now: Instant,
         id: MessageId,
         publication: &Publication<'_>,
+        will: Option<WillId>,
+        wanted: SessionKinds,
         burst: &mut Burst,
     ) {
         let mut targets = self.subscriptions.targets(publication, Sharing::Nobody);
-        targets.plain.retain(|target| target.client.with_state(|state| state.session.is_persistent()));
+        let recipients =
+            will.map_or(wanted, |will| self.recipients_of_will(now, will, id, wanted, &targets.plain));
+        targets.plain.retain(|target| recipients.include(&target.client));
         self.copy_from_peer(now, id, publication, targets, burst);
     }
 

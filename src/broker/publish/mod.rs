@@ -5,8 +5,10 @@ mod backpressure;
 mod capacity;
 mod census;
 mod delayed;
+mod delivered_wills;
 mod fan_out;
 mod full_queues;
+mod session_kinds;
 mod tap;
 
 use std::fmt;
@@ -19,7 +21,7 @@ pub(super) use backpressure::Bottleneck;
 pub(super) use capacity::Capacity;
 pub(super) use census::{Excerpt, TopicCount, topic_hash};
 pub(super) use delayed::{DelayedMessages, DueKey};
-pub(super) use fan_out::{FanOut, Reached};
+pub(super) use fan_out::{FanOut, Labels, Reached};
 use flockmq_auth::Rights;
 use flockmq_mqtt::codec::{ProtocolVersion, ReasonCode, Run, Sequel};
 use flockmq_mqtt::message::Publication;
@@ -27,6 +29,7 @@ use flockmq_mqtt::session::Incoming;
 use flockmq_runtime::incidents::Kind;
 use flockmq_runtime::metrics::DropReason;
 use full_queues::FullQueues;
+pub(super) use session_kinds::SessionKinds;
 pub use tap::{Tap, TapQuery, Tapped, TooManyWatches};
 
 use super::access::UNANSWERED;

@@ -74,6 +74,10 @@ impl Corrections {
         pending.writers.entry(stamp.node).or_default().last_serial = correction.serial;
     }
 
+    pub(super) fn contains(&self, topic: TopicRef<'_>) -> bool {
+        self.0.lock().topics.contains_key(topic.as_str())
+    }
+
     /// Notes that the persistent sessions have got this write after all.
     pub(super) fn narrow(&self, topic: TopicRef<'_>, stamp: Stamp) {
         if let Some(correction) = self.0.lock().topics.get_mut(topic.as_str())

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use flockmq_cluster::retained::News;
 use flockmq_cluster::{Arrival, NodeId, Stamp};
-use flockmq_mqtt::message::Publication;
+use flockmq_mqtt::message::{Publication, StoredMessage};
 use flockmq_mqtt::topic::{TopicName, TopicRef};
 
 use super::{Recipients, Retained, RetainedTable};
@@ -40,6 +40,17 @@ pub(crate) enum LateWill {
     Refused,
 }
 
+/// The subscribers that get a peer's live message after it has been retained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LiveDelivery {
+    /// All have it afterwards.
+    Complete,
+    /// It was spooled, and arrives late.
+    PersistentOnly,
+    /// It repeats a Will that all have had.
+    None,
+}
+
 impl Retained {
     /// Stores a peer's retained message if it is newer than the local one. A live message that `is_late` is delivered to
     /// persistent sessions only.
@@ -50,7 +61,7 @@ impl Retained {
         publication: &Publication<'_>,
         stamp: Stamp,
         arrival: Arrival,
-        is_late: bool,
+        delivery: LiveDelivery,
     ) {
         let keeps_own = self.settings().is_fetched()
             && self
@@ -58,6 +69,7 @@ impl Retained {
                 .cluster
                 .as_ref()
                 .is_some_and(|cluster| cluster.retained().keeps_own_retained(from));
+        let is_shown = arrival == Arrival::Repair && self.is_shown(publication);
         let outcome = self.apply(now, publication, stamp, arrival, keeps_own);
         let is_standby =
             || self.context.cluster.as_ref().is_some_and(|cluster| cluster.retained().keeps_copies_for(from));
@@ -77,10 +89,22 @@ impl Retained {
                 self.context.metrics.retained_refused.inc();
             }
         }
-        if !keeps_own {
-            self.note_correction(publication.topic, stamp, arrival, is_late, outcome);
+        if !keeps_own && !is_shown {
+            self.note_correction(publication.topic, stamp, arrival, delivery, outcome);
         }
         self.update_gauges();
+    }
+
+    /// Whether the subscribers have this publisher's value already, as when two nodes have retained the same Will.
+    fn is_shown(&self, publication: &Publication<'_>) -> bool {
+        let is_stored = self.read().messages.get(publication.topic.as_str()).is_some_and(|entry| {
+            let StoredMessage::InMemory(message) = &entry.message else { return false };
+            let stored = message.publication();
+            stored.payload == publication.payload
+                && stored.properties == publication.properties
+                && stored.publisher == publication.publisher
+        });
+        is_stored && !self.corrections.contains(publication.topic)
     }
 
     /// Notes the subscribers that would otherwise be left with another value than the store.
@@ -89,11 +113,12 @@ impl Retained {
         topic: TopicRef<'_>,
         stamp: Stamp,
         arrival: Arrival,
-        is_late: bool,
+        delivery: LiveDelivery,
         outcome: Outcome,
     ) {
         // No subscriber has had a retained message while the node catches up.
         let has_caught_up = || self.context.cluster.as_ref().is_some_and(|cluster| cluster.has_retained());
+        let is_late = delivery == LiveDelivery::PersistentOnly;
         match (arrival, outcome) {
             (Arrival::Repair, Outcome::Changed) if has_caught_up() => {
                 self.corrections.add(topic, stamp, Recipients::Unspooled);
@@ -103,7 +128,7 @@ impl Retained {
             }
             (Arrival::Live, Outcome::Known) if is_late => self.corrections.narrow(topic, stamp),
             (Arrival::Live, Outcome::Known) => self.corrections.cancel(topic, stamp),
-            (Arrival::Live, Outcome::Overtaken(newer)) => {
+            (Arrival::Live, Outcome::Overtaken(newer)) if delivery != LiveDelivery::None => {
                 self.corrections.add(topic, newer, Recipients::Unspooled)
             }
             _ => {}
@@ -119,9 +144,11 @@ impl Retained {
         me: NodeId,
         epoch: Stamp,
     ) -> LateWill {
+        let has_message;
         let known = {
             let store = self.read();
             let entry = store.messages.get(publication.topic.as_str());
+            has_message = entry.is_some();
             let is_own = entry.is_some_and(|entry| entry.message.publisher() == publication.publisher);
             store.stamp(&publication.topic.into()).map(|written| (written, is_own))
         };
@@ -130,7 +157,11 @@ impl Retained {
             Some((written, _)) => epoch.max(written),
             None => epoch,
         };
-        let stamp = Stamp { time: newest.time + 1, node: me };
+        // The peers know all that this node had written by its last digest. If they lack the topic, they would take an older
+        // stamp of this node for a message that has been deleted since. So the stamp names a node that sends no digests.
+        let writer =
+            if has_message || self.settings().is_fetched() { me } else { NodeId::new(!me.as_u128()) };
+        let stamp = Stamp { time: newest.time + 1, node: writer };
         match self.apply(now, publication, stamp, Arrival::Live, false) {
             Outcome::Changed | Outcome::Buried => LateWill::Set(stamp),
             Outcome::Refused => LateWill::Refused,

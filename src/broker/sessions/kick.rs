@@ -50,7 +50,7 @@ impl Lifecycle {
                     self.context.metrics.connections.dec();
                     // The end of the session also ends the Will delay [MQTT5-3.1.2-8].
                     if let Some((will, _)) = farewell.will {
-                        self.wills.publish(now, client.id(), &will, &mut burst);
+                        self.wills.publish(now, client.id(), farewell.epoch, &will, &mut burst);
                     }
                 }
                 self.end_session(now, &client, generation, &mut burst);

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use expired::{ExpiredSession, ExpiredSessions};
 use flockmq_mqtt::codec::ReasonCode;
-use flockmq_mqtt::session::{ClientId, Closing, Farewell};
+use flockmq_mqtt::session::{ClientId, Closing};
 use flockmq_runtime::metrics::{Departure, DropReason};
 use flockmq_runtime::workers::EventKind;
 pub use kick::{Kick, Kicked};
 use parking_lot::Mutex;
 
-use super::clients::{Burst, Client, ClientState, Clients, Due, Generation, client_events};
+use super::clients::{Burst, Client, ClientState, Clients, Detached, Due, Generation, client_events};
 use super::context::Context;
 use super::shared::Dispatcher;
 use super::subscribe::{SUBSCRIPTION_WORK, SubscribeHandler};
@@ -105,11 +105,11 @@ impl Lifecycle {
         now: Instant,
         client: &Arc<Client>,
         generation: Generation,
-        farewell: Farewell,
+        farewell: Detached,
         burst: &mut Burst,
     ) {
         if let Some((will, _)) = farewell.will {
-            self.wills.publish_ended(now, client, &will, burst);
+            self.wills.publish_ended(now, client, farewell.epoch, &will, burst);
         }
         match farewell.ends_at {
             Some(at) if at <= now => return self.end_session(now, client, generation, burst),
@@ -259,7 +259,7 @@ impl Lifecycle {
                 Some((will, at)) if now < at && is_kept => client.with_state(|state| {
                     self.wills.keep_pending(state, will, Some(at));
                 }),
-                Some((will, _)) => self.wills.publish(now, client.id(), &will, burst),
+                Some((will, _)) => self.wills.publish(now, client.id(), farewell.epoch, &will, burst),
                 None => {}
             }
             client.with_state(|state| {

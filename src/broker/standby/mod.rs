@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use flockmq_cluster::{
-    Filler, LocalMessages, NodeId, RestartReason, Sessions as _, Stamp, StandbyHost, adopted_epoch,
+    Filler, LocalMessages, NodeId, RestartReason, Sessions as _, Stamp, StandbyHost, WillId, adopted_epoch,
 };
 use flockmq_mqtt::message::{Message, MessageId, Qos};
 use flockmq_mqtt::seeded_bugs::{self, Bug};
@@ -210,10 +210,11 @@ impl StandbyHost for Standby {
         let _transaction = self.context.transaction();
         let mut queues = LateQueues::new();
         for (id, message) in messages {
-            if self.delayed.take_from_peer(now, &message.publication()) {
+            let (publication, _) = WillId::split_off(&message.publication());
+            if self.delayed.take_from_peer(now, &publication) {
                 continue;
             }
-            let left_out = adoption.subscribers.follow(owner, *id, &message.publication(), &mut queues);
+            let left_out = adoption.subscribers.follow(owner, *id, &publication, &mut queues);
             self.context.metrics.dropped(DropReason::QueueFull).inc_by(left_out as u64);
         }
         for (id, (epoch, user, queue)) in queues {

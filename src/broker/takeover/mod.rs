@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 pub use claims::{Claim, Claims};
 use flockmq_cluster::{
-    Applicant, Arrived, LocalSession, MoveId, NodeId, NotInstalled, Sessions, Stamp, TakeoverReply,
+    Applicant, Arrived, HeldWill, LocalSession, MoveId, NodeId, NotInstalled, Sessions, Stamp, TakeoverReply,
     TakeoverRequest, WillReplica,
 };
 use flockmq_mqtt::codec::ReasonCode;
@@ -32,7 +32,7 @@ use parking_lot::ReentrantMutex;
 pub(super) use strict::StrictClients;
 
 use super::access::Access;
-use super::clients::{Burst, Client, ClientState, Clients, Due, Moving, end_of, readers};
+use super::clients::{Burst, Client, ClientState, Clients, Detached, Due, Moving, end_of, readers};
 use super::context::Context;
 use super::sessions::Lifecycle;
 use super::subscribe::{AutoSubscriber, Replayer, SubscribeHandler};
@@ -137,8 +137,17 @@ impl Sessions for Takeover {
             self.context.metrics.incidents.on_takeover(client.id().as_str(), from, None);
             self.context.metrics.connections.dec();
         }
-        if let Some((will, _)) = farewell.and_then(|farewell| farewell.will) {
-            self.wills.publish(now, client.id(), &will, &mut burst);
+        if let Some(Detached { epoch, will: Some((will, _)), .. }) = farewell {
+            let is_overdue = self
+                .context
+                .cluster
+                .as_ref()
+                .is_some_and(|cluster| cluster.wills().is_overdue(request.epoch));
+            if request.joins || is_overdue {
+                self.wills.publish_late_will(now, client.id(), epoch, &will, &mut burst);
+            } else {
+                self.wills.publish(now, client.id(), epoch, &will, &mut burst);
+            }
         }
         self.wills.publish_events(now, client.id(), &mut burst);
         if matches!(reply, TakeoverReply::Nothing) {
@@ -415,7 +424,11 @@ impl Sessions for Takeover {
     }
 
     fn publish_held_will(&self, now: Instant, client: &ClientId, bytes: &[u8]) {
-        self.wills.publish_replica(now, client, bytes);
+        self.wills.publish_replica(now, client, bytes, None);
+    }
+
+    fn publish_held_will_as(&self, now: Instant, client: &ClientId, bytes: &[u8], origin: Option<HeldWill>) {
+        self.wills.publish_replica(now, client, bytes, origin);
     }
 
     fn disarm_will(&self, now: Instant, client: &ClientId, epoch: Stamp) {

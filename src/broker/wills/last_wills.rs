@@ -11,17 +11,12 @@ use std::time::{Duration, Instant};
 use flockmq_cluster::{Stamp, WillReplica};
 use flockmq_mqtt::session::{ClientId, Mountpoint, Snapshot, Will};
 use flockmq_runtime::debug;
-use flockmq_runtime::metrics::DropReason;
 use flockmq_storage::{LastWill, Store, WillWrite, Write};
 use parking_lot::Mutex;
 
 use super::Wills;
-use crate::capture::Publisher;
 use crate::clients::{Burst, Client};
 use crate::context::cluster_stamp;
-use crate::publish::Origin;
-use crate::retained::LateWill;
-use crate::topics::Destination;
 
 /// Minimum delay between catching up with the cluster and publishing the Wills of an earlier incarnation:
 /// peers may be about to publish them.
@@ -180,44 +175,5 @@ impl Wills {
             self.forget_last_will(&will);
             self.on_session_gone(now, client, will.epoch);
         }
-    }
-
-    /// Publishes a recovered Will whose client connected at `epoch`. A retained Will is backdated to the
-    /// crash: it must not replace a message that the client has retained elsewhere since, whether this node
-    /// already has that message or receives it later.
-    pub(super) fn publish_late_will(
-        &self,
-        now: Instant,
-        client: &ClientId,
-        epoch: Stamp,
-        will: &Will,
-        burst: &mut Burst,
-    ) {
-        let publication = will.publication(now, client.as_str());
-        let Some(cluster) = self.context.cluster.as_ref().filter(|_| publication.retain) else {
-            return self.publish(now, client, will, burst);
-        };
-        let origin = Origin::Due(will.author());
-        if !matches!(
-            self.publish.admission.decide(now, origin, &mut { publication }, &mut None),
-            Ok(Destination::Now)
-        ) {
-            return self.publish(now, client, will, burst);
-        }
-        let stamp = match self.retained.set_late(now, &publication, cluster.identity().id, epoch) {
-            LateWill::Void => {
-                debug!(%client, "Will not published: its client has since connected to another node, or it was \
-                     published there");
-                return;
-            }
-            LateWill::Set(stamp) => Some(stamp),
-            LateWill::New => self.retained.retain(now, &publication),
-            LateWill::Refused => {
-                self.context.metrics.dropped(DropReason::RetainedFull).inc();
-                None
-            }
-        };
-        self.retained.update_gauges();
-        self.fan_out.spread(now, &publication, Publisher::Absent(will.author()), stamp, burst);
     }
 }

@@ -7,11 +7,13 @@ mod replicas;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use self::presence::Presence;
-use flockmq_cluster::{Cluster, Stamp};
-use flockmq_mqtt::session::{ClientId, Will};
+use flockmq_cluster::{Cluster, Stamp, WillId, WillReplica};
+use flockmq_mqtt::session::{ClientId, Snapshot, Will};
+use flockmq_runtime::debug;
+use flockmq_runtime::metrics::DropReason;
 use last_wills::LastWills;
 pub(crate) use outlived::GapRole;
 use outlived::Outlived;
@@ -20,8 +22,9 @@ use parking_lot::Mutex;
 use super::capture::Publisher;
 use super::clients::{Burst, Client, ClientState, Clients, Generation, PendingWill};
 use super::context::Context;
-use super::publish::{FanOut, Origin, PublishHandler};
-use super::retained::{CatchUp, Retained};
+use super::publish::{FanOut, Labels, Origin, PublishHandler};
+use super::retained::{CatchUp, LateWill, Retained};
+use super::topics::Destination;
 
 /// Keeps, replicates and publishes Wills.
 pub(super) struct Wills {
@@ -66,38 +69,150 @@ impl Wills {
         }
     }
 
-    pub(super) fn publish(&self, now: Instant, client: &ClientId, will: &Will, burst: &mut Burst) {
-        let (admission, mut rewritten) = (&self.publish.admission, None);
+    /// Publishes the Will of the connection that a client has made to this node with this epoch.
+    pub(super) fn publish(
+        &self,
+        now: Instant,
+        client: &ClientId,
+        epoch: Stamp,
+        will: &Will,
+        burst: &mut Burst,
+    ) {
+        if self.publish_as(now, client, will, self.id_of(client, epoch), burst) {
+            self.keep_replicas(now, client, epoch, will);
+        }
+    }
+
+    /// Returns true if the message has gone out with its ID. A refused or delayed one has none.
+    fn publish_as(
+        &self,
+        now: Instant,
+        client: &ClientId,
+        will: &Will,
+        id: Option<WillId>,
+        burst: &mut Burst,
+    ) -> bool {
+        let mut rewritten = None;
         let mut publication = will.publication(now, client.as_str());
-        match admission.decide(now, Origin::Due(will.author()), &mut publication, &mut rewritten) {
-            Ok(destination) => {
-                burst.links().promise_room(); // No publisher can be paused, and the Will is already in memory.
-                self.publish.publish(
-                    now,
-                    &destination,
-                    &publication,
-                    Publisher::Absent(will.author()),
-                    burst,
-                );
-                self.note_published(client);
-            }
-            Err(refusal) => admission.report(now, &publication, &refusal),
+        let admission = &self.publish.admission;
+        let destination =
+            match admission.decide(now, Origin::Due(will.author()), &mut publication, &mut rewritten) {
+                Ok(destination) => destination,
+                Err(refusal) => {
+                    admission.report(now, &publication, &refusal);
+                    return false;
+                }
+            };
+        burst.links().promise_room(); // No publisher can be paused, and the Will is already in memory.
+        let publisher = Publisher::Absent(will.author());
+        if destination.is_delayed() {
+            self.publish.publish(now, &destination, &publication, publisher, burst);
+        } else {
+            self.fan_out.publish_as(now, &publication, publisher, id, burst);
+        }
+        self.note_published(client);
+        !destination.is_delayed()
+    }
+
+    /// The cluster, if it has replicas of this node's Wills.
+    fn replicating_cluster(&self) -> Option<&Cluster> {
+        self.context.cluster.as_deref().filter(|cluster| cluster.takeover().moves_sessions())
+    }
+
+    /// The ID of a local connection's Will, if another node could publish it too.
+    fn id_of(&self, client: &ClientId, epoch: Stamp) -> Option<WillId> {
+        self.replicating_cluster().map(|cluster| WillId::new(cluster.identity().id, client, epoch))
+    }
+
+    /// Keeps the replicas of a Will that has just been forwarded, until the peers have received it.
+    fn keep_replicas(&self, now: Instant, client: &ClientId, epoch: Stamp, will: &Will) {
+        if let Some(cluster) = self.replicating_cluster() {
+            let bytes = Snapshot::encode_will(now, will);
+            let replica = WillReplica { epoch, wait: Duration::ZERO, is_away: false, bytes };
+            cluster.wills().on_published(client, replica);
         }
     }
 
     /// Publishes the Will of a connection that has ended without a successor on this node. While a peer is out of reach
     /// the client may have connected there, so a retained Will must not replace what it has retained since.
-    pub(super) fn publish_ended(&self, now: Instant, client: &Client, will: &Will, burst: &mut Burst) {
-        let cluster = self.context.cluster.as_ref().filter(|_| will.publication(now, "").retain);
+    pub(super) fn publish_ended(
+        &self,
+        now: Instant,
+        client: &Client,
+        epoch: Stamp,
+        will: &Will,
+        burst: &mut Burst,
+    ) {
         let may_have_moved =
-            |it: &Cluster| it.membership().misses_member(now) || client.state.lock().is_isolated;
-        if !cluster.is_some_and(|it| it.takeover().moves_sessions() && may_have_moved(it)) {
-            return self.publish(now, client.id(), will, burst);
+            |cluster: &Cluster| cluster.membership().misses_member(now) || client.state.lock().is_isolated;
+        if will.publication(now, "").retain && self.replicating_cluster().is_some_and(may_have_moved) {
+            self.publish_late_will(now, client.id(), epoch, will, burst);
+        } else {
+            self.publish(now, client.id(), epoch, will, burst);
         }
-        let epoch = client.state.lock().epoch;
-        burst.links().promise_room();
-        self.publish_late_will(now, client.id(), epoch, will, burst);
-        self.note_published(client.id());
+    }
+
+    /// Like [`Self::publish`], for a client that another node may have accepted already. A retained Will is dated to its
+    /// connection's epoch. It must not replace a message that the client has retained elsewhere since, whether this node has that
+    /// message already or receives it later.
+    pub(super) fn publish_late_will(
+        &self,
+        now: Instant,
+        client: &ClientId,
+        epoch: Stamp,
+        will: &Will,
+        burst: &mut Burst,
+    ) {
+        if self.publish_backdated(now, client, epoch, will, self.id_of(client, epoch), burst) {
+            self.keep_replicas(now, client, epoch, will);
+        }
+    }
+
+    /// Like [`Self::publish_as`], but a retained Will is void if its client has retained a message elsewhere after `date`.
+    fn publish_backdated(
+        &self,
+        now: Instant,
+        client: &ClientId,
+        date: Stamp,
+        will: &Will,
+        id: Option<WillId>,
+        burst: &mut Burst,
+    ) -> bool {
+        let publication = will.publication(now, client.as_str());
+        let Some(cluster) = self.context.cluster.as_ref().filter(|_| publication.retain) else {
+            return self.publish_as(now, client, will, id, burst);
+        };
+        let mut admitted = publication;
+        let mut rewritten = None;
+        let destination =
+            self.publish.admission.decide(now, Origin::Due(will.author()), &mut admitted, &mut rewritten);
+        if !matches!(destination, Ok(Destination::Now)) {
+            return self.publish_as(now, client, will, id, burst);
+        }
+        let stamp = match self.retained.set_late(now, &admitted, cluster.identity().id, date) {
+            LateWill::Void => {
+                debug!(%client, "Will not published: its client has since connected to another node, or it was \
+                     published there");
+                return false;
+            }
+            LateWill::Set(stamp) => Some(stamp),
+            LateWill::New => self.retained.retain(now, &admitted),
+            LateWill::Refused => {
+                self.context.metrics.dropped(DropReason::RetainedFull).inc();
+                None
+            }
+        };
+        self.retained.update_gauges();
+        burst.links().promise_room(); // No publisher can be paused, and the Will is already in memory.
+        self.fan_out.spread(
+            now,
+            &admitted,
+            Publisher::Absent(will.author()),
+            Labels { stamp, will: id },
+            burst,
+        );
+        self.note_published(client);
+        true
     }
 
     /// Closes the next connections that have outlived their Will.
@@ -122,9 +237,7 @@ impl Wills {
     }
 
     fn note_publish(&self, client: &ClientId) {
-        if let Some(cluster) =
-            self.context.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions())
-        {
+        if let Some(cluster) = self.replicating_cluster() {
             cluster.publish_order().note_publish(client);
         }
     }
@@ -137,17 +250,18 @@ impl Wills {
         generation: Generation,
         burst: &mut Burst,
     ) -> bool {
-        let (will, late) = client.with_state(|state| {
-            // The Will was recovered if its client has not connected in this incarnation of the node.
-            let late = (!state.has_been_connected()).then_some(state.epoch);
-            (if state.generation == generation { self.take_pending(state) } else { None }, late)
+        let pending = client.with_state(|state| {
+            let will = if state.generation == generation { self.take_pending(state) } else { None };
+            will.map(|will| (will, state.epoch, state.has_been_connected()))
         });
-        match (&will, late) {
-            (Some(will), Some(epoch)) => self.publish_late_will(now, client.id(), epoch, will, burst),
-            (Some(will), None) => self.publish_ended(now, client, will, burst),
-            (None, _) => {}
+        let Some((will, epoch, has_been_connected)) = pending else { return false };
+        if has_been_connected {
+            self.publish_ended(now, client, epoch, &will, burst);
+        } else {
+            // The Will dates from an earlier incarnation of this node.
+            self.publish_late_will(now, client.id(), epoch, &will, burst);
         }
-        will.is_some()
+        true
     }
 
     /// Keeps a Will until its delay has passed.

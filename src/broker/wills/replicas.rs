@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use flockmq_cluster::{Stamp, WillReplica};
+use flockmq_cluster::{HeldWill, Stamp, WillReplica};
 use flockmq_mqtt::session::{ClientId, Snapshot};
 use flockmq_runtime::{debug, warn};
 
@@ -13,11 +13,7 @@ use crate::clients::Burst;
 impl Wills {
     /// Replicates the client's Will after a possible change. Must not be called with the client's lock held.
     pub(crate) fn replicate(&self, now: Instant, client: &ClientId) {
-        let Some(cluster) =
-            self.context.cluster.as_ref().filter(|cluster| cluster.takeover().moves_sessions())
-        else {
-            return;
-        };
+        let Some(cluster) = self.replicating_cluster() else { return };
         // Serialize reading and sending, so that the latest state is replicated last.
         let _guard = self.replication_lock.lock();
         cluster.wills().replicate(client, self.replica_of(now, client));
@@ -33,7 +29,13 @@ impl Wills {
     }
 
     /// Publishes the Will of another node's client.
-    pub(crate) fn publish_replica(&self, now: Instant, client: &ClientId, bytes: &[u8]) {
+    pub(crate) fn publish_replica(
+        &self,
+        now: Instant,
+        client: &ClientId,
+        bytes: &[u8],
+        origin: Option<HeldWill>,
+    ) {
         let mut snapshot = Snapshot::default();
         let will = snapshot.take_piece(now, bytes).ok().and(snapshot.will);
         let Some((will, _)) = will else {
@@ -41,7 +43,11 @@ impl Wills {
             return;
         };
         let mut burst = Burst::default();
-        self.publish(now, client, &will, &mut burst);
+        let id = origin.map(|origin| origin.id);
+        match origin.and_then(|origin| origin.ended_by) {
+            Some(ended_by) => _ = self.publish_backdated(now, client, ended_by, &will, id, &mut burst),
+            None => _ = self.publish_as(now, client, &will, id, &mut burst),
+        }
         burst.flush(&self.context);
     }
 

@@ -17,7 +17,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 
 use super::Connections;
-use crate::feature::Feature;
 use crate::forwarding::driver::receive::take_run;
 use crate::forwarding::frame::{ENTRUST, ForwardData, Kept, encode_data_ack};
 use crate::forwarding::incoming::Incoming;
@@ -29,7 +28,7 @@ use crate::link::handshake::{Hello, StreamKind};
 use crate::link::stream::{Reader, Writer};
 use crate::link::{Link, LinkError};
 
-/// The pause between two checks of [`Feature::holds_back_data`].
+/// The pause between two checks of [`crate::feature::Feature::holds_back_data`].
 const HOLD_PAUSE: Duration = Duration::from_millis(5);
 
 const OPENING_BYTES: usize = 16;
@@ -70,7 +69,10 @@ async fn write_publishes(
     link: &Link,
     writer: &mut Writer<impl AsyncWrite + Unpin>,
 ) -> Result<Infallible, LinkError> {
-    wait_while_held(connections, |feature| feature.holds_back_own_data(link)).await;
+    // This wait has no limit of its own: a starved peer would get the data before the report of its gap.
+    while connections.features.iter().any(|feature| feature.holds_back_own_data(link)) {
+        tokio::time::sleep(HOLD_PAUSE).await;
+    }
     loop {
         let batch = connections.forwarding.take(link)?;
         if let Some(batch) = &batch {
@@ -139,23 +141,24 @@ pub(super) async fn run_accepted(
 ) -> LinkError {
     let Some((numbering, first)) = parse_opening(opening) else { return LinkError::Misplaced("opening") };
     let Some(inbound) = connections.context.inbound() else { return LinkError::Silent };
-    wait_while_held(connections, |feature| feature.holds_back_data(link)).await;
+    wait_while_held(connections, link).await;
     let mut received = link.take_received(numbering).await;
     // Frames before `first` were already received here or dropped by the sender.
     link.set_taken(numbering, received.through.max(first - 1));
     let intake =
         Intake::new(&connections.context, link, inbound.as_ref(), peer, &mut received.through, first);
     let (taken, wake) = (Progress::default(), Notify::new());
+    let batching = connections.context.tasks.batching();
     tokio::select! {
         Err(error) = read_publishes(connections, intake, numbering, &taken, &wake, reader) => error,
-        Err(error) = write_acks(connections.context.tasks.batching(), &taken, &wake, &link.queue.incoming, writer) => error,
+        Err(error) = write_acks(batching, &taken, &wake, &link.queue.incoming, peer, writer) => error,
     }
 }
 
-async fn wait_while_held(connections: &Connections, holds: impl Fn(&dyn Feature) -> bool) {
+async fn wait_while_held(connections: &Connections, link: &Link) {
     // The limit keeps the link's timeout from ending the connection, if only the control stream is broken.
     let deadline = now() + connections.context.settings.dead_after / 2;
-    while now() < deadline && connections.features.iter().any(&holds) {
+    while now() < deadline && connections.features.iter().any(|feature| feature.holds_back_data(link)) {
         tokio::time::sleep(HOLD_PAUSE).await;
     }
 }
@@ -262,6 +265,7 @@ async fn write_acks(
     taken: &Progress,
     wake: &Notify,
     incoming: &Incoming,
+    peer: &Hello,
     writer: &mut Writer<impl AsyncWrite + Unpin>,
 ) -> Result<Infallible, LinkError> {
     let (mut acked, mut told) = (0, None);
@@ -274,7 +278,7 @@ async fn write_acks(
             encode_data_ack(through, &mut out);
         }
         // Also sent at the start of the connection: the sender resumes its spool from these watermarks.
-        let (taken, kept) = incoming.watermarks();
+        let (taken, kept) = incoming.watermarks_for(peer.incarnation);
         if told != Some(kept) {
             told = Some(kept);
             Kept { taken, kept }.encode(&mut out);

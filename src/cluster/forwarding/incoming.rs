@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -27,6 +28,18 @@ struct Positions {
     /// The ticket and position to wait for after the current wait ends.
     next: Option<(u64, LogPosition)>,
     is_waiting: bool,
+    relayed: Option<Relayed>,
+}
+
+/// The messages that have come only by way of a failover of the peer, and so have reached only persistent sessions.
+///
+/// The peer may be alive, and go on with its later messages. It must send these again first, or the clean sessions would see
+/// a gap.
+#[derive(Clone, Copy, Debug)]
+struct Relayed {
+    /// The last position that the peer has sent itself.
+    after: LogPosition,
+    through: LogPosition,
 }
 
 impl Incoming {
@@ -36,16 +49,45 @@ impl Incoming {
             Positions { progress: Progress::recovered(taken), kept: taken, ..Positions::default() };
     }
 
-    /// Whether to accept a spooled message from the peer. If so, advances the received position.
-    pub(crate) fn takes(&self, position: LogPosition, before: LogPosition) -> bool {
-        self.takes_run(position, 0, before)
+    /// Whether to accept a spooled message from the peer, together with `followers` more at the next positions. If so,
+    /// advances the received position.
+    pub(crate) fn takes_run(&self, first: LogPosition, followers: u64, before: LogPosition) -> bool {
+        let Positions { progress, relayed, .. } = &mut *self.positions.lock();
+        let last = LogPosition { seq: first.seq + followers, ..first };
+        let is_taken = progress.take(first, before) && (followers == 0 || progress.take(last, first));
+        if is_taken {
+            *relayed = None;
+        }
+        is_taken
     }
 
-    /// Like [`Incoming::takes`], for a message together with `followers` more at the next positions.
-    pub(crate) fn takes_run(&self, first: LogPosition, followers: u64, before: LogPosition) -> bool {
-        let progress = &mut self.positions.lock().progress;
-        let last = LogPosition { seq: first.seq + followers, ..first };
-        progress.take(first, before) && (followers == 0 || progress.take(last, first))
+    /// Like [`Incoming::takes_run`], for one message that the new owner of the peer's sessions passes on.
+    pub(crate) fn takes_relayed(&self, position: LogPosition) -> bool {
+        let Positions { progress, relayed, .. } = &mut *self.positions.lock();
+        let after = relayed.map_or(progress.taken(), |relayed| relayed.after);
+        let is_taken = progress.take(position, LogPosition::NONE);
+        if is_taken && !seeded_bugs::has(Bug::RelayedMessagesSkipped) {
+            *relayed = Some(Relayed { after, through: position });
+        }
+        is_taken
+    }
+
+    /// Whether a message from the peer has so far only been relayed. Returns true once for each position.
+    pub(crate) fn takes_again(&self, position: LogPosition) -> bool {
+        let relayed = &mut self.positions.lock().relayed;
+        let is_in_range = |relayed: &Relayed| relayed.after < position && position <= relayed.through;
+        let Some(Relayed { through, .. }) = relayed.filter(is_in_range) else { return false };
+        *relayed = (position < through).then_some(Relayed { after: position, through });
+        true
+    }
+
+    /// The watermarks to report to this incarnation of the peer. They leave out its relayed messages, so that it sends them.
+    pub(crate) fn watermarks_for(&self, incarnation: u64) -> (LogPosition, LogPosition) {
+        let positions = self.positions.lock();
+        match positions.relayed.filter(|relayed| relayed.through.incarnation == incarnation) {
+            Some(Relayed { after, .. }) => (after, positions.kept.min(after)),
+            None => (positions.progress.taken(), positions.kept),
+        }
     }
 
     /// Whether received messages wait to become durable.
@@ -99,5 +141,48 @@ impl Incoming {
             }
         };
         when_written(ticket, Box::new(written));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INCARNATION: u64 = 7;
+
+    fn at(seq: u64) -> LogPosition {
+        LogPosition { incarnation: INCARNATION, seq }
+    }
+
+    /// The peer has sent message 1 itself, and a failover has passed on 2 and 3. All are on the disk.
+    fn after_failover() -> Arc<Incoming> {
+        let incoming = Arc::new(Incoming::default());
+        assert!(incoming.takes_run(at(1), 0, LogPosition::NONE));
+        assert_eq!([1, 2, 3].map(|seq| incoming.takes_relayed(at(seq))), [false, true, true]);
+        incoming.on_taken(0, Arc::new(|_, written| written()));
+        incoming
+    }
+
+    #[test]
+    fn a_returning_peer_is_asked_for_its_relayed_messages_once() {
+        let incoming = after_failover();
+        assert_eq!(incoming.watermarks_for(INCARNATION), (at(1), at(1)));
+        assert!(!incoming.takes_run(at(2), 0, LogPosition::NONE), "persistent sessions have it");
+        assert_eq!([1, 2, 2].map(|seq| incoming.takes_again(at(seq))), [false, true, false]);
+        assert_eq!(incoming.watermarks_for(INCARNATION), (at(2), at(2)));
+        assert!(incoming.takes_again(at(3)));
+        assert_eq!(incoming.watermarks_for(INCARNATION), (at(3), at(3)));
+    }
+
+    #[test]
+    fn a_restarted_peer_is_not_asked() {
+        assert_eq!(after_failover().watermarks_for(INCARNATION + 1), (at(3), at(3)));
+    }
+
+    #[test]
+    fn a_later_message_ends_the_wait_for_those_that_have_expired() {
+        let incoming = after_failover();
+        assert!(incoming.takes_run(at(4), 0, LogPosition::NONE));
+        assert_eq!(incoming.watermarks_for(INCARNATION), (at(4), at(3)));
     }
 }

@@ -73,8 +73,8 @@ pub(super) struct Claim {
     left: Option<Instant>,
     /// The peers that may have the session despite their answers.
     leads: BTreeMap<NodeId, Lead>,
-    /// A peer has timed out or gone down before it answered.
-    lacks_answer: bool,
+    /// The peers that have timed out or gone down before they answered.
+    unanswered: BTreeSet<NodeId>,
     /// Takeover requests with a higher epoch, deferred until the session has settled here.
     pub(super) blocked: Vec<TakeoverRequest>,
     /// Other nodes that may have a session of the client, discovered too late for this claim.
@@ -147,7 +147,7 @@ impl Claim {
             has_said_more: false,
             left: None,
             leads: BTreeMap::new(),
-            lacks_answer: false,
+            unanswered: BTreeSet::new(),
             blocked: Vec::new(),
             held: Vec::new(),
             has_met_another_user: false,
@@ -649,7 +649,9 @@ impl Takeover {
     ) {
         let Some(claim) = self.claims.get_mut(&request) else { return };
         let was_awaited = claim.waiting.remove(&peer);
-        claim.lacks_answer |= claim.leads.remove(&peer).is_some() || was_awaited;
+        if claim.leads.remove(&peer).is_some() || was_awaited {
+            claim.unanswered.insert(peer);
+        }
         match claim.arrivals.get_mut(&peer) {
             Some(arrival) if arrival.stage == Stage::Arriving => {
                 out.push(Action::Failed(Failure::PeerDown));
@@ -692,7 +694,7 @@ impl Takeover {
                 for peer in std::mem::take(&mut claim.waiting) {
                     out.push(Action::Failed(Failure::Timeout));
                     claim.leads.remove(&peer);
-                    claim.lacks_answer = true;
+                    claim.unanswered.insert(peer);
                     // Any session on this peer is merged later.
                     claim.held.push((peer, Stamp { time: 0, node: peer }));
                     if claim.arrivals.remove(&peer).is_some() {

@@ -12,7 +12,7 @@ use super::frame::Applicant;
 use super::{Arrived, MoveId, TakeoverReply, TakeoverRequest};
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
-use crate::wills::WillReplica;
+use crate::wills::{HeldWill, WillReplica};
 
 /// Maximum time that a client's new connection waits for the packets already received on its previous
 /// connection, on any node, to be handled.
@@ -142,6 +142,12 @@ pub trait Sessions: Send + Sync {
 
     /// Publishes the Will of a client whose node is gone, encoded as in [`WillReplica::bytes`].
     fn publish_held_will(&self, now: Instant, client: &ClientId, bytes: &[u8]);
+
+    /// Like [`Self::publish_held_will`], with what the cluster knows of the Will's origin.
+    #[doc(hidden)]
+    fn publish_held_will_as(&self, now: Instant, client: &ClientId, bytes: &[u8], _origin: Option<HeldWill>) {
+        self.publish_held_will(now, client, bytes);
+    }
 
     /// Removes the client's Will because another node has published it, if the session still has this epoch.
     fn disarm_will(&self, now: Instant, client: &ClientId, epoch: Stamp);

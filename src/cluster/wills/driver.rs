@@ -1,6 +1,7 @@
 //! Drives Will replication: sends frames to the links and publishes Wills through the broker.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -16,7 +17,8 @@ use super::frame::{
     ReplicaFrame, WillFrame,
 };
 use super::held::handover;
-use super::{Action, Purpose, WillOutcome, WillReplica, Wills};
+use super::in_transit::QueueProgress;
+use super::{Action, HeldWill, Purpose, WillId, WillOutcome, WillReplica, Wills};
 use crate::context::Context;
 use crate::feature::Feature;
 use crate::frame::{ControlFrame, Kinds};
@@ -43,7 +45,13 @@ pub struct WillDriver {
     session_registry: Arc<RegistryDriver>,
     publish_order: Arc<PublishOrder>,
     late_messages: Arc<LateMessageDriver>,
+    /// Held until an update of a local client's Will is sent, so that a deferred revocation cannot follow the replica of the
+    /// client's next Will. Locked before `wills`.
+    update_order: Mutex<()>,
+    /// Locked before the links and their queues.
     wills: Mutex<Wills>,
+    /// Whether a published Will awaits its revocation. Written under the lock, and read for each acknowledgement.
+    has_in_transit: AtomicBool,
     /// Locked after the peers.
     minority: Mutex<MinorityGuard>,
 }
@@ -69,6 +77,8 @@ impl WillDriver {
                 publish_order: Arc::clone(publish_order),
                 late_messages: Arc::clone(late_messages),
                 minority: Mutex::default(),
+                update_order: Mutex::default(),
+                has_in_transit: AtomicBool::new(false),
                 wills: Mutex::new(Wills { purpose, ..wills }),
             })
         };
@@ -128,6 +138,14 @@ impl WillDriver {
         self.context.pauses.watch().earliest(now) + self.claim_wait() * 3 / 4 <= now
     }
 
+    /// Whether the claim with this epoch has taken so long to arrive that its client may have been accepted meanwhile.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_overdue(&self, claim: Stamp) -> bool {
+        let age = Duration::from_millis(self.context.stamp().unix_ms().saturating_sub(claim.unix_ms()));
+        self.claim_wait() * 3 / 4 <= age
+    }
+
     /// Drops the Wills that a stopped node holds.
     pub(crate) fn free(&self) {
         self.both().for_each(|it| *it.wills.lock() = Wills::new(self.context.me(), 0, 0));
@@ -136,7 +154,44 @@ impl WillDriver {
     /// Replicates or revokes a local client's Will. Two other nodes hold it in case this one dies. The update
     /// is sent immediately and not awaited.
     pub fn replicate(&self, client: &ClientId, replica: Option<WillReplica>) {
+        let _order = self.update_order.lock();
         self.drive(|wills, out| wills.replicate(client, replica, out));
+    }
+
+    /// The publisher field with which a Will goes to the peers. `None` if the message must go without its ID, because a
+    /// peer of an older release would take that for a part of the Client Identifier.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn publisher_with_id(&self, publisher: &str, id: WillId) -> Option<String> {
+        let older_peers = self.context.links.peers_where(|link| !link.may_have(FEATURE_HANDOVER));
+        id.append_to(publisher).filter(|_| older_peers.is_empty())
+    }
+
+    /// Keeps the replicas of a local client's Will until the peers have received its message. Call after that has been
+    /// forwarded, and before [`Self::replicate`].
+    #[doc(hidden)]
+    pub fn on_published(&self, client: &ClientId, replica: WillReplica) {
+        if !seeded_bugs::has(Bug::WillRevokedEarly) {
+            self.drive(|wills, _| wills.on_published(client, replica));
+            self.revoke_received();
+        }
+    }
+
+    fn revoke_received(&self) {
+        if !self.has_in_transit.load(Ordering::Acquire) {
+            return;
+        }
+        let present: Vec<NodeId> = self.membership.with_peers(|peers| peers.present().collect());
+        let _order = self.update_order.lock();
+        self.drive(|wills, out| {
+            let progress = |peer: NodeId| {
+                let link = self.context.links.get(peer)?;
+                let progress =
+                    link.queue.read(|queue| QueueProgress { last: queue.last(), received: queue.received() });
+                Some((peer, progress))
+            };
+            wills.revoke_received(now(), &present.into_iter().filter_map(progress).collect(), out);
+        });
     }
 
     /// Restores the Will replicas that an earlier incarnation published or found void, each as owner, client
@@ -208,20 +263,22 @@ impl WillDriver {
             let is_owner_gone = self.membership.with_peers(|peers| {
                 peers.get(handover.owner).is_none_or(|owner| owner.state() == PeerState::Down)
             });
-            self.drive(|wills, out| handover::receive(wills, now(), handover, is_owner_gone, out));
+            let fresh = self.context.stamp();
+            self.drive(|wills, out| handover::receive(wills, now(), fresh, handover, is_owner_gone, out));
         }
     }
 
     /// Publishes the Will of the client's previous connection, if that was to a node which has ended or is silent. Call
     /// right before the client is accepted.
     ///
-    /// A claim in Raft mode does not wait for a `fenced` node. Without a link, such a node is out of reach even if its
-    /// gossip is heard.
+    /// A peer that is heard may still be too slow to act. It counts as silent if it has left the client's claim
+    /// `unanswered`. So does a `fenced` one without a link, for which a claim in Raft mode does not wait.
     #[doc(hidden)]
     pub fn before_connect(
         &self,
         client: &ClientId,
         mountpoint: Option<&Mountpoint>,
+        unanswered: impl FnOnce() -> Vec<NodeId>,
         fenced: impl FnOnce() -> Vec<NodeId>,
     ) {
         if !handover::has_will_of(&mut self.wills.lock(), client) || seeded_bugs::has(Bug::WillCancelled) {
@@ -229,26 +286,21 @@ impl WillDriver {
         }
         let now = now();
         let since = now.checked_sub(self.claim_wait() / 2).unwrap_or(now);
-        // If this node is the one that is cut off, the owner is serving, and publishes the Will itself.
+        let unanswered = unanswered();
         let mut out_of_reach: Vec<NodeId> = self.membership.with_peers(|peers| {
             let is_out_of_reach = |(id, peer): &(NodeId, &Peer)| {
-                peer.has_ended() || peer.last_sign <= since && !peers.is_minority_without(*id, since)
+                let is_silent = peer.last_sign <= since || unanswered.contains(id);
+                // If this node is the one that is cut off, the owner is serving, and publishes the Will itself.
+                peer.has_ended() || is_silent && !peers.is_minority_without(*id, since)
             };
             peers.iter().filter(is_out_of_reach).map(|(id, _)| id).collect()
         });
         let is_linked =
             |peer: NodeId| self.context.links.get(peer).is_some_and(|link| link.session_sender.is_open());
         out_of_reach.extend(fenced().into_iter().filter(|peer| !is_linked(*peer)));
-        // A starved owner gives a sign of life now and then, but may never get as far as the claim.
-        let mut unlinked: Vec<NodeId> = self.membership.with_peers(|peers| {
-            peers.iter().map(|(id, _)| id).filter(|id| !peers.is_minority_without(*id, since)).collect()
-        });
-        unlinked.retain(|peer| !is_linked(*peer));
-        let is_out_of_reach = |owner, waited| {
-            out_of_reach.contains(&owner) || self.claim_wait() * 3 / 4 <= waited && unlinked.contains(&owner)
-        };
         self.drive(|wills, out| {
-            handover::before_connect(wills, now, client, mountpoint, is_out_of_reach, out)
+            let is_out_of_reach = |owner| out_of_reach.contains(&owner);
+            handover::before_connect(wills, now, client, mountpoint, is_out_of_reach, out);
         });
     }
 
@@ -297,11 +349,10 @@ impl WillDriver {
             let signs: BTreeMap<NodeId, Instant> = self
                 .membership
                 .with_peers(|peers| peers.iter().map(|(id, peer)| (id, peer.last_sign)).collect());
-            // An earlier sign may have been sent before the owner got the claim.
-            let is_heard_since =
-                |owner, at| signs.get(&owner).is_some_and(|sign| at + self.claim_wait() <= *sign);
+            let is_heard_since = |owner, since| signs.get(&owner).is_some_and(|sign| since <= *sign);
             handover::review(&mut self.wills.lock(), is_heard_since);
         }
+        self.revoke_received();
         let is_idle = self.wills.lock().is_idle();
         if !is_idle && !self.context.is_fenced() {
             let dead_after = self.context.settings.dead_after;
@@ -352,17 +403,20 @@ impl WillDriver {
                     self.publish_order.begin_parting(client);
                 }
             }
+            self.has_in_transit.store(!wills.in_transit.is_empty(), Ordering::Release);
             std::mem::take(&mut wills.retractions)
         };
         for (claimant, retraction) in retractions {
             self.context.links.send_or_reconnect(claimant, retraction);
         }
+        let mut next_will = None;
         for action in actions {
-            self.perform(action);
+            self.perform(action, &mut next_will);
         }
     }
 
-    fn perform(&self, action: Action) {
+    /// `next_will` takes the origin from an [`Action::Identify`] to the [`Action::Publish`] that follows it.
+    fn perform(&self, action: Action, next_will: &mut Option<HeldWill>) {
         let purpose = self.purpose;
         match action {
             // Votes also go to the owner and to holders whose link is closed, which may have been downgraded since.
@@ -383,13 +437,16 @@ impl WillDriver {
                             Purpose::Will => sessions.will_replica(now(), &client),
                             Purpose::Presence => sessions.presence_record(&client),
                         })
-                        .flatten()?;
-                    this.wills.lock().replica_frame(to, &client, replica)
+                        .flatten();
+                    let wills = this.wills.lock();
+                    let replica = replica.or_else(|| wills.in_transit.replica(&client).cloned())?;
+                    wills.replica_frame(to, &client, replica)
                 });
                 let frames = wills.chain(sweep.map(|number| WillFrame::Sweep { number }));
                 link.session_sender.send_list(frames.map(move |frame| ReplicaFrame(purpose, frame)));
                 link.wake_control();
             }
+            Action::Identify(origin) => *next_will = Some(origin),
             Action::Publish { client, bytes } => {
                 // Register the client, so claims are directed here until all peers have received the Will.
                 let epoch = self.context.stamp();
@@ -397,7 +454,7 @@ impl WillDriver {
                 self.context.with_sessions(|sessions| match purpose {
                     Purpose::Will => {
                         info!(%client, "publishing the Will of a client whose node has failed");
-                        sessions.publish_held_will(now(), &client, &bytes);
+                        sessions.publish_held_will_as(now(), &client, &bytes, next_will.take());
                     }
                     Purpose::Presence => sessions.publish_presence(now(), &client, &bytes),
                 });
@@ -461,6 +518,10 @@ impl Feature for WillDriver {
             self.drive(|wills, out| wills.on_open(now(), peer, out));
         }
         self.context.links.get(peer).inspect(|link| send_outlived(link));
+    }
+
+    fn on_data_acked(&self) {
+        self.revoke_received();
     }
 
     fn on_sessions_closed(&self, peer: NodeId) {

@@ -30,7 +30,7 @@ const _: () = assert!(WILL_BYTES_MAX + 65_535 + 1_024 < CONTROL_FRAME_LEN_MAX);
 /// The node holds the presence records of its peers' clients.
 pub(crate) const FEATURE_PRESENCE: u64 = 1 << 38;
 
-/// The node publishes the Will of a client's previous connection before it accepts the next.
+/// The node publishes the Will of a client's previous connection before it accepts the next, and reads the IDs of Wills.
 pub(crate) const FEATURE_HANDOVER: u64 = 1 << 40;
 
 /// The distance from the kinds of Wills to those of presence records, which have the same bodies.

@@ -2,9 +2,12 @@
 //! failures and time in; frames and publications out.
 //!
 //! A node replicates each client's Will to two *holders*, chosen among its linked peers by hashing the Client
-//! Identifier. It revokes the Will when the client disconnects normally or moves, or when the Will is
-//! published. If the node dies, the first live holder publishes the Will after its delay, unless a claim for
+//! Identifier. It revokes the Will when the client disconnects normally or moves, or when all peers have received
+//! the published Will. If the node dies, the first live holder publishes the Will after its delay, unless a claim for
 //! the client was seen.
+//!
+//! No node can know how far a failed owner has got, so a Will may be published twice. Both messages have the same
+//! [`WillId`], and each node delivers only the first to its subscribers.
 //!
 //! A holder publishes only with the vote of the other holder, if that one is alive. Either can therefore
 //! veto, and two connected holders never both publish. A node that was only partitioned learns afterwards
@@ -21,6 +24,8 @@
 pub mod driver;
 pub mod frame;
 mod held;
+mod id;
+mod in_transit;
 mod owned;
 #[cfg(test)]
 mod tests;
@@ -33,6 +38,9 @@ use flockmq_mqtt::session::ClientId;
 pub use self::frame::WILL_BYTES_MAX;
 use self::frame::{Handover, PublishVote, WillFrame};
 use self::held::Held;
+#[doc(hidden)]
+pub use self::id::WillId;
+use self::in_transit::InTransit;
 use self::owned::{Owned, Placement};
 use super::node_id::NodeId;
 use super::stamp::Stamp;
@@ -77,6 +85,17 @@ pub struct WillReplica {
     pub bytes: Vec<u8>,
 }
 
+/// The origin of a Will that a node publishes for another.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HeldWill {
+    /// The ID by which the nodes recognise a repetition.
+    pub id: WillId,
+    /// A time by which its connection had ended, if the client has tried to connect since. The client may have been accepted
+    /// somewhere, so a retained Will must not count as newer than this.
+    pub ended_by: Option<Stamp>,
+}
+
 /// An action for the driver. Actions must be executed in order.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Action {
@@ -97,6 +116,9 @@ pub enum Action {
         /// If set, the peer discards its replicas from lower rounds.
         sweep: Option<u64>,
     },
+    /// The next [`Action::Publish`] is of this Will.
+    #[doc(hidden)]
+    Identify(HeldWill),
     /// Publish a Will of a client of another node.
     Publish {
         /// The Will's client.
@@ -174,6 +196,7 @@ pub struct Wills {
     placement: Option<Placement>,
     number: u64,
     owned: BTreeMap<ClientId, Owned>,
+    in_transit: InTransit,
     /// Clients whose Wills from before this incarnation are void. Any node may hold such a Will, so each is
     /// sent the revocations on its first link.
     old_over: BTreeSet<ClientId>,
@@ -230,6 +253,7 @@ impl Wills {
             placement: None,
             number: first_number,
             owned: BTreeMap::new(),
+            in_transit: InTransit::default(),
             old_over: BTreeSet::new(),
             met: BTreeSet::new(),
             held: BTreeMap::new(),
@@ -261,7 +285,8 @@ impl Wills {
                 self.on_revoked((client, from));
             }
             WillFrame::Sweep { number } => {
-                self.drop_all(|owner, held| owner == from && !held.is_orphan && held.number < number);
+                let me = self.me;
+                self.drop_all(|owner, held| owner == from && held.is_swept(me, number));
             }
             WillFrame::Fire { owner, client, epoch, step } => {
                 self.on_vote(now, from, (client, owner), epoch, step, out);

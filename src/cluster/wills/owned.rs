@@ -6,6 +6,7 @@ use std::time::Instant;
 use flockmq_mqtt::session::ClientId;
 
 use super::frame::WillFrame;
+use super::in_transit::QueueProgress;
 use super::{
     Action, HOLDERS, SETTLE_PAUSE, SLICE, SPENT_MAX, WILL_BYTES_MAX, WillOutcome, WillReplica, Wills,
 };
@@ -58,8 +59,13 @@ impl Wills {
         }
     }
 
-    /// Replicates a local client's Will, or revokes it if `None` is given.
+    /// Replicates a local client's Will, or revokes it if `None` is given. A published Will is revoked only when the peers
+    /// have received it.
     pub fn replicate(&mut self, client: &ClientId, replica: Option<WillReplica>, out: &mut Vec<Action>) {
+        if replica.is_none() && self.in_transit.replica(client).is_some() {
+            return;
+        }
+        self.in_transit.remove(client);
         let replica = replica.filter(|replica| {
             let fits = replica.bytes.len() <= WILL_BYTES_MAX;
             if !fits {
@@ -96,6 +102,27 @@ impl Wills {
         for to in holders {
             let frame = self.replica_frame(to, client, replica.clone());
             out.extend(frame.map(|frame| Action::Send { to, frame }));
+        }
+    }
+
+    /// Defers the revocation of a local client's Will, whose message is in the queues to the peers now. Beyond the memory
+    /// limit the revocation is not deferred.
+    pub(super) fn on_published(&mut self, client: &ClientId, replica: WillReplica) {
+        if self.owned.get(client).is_some_and(|owned| owned.epoch == replica.epoch) {
+            self.in_transit.add(client, replica, self.bytes_max);
+        }
+    }
+
+    /// Revokes the published Wills that have arrived. `queues` has the peers that are not gone, and must have been read
+    /// after the last call of [`Self::on_published`].
+    pub(super) fn revoke_received(
+        &mut self,
+        now: Instant,
+        queues: &BTreeMap<NodeId, QueueProgress>,
+        out: &mut Vec<Action>,
+    ) {
+        for client in self.in_transit.take_received(now, queues) {
+            self.replicate(&client, None, out);
         }
     }
 

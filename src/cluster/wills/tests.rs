@@ -1,5 +1,7 @@
 //! Will replication in simulated clusters, with the owner dying at every step of the protocol.
 
+mod in_transit;
+
 use std::collections::VecDeque;
 
 use flockmq_runtime::net::clock;
@@ -55,6 +57,8 @@ struct World {
     /// Number of nodes that published a Will and died before another node with that Will had learned of it.
     unheard: usize,
     published: Vec<u128>,
+    /// The IDs with which holders have published.
+    ids: Vec<WillId>,
     outcomes: Vec<WillOutcome>,
 }
 
@@ -69,6 +73,7 @@ impl World {
             lives: 0,
             unheard: 0,
             published: Vec::new(),
+            ids: Vec::new(),
             outcomes: Vec::new(),
         };
         for id in (1..=nodes).map(node) {
@@ -174,11 +179,13 @@ impl World {
                     if let (Some(replica), Some(due)) = (&mut replica, *due) {
                         replica.wait = due.saturating_duration_since(now);
                     }
+                    let replica = replica.or_else(|| wills.in_transit.replica(&client()).cloned());
                     let frame = replica.and_then(|replica| wills.replica_frame(to, &client(), replica));
                     frame.into_iter().for_each(|frame| self.post(at, to, Transfer::Frame(frame)));
                     let sweep = sweep.map(|number| WillFrame::Sweep { number });
                     sweep.into_iter().for_each(|frame| self.post(at, to, Transfer::Frame(frame)));
                 }
+                Action::Identify(origin) => self.ids.push(origin.id),
                 Action::Publish { .. } => self.published.push(at.as_u128()),
                 Action::Disarm { epoch, .. } => {
                     if self.sites[&at].replica.as_ref().is_some_and(|replica| replica.epoch == epoch) {

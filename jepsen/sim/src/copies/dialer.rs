@@ -23,6 +23,8 @@ pub struct Dialer {
     pub node: NodeAt,
     /// The time of the present connection's CONNACK.
     pub accepted_at: Option<Duration>,
+    /// The number of CONNECTs that it has sent.
+    pub attempts: usize,
     /// The Session Expiry Interval; 0 for a clean session.
     pub session_expiry: u32,
     /// The speed at which it reads, if that is limited.
@@ -46,6 +48,7 @@ impl Dialer {
             journal,
             node,
             accepted_at: None,
+            attempts: 0,
             session_expiry: if is_persistent { u32::MAX } else { 0 },
             bytes_per_ms: None,
             closed_by: BTreeSet::new(),
@@ -72,6 +75,7 @@ impl Dialer {
             return;
         }
         self.note(now, "connects");
+        self.attempts += 1;
         let stream =
             if self.bytes_per_ms.is_some() { Stream::with_small_buffer() } else { Stream::default() };
         machines[self.node].connect(self.stream.insert(Arc::new(stream)));

@@ -236,8 +236,6 @@ impl World {
         Demands {
             order_across_connections: has_majority && !delays_messages,
             wills: has_majority && fault != Fault::DestroyZone,
-            cut_off: is_cut.then_some(nodes[0]),
-            repeats_wills: (fault == Fault::Starve && closes_isolated).then_some(nodes[0]),
             closes_only_at,
         }
     }

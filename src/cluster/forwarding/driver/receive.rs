@@ -8,6 +8,7 @@ use flockmq_mqtt::topic::SubscriptionFilter;
 use crate::forwarding::frame::{Entrust, EntrustShared, ForwardData};
 use crate::forwarding::run::{Payloads, PublishRun, read_run};
 use crate::frame::publish::Publish;
+use crate::inbound::InboundBurst;
 use crate::intake::Intake;
 use crate::link::LinkError;
 use crate::retained::Arrival;
@@ -40,7 +41,11 @@ pub(crate) fn take_run<'a>(
             intake.count_followers(followers);
         }
         // The frames behind a repeated one may be new.
-        Some(_) | None => return Ok(0),
+        Some(repeated) => {
+            take_repeated(intake, repeated);
+            return Ok(0);
+        }
+        None => return Ok(0),
     }
     let from = intake.from.node;
     intake.hand_over(|now, burst| {
@@ -71,15 +76,29 @@ fn take_volatile(intake: &mut Intake<'_>, publish: &Publish<'_>) {
 }
 
 fn take_spooled(intake: &mut Intake<'_>, spooled: &Entrust<'_>) {
-    let Entrust { position, before, is_late, stamp, publish } = spooled;
-    if !intake.takes(*position, 0, *before) {
-        return;
+    if !intake.takes(spooled.position, 0, spooled.before) {
+        return take_repeated(intake, spooled);
     }
+    let from = intake.from.node;
+    deliver(intake, spooled, |burst| burst.on_spooled(from, spooled.position, spooled.is_late));
+}
+
+/// Gives the clean sessions a message that a failover has brought to the persistent ones. Skips other repetitions.
+#[cold]
+fn take_repeated(intake: &mut Intake<'_>, spooled: &Entrust<'_>) {
+    if intake.link.queue.incoming.takes_again(spooled.position) && !spooled.is_late {
+        deliver(intake, spooled, |burst| burst.on_repeated());
+    }
+}
+
+/// Hands a spooled message to the broker, after `announce` has said for whom it is.
+fn deliver(intake: &mut Intake<'_>, spooled: &Entrust<'_>, announce: impl FnOnce(&mut dyn InboundBurst)) {
+    let Entrust { position, stamp, publish, .. } = spooled;
     let from = intake.from.node;
     let id = MessageId { node: from.as_u128(), incarnation: position.incarnation, seq: publish.seq };
     let stamp = stamp.filter(|stamp| intake.context.observe(from, *stamp));
     intake.hand_over(|now, burst| {
-        burst.on_spooled(from, *position, *is_late);
+        announce(burst);
         match stamp {
             Some(stamp) => {
                 burst.on_retain(now, from, id, Arrival::Live, stamp, &publish.publication(now));
@@ -92,6 +111,8 @@ fn take_spooled(intake: &mut Intake<'_>, spooled: &Entrust<'_>) {
 fn take_spooled_for_group(intake: &mut Intake<'_>, spooled: &EntrustShared<'_>) {
     let EntrustShared { position, before, share, filter, publish } = spooled;
     if !intake.takes(*position, 0, *before) {
+        // A member has got the message. If that was by way of a failover, the watermarks may now pass it.
+        intake.link.queue.incoming.takes_again(*position);
         return;
     }
     let from = intake.from.node;

@@ -197,6 +197,12 @@ impl Takeover {
 
     /// Whether the claim has stopped waiting for a peer's answer.
     pub(crate) fn lacks_answer(&self, ticket: Ticket) -> bool {
-        self.claims.get(&ticket.request).is_some_and(|claim| claim.lacks_answer)
+        self.claims.get(&ticket.request).is_some_and(|claim| !claim.unanswered.is_empty())
+    }
+
+    /// The peers for whose answers the claim of a connecting client has stopped waiting.
+    pub(crate) fn unanswered(&self, client: &ClientId) -> Vec<NodeId> {
+        let claim = self.connecting.get(client).and_then(|request| self.claims.get(request));
+        claim.map(|claim| claim.unanswered.iter().copied().collect()).unwrap_or_default()
     }
 }

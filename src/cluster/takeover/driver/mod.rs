@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::debug;
 use flockmq_runtime::net::clock::now;
@@ -198,10 +199,20 @@ impl TakeoverDriver {
         self.takeover.lock().has_fetches()
     }
 
+    /// The peers that have not answered the claim of a connecting client in time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unanswered(&self, client: &ClientId) -> Vec<NodeId> {
+        self.takeover.lock().unanswered(client)
+    }
+
     /// The clients whose old nodes have yet to send a tail, and have not been failed over.
     #[doc(hidden)]
     #[must_use]
     pub fn owed_tails(&self) -> BTreeSet<ClientId> {
+        if seeded_bugs::has(Bug::TailNotAwaited) {
+            return BTreeSet::new();
+        }
         self.takeover.lock().owed_tails(&self.context.awaited.lock())
     }
 

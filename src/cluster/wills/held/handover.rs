@@ -3,7 +3,8 @@
 //! The node that accepts the client must do it, because nothing then overtakes the Will. So each holder sends its replica to
 //! the claimant before it answers the claim, and treats its own as void from then on. The right to publish thus moves with
 //! the claim, also from a claimant whose client gives up and tries another node. An owner that answers publishes the Will
-//! itself, and the claimant drops the replica.
+//! itself, and the claimant drops the replica. A mere sign of life is no such answer: a starved owner sends heartbeats long
+//! before it gets to the claim.
 
 use std::time::{Duration, Instant};
 
@@ -14,6 +15,10 @@ use crate::node_id::NodeId;
 use crate::stamp::Stamp;
 use crate::wills::frame::Handover;
 use crate::wills::{Action, WillOutcome, Wills};
+
+/// The time after which an owner that is still alive is assumed to have dealt with a Will that was handed over. Its revocation
+/// normally comes much earlier, but can be lost with a holder.
+const OWNER_TIME_MAX: Duration = Duration::from_secs(30);
 
 impl Held {
     /// Whether a connection of a client with this mountpoint makes the Will due.
@@ -57,10 +62,11 @@ pub(in crate::wills) fn give(
     handovers
 }
 
-/// Takes a Will for a client that this node claims.
+/// Takes a Will for a client that this node claims. `fresh` is a new stamp.
 pub(in crate::wills) fn receive(
     wills: &mut Wills,
     now: Instant,
+    fresh: Stamp,
     handover: Handover,
     is_owner_gone: bool,
     out: &mut Vec<Action>,
@@ -90,6 +96,7 @@ pub(in crate::wills) fn receive(
         bytes,
     );
     held.is_handed_over = true;
+    held.ended_by = Some(fresh);
     held.is_orphan = is_orphan || own.is_some_and(|own| own.is_orphan && own.epoch == epoch);
     held.due = (is_owner_gone || held.is_orphan).then_some(now);
     let bytes = cost(&key.0, &held);
@@ -123,32 +130,28 @@ pub(in crate::wills) fn has_will_of(wills: &mut Wills, client: &ClientId) -> boo
 }
 
 /// Publishes the Wills of a client that is about to be accepted here, if their owners are out of reach.
-/// `is_out_of_reach` gets an owner, and the time for which its Will has been waiting here since a handover.
 pub(in crate::wills) fn before_connect(
     wills: &mut Wills,
     now: Instant,
     client: &ClientId,
     mountpoint: Option<&Mountpoint>,
-    is_out_of_reach: impl Fn(NodeId, Duration) -> bool,
+    is_out_of_reach: impl Fn(NodeId) -> bool,
     out: &mut Vec<Action>,
 ) {
-    let waited = |held: &Held| match held.is_handed_over {
-        true => now.saturating_duration_since(held.told_at),
-        false => Duration::ZERO,
-    };
     let due: Vec<(ClientId, NodeId)> = of_client(&mut wills.held, client)
-        .filter(|((_, owner), held)| held.is_orphan || held.is_raced || is_out_of_reach(*owner, waited(held)))
+        .filter(|((_, owner), held)| held.is_orphan || held.is_raced || is_out_of_reach(*owner))
         .filter(|(_, held)| held.is_due_at_connect(now, mountpoint))
         .map(|(key, _)| key.clone())
         .collect();
     due.iter().for_each(|key| wills.publish_will(key, out));
 }
 
-/// Drops the Wills that were handed over to this node if their owners have been heard since. Those have got the claim.
+/// Drops the Wills that were handed over to this node long ago, if their owners are still alive.
 pub(in crate::wills) fn review(wills: &mut Wills, is_heard_since: impl Fn(NodeId, Instant) -> bool) {
     for (key, at) in std::mem::take(&mut wills.handed_over) {
+        let is_outdated = is_heard_since(key.1, at + OWNER_TIME_MAX);
         match wills.held.get(&key).filter(|held| held.is_handed_over) {
-            Some(held) if !held.is_orphan && is_heard_since(key.1, at) => _ = wills.drop_held(&key),
+            Some(held) if !held.is_orphan && is_outdated => _ = wills.drop_held(&key),
             Some(_) => _ = wills.handed_over.insert(key, at),
             None => {}
         }

@@ -9,8 +9,8 @@ use flockmq_mqtt::session::{ClientId, Mountpoint, Snapshot};
 
 use super::frame::PublishVote;
 use super::{
-    ANSWER_MAX, Action, NOTICE_MAX, Purpose, RETRY_PAUSE, SLICE, SPENT_MAX, Spent, TURN_MAX, WillOutcome,
-    Wills,
+    ANSWER_MAX, Action, HeldWill, NOTICE_MAX, Purpose, RETRY_PAUSE, SLICE, SPENT_MAX, Spent, TURN_MAX,
+    WillId, WillOutcome, Wills,
 };
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
@@ -25,7 +25,7 @@ const CLAIM_TIME_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Held {
     epoch: Stamp,
-    pub(super) number: u64,
+    number: u64,
     /// The holders, in order of priority for publishing.
     holders: Vec<NodeId>,
     wait: Duration,
@@ -33,7 +33,7 @@ pub(super) struct Held {
     told_at: Instant,
     bytes: Vec<u8>,
     /// The owner's incarnation has ended, so the node's present state and sweeps do not affect this replica.
-    pub(super) is_orphan: bool,
+    is_orphan: bool,
     /// The client was seen elsewhere.
     is_back: bool,
     /// When another node last claimed the client's session, whatever the epoch.
@@ -50,6 +50,8 @@ pub(super) struct Held {
     is_awaited: bool,
     /// The holders have given it up to this node, which therefore needs no vote.
     is_handed_over: bool,
+    /// The time of that handover.
+    ended_by: Option<Stamp>,
     /// The claimant to which this node has given it up.
     handed_to: Option<NodeId>,
 }
@@ -81,6 +83,7 @@ impl Held {
             retry_at: None,
             is_awaited: false,
             is_handed_over: false,
+            ended_by: None,
             handed_to: None,
         }
     }
@@ -100,6 +103,13 @@ impl Held {
             self.cancel();
         }
         is_late
+    }
+
+    /// Whether the owner's sweep of this round removes the replica from the node `me`. The owner does not know of a claimant
+    /// that is no holder, and so has not sent the Will there again.
+    pub(super) fn is_swept(&self, me: NodeId, round: u64) -> bool {
+        let is_unknown_to_owner = self.is_handed_over && !self.holders.contains(&me);
+        !self.is_orphan && !is_unknown_to_owner && self.number < round
     }
 
     fn cancel(&mut self) {
@@ -138,6 +148,9 @@ impl Wills {
         self.on_told(owner, &client, out);
         let key = (client, owner);
         let before = self.drop_held(&key);
+        if let Some(before) = before.as_ref().filter(|before| before.epoch < held.epoch) {
+            handover::retract(self, &key, before);
+        }
         let is_void = |before: &Held| before.is_orphan && before.is_back && held.epoch <= before.epoch;
         if before.as_ref().is_some_and(is_void) {
             // The owner recovered the Will from its disk and cannot know that the client has connected
@@ -389,6 +402,8 @@ impl Wills {
         for to in others.chain([key.1]).filter(|to| self.linked.contains(to)) {
             self.send_vote(to, key, held.epoch, PublishVote::Done, out);
         }
+        let id = WillId::new(key.1, &key.0, held.epoch);
+        out.push(Action::Identify(HeldWill { id, ended_by: held.ended_by }));
         out.push(Action::Publish { client: key.0.clone(), bytes: held.bytes });
         self.note_spent(key, held.epoch, Some(self.me), true, out);
         out.push(Action::Count(WillOutcome::Published));

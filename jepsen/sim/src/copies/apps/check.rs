@@ -20,10 +20,6 @@ pub struct Demands {
     pub order_across_connections: bool,
     /// Each due Will arrives once.
     pub wills: bool,
-    /// A node that is cut off. It publishes the Will of a connection that ends meanwhile, and cannot tell its peers.
-    pub cut_off: Option<NodeAt>,
-    /// A node that is starved until it loses its lease. It can pause between a Will's publication and its revocation.
-    pub repeats_wills: Option<NodeAt>,
     /// If set, no connection is closed except at these nodes.
     pub closes_only_at: Option<Vec<NodeAt>>,
 }
@@ -99,8 +95,7 @@ impl Pair<'_> {
         }
         for (number, connection) in self.source.connections.iter().enumerate() {
             self.check_gaps(number, connection)?;
-            let is_cut_off = self.apps.demands.cut_off == Some(connection.node);
-            if self.apps.demands.wills && self.source.has_will() && !is_session && !is_cut_off {
+            if self.apps.demands.wills && self.source.has_will() && !is_session {
                 self.check_will(number, connection)?;
             }
         }
@@ -188,7 +183,13 @@ impl Pair<'_> {
 
     fn check_will(&self, number: usize, connection: &Connection) -> Result<(), String> {
         let will = Arrival { source: self.source.number, connection: number, number: None };
-        let times = self.arrivals.iter().filter(|arrival| **arrival == will).count();
+        let times =
+            |attempt| self.view.wills.get(&(self.source.number, attempt)).copied().unwrap_or_default();
+        let first_attempt =
+            number.checked_sub(1).map_or(0, |before| self.source.connections[before].attempt) + 1;
+        if let Some(times) = (first_attempt..=connection.attempt).map(times).find(|times| 1 < *times) {
+            return Err(format!("gets {} {times} times", self.name(will)));
+        }
         let was_subscribed = self.view.subscribed_at.is_some_and(|at| at <= connection.accepted_at)
             && self.arrivals.iter().any(|arrival| arrival.connection <= number);
         // A return to the restarted node within `sessions.will_after_restart` cancels the Will.
@@ -196,11 +197,9 @@ impl Pair<'_> {
         let is_cancelled = connection.is_stored && next.is_some_and(|next| next.node == connection.node);
         let is_due =
             connection.ended_at.is_some() && was_subscribed && !connection.may_lose_will && !is_cancelled;
-        match times {
-            0 if is_due => Err(format!("lacks {}", self.name(will))),
-            2 if self.apps.demands.repeats_wills == Some(connection.node) => Ok(()),
-            2.. => Err(format!("gets {} {times} times", self.name(will))),
-            _ => Ok(()),
+        if is_due && times(connection.attempt) == 0 {
+            return Err(format!("lacks {}", self.name(will)));
         }
+        Ok(())
     }
 }

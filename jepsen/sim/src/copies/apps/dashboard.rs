@@ -44,6 +44,8 @@ pub struct View {
     pub subscribed_at: Option<Duration>,
     pub has_ended: bool,
     pub arrivals: Vec<Arrival>,
+    /// The number of times that each Will has arrived, by its source and the number of its CONNECT.
+    pub wills: BTreeMap<(usize, usize), usize>,
     pub lamps: BTreeMap<String, usize>,
 }
 
@@ -122,7 +124,8 @@ impl View {
                 self.arrivals.push(Arrival { source, connection, number: Some(number) });
                 label(&format!("{topic}/{connection}"), number)
             }
-            ("will", Ok(source), &[connection]) => {
+            ("will", Ok(source), &[connection, attempt]) => {
+                *self.wills.entry((source, attempt)).or_default() += 1;
                 self.arrivals.push(Arrival { source, connection, number: None });
                 label(topic, connection)
             }

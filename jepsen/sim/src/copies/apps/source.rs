@@ -43,6 +43,8 @@ pub struct Source {
 /// The record of one connection.
 pub struct Connection {
     pub node: NodeAt,
+    /// The number of its CONNECT among all that the source has sent.
+    pub attempt: usize,
     pub accepted_at: Duration,
     pub ended_at: Option<Duration>,
     /// The time at which each message was sent.
@@ -100,6 +102,7 @@ impl Source {
         let is_over = self.dialer.receive(now, |dialer, packet| match packet {
             Packet::ConnAck(_) => self.connections.push(Connection {
                 node: dialer.node,
+                attempt: dialer.attempts,
                 accepted_at: now,
                 ended_at: None,
                 sent_at: Vec::new(),
@@ -125,7 +128,9 @@ impl Source {
             (self.unacknowledged, self.gives_up_at) = (0, None);
             self.dialer.hang_up(now, (manner != Manner::Staying).then_some(machines.len()), rng);
         }
-        let (topic, payload) = (format!("will/{}", self.number), self.connections.len().to_string());
+        // A node may accept a connection whose CONNACK never arrives. That one has a Will of its own.
+        let topic = format!("will/{}", self.number);
+        let payload = format!("{} {}", self.connections.len(), self.dialer.attempts + 1);
         let will = self.has_will().then(|| Will {
             topic: &topic,
             payload: payload.as_bytes(),

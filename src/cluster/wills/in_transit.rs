@@ -1,0 +1,122 @@
+//! Keeps the replicas of a Will that its owner has published, until all peers have received the message.
+//!
+//! The message and the revocation take different connections. If the revocation went first and the owner then failed, some
+//! nodes would never get the Will. The holders may thus publish it a second time, which [`super::WillId`] makes harmless.
+//!
+//! The Wills wait in rounds, so that one look at the links serves many of them.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use flockmq_mqtt::session::ClientId;
+
+use super::WillReplica;
+use crate::node_id::NodeId;
+
+/// The longest time for which a round waits for a peer that is alive and receives nothing.
+pub(super) const ROUND_TIME_MAX: Duration = Duration::from_secs(30);
+/// Memory overhead of an entry, in addition to the Will.
+const OVERHEAD: usize = size_of::<Published>() + 64;
+
+/// The state of this node's queue to a peer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct QueueProgress {
+    /// The number of the last entry.
+    pub(super) last: u64,
+    /// The peer has received every entry up to this number.
+    pub(super) received: u64,
+}
+
+/// The Wills that this node has published, and that some peer may lack.
+#[derive(Debug, Default)]
+pub(super) struct InTransit {
+    wills: BTreeMap<ClientId, Published>,
+    bytes: usize,
+    round: Option<Round>,
+}
+
+#[derive(Debug)]
+struct Published {
+    /// Kept for a holder whose link is renewed.
+    replica: WillReplica,
+    /// Whether it was published before the current round began.
+    is_in_round: bool,
+}
+
+#[derive(Debug)]
+struct Round {
+    /// The last entry of each peer's queue when the round began.
+    awaited: BTreeMap<NodeId, u64>,
+    deadline: Instant,
+}
+
+impl Published {
+    fn cost(&self) -> usize {
+        OVERHEAD + self.replica.bytes.len()
+    }
+}
+
+impl Round {
+    fn is_over(&self, now: Instant, queues: &BTreeMap<NodeId, QueueProgress>) -> bool {
+        let is_pending = |(peer, entry): (&NodeId, &u64)| {
+            queues.get(peer).is_some_and(|queue| queue.received < *entry && *entry <= queue.last)
+        };
+        self.deadline <= now || !self.awaited.iter().any(is_pending)
+    }
+}
+
+impl InTransit {
+    pub(super) fn is_empty(&self) -> bool {
+        self.wills.is_empty()
+    }
+
+    pub(super) fn replica(&self, client: &ClientId) -> Option<&WillReplica> {
+        self.wills.get(client).map(|published| &published.replica)
+    }
+
+    /// Adds a Will, unless all together would take more memory than `bytes_max`.
+    pub(super) fn add(&mut self, client: &ClientId, replica: WillReplica, bytes_max: usize) {
+        self.remove(client);
+        let published = Published { replica, is_in_round: false };
+        if self.bytes + published.cost() <= bytes_max {
+            self.bytes += published.cost();
+            self.wills.insert(client.clone(), published);
+        }
+    }
+
+    pub(super) fn remove(&mut self, client: &ClientId) {
+        if let Some(published) = self.wills.remove(client) {
+            self.bytes -= published.cost();
+        }
+    }
+
+    fn begin_round(&mut self, now: Instant, queues: &BTreeMap<NodeId, QueueProgress>) -> Round {
+        for published in self.wills.values_mut() {
+            published.is_in_round = true;
+        }
+        let awaited = queues.iter().map(|(peer, queue)| (*peer, queue.last)).collect();
+        Round { awaited, deadline: now + ROUND_TIME_MAX }
+    }
+
+    /// Removes the Wills that all of these peers have received, and returns their clients.
+    pub(super) fn take_received(
+        &mut self,
+        now: Instant,
+        queues: &BTreeMap<NodeId, QueueProgress>,
+    ) -> Vec<ClientId> {
+        let mut clients = Vec::new();
+        while !self.wills.is_empty() {
+            let round = self.round.take().unwrap_or_else(|| self.begin_round(now, queues));
+            if !round.is_over(now, queues) {
+                self.round = Some(round);
+                return clients;
+            }
+            for (client, published) in self.wills.extract_if(.., |_, published| published.is_in_round) {
+                self.bytes -= published.cost();
+                clients.push(client);
+            }
+        }
+        self.round = None;
+        clients
+    }
+}

@@ -190,7 +190,8 @@ fn recovered_will_never_replaces_its_clients_newer_retained_message() {
         bench
     };
     let set = |time| LateWill::Set(Stamp { time, node: HERE });
-    check(None, set(6));
+    // The peers would take an old stamp of this node for a deleted message.
+    check(None, LateWill::Set(Stamp { time: 6, node: NodeId::new(!HERE.as_u128()) }));
     check(Some(("device", THERE, 4)), set(6));
     check(Some(("other", THERE, 7)), set(8));
     check(Some(("device", THERE, 7)), LateWill::Void);

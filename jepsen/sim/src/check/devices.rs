@@ -13,6 +13,8 @@ const SLOW: Duration = Duration::from_millis(1_400);
 const LOOK_PAUSE: Duration = Duration::from_millis(1);
 /// The time after a pause in which a node cannot tell a new connection from one that has waited for it.
 const SUSPICION: Duration = Duration::from_millis(1_200);
+/// The time for which a link is silent before it closes. A node that claims a client does not wait as long for the old node.
+const LINK_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Checks that no message or Will of a device's connection reaches a subscriber after one from a later
 /// connection.
@@ -78,7 +80,9 @@ pub fn wills(history: &History) -> Result<(), String> {
         };
         let is_correction = is_retained(connection.device) && previous.is_some_and(counts_as_older);
         let is_wanted = (is_first || is_correction) && connection.close != Some(Close::Disconnect);
-        if !is_wanted && !was_apart(history, connection, delivery.at) {
+        // The revocation of a Will is lost as soon as the link is silent, which the history shows only later.
+        let noticed_by = if is_first { delivery.at + LINK_TIMEOUT } else { delivery.at };
+        if !is_wanted && !was_apart(history, connection, noticed_by) {
             let fault = if is_first { "after its DISCONNECT" } else { "twice" };
             return Err(format!("the Will of {connection:?} came {fault}: {delivery:?}"));
         }

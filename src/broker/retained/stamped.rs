@@ -43,17 +43,17 @@ pub(crate) enum LateWill {
 /// The subscribers that get a peer's live message after it has been retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LiveDelivery {
-    /// All have it afterwards.
+    /// Every subscriber has the message afterwards.
     Complete,
-    /// It was spooled, and arrives late.
+    /// Only persistent sessions get the message, because it was spooled and arrives late.
     PersistentOnly,
-    /// It repeats a Will that all have had.
+    /// No subscriber gets the message, because it repeats a Will that this node has delivered.
     None,
 }
 
 impl Retained {
-    /// Stores a peer's retained message if it is newer than the local one. A live message that `is_late` is delivered to
-    /// persistent sessions only.
+    /// Stores a peer's retained message if it is newer than the local one. For a live message, `delivery` says
+    /// which subscribers get it afterwards.
     pub(crate) fn retain_from_peer(
         &self,
         now: Instant,

@@ -38,7 +38,7 @@ impl WillId {
         fits.then(|| format!("{publisher}{SEPARATOR}{:0HEX_DIGITS$x}", self.0))
     }
 
-    /// Whether a message from a peer has an ID. This is cheaper than [`Self::split_off`].
+    /// Whether a message from a peer may have an ID. Only the separator is checked; [`Self::split_off`] parses the ID.
     #[inline]
     #[must_use]
     pub fn is_in(publication: &Publication<'_>) -> bool {

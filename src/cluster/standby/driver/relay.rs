@@ -412,7 +412,7 @@ impl Relay {
         }
         let (now, incoming) = (now(), Arc::clone(&self.context.queues.get_or_create(origin).incoming));
         let mut burst = inbound.burst();
-        for spooled in messages.iter().filter(|it| incoming.takes_relayed(it.place)) {
+        for spooled in messages.iter().filter(|spooled| incoming.takes_relayed(spooled.place)) {
             let (id, publication) = (id_of(origin, spooled), spooled.message.publication());
             let stamp = spooled.stamp.map(|it| Stamp { time: it.time, node: NodeId::new(it.node) });
             burst.on_spooled(origin, spooled.place, spooled.share.is_none());

@@ -59,6 +59,10 @@ impl TakeoverDriver {
             }
             Action::Seek { client, epoch } => self.seek_session(client, epoch),
             Action::GiveUp(messages) => {
+                debug!(
+                    messages = messages.queue.len(),
+                    "late messages dropped, because their session has ended"
+                );
                 self.context.metrics.dropped(DropReason::SessionEnded).inc_by(messages.queue.len() as u64);
             }
             Action::Tell { ticket, claimed } => {

@@ -42,11 +42,11 @@ impl LateMessages {
 impl Takeover {
     /// Queues late messages for a session with this epoch that is no longer here.
     pub fn on_late_messages(&mut self, now: Instant, client: ClientId, epoch: Stamp, messages: Snapshot) {
-        let of = messages.user.clone().map_or(Applicant::Unsaid, Applicant::User);
-        self.on_late_messages_of(now, client, epoch, of, messages);
+        self.on_late_messages_of(now, client, epoch, Applicant::Unsaid, messages);
     }
 
-    /// Queues late messages for a session that belongs to this user.
+    /// Queues late messages for a session that belongs to this user, or else to the one that the messages name. Without any,
+    /// the Clean Start of another user would discard them.
     pub(super) fn on_late_messages_of(
         &mut self,
         now: Instant,
@@ -57,6 +57,9 @@ impl Takeover {
     ) {
         if messages.queue.is_empty() {
             return;
+        }
+        if of == Applicant::Unsaid {
+            of = messages.user.clone().map_or(Applicant::Unsaid, Applicant::User);
         }
         if let Some(before) = self.late_messages.remove(&client) {
             if of == Applicant::Unsaid {

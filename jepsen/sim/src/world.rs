@@ -197,7 +197,7 @@ impl World {
         }
         self.heal();
         let healed_in = self.converge("after everything had healed")?;
-        self.pass(GAPS_CLOSED_WITHIN)?;
+        self.await_closes_after_gaps()?;
         self.await_single()?;
         self.settle_devices()?;
         self.gather(false)?;
@@ -207,6 +207,14 @@ impl World {
         check::ledger(&self.slots, &self.history.lock())?;
         self.look_at_retained()?;
         Ok(self.outcome(healed_in))
+    }
+
+    /// A node that expects another report of a gap delays its closes, for at most `cluster.dead_after`.
+    fn await_closes_after_gaps(&mut self) -> Result<(), String> {
+        self.pass(GAPS_CLOSED_WITHIN)?;
+        let running = self.slots.iter().filter_map(|slot| slot.running());
+        let delay = running.map(|node| node.cluster.continuity().close_delay()).max().unwrap_or_default();
+        if delay.is_zero() { Ok(()) } else { self.pass(delay + GAPS_CLOSED_WITHIN) }
     }
 
     fn outcome(&self, healed_in: Duration) -> Outcome {

@@ -1,5 +1,8 @@
 //! The promise to clients with clean sessions or QoS 0, and to those that wait for no acknowledgement.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use crate::door::Door;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
@@ -171,6 +174,43 @@ fn new_member_gets_the_backlog_of_its_group_from_any_node() {
         jobs.sort_unstable();
         assert_eq!(jobs, Vec::from_iter(0..JOB_COUNT));
     }
+}
+
+#[test]
+fn new_member_gets_the_backlog_of_a_last_member_that_has_unsubscribed() {
+    const JOB_COUNT: usize = 400;
+    for node_of_new_member in [0, 1] {
+        let flock = Flock::start_with(2, |_, spec| spec.auth_lines = "[mqtt]\nmax_inflight = 10".to_owned());
+        let mut leaver = persistent(&flock.nodes[0], "leaver");
+        leaver.subscribe("$share/workers/jobs", 1);
+        clean(&flock.nodes[0], "office").publish_many("jobs", JOB_COUNT as u32);
+        leaver.unsubscribe("$share/workers/jobs");
+
+        let mut new = persistent(&flock.nodes[node_of_new_member], "new");
+        new.subscribe("$share/workers/jobs", 1);
+        // The leaver has been sent ten jobs, and ten more if it has acknowledged those while it waited for the UNSUBACK.
+        let jobs: BTreeSet<Vec<u8>> = (20..JOB_COUNT).map(|_| new.expect_message().payload).collect();
+        assert_eq!(jobs.len(), JOB_COUNT - 20);
+    }
+}
+
+#[test]
+fn a_paused_member_does_not_get_the_backlog_that_has_failed_over_to_another() {
+    const JOB_COUNT: u32 = 400;
+    let flock = Flock::start_with(3, |_, spec| spec.auth_lines = "[mqtt]\nmax_inflight = 10".to_owned());
+    let mut paused = persistent(&flock.nodes[0], "paused");
+    paused.subscribe("$share/workers/jobs", 1);
+    clean(&flock.nodes[1], "office").publish_many("jobs", JOB_COUNT);
+    flock.nodes[0].pause();
+    let mut other = persistent(&flock.nodes[1], "other");
+    other.subscribe("$share/workers/jobs", 1);
+    for _ in 0..JOB_COUNT {
+        other.expect_message();
+    }
+    flock.nodes[0].resume();
+
+    let repeated = std::iter::from_fn(|| paused.message(Duration::from_secs(3))).count();
+    assert!(repeated <= 20, "{repeated} jobs, of which only those in flight may come twice");
 }
 
 #[test]

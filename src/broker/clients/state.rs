@@ -63,7 +63,7 @@ pub(crate) struct ClientState {
     pub(crate) may_lack_history: bool,
     /// The session was adopted, and its owner takes it back. No client may use it meanwhile.
     pub(crate) is_reserved: bool,
-    /// Whether other members have got QoS 2 messages of this session, which an older copy of it must not deliver.
+    /// Whether other members have got unsent messages of this session, which an older copy of it must not deliver.
     pub(crate) has_given_away: bool,
     /// Retained messages not yet sent to new subscriptions. `None` is equivalent to the default value.
     pub(crate) replays: Option<Box<Replays>>,

@@ -4,7 +4,7 @@
 //! finished their work or have joined since.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::codec::Qos;
@@ -19,19 +19,50 @@ use crate::settings::SharedStrategy;
 /// short burst moves nothing.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The members that had a backlog at the last look.
+/// Maximum number of former members that are watched. Any others keep their messages.
+const FORMER_MEMBERS_MAX: usize = 4_096;
+
+/// The sessions whose messages other members may take.
 #[derive(Default)]
 pub(super) struct BacklogWatch {
     looked_at: Option<Instant>,
+    /// The members that had a backlog at the last look.
     behind: BTreeSet<ClientId>,
+    /// The clients that were the last to leave their groups, and still have messages queued.
+    former_members: Vec<(Weak<Client>, SubscriptionFilter)>,
+}
+
+impl BacklogWatch {
+    pub(super) fn add_former_member(&mut self, client: &Arc<Client>, share: &SubscriptionFilter) {
+        let client = Arc::downgrade(client);
+        let is_known =
+            self.former_members.iter().any(|(known, group)| known.ptr_eq(&client) && group == share);
+        if !is_known && self.former_members.len() < FORMER_MEMBERS_MAX {
+            self.former_members.push((client, share.clone()));
+        }
+    }
+}
+
+/// Gives the messages of former members to their groups, once those have a connected member again.
+fn relieve_former_members(dispatcher: &Dispatcher, now: Instant, burst: &mut Burst) {
+    let mut former_members = std::mem::take(&mut dispatcher.backlogs.lock().former_members);
+    former_members.retain(|(client, share)| {
+        let Some(client) = client.upgrade() else { return false };
+        let has_backlog = client.with_state(|state| {
+            state.is_here() && 0 < state.session.queued().0 && !state.session.has_subscription(share)
+        });
+        let is_wanted = has_backlog && dispatcher.has_connected(share);
+        if is_wanted {
+            dispatcher.give_back(now, &client, share, burst);
+        }
+        has_backlog && !is_wanted
+    });
+    dispatcher.backlogs.lock().former_members.append(&mut former_members);
 }
 
 /// Starts a redispatch for each member that has had a backlog for a while, if another member is idle.
 pub(super) fn share_backlogs(dispatcher: &Dispatcher, now: Instant, burst: &mut Burst) {
     use SharedStrategy::{HashClientId, HashTopic, Sticky};
-    if matches!(dispatcher.subscriptions.strategy(), Sticky | HashClientId | HashTopic) {
-        return;
-    }
     let were_behind = {
         let mut watch = dispatcher.backlogs.lock();
         if watch.looked_at.is_some_and(|at| now < at + LOOK_INTERVAL) {
@@ -40,6 +71,10 @@ pub(super) fn share_backlogs(dispatcher: &Dispatcher, now: Instant, burst: &mut 
         watch.looked_at = Some(now);
         std::mem::take(&mut watch.behind)
     };
+    relieve_former_members(dispatcher, now, burst);
+    if matches!(dispatcher.subscriptions.strategy(), Sticky | HashClientId | HashTopic) {
+        return;
+    }
     let mut behind = BTreeSet::new();
     for (share, mut members) in dispatcher.subscriptions.busy_members() {
         members.retain(|member| 0 < member.state.lock().session.queued().0);

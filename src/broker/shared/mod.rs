@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use backlog::BacklogWatch;
 use flockmq_cluster::Rejections;
-use flockmq_mqtt::message::{Qos, Receipt};
+use flockmq_mqtt::message::Receipt;
 use flockmq_mqtt::session::{ClientId, Copies, Delivery, Returned, Room};
 use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::metrics::{Departure, DropReason};
@@ -169,7 +169,7 @@ impl Dispatcher {
     }
 
     /// Handles a member that leaves the group but keeps its session: its unsent messages go to the other
-    /// members. If there are none, the client keeps them [MQTT5-3.10.4].
+    /// members. Until there is one, the client keeps them [MQTT5-3.10.4].
     pub(super) fn on_left(
         &self,
         now: Instant,
@@ -179,6 +179,8 @@ impl Dispatcher {
     ) {
         if self.has_members(share) {
             self.give_back(now, client, share, burst);
+        } else if 0 < client.state.lock().session.queued().0 {
+            self.backlogs.lock().add_former_member(client, share);
         }
     }
 
@@ -309,7 +311,7 @@ impl Sink for ClientSink<'_, '_> {
 /// Accounts for messages that have left a member's queue for other members.
 fn note_returned(state: &mut ClientState, messages: &[Returned]) {
     state.queue_metrics.account().remove(Departure::Returned, messages.len());
-    state.has_given_away |= messages.iter().any(|it| it.message.qos() == Qos::ExactlyOnce);
+    state.has_given_away |= !messages.is_empty();
 }
 
 fn shares(client: &Client) -> Vec<SubscriptionFilter> {

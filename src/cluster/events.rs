@@ -69,7 +69,7 @@ impl PeerObserver for Cluster {
                 self.forwarding.overflows().review();
                 self.takeover.on_peer_gone(peer, false);
                 self.shared.on_peer_gone(peer);
-                self.wills.on_peer_down(peer);
+                self.wills.on_peer_down(peer, self.continuity.is_cut_off_from(peer));
                 self.retained.on_peer_away(peer);
                 self.connections.give_up_volatile(peer);
                 self.context.links.get_or_create(peer).restart_connections();

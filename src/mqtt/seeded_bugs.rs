@@ -130,10 +130,18 @@ pub enum Bug {
     DeafLeaderStays,
     /// Clean sessions never get the messages that a failover has passed on, but get the later ones.
     RelayedMessagesSkipped,
+    /// The holders cancel a Will at the end of a short cut, although its owner has published it only on its own side.
+    MissedWillCancelled,
+    /// The last packets of a connection are published although subscribers have missed the earlier ones.
+    LastPacketsCrossGap,
+    /// A node that was cut off publishes its peers' Wills as soon as the first of them respond again.
+    FirstResponsesTrusted,
+    /// A deletion on a topic without a message makes the topic's pending correction void.
+    CorrectionBuried,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 61] = [
+pub const BUGS: [(Bug, &str); 65] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -195,6 +203,10 @@ pub const BUGS: [(Bug, &str); 61] = [
     (Bug::NewSessionUnannounced, "new_session_unannounced"),
     (Bug::DeafLeaderStays, "deaf_leader_stays"),
     (Bug::RelayedMessagesSkipped, "relayed_messages_skipped"),
+    (Bug::MissedWillCancelled, "missed_will_cancelled"),
+    (Bug::LastPacketsCrossGap, "last_packets_cross_gap"),
+    (Bug::FirstResponsesTrusted, "first_responses_trusted"),
+    (Bug::CorrectionBuried, "correction_buried"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

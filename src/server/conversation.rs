@@ -636,6 +636,7 @@ impl Conversation {
                     self.has_backlog = true;
                     return Ok(used);
                 }
+                Ok(Packet::Publish(publish)) if self.takes_all && self.discards(publish) => *packets += 1,
                 Ok(packet) if self.must_ask(now, packet) => {
                     self.has_backlog = true;
                     return Ok(used);

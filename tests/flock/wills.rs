@@ -222,3 +222,109 @@ fn a_retained_will_on_a_new_topic_survives_a_stalled_link() {
         assert_eq!(message.payload, b"gone", "nobody has deleted it");
     }
 }
+
+/// Each side publishes the Will, also into the sessions that have failed over to it from the other side.
+#[test]
+fn persistent_subscribers_on_both_sides_of_a_partition_get_a_will_once() {
+    let Some(network) = Network::new(3) else { return };
+    let flock = Flock::start_with(3, |node, spec| network.place(node, spec));
+    let mut watchers: Vec<Client> = (0..3)
+        .map(|node| {
+            let options = Options::new(Version::V5, &format!("watcher{node}")).persistent();
+            let mut watcher = at(&flock.nodes[node], &options);
+            watcher.subscribe("will/#", 1);
+            watcher
+        })
+        .collect();
+    let client = at(&flock.nodes[2], &Options::new(Version::V5, "torn").will("will/torn", b"gone", 1));
+    wait_until("its Will is held", PATIENCE, || held(&flock, &[0, 1]), |held| *held == 2.0);
+    network.cut(Traffic::All, &[0, 1], &[2]);
+    client.die();
+    for watcher in &mut watchers {
+        assert_eq!(watcher.expect_message().topic, "will/torn");
+    }
+    let sessions = || flock.nodes.iter().map(|node| node.metric("flockmq_sessions")).sum::<f64>();
+    wait_until("sessions fail over in both directions", PATIENCE, sessions, |sessions| 5.0 <= *sessions);
+    network.heal();
+    flock.wait_converged(3);
+    wait_until("they go back", PATIENCE, sessions, |sessions| *sessions == 3.0);
+
+    for watcher in &mut watchers {
+        assert_eq!(wills(watcher, Duration::from_secs(1)), Vec::<String>::new());
+    }
+}
+
+/// The client's old node cannot know of its return, and publishes the Will into its spools.
+#[test]
+fn a_will_that_its_client_has_cancelled_on_the_larger_side_does_not_arrive_after_the_heal() {
+    let Some(network) = Network::new(4) else { return };
+    let flock = Flock::start_with(4, |node, spec| network.place(node, spec));
+    let mut watchers: Vec<Client> = (0..4)
+        .map(|node| {
+            let options = Options::new(Version::V5, &format!("watcher{node}")).persistent();
+            let mut watcher = at(&flock.nodes[node], &options);
+            watcher.subscribe("will/#", 1);
+            watcher
+        })
+        .collect();
+    let options = mortal("back").will_delay(4);
+    let client = at(&flock.nodes[3], &options);
+    wait_until("its Will is held", PATIENCE, || held(&flock, &[0, 1, 2]), |held| *held == 2.0);
+    network.cut(Traffic::All, &[0, 1, 2], &[3]);
+    client.die();
+    let options = Options { will: None, ..options };
+    let _back =
+        wait_for("it is let in", PATIENCE, || Client::try_connect(flock.nodes[0].mqtt(), &options).ok());
+    assert_eq!(watchers[3].expect_message().topic, "will/back");
+    wait_until("the holders cancel it", PATIENCE, || held(&flock, &[0, 1, 2]), |held| *held == 0.0);
+    network.heal();
+    flock.wait_converged(4);
+
+    for watcher in &mut watchers[..3] {
+        assert_eq!(wills(watcher, Duration::from_secs(2)), Vec::<String>::new());
+    }
+}
+
+/// The old node has ended the session, so the new one has nobody to wait for.
+#[test]
+fn a_will_precedes_the_next_connection_of_its_client_although_their_nodes_have_no_link() {
+    let Some(network) = Network::new(3) else { return };
+    let flock = Flock::start_with(3, |node, spec| network.place(node, spec));
+    let mut unreached = at(&flock.nodes[0], &Options::new(Version::V5, "unreached").persistent());
+    unreached.subscribe("will/#", 1);
+    let mut reached = watcher(&flock.nodes[1]);
+    let options = Options::new(Version::V5, "pump").will("will/pump", b"offline", 1);
+    let client = at(&flock.nodes[2], &options);
+    wait_until("its Will is held", PATIENCE, || held(&flock, &[0, 1]), |held| *held == 2.0);
+    network.cut(Traffic::Tcp, &[0], &[2]);
+    // A claim waits for a link that was lost less than `cluster.dead_after` ago.
+    assert_eq!(wills(&mut reached, Duration::from_secs(6)), Vec::<String>::new());
+    client.die();
+    assert_eq!(reached.expect_message().payload, b"offline");
+    let mut client = at(&flock.nodes[0], &options);
+    client.publish("will/pump", b"online", 1);
+    network.heal();
+    flock.wait_converged(3);
+
+    assert_eq!(unreached.expect_message().payload, b"offline");
+    assert_eq!(unreached.expect_message().payload, b"online");
+    assert_eq!(wills(&mut unreached, Duration::from_secs(1)), Vec::<String>::new());
+}
+
+/// No spool keeps a message at QoS 0, not even for a persistent session.
+#[test]
+fn a_persistent_subscriber_that_has_missed_a_will_at_qos_0_is_closed() {
+    let Some(network) = Network::new(3) else { return };
+    let flock = Flock::start_with(3, |node, spec| network.place(node, spec));
+    let mut unreached = at(&flock.nodes[2], &Options::new(Version::V5, "unreached").persistent());
+    unreached.subscribe("will/#", 1);
+    let mut reached = watcher(&flock.nodes[1]);
+    let client = at(&flock.nodes[0], &Options::new(Version::V5, "pump").will("will/pump", b"gone", 0));
+    network.cut(Traffic::All, &[0, 1], &[2]);
+    client.die();
+    assert_eq!(reached.expect_message().topic, "will/pump");
+    assert_eq!(wills(&mut reached, Duration::from_secs(5)), Vec::<String>::new());
+    network.heal();
+
+    assert!(unreached.wait_closed(PATIENCE));
+}

@@ -179,6 +179,7 @@ STEPS = [
     *simulations("raft", "--raft", 1000, 2),
     *simulations("streams", "--streams", 200, 1),
     *simulations("long-queues", "--long-queues", 60, 1),
+    *simulations("partitions", "--partitions", 500, 1),
     *simulations("one-fault", "--one-fault", 3000, 4),
     *simulations("one-fault-raft", "--one-fault --raft", 1000, 2),
     *simulations("cuts", "--one-fault --cuts", 1000, 2),

@@ -176,10 +176,12 @@ build_simulation() {
 simulations() {
     measured "the work for a paced message" "$FLOCKMQ_SIM" --paced benches/paced.json
     measured "simulation" "$FLOCKMQ_SIM" --seeds 0..300
+    measured "simulation with a stranger's Clean Start beside late messages" "$FLOCKMQ_SIM" --seeds 411
     measured "simulation with copies" "$FLOCKMQ_SIM" --copies --seeds 0..60
     measured "simulation in Raft mode" "$FLOCKMQ_SIM" --raft --seeds 0..40
     measured "simulation with a stream" "$FLOCKMQ_SIM" --streams --seeds 0..20
     measured "simulation with long queues" "$FLOCKMQ_SIM" --long-queues --seeds 0..6 --twice
+    measured "simulation with partitions" "$FLOCKMQ_SIM" --partitions --seeds 0..8
     measured "simulation with one fault" "$FLOCKMQ_SIM" --one-fault --seeds 0..51
     measured "simulation with one fault in Raft mode" "$FLOCKMQ_SIM" --one-fault --raft --seeds 0..17 --twice
     measured "simulation with a cut-off node" "$FLOCKMQ_SIM" --one-fault --cuts --seeds 0..10
@@ -191,7 +193,7 @@ simulations() {
         lone_release moved_session_kept absent_peer_skipped share_not_redirected spilled_copy_lost zone_ignored \
         suback_times_out will_outlived minority_serves request_overtakes replay_fills_outbox gap_unreported \
         publisher_kept gap_overtaken moved_client_read retained_uncorrected will_cancelled expired_resumed \
-        starved_leader_stays deaf_leader_stays will_repeated
+        starved_leader_stays deaf_leader_stays will_repeated missed_will_cancelled last_packets_cross_gap
 }
 
 lints() {

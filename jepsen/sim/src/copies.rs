@@ -56,6 +56,8 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 const FAULT_MS_MAX: u64 = 6_000;
 /// The times after a death in which its adoption may be running.
 const ADOPTING_MS: RangeInclusive<u64> = 2_000..=3_200;
+/// The lengths of the cuts that heal while the nodes declare each other down.
+const VERDICT_MS: RangeInclusive<u64> = 2_200..=2_800;
 /// The time that a Will gets to reach its holders, for which its CONNACK does not wait.
 const WILL_SPREADS_WITHIN: Duration = Duration::from_millis(150);
 /// The share of deaths that hit a node while the log of a QoS 2 message is on its way to the standbys.
@@ -73,6 +75,8 @@ pub const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 pub enum Mode {
     /// The ring and the visitors.
     Copies,
+    /// The ring and the applications, with cuts of one node that goes on serving.
+    Partitions,
     /// The ring and the contenders, in Raft mode.
     Raft,
     /// The ring, a stream of its messages, and readers.
@@ -240,9 +244,10 @@ impl World {
         self.messengers = (0..MESSENGERS).map(messenger).collect();
         self.wait("the subscriptions", Self::is_everybody_connected)?;
         self.add_devices()?;
-        if self.setup.mode == Mode::Copies {
+        if matches!(self.setup.mode, Mode::Copies | Mode::Partitions) {
             self.add_apps(false)?;
         }
+        self.apps.demands.wills = self.setup.mode == Mode::Partitions;
         let mut healed_in = Duration::ZERO;
         for _ in 0..self.rng.random_range(1..=3) {
             self.manner = Manner::Roaming;
@@ -336,6 +341,7 @@ impl World {
     fn disturb(&mut self) -> Result<(), String> {
         let kinds = match self.setup.mode {
             Mode::Copies | Mode::Raft | Mode::OneFault => self.ring_faults(),
+            Mode::Partitions => vec![Fault::Isolate],
             Mode::Streams => self.stream_faults(),
             Mode::LongQueues => {
                 vec![
@@ -355,7 +361,7 @@ impl World {
             self.pass_up_to(500)?;
         }
         let victim = match self.setup.mode {
-            Mode::Copies | Mode::Raft | Mode::OneFault => None,
+            Mode::Copies | Mode::Partitions | Mode::Raft | Mode::OneFault => None,
             Mode::Streams => Some(self.stream_victim(fault)?),
             Mode::LongQueues => Some(self.grow_queue()?),
         };
@@ -419,7 +425,10 @@ impl World {
             Fault::Pause => self.interrupt(|world, is_on| world.set_paused(node, is_on)),
             Fault::Isolate => {
                 self.devices.cut_off = Some(node);
-                self.interrupt(|world, is_on| world.set_cut(node, is_on))
+                let began = self.now();
+                let outcome = self.interrupt(|world, is_on| world.set_cut(node, is_on));
+                self.apps.on_cut_healed(node, began);
+                outcome
             }
         }
     }
@@ -479,7 +488,12 @@ impl World {
 
     /// Turns a fault on and off that ends no process.
     fn interrupt(&mut self, set: impl Fn(&mut Self, bool)) -> Result<(), String> {
-        let time = Duration::from_millis(self.rng.random_range(0..=FAULT_MS_MAX));
+        let is_aimed = self.setup.mode == Mode::Partitions && self.rng.random_bool(0.5);
+        let time = Duration::from_millis(self.rng.random_range(if is_aimed {
+            VERDICT_MS
+        } else {
+            0..=FAULT_MS_MAX
+        }));
         self.visits.doubt(self.now()..self.now() + time + SILENCE);
         set(self, true);
         self.pass(time)?;
@@ -609,7 +623,7 @@ impl World {
             self.readers.step(now, self.manner, &self.machines, &mut self.rng)?;
             self.visits.step(now, &self.machines)?;
             self.devices.step(step, &self.machines)?;
-            self.apps.step(step, &self.machines)?;
+            self.apps.step(step, self.setup.mode == Mode::Partitions, &self.machines)?;
             self.probes.iter_mut().try_for_each(|probes| probes.step(step, &self.machines))?;
             if let Some(checks) = &mut self.raft {
                 checks.step(now, self.tick, &self.machines, &mut self.rng)?;

@@ -45,6 +45,12 @@ impl PublishHolds {
         Some(hold)
     }
 
+    /// Whether [`Self::stop_if`] has stopped this connection.
+    pub(crate) fn are_stopped(client: &Client, generation: Generation) -> bool {
+        client.publish_holds.0.load(Ordering::Relaxed) & MAYBE_STOPPED != 0
+            && client.lock_connected(generation).is_some_and(|state| state.rare.are_publishes_stopped)
+    }
+
     /// Reads no further PUBLISH from the client's connection, if `is_affected` says so. The caller must close it.
     pub(crate) fn stop_if(client: &Client, is_affected: impl FnOnce(&ClientState) -> bool) {
         let mut state = client.state.lock();

@@ -23,7 +23,7 @@ use super::shared::Dispatcher;
 use super::subscribe::{AutoSubscriber, Replayer, SubscribeHandler};
 use super::takeover::{Claim, DedupWindow};
 use super::topics::TopicRules;
-use super::wills::Wills;
+use super::wills::{WillDate, Wills};
 
 /// Why a client does not get its session at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -402,7 +402,7 @@ impl Connector {
             self.context.metrics.connections.dec();
         }
         if let Some(Detached { epoch, will: Some((will, _)), .. }) = farewell {
-            self.wills.publish(now, client.id(), epoch, &will, burst);
+            self.wills.publish(now, client.id(), epoch, &will, WillDate::Now, burst);
         }
         let generation = match continued {
             Ok(continued) => continued,

@@ -14,7 +14,7 @@ use flockmq_mqtt::topic::TopicName;
 use crate::clients::Burst;
 use crate::context::Context;
 use crate::publish::{FanOut, heading};
-use crate::retained::{Correction, Recipients, Retained};
+use crate::retained::{Correction, Recipients, Retained, alias_of};
 use crate::subscriptions::Target;
 use crate::wills::{GapRole, Wills};
 
@@ -52,7 +52,15 @@ impl Corrector {
         for (writer, serial) in self.retained.corrections.begin_flushes() {
             let corrections = Arc::clone(&self.retained.corrections);
             let done = move |is_complete| corrections.on_flushed(writer, serial, is_complete);
-            cluster.continuity().flush(writer, Box::new(done));
+            cluster.continuity().flush(&[writer, alias_of(writer)], Box::new(done));
+        }
+        if self.retained.corrections.is_empty() {
+            return;
+        }
+        // A flush does not wait for a peer that is down. Its messages may yet arrive, and so may its clients' Wills.
+        for peer in cluster.continuity().just_down(now) {
+            self.retained.corrections.postpone(peer);
+            self.retained.corrections.postpone(alias_of(peer));
         }
         let mut bytes = 0;
         for _ in 0..TOPICS_PER_TICK / SLICE {

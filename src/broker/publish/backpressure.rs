@@ -24,8 +24,9 @@ use std::time::Instant;
 use flockmq_cluster::NodeId;
 use flockmq_cluster::forwarding::driver::Recipients;
 use flockmq_mqtt::codec::{Publish, Qos};
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_runtime::headroom::Copies;
-use flockmq_runtime::metrics::{Metrics, ReasonLabel};
+use flockmq_runtime::metrics::{DropReason, Metrics, ReasonLabel};
 use parking_lot::Mutex;
 
 use super::{Origin, PublishHandler, heading};
@@ -142,6 +143,20 @@ impl Backpressure {
             self.resume(now, bottleneck, usize::MAX);
         }
         is_waiting
+    }
+
+    /// Whether a PUBLISH that can wait no longer, because its connection ends, must be discarded. Subscribers on other nodes
+    /// have missed its predecessors, and would see the gap. At QoS 1 and 2 the client gets no acknowledgement, and so still has
+    /// the message.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn discards(&self, client: &Client, generation: Generation, publish: &Publish<'_>) -> bool {
+        let is_stopped =
+            PublishHolds::are_stopped(client, generation) && !seeded_bugs::has(Bug::LastPacketsCrossGap);
+        if is_stopped && publish.qos == Qos::AtMostOnce {
+            self.context.metrics.dropped(DropReason::PeerDown).inc();
+        }
+        is_stopped
     }
 
     /// The copies that this node may make of a client's message.

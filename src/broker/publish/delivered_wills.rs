@@ -68,9 +68,20 @@ impl DeliveredWills {
         })
     }
 
-    /// Forgets old Wills. Call periodically.
-    pub(super) fn expire(&mut self, now: Instant) {
-        if self.ends_at.is_some_and(|at| at <= now) {
+    /// Records that nobody is to get the Will, whichever node publishes it.
+    pub(super) fn cancel(&mut self, now: Instant, will: WillId) {
+        self.note(now, will, MessageId { node: 0, incarnation: 0, seq: 0 }, SessionKinds::ALL);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.ends_at.is_none()
+    }
+
+    /// Forgets old Wills, unless they `may_be_spooled` at a peer. Call periodically.
+    pub(super) fn expire(&mut self, now: Instant, may_be_spooled: bool) {
+        if may_be_spooled {
+            self.ends_at = self.ends_at.map(|_| now + GENERATION_AGE_MAX);
+        } else if self.ends_at.is_some_and(|at| at <= now) {
             self.end_generation(now);
         }
     }
@@ -133,9 +144,22 @@ mod tests {
         }
         assert_eq!(wills.current.len() + wills.previous.len(), 2 * GENERATION_LEN_MAX);
         assert!(wills.previous.contains_key(&will(GENERATION_LEN_MAX)));
-        wills.expire(now + GENERATION_AGE_MAX);
+        wills.expire(now + GENERATION_AGE_MAX, false);
         assert!(wills.previous.contains_key(&will(2 * GENERATION_LEN_MAX)));
-        wills.expire(now + 2 * GENERATION_AGE_MAX);
+        wills.expire(now + 2 * GENERATION_AGE_MAX, false);
         assert!(wills.previous.is_empty() && wills.ends_at.is_none());
+    }
+
+    #[test]
+    fn a_cancelled_will_is_remembered_until_after_a_long_partition() {
+        let start = clock::now();
+        let mut wills = DeliveredWills::default();
+        wills.cancel(start, will(0));
+        for generations in 1..10 {
+            wills.expire(start + generations * GENERATION_AGE_MAX, true);
+        }
+        let healed_at = start + 10 * GENERATION_AGE_MAX;
+        wills.expire(healed_at, false);
+        assert_eq!(wills.note(healed_at, will(0), OF_OWNER, SessionKinds::PERSISTENT), SessionKinds::NONE);
     }
 }

@@ -16,9 +16,11 @@ use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_runtime::workers::EventKind;
 use parking_lot::Mutex;
 
+pub(crate) use self::wills::Retention;
 use super::delivered_wills::DeliveredWills;
 use super::session_kinds::SessionKinds;
 use super::tap::Tap;
+use super::will_messages::WillMessages;
 use crate::capture::{Capture, Publisher};
 use crate::clients::{Burst, Client, Clients};
 use crate::context::Context;
@@ -36,15 +38,16 @@ pub(crate) struct FanOut {
     pub(crate) tap: Arc<Tap>,
     pub(crate) capture: Arc<Capture>,
     delivered_wills: Mutex<DeliveredWills>,
+    pub(crate) will_messages: Arc<WillMessages>,
 }
 
 /// The facts about a single message that the peers need beside its contents.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Labels {
+struct Labels {
     /// The stamp with which it was retained, if it was.
-    pub(crate) stamp: Option<Stamp>,
+    stamp: Option<Stamp>,
     /// Its ID, if it is a Will that another node may publish too.
-    pub(crate) will: Option<WillId>,
+    will: Option<WillId>,
 }
 
 /// The number of copies made of a message.
@@ -83,6 +86,7 @@ impl FanOut {
             tap: Arc::default(),
             capture,
             delivered_wills: Mutex::default(),
+            will_messages: Arc::default(),
         }
     }
 
@@ -95,22 +99,10 @@ impl FanOut {
         publisher: Publisher<'_>,
         burst: &mut Burst,
     ) -> Reached {
-        self.publish_as(now, publication, publisher, None, burst)
-    }
-
-    /// Like [`FanOut::publish_now`], for a message that may be a Will.
-    pub(crate) fn publish_as(
-        &self,
-        now: Instant,
-        publication: &Publication<'_>,
-        publisher: Publisher<'_>,
-        will: Option<WillId>,
-        burst: &mut Burst,
-    ) -> Reached {
         let (id, publication) = &self.accept(now, publication);
         // Retain before delivering: a replay must not send an older message after this one.
         let stamp = if publication.retain { self.retain(now, publication, publisher) } else { None };
-        let labels = Labels { stamp, will };
+        let labels = Labels { stamp, will: None };
         if self.context.events.wants(EventKind::MessagePublish) {
             return self.capture_and_send(now, *id, publication, publisher, labels, burst);
         }
@@ -162,19 +154,6 @@ impl FanOut {
     pub(super) fn retaining(&self, client: &Client) -> Option<RetainingClient> {
         let (copies, state) = (self.context.cluster.as_ref()?.copies(), client.state.lock());
         Some(RetainingClient { epoch: state.epoch, has_copies: 1 < copies && state.is_kept() })
-    }
-
-    /// Sends a message to everybody who wants it, without retaining it.
-    pub(crate) fn spread(
-        &self,
-        now: Instant,
-        publication: &Publication<'_>,
-        publisher: Publisher<'_>,
-        labels: Labels,
-        burst: &mut Burst,
-    ) -> Reached {
-        let (id, publication) = self.accept(now, publication);
-        self.capture_and_send(now, id, &publication, publisher, labels, burst)
     }
 
     /// Publishes the node's own message about an event. It takes no waiting events, so an observer may call it.

@@ -10,6 +10,7 @@ mod fan_out;
 mod full_queues;
 mod session_kinds;
 mod tap;
+mod will_messages;
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ pub(super) use backpressure::Bottleneck;
 pub(super) use capacity::Capacity;
 pub(super) use census::{Excerpt, TopicCount, topic_hash};
 pub(super) use delayed::{DelayedMessages, DueKey};
-pub(super) use fan_out::{FanOut, Labels, Reached};
+pub(super) use fan_out::{FanOut, Reached, Retention};
 use flockmq_auth::Rights;
 use flockmq_mqtt::codec::{ProtocolVersion, ReasonCode, Run, Sequel};
 use flockmq_mqtt::message::Publication;
@@ -31,6 +32,7 @@ use flockmq_runtime::metrics::DropReason;
 use full_queues::FullQueues;
 pub(super) use session_kinds::SessionKinds;
 pub use tap::{Tap, TapQuery, Tapped, TooManyWatches};
+pub(super) use will_messages::{WILL_MESSAGES_MAX, WillMessages};
 
 use super::access::UNANSWERED;
 use super::capture::Publisher;

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use flockmq_cluster::{NodeId, Stamp};
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::topic::{TopicName, TopicRef};
 use parking_lot::Mutex;
 
@@ -78,6 +79,14 @@ impl Corrections {
         self.0.lock().topics.contains_key(topic.as_str())
     }
 
+    /// Lets the topic's pending correction, if it has one, send this newer write instead.
+    pub(super) fn renew(&self, topic: TopicRef<'_>, stamp: Stamp) {
+        let recipients = self.0.lock().topics.get(topic.as_str()).map(|correction| correction.recipients);
+        if let Some(recipients) = recipients.filter(|_| !seeded_bugs::has(Bug::CorrectionBuried)) {
+            self.add(topic, stamp, recipients);
+        }
+    }
+
     /// Notes that the persistent sessions have got this write after all.
     pub(super) fn narrow(&self, topic: TopicRef<'_>, stamp: Stamp) {
         if let Some(correction) = self.0.lock().topics.get_mut(topic.as_str())
@@ -119,6 +128,17 @@ impl Corrections {
                 writer.flushed = serial;
             }
         }
+    }
+
+    /// Makes a writer's corrections wait for another flush.
+    pub(crate) fn postpone(&self, node: NodeId) {
+        if let Some(writer) = self.0.lock().writers.get_mut(&node) {
+            writer.flushed = 0;
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().topics.is_empty()
     }
 
     /// Takes at most `max` of the corrections that are due.

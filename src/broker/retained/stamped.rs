@@ -47,8 +47,13 @@ pub(crate) enum LiveDelivery {
     Complete,
     /// Only persistent sessions get the message, because it was spooled and arrives late.
     PersistentOnly,
-    /// No subscriber gets the message, because it repeats a Will that this node has delivered.
+    /// No subscriber gets the message, because it is a Will that this node has delivered, or that was cancelled.
     None,
+}
+
+/// The name under which a node stamps a backdated Will on a new topic. The alias of an alias is the node.
+pub(crate) fn alias_of(node: NodeId) -> NodeId {
+    NodeId::new(!node.as_u128())
 }
 
 impl Retained {
@@ -97,14 +102,19 @@ impl Retained {
 
     /// Whether the subscribers have this publisher's value already, as when two nodes have retained the same Will.
     fn is_shown(&self, publication: &Publication<'_>) -> bool {
-        let is_stored = self.read().messages.get(publication.topic.as_str()).is_some_and(|entry| {
-            let StoredMessage::InMemory(message) = &entry.message else { return false };
-            let stored = message.publication();
-            stored.payload == publication.payload
-                && stored.properties == publication.properties
-                && stored.publisher == publication.publisher
-        });
-        is_stored && !self.corrections.contains(publication.topic)
+        self.stamp_if_stored(publication).is_some() && !self.corrections.contains(publication.topic)
+    }
+
+    /// The stamp of the topic's value, if that has the same contents and publisher as this message.
+    pub(crate) fn stamp_if_stored(&self, publication: &Publication<'_>) -> Option<Stamp> {
+        let table = self.read();
+        let entry = table.messages.get(publication.topic.as_str())?;
+        let StoredMessage::InMemory(message) = &entry.message else { return None };
+        let stored = message.publication();
+        let is_same = stored.payload == publication.payload
+            && stored.properties == publication.properties
+            && stored.publisher == publication.publisher;
+        table.stamp(&publication.topic.into()).filter(|_| is_same)
     }
 
     /// Notes the subscribers that would otherwise be left with another value than the store.
@@ -126,6 +136,9 @@ impl Retained {
             (Arrival::Live, Outcome::Changed) if is_late => {
                 self.corrections.add(topic, stamp, Recipients::Clean)
             }
+            // A deletion that finds no message changes nothing, but its stamp would make a pending correction void.
+            (Arrival::Repair, Outcome::Buried) => self.corrections.renew(topic, stamp),
+            (Arrival::Live, Outcome::Buried) if is_late => self.corrections.renew(topic, stamp),
             (Arrival::Live, Outcome::Known) if is_late => self.corrections.narrow(topic, stamp),
             (Arrival::Live, Outcome::Known) => self.corrections.cancel(topic, stamp),
             (Arrival::Live, Outcome::Overtaken(newer)) if delivery != LiveDelivery::None => {
@@ -159,8 +172,7 @@ impl Retained {
         };
         // The peers know all that this node had written by its last digest. If they lack the topic, they would take an older
         // stamp of this node for a message that has been deleted since. So the stamp names a node that sends no digests.
-        let writer =
-            if has_message || self.settings().is_fetched() { me } else { NodeId::new(!me.as_u128()) };
+        let writer = if has_message || self.settings().is_fetched() { me } else { alias_of(me) };
         let stamp = Stamp { time: newest.time + 1, node: writer };
         match self.apply(now, publication, stamp, Arrival::Live, false) {
             Outcome::Changed | Outcome::Buried => LateWill::Set(stamp),

@@ -7,6 +7,7 @@ use flockmq_mqtt::session::Closing;
 
 use super::Lifecycle;
 use crate::clients::Burst;
+use crate::wills::WillDate;
 
 /// The scope of a kick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +51,14 @@ impl Lifecycle {
                     self.context.metrics.connections.dec();
                     // The end of the session also ends the Will delay [MQTT5-3.1.2-8].
                     if let Some((will, _)) = farewell.will {
-                        self.wills.publish(now, client.id(), farewell.epoch, &will, &mut burst);
+                        self.wills.publish(
+                            now,
+                            client.id(),
+                            farewell.epoch,
+                            &will,
+                            WillDate::Now,
+                            &mut burst,
+                        );
                     }
                 }
                 self.end_session(now, &client, generation, &mut burst);

@@ -18,7 +18,7 @@ use super::clients::{Burst, Client, ClientState, Clients, Detached, Due, Generat
 use super::context::Context;
 use super::shared::Dispatcher;
 use super::subscribe::{SUBSCRIPTION_WORK, SubscribeHandler};
-use super::wills::Wills;
+use super::wills::{WillDate, Wills};
 
 /// Retry interval for the timers of a session that is moving to another node.
 const MOVE_PAUSE: Duration = Duration::from_secs(1);
@@ -259,7 +259,9 @@ impl Lifecycle {
                 Some((will, at)) if now < at && is_kept => client.with_state(|state| {
                     self.wills.keep_pending(state, will, Some(at));
                 }),
-                Some((will, _)) => self.wills.publish(now, client.id(), farewell.epoch, &will, burst),
+                Some((will, _)) => {
+                    self.wills.publish(now, client.id(), farewell.epoch, &will, WillDate::Now, burst)
+                }
                 None => {}
             }
             client.with_state(|state| {

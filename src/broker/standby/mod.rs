@@ -210,7 +210,10 @@ impl StandbyHost for Standby {
         let _transaction = self.context.transaction();
         let mut queues = LateQueues::new();
         for (id, message) in messages {
-            let (publication, _) = WillId::split_off(&message.publication());
+            let (publication, will) = WillId::split_off(&message.publication());
+            if let Some(will) = will {
+                self.takeover.inheritance().note_will_message(*id, will);
+            }
             if self.delayed.take_from_peer(now, &publication) {
                 continue;
             }

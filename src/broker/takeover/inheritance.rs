@@ -3,18 +3,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 
-use flockmq_cluster::{NodeId, Stamp};
+use flockmq_cluster::{NodeId, Stamp, WillId};
 use flockmq_mqtt::message::MessageId;
 use flockmq_mqtt::session::{ClientId, Snapshot};
 use parking_lot::Mutex;
+
+use crate::publish::{WILL_MESSAGES_MAX, WillMessages};
 
 /// Most sessions that are visited under one lock.
 const SLICE_MAX: usize = 4_096;
 
 /// The knowledge about each adopted owner.
 #[derive(Default)]
-pub(crate) struct Inheritance(Mutex<BTreeMap<NodeId, Inherited>>);
+pub(crate) struct Inheritance {
+    owners: Mutex<BTreeMap<NodeId, Inherited>>,
+    /// Records while there is an owner. Locked after `owners`.
+    will_messages: Arc<WillMessages>,
+}
 
 #[derive(Default)]
 struct Inherited {
@@ -27,16 +34,27 @@ struct Inherited {
     received: BTreeSet<MessageId>,
     /// Messages of the other nodes that have come by a merge.
     merged: BTreeSet<MessageId>,
+    /// The Wills that the owner's side of a partition has published or cancelled by itself.
+    settled_wills: BTreeSet<WillId>,
 }
 
 impl Inheritance {
+    pub(super) fn new(will_messages: &Arc<WillMessages>) -> Self {
+        Self { owners: Mutex::default(), will_messages: Arc::clone(will_messages) }
+    }
+
     pub(crate) fn note(&self, owner: NodeId, client: &ClientId, epoch: Stamp, messages: Vec<MessageId>) {
-        self.0.lock().entry(owner).or_default().sessions.insert(client.clone(), (epoch, messages));
+        let mut owners = self.owners.lock();
+        owners.entry(owner).or_default().sessions.insert(client.clone(), (epoch, messages));
+        self.will_messages.start();
     }
 
     /// Whether the client's session got this epoch by an adoption.
     pub(crate) fn has(&self, client: &ClientId, epoch: Stamp) -> bool {
-        self.0.lock().values().any(|it| it.sessions.get(client).is_some_and(|(adopted, _)| *adopted == epoch))
+        self.owners
+            .lock()
+            .values()
+            .any(|it| it.sessions.get(client).is_some_and(|(adopted, _)| *adopted == epoch))
     }
 
     /// The node from which the client's session has failed over with this epoch, and whether that node has returned.
@@ -44,7 +62,7 @@ impl Inheritance {
         let has_it = |inherited: &Inherited| {
             inherited.sessions.get(client).is_some_and(|(adopted, _)| *adopted == epoch)
         };
-        self.0
+        self.owners
             .lock()
             .iter()
             .find(|(_, inherited)| has_it(inherited))
@@ -58,7 +76,7 @@ impl Inheritance {
             let after =
                 sessions.last().map_or(Bound::Unbounded, |(client, _)| Bound::Excluded(client.clone()));
             let before = sessions.len();
-            if let Some(it) = self.0.lock().get(&owner) {
+            if let Some(it) = self.owners.lock().get(&owner) {
                 let slice = it.sessions.range::<ClientId, _>((after, Bound::Unbounded)).take(SLICE_MAX);
                 sessions.extend(slice.map(|(client, (epoch, _))| (client.clone(), *epoch)));
             }
@@ -72,7 +90,8 @@ impl Inheritance {
     pub(super) fn note_moved(&self, owner: NodeId, clients: &[ClientId]) {
         let no_epoch = Stamp { time: 0, node: owner };
         for client in clients {
-            if let Some((epoch, _)) = self.0.lock().get_mut(&owner).and_then(|it| it.sessions.get_mut(client))
+            if let Some((epoch, _)) =
+                self.owners.lock().get_mut(&owner).and_then(|it| it.sessions.get_mut(client))
             {
                 *epoch = no_epoch;
             }
@@ -81,47 +100,72 @@ impl Inheritance {
 
     /// Removes the messages that the session had in the owner's log.
     pub(crate) fn leave_out_logged(&self, owner: NodeId, client: &ClientId, messages: &mut Snapshot) {
-        if let Some((_, logged)) = self.0.lock().get(&owner).and_then(|it| it.sessions.get(client)) {
+        if let Some((_, logged)) = self.owners.lock().get(&owner).and_then(|it| it.sessions.get(client)) {
             let logged: BTreeSet<&MessageId> = logged.iter().collect();
             messages.leave_out(|id, _| logged.contains(&id));
         }
     }
 
     pub(crate) fn set_owner_alive(&self, owner: NodeId, is_alive: bool) {
-        self.0.lock().entry(owner).or_default().is_owner_alive = is_alive;
+        self.owners.lock().entry(owner).or_default().is_owner_alive = is_alive;
     }
 
     pub(crate) fn set_redirected(&self, owner: NodeId, origins: &BTreeSet<NodeId>) {
-        self.0.lock().entry(owner).or_default().redirected = origins.iter().map(|it| it.as_u128()).collect();
+        self.owners.lock().entry(owner).or_default().redirected =
+            origins.iter().map(|it| it.as_u128()).collect();
     }
 
     pub(crate) fn note_received(&self, owner: NodeId, messages: Vec<MessageId>) {
-        self.0.lock().entry(owner).or_default().received.extend(messages);
+        self.owners.lock().entry(owner).or_default().received.extend(messages);
+    }
+
+    /// Notes a message that came from a spool for the adopted sessions, and is this Will.
+    pub(crate) fn note_will_message(&self, message: MessageId, will: WillId) {
+        self.will_messages.note(message, will);
+    }
+
+    /// Notes a Will that the sessions of this owner, or of every owner, do not need from this node.
+    pub(super) fn note_settled_will(&self, will: WillId, owner: Option<NodeId>) {
+        for (id, inherited) in self.owners.lock().iter_mut() {
+            if owner.is_none_or(|owner| owner == *id) && inherited.settled_wills.len() < WILL_MESSAGES_MAX {
+                inherited.settled_wills.insert(will);
+            }
+        }
     }
 
     /// Forgets an owner, and returns its sessions with their epochs at the adoption.
     pub(crate) fn forget(&self, owner: NodeId) -> Vec<(ClientId, Stamp)> {
-        let inherited = self.0.lock().remove(&owner).unwrap_or_default();
+        let mut owners = self.owners.lock();
+        let inherited = owners.remove(&owner).unwrap_or_default();
+        if owners.is_empty() {
+            self.will_messages.stop();
+        }
+        drop(owners);
         inherited.sessions.into_iter().map(|(client, (epoch, _))| (client, epoch)).collect()
     }
 
     /// Notes the messages that another session of the client brings, which the owner may never have been sent.
     pub(super) fn note_merged(&self, client: &ClientId, other: &Snapshot) {
-        for it in self.0.lock().values_mut().filter(|it| it.sessions.contains_key(client)) {
+        for it in self.owners.lock().values_mut().filter(|it| it.sessions.contains_key(client)) {
             it.merged.extend(other.message_ids().filter(|id| !it.redirected.contains(&id.node)));
         }
     }
 
     /// Removes the messages that a running owner answers for, if no client has used the session since its adoption.
     pub(super) fn trim(&self, client: &ClientId, epoch: Stamp, messages: &mut Snapshot) {
-        for it in self.0.lock().values().filter(|it| it.is_owner_alive) {
+        for it in self.owners.lock().values().filter(|it| it.is_owner_alive) {
             if let Some((_, logged)) = it.sessions.get(client).filter(|(adopted, _)| *adopted == epoch) {
                 let logged: BTreeSet<&MessageId> = logged.iter().collect();
                 messages.leave_out(|id, is_shared| {
                     // A message for a group goes to one member only.
                     let is_sent_too =
                         !(is_shared || it.redirected.contains(&id.node) || it.merged.contains(&id));
-                    is_sent_too || logged.contains(&id) || !is_shared && it.received.contains(&id)
+                    let is_settled_will = || {
+                        self.will_messages.will_of(id).is_some_and(|will| it.settled_wills.contains(&will))
+                    };
+                    is_sent_too
+                        || logged.contains(&id)
+                        || !is_shared && (it.received.contains(&id) || is_settled_will())
                 });
             }
         }

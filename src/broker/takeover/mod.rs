@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 pub use claims::{Claim, Claims};
 use flockmq_cluster::{
     Applicant, Arrived, HeldWill, LocalSession, MoveId, NodeId, NotInstalled, Sessions, Stamp, TakeoverReply,
-    TakeoverRequest, WillReplica,
+    TakeoverRequest, WillId, WillReplica,
 };
 use flockmq_mqtt::codec::ReasonCode;
 use flockmq_mqtt::log_position::LogPosition;
@@ -37,7 +37,7 @@ use super::context::Context;
 use super::sessions::Lifecycle;
 use super::subscribe::{AutoSubscriber, Replayer, SubscribeHandler};
 use super::subscriptions::Subscriptions;
-use super::wills::Wills;
+use super::wills::{WillDate, Wills};
 
 /// Maximum number of an arriving session's queued messages for which duplicates are expected.
 const EXPECTED_QUEUED_MAX: usize = 4_096;
@@ -143,11 +143,8 @@ impl Sessions for Takeover {
                 .cluster
                 .as_ref()
                 .is_some_and(|cluster| cluster.wills().is_overdue(request.epoch));
-            if request.joins || is_overdue {
-                self.wills.publish_late_will(now, client.id(), epoch, &will, &mut burst);
-            } else {
-                self.wills.publish(now, client.id(), epoch, &will, &mut burst);
-            }
+            let date = if request.joins || is_overdue { WillDate::Connect } else { WillDate::Now };
+            self.wills.publish(now, client.id(), epoch, &will, date, &mut burst);
         }
         self.wills.publish_events(now, client.id(), &mut burst);
         if matches!(reply, TakeoverReply::Nothing) {
@@ -435,6 +432,14 @@ impl Sessions for Takeover {
         self.wills.disarm(now, client, epoch);
     }
 
+    fn on_will_settled_elsewhere(&self, will: WillId, node: Option<NodeId>) {
+        self.inheritance.note_settled_will(will, node);
+    }
+
+    fn on_will_cancelled(&self, now: Instant, will: WillId) {
+        self.wills.on_cancelled(now, will);
+    }
+
     fn presence_record(&self, client: &ClientId) -> Option<WillReplica> {
         self.wills.presence.record_of(client)
     }
@@ -501,7 +506,7 @@ impl Takeover {
             lifecycle: Arc::clone(lifecycle),
             dedup_window: Arc::clone(dedup_window),
             late_messages: Arc::clone(late_messages),
-            inheritance: Inheritance::default(),
+            inheritance: Inheritance::new(wills.messages()),
             merging: ReentrantMutex::new(()),
             strict_clients: StrictClients(Arc::clone(clients)),
             no_limits: Arc::new(Settings {

@@ -14,7 +14,7 @@ use flockmq_runtime::debug;
 use flockmq_storage::{LastWill, Store, WillWrite, Write};
 use parking_lot::Mutex;
 
-use super::Wills;
+use super::{WillDate, Wills};
 use crate::clients::{Burst, Client};
 use crate::context::cluster_stamp;
 
@@ -171,7 +171,7 @@ impl Wills {
 
     fn publish_last_will(&self, now: Instant, client: &ClientId, burst: &mut Burst) {
         if let Some(will) = self.last_wills.take(client, |_| true) {
-            self.publish_late_will(now, client, will.epoch, &will.will, burst);
+            self.publish(now, client, will.epoch, &will.will, WillDate::Connect, burst);
             self.forget_last_will(&will);
             self.on_session_gone(now, client, will.epoch);
         }

@@ -22,9 +22,18 @@ use parking_lot::Mutex;
 use super::capture::Publisher;
 use super::clients::{Burst, Client, ClientState, Clients, Generation, PendingWill};
 use super::context::Context;
-use super::publish::{FanOut, Labels, Origin, PublishHandler};
+use super::publish::{FanOut, Origin, PublishHandler, Retention, WillMessages};
 use super::retained::{CatchUp, LateWill, Retained};
-use super::topics::Destination;
+
+/// The time for which a retained Will counts against other writes to its topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WillDate {
+    /// The time of its publication.
+    Now,
+    /// The start of its connection, because another node may have accepted the client already. The Will must not replace a
+    /// message that the client has retained there, whether this node has that message already or receives it later.
+    Connect,
+}
 
 /// Keeps, replicates and publishes Wills.
 pub(super) struct Wills {
@@ -76,20 +85,47 @@ impl Wills {
         client: &ClientId,
         epoch: Stamp,
         will: &Will,
+        date: WillDate,
         burst: &mut Burst,
     ) {
-        if self.publish_as(now, client, will, self.id_of(client, epoch), burst) {
-            self.keep_replicas(now, client, epoch, will);
+        let cluster = self.replicating_cluster();
+        let id = cluster.map(|cluster| WillId::new(cluster.identity().id, client, epoch));
+        let backdated_to = (date == WillDate::Connect).then_some(epoch);
+        let is_sent = self.send(now, client, will, id, backdated_to, burst);
+        if let Some(cluster) = cluster.filter(|_| is_sent) {
+            // The replicas stay until the peers have received the message.
+            let bytes = Snapshot::encode_will(now, will);
+            let replica = WillReplica { epoch, wait: Duration::ZERO, is_away: false, bytes };
+            cluster.wills().on_published(client, replica);
         }
     }
 
-    /// Returns true if the message has gone out with its ID. A refused or delayed one has none.
-    fn publish_as(
+    /// Publishes the Will of a connection that has ended without a successor on this node. While a peer is out of reach
+    /// the client may have connected there.
+    pub(super) fn publish_ended(
+        &self,
+        now: Instant,
+        client: &Client,
+        epoch: Stamp,
+        will: &Will,
+        burst: &mut Burst,
+    ) {
+        let may_have_moved =
+            |cluster: &Cluster| cluster.membership().misses_member(now) || client.state.lock().is_isolated;
+        let is_late = self.replicating_cluster().is_some_and(may_have_moved);
+        let date = if is_late { WillDate::Connect } else { WillDate::Now };
+        self.publish(now, client.id(), epoch, will, date, burst);
+    }
+
+    /// Sends the Will of any node's client to its subscribers. A retained Will with `backdated_to` is void if its client has
+    /// retained a message on another node since then. Returns false if the Will is void, refused or delayed.
+    fn send(
         &self,
         now: Instant,
         client: &ClientId,
         will: &Will,
         id: Option<WillId>,
+        backdated_to: Option<Stamp>,
         burst: &mut Burst,
     ) -> bool {
         let mut rewritten = None;
@@ -103,116 +139,50 @@ impl Wills {
                     return false;
                 }
             };
-        burst.links().promise_room(); // No publisher can be paused, and the Will is already in memory.
         let publisher = Publisher::Absent(will.author());
+        if let Some(cluster) = &self.context.cluster {
+            // No spool has a Will at QoS 0, so a peer that is down must close its persistent subscribers too.
+            cluster.continuity().note_publish(publication.qos);
+        }
+        burst.links().promise_room(); // No publisher can be paused, and the Will is already in memory.
         if destination.is_delayed() {
             self.publish.publish(now, &destination, &publication, publisher, burst);
-        } else {
-            self.fan_out.publish_as(now, &publication, publisher, id, burst);
+            self.note_published(client);
+            return false;
         }
+        let retention = match self.context.cluster.as_ref().zip(backdated_to).filter(|_| publication.retain) {
+            Some((cluster, date)) => {
+                match self.retained.set_late(now, &publication, cluster.identity().id, date) {
+                    LateWill::Void => {
+                        debug!(%client, "Will not published: its client has since connected to another node, or it was \
+                         published there");
+                        return false;
+                    }
+                    LateWill::New => Retention::Pending,
+                    LateWill::Set(stamp) => {
+                        self.retained.update_gauges();
+                        Retention::Done(Some(stamp))
+                    }
+                    LateWill::Refused => {
+                        self.context.metrics.dropped(DropReason::RetainedFull).inc();
+                        Retention::Done(None)
+                    }
+                }
+            }
+            None => Retention::Pending,
+        };
+        self.fan_out.publish_will(now, &publication, publisher, id, retention, burst);
         self.note_published(client);
-        !destination.is_delayed()
+        true
+    }
+
+    pub(super) fn messages(&self) -> &Arc<WillMessages> {
+        &self.fan_out.will_messages
     }
 
     /// The cluster, if it has replicas of this node's Wills.
     fn replicating_cluster(&self) -> Option<&Cluster> {
         self.context.cluster.as_deref().filter(|cluster| cluster.takeover().moves_sessions())
-    }
-
-    /// The ID of a local connection's Will, if another node could publish it too.
-    fn id_of(&self, client: &ClientId, epoch: Stamp) -> Option<WillId> {
-        self.replicating_cluster().map(|cluster| WillId::new(cluster.identity().id, client, epoch))
-    }
-
-    /// Keeps the replicas of a Will that has just been forwarded, until the peers have received it.
-    fn keep_replicas(&self, now: Instant, client: &ClientId, epoch: Stamp, will: &Will) {
-        if let Some(cluster) = self.replicating_cluster() {
-            let bytes = Snapshot::encode_will(now, will);
-            let replica = WillReplica { epoch, wait: Duration::ZERO, is_away: false, bytes };
-            cluster.wills().on_published(client, replica);
-        }
-    }
-
-    /// Publishes the Will of a connection that has ended without a successor on this node. While a peer is out of reach
-    /// the client may have connected there, so a retained Will must not replace what it has retained since.
-    pub(super) fn publish_ended(
-        &self,
-        now: Instant,
-        client: &Client,
-        epoch: Stamp,
-        will: &Will,
-        burst: &mut Burst,
-    ) {
-        let may_have_moved =
-            |cluster: &Cluster| cluster.membership().misses_member(now) || client.state.lock().is_isolated;
-        if will.publication(now, "").retain && self.replicating_cluster().is_some_and(may_have_moved) {
-            self.publish_late_will(now, client.id(), epoch, will, burst);
-        } else {
-            self.publish(now, client.id(), epoch, will, burst);
-        }
-    }
-
-    /// Like [`Self::publish`], for a client that another node may have accepted already. A retained Will is dated to its
-    /// connection's epoch. It must not replace a message that the client has retained elsewhere since, whether this node has that
-    /// message already or receives it later.
-    pub(super) fn publish_late_will(
-        &self,
-        now: Instant,
-        client: &ClientId,
-        epoch: Stamp,
-        will: &Will,
-        burst: &mut Burst,
-    ) {
-        if self.publish_backdated(now, client, epoch, will, self.id_of(client, epoch), burst) {
-            self.keep_replicas(now, client, epoch, will);
-        }
-    }
-
-    /// Like [`Self::publish_as`], but a retained Will is void if its client has retained a message elsewhere after `date`.
-    fn publish_backdated(
-        &self,
-        now: Instant,
-        client: &ClientId,
-        date: Stamp,
-        will: &Will,
-        id: Option<WillId>,
-        burst: &mut Burst,
-    ) -> bool {
-        let publication = will.publication(now, client.as_str());
-        let Some(cluster) = self.context.cluster.as_ref().filter(|_| publication.retain) else {
-            return self.publish_as(now, client, will, id, burst);
-        };
-        let mut admitted = publication;
-        let mut rewritten = None;
-        let destination =
-            self.publish.admission.decide(now, Origin::Due(will.author()), &mut admitted, &mut rewritten);
-        if !matches!(destination, Ok(Destination::Now)) {
-            return self.publish_as(now, client, will, id, burst);
-        }
-        let stamp = match self.retained.set_late(now, &admitted, cluster.identity().id, date) {
-            LateWill::Void => {
-                debug!(%client, "Will not published: its client has since connected to another node, or it was \
-                     published there");
-                return false;
-            }
-            LateWill::Set(stamp) => Some(stamp),
-            LateWill::New => self.retained.retain(now, &admitted),
-            LateWill::Refused => {
-                self.context.metrics.dropped(DropReason::RetainedFull).inc();
-                None
-            }
-        };
-        self.retained.update_gauges();
-        burst.links().promise_room(); // No publisher can be paused, and the Will is already in memory.
-        self.fan_out.spread(
-            now,
-            &admitted,
-            Publisher::Absent(will.author()),
-            Labels { stamp, will: id },
-            burst,
-        );
-        self.note_published(client);
-        true
     }
 
     /// Closes the next connections that have outlived their Will.
@@ -259,7 +229,7 @@ impl Wills {
             self.publish_ended(now, client, epoch, &will, burst);
         } else {
             // The Will dates from an earlier incarnation of this node.
-            self.publish_late_will(now, client.id(), epoch, &will, burst);
+            self.publish(now, client.id(), epoch, &will, WillDate::Connect, burst);
         }
         true
     }

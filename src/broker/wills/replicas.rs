@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use flockmq_cluster::{HeldWill, Stamp, WillReplica};
+use flockmq_cluster::{HeldWill, Stamp, WillId, WillReplica};
 use flockmq_mqtt::session::{ClientId, Snapshot};
 use flockmq_runtime::{debug, warn};
 
@@ -44,11 +44,19 @@ impl Wills {
         };
         let mut burst = Burst::default();
         let id = origin.map(|origin| origin.id);
-        match origin.and_then(|origin| origin.ended_by) {
-            Some(ended_by) => _ = self.publish_backdated(now, client, ended_by, &will, id, &mut burst),
-            None => _ = self.publish_as(now, client, &will, id, &mut burst),
-        }
+        // A repair may have brought the owner's own retained Will, which no subscriber here has got yet. It must not count as
+        // something that the client has retained since.
+        let date = origin.and_then(|origin| origin.ended_by).map(|ended_by| {
+            let repaired = self.retained.stamp_if_stored(&will.publication(now, client.as_str()));
+            repaired.map_or(ended_by, |repaired| ended_by.max(repaired))
+        });
+        self.send(now, client, &will, id, date, &mut burst);
         burst.flush(&self.context);
+    }
+
+    /// Makes sure that no subscriber gets a Will whose client has returned in time, although its owner may publish it.
+    pub(crate) fn on_cancelled(&self, now: Instant, will: WillId) {
+        self.fan_out.cancel_will(now, will);
     }
 
     /// Discards a Will that a peer published while this node was partitioned.

@@ -84,10 +84,23 @@ impl ContinuityDriver {
         }
     }
 
-    /// Finds out whether the messages that `peer` has queued for this node by now have arrived. Calls `done` with false if
-    /// that is still unknown after the session timeout. A peer that is down or has left has none.
-    pub fn flush(&self, peer: NodeId, done: Box<dyn FnOnce(bool) + Send>) {
-        self.late_messages.flush(|other| *other == peer, done);
+    /// Finds out whether the messages that these peers have queued for this node by now have arrived. Calls `done` with false
+    /// if that is still unknown after the session timeout. A peer that is down or has left has none.
+    pub fn flush(&self, peers: &[NodeId], done: Box<dyn FnOnce(bool) + Send>) {
+        self.late_messages.flush(|peer| peers.contains(peer), done);
+    }
+
+    /// The peers that have been down for less than `cluster.dead_after`. Such a peer may not have given up on this node, and
+    /// then still sends what it has queued.
+    #[must_use]
+    pub fn just_down(&self, now: Instant) -> Vec<NodeId> {
+        let dead_after = self.context.settings.dead_after;
+        let is_just_down = |peer: &Peer| {
+            peer.state() == PeerState::Down && peer.gone_since.is_some_and(|since| now < since + dead_after)
+        };
+        self.membership.with_peers(|peers| {
+            peers.iter().filter(|(_, peer)| is_just_down(peer)).map(|(id, _)| id).collect()
+        })
     }
 
     /// The longest time for which a close for another cause must wait now. While a gap can still grow, a client that
@@ -126,6 +139,11 @@ impl ContinuityDriver {
 
     pub(crate) fn on_peer_down(&self, peer: NodeId) {
         self.begin_outage(peer, false);
+    }
+
+    /// Whether the peer is out of reach while this node is in a minority. Its subscribers then stay connected at the heal.
+    pub(crate) fn is_cut_off_from(&self, peer: NodeId) -> bool {
+        self.continuity.lock().outage(peer).is_some_and(|outage| outage.is_minority)
     }
 
     /// Call before the routes of a peer that was down are used again.

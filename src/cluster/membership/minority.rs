@@ -18,6 +18,12 @@ pub(crate) struct MinorityGuard {
 }
 
 impl MinorityGuard {
+    /// Notes that this node was in a minority while a peer was silent. A cut can heal just as that peer is declared down, and
+    /// the first peers that respond again say nothing about the rest.
+    pub(crate) fn on_minority(&mut self, now: Instant) {
+        self.minority_at = Some(now);
+    }
+
     /// The peers whose Wills must not be published now. Includes those that are not down, since one may go down before
     /// the next call.
     pub(crate) fn deferred(&mut self, now: Instant, peers: &Peers, dead_after: Duration) -> BTreeSet<NodeId> {

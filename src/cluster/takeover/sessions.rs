@@ -12,7 +12,7 @@ use super::frame::Applicant;
 use super::{Arrived, MoveId, TakeoverReply, TakeoverRequest};
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
-use crate::wills::{HeldWill, WillReplica};
+use crate::wills::{HeldWill, WillId, WillReplica};
 
 /// Maximum time that a client's new connection waits for the packets already received on its previous
 /// connection, on any node, to be handled.
@@ -151,6 +151,15 @@ pub trait Sessions: Send + Sync {
 
     /// Removes the client's Will because another node has published it, if the session still has this epoch.
     fn disarm_will(&self, now: Instant, client: &ClientId, epoch: Stamp);
+
+    /// Notes that the other side of a partition has published or cancelled a Will by itself. That holds for the sessions of
+    /// `node`, or with `None` for those of every peer.
+    #[doc(hidden)]
+    fn on_will_settled_elsewhere(&self, _will: WillId, _node: Option<NodeId>) {}
+
+    /// Notes a Will whose client has returned within the delay, while its owner was out of reach.
+    #[doc(hidden)]
+    fn on_will_cancelled(&self, _now: Instant, _will: WillId) {}
 
     /// The record from which a peer publishes the end of the client's connection if this node dies now.
     #[doc(hidden)]

@@ -13,10 +13,10 @@ use flockmq_runtime::net::clock::now;
 use parking_lot::Mutex;
 
 use super::frame::{
-    FEATURE_HANDOVER, FEATURE_PRESENCE, HAND_OVER, Handover, KINDS, PRESENCE_KINDS, PublishVote,
-    ReplicaFrame, WillFrame,
+    CANCELLED, Cancelled, FEATURE_HANDOVER, FEATURE_PRESENCE, HAND_OVER, Handover, KINDS, PRESENCE_KINDS,
+    PublishVote, ReplicaFrame, WillFrame,
 };
-use super::held::handover;
+use super::held::handover::{self, Reach};
 use super::in_transit::QueueProgress;
 use super::{Action, HeldWill, Purpose, WillId, WillOutcome, WillReplica, Wills};
 use crate::context::Context;
@@ -26,7 +26,7 @@ use crate::link::handshake::Hello;
 use crate::link::{Link, LinkError};
 use crate::membership::driver::MembershipDriver;
 use crate::membership::minority::MinorityGuard;
-use crate::membership::peers::{Peer, PeerState};
+use crate::membership::peers::{Peer, PeerState, Peers};
 use crate::node_id::{NodeId, first_number};
 use crate::stamp::Stamp;
 use crate::takeover::late_messages::driver::LateMessageDriver;
@@ -247,14 +247,14 @@ impl WillDriver {
         self.on_claim(client, epoch, claimant, mountpoint);
         for handover in handovers {
             if is_own {
-                self.on_handover(handover);
+                self.on_handover(claimant, handover);
             } else {
                 self.context.links.send_or_reconnect(claimant, handover);
             }
         }
     }
 
-    fn on_handover(&self, handover: Handover) {
+    fn on_handover(&self, from: NodeId, handover: Handover) {
         // After the client's CONNACK, the Will would take back what the client has announced since.
         let is_accepted = self
             .context
@@ -264,7 +264,9 @@ impl WillDriver {
                 peers.get(handover.owner).is_none_or(|owner| owner.state() == PeerState::Down)
             });
             let fresh = self.context.stamp();
-            self.drive(|wills, out| handover::receive(wills, now(), fresh, handover, is_owner_gone, out));
+            self.drive(|wills, out| {
+                handover::receive(wills, now(), fresh, from, handover, is_owner_gone, out)
+            });
         }
     }
 
@@ -287,27 +289,44 @@ impl WillDriver {
         let now = now();
         let since = now.checked_sub(self.claim_wait() / 2).unwrap_or(now);
         let unanswered = unanswered();
-        let mut out_of_reach: Vec<NodeId> = self.membership.with_peers(|peers| {
-            let is_out_of_reach = |(id, peer): &(NodeId, &Peer)| {
-                let is_silent = peer.last_sign <= since || unanswered.contains(id);
-                // If this node is the one that is cut off, the owner is serving, and publishes the Will itself.
-                peer.has_ended() || is_silent && !peers.is_minority_without(*id, since)
-            };
-            peers.iter().filter(is_out_of_reach).map(|(id, _)| id).collect()
-        });
-        let is_linked =
-            |peer: NodeId| self.context.links.get(peer).is_some_and(|link| link.session_sender.is_open());
-        out_of_reach.extend(fenced().into_iter().filter(|peer| !is_linked(*peer)));
+        let fenced = fenced();
+        let linked = self.context.links.peers_where(|link| link.session_sender.is_open());
+        let reach_of = |peers: &Peers, id: NodeId, peer: &Peer| {
+            let is_unlinked = !linked.contains(&id);
+            if peer.has_ended() || is_unlinked && fenced.contains(&id) {
+                Reach::Lost
+            } else if peers.is_minority_without(id, since) {
+                // This node is the one that is cut off. The owner is serving, and publishes the Will itself.
+                Reach::Serving
+            } else if peer.last_sign <= since || unanswered.contains(&id) {
+                Reach::Lost
+            } else if is_unlinked {
+                Reach::Unlinked
+            } else {
+                Reach::Serving
+            }
+        };
+        let reach: BTreeMap<NodeId, Reach> = self
+            .membership
+            .with_peers(|peers| peers.iter().map(|(id, peer)| (id, reach_of(peers, id, peer))).collect());
         self.drive(|wills, out| {
-            let is_out_of_reach = |owner| out_of_reach.contains(&owner);
-            handover::before_connect(wills, now, client, mountpoint, is_out_of_reach, out);
+            let reach = |owner| reach.get(&owner).copied().unwrap_or(Reach::Serving);
+            handover::before_connect(wills, now, client, mountpoint, reach, out);
         });
     }
 
-    /// A peer is down.
-    pub(crate) fn on_peer_down(&self, peer: NodeId) {
+    /// A peer is down. `is_minority` says whether this node has heard less than half of the cluster since it fell silent.
+    pub(crate) fn on_peer_down(&self, peer: NodeId, is_minority: bool) {
+        if is_minority && !seeded_bugs::has(Bug::MissedWillCancelled) {
+            self.wills.lock().on_cut_off_from(now(), peer);
+        }
         let since = self.last_sign(peer);
-        self.both().for_each(|it| it.drive(|wills, _| wills.on_down(now(), peer, since)));
+        for driver in self.both() {
+            if is_minority && !seeded_bugs::has(Bug::FirstResponsesTrusted) {
+                driver.minority.lock().on_minority(now());
+            }
+            driver.drive(|wills, _| wills.on_down(now(), peer, since));
+        }
     }
 
     /// Handles a peer that was down and is back with the same incarnation.
@@ -353,6 +372,7 @@ impl WillDriver {
             handover::review(&mut self.wills.lock(), is_heard_since);
         }
         self.revoke_received();
+        self.wills.lock().missed.expire(now());
         let is_idle = self.wills.lock().is_idle();
         if !is_idle && !self.context.is_fenced() {
             let dead_after = self.context.settings.dead_after;
@@ -370,17 +390,38 @@ impl WillDriver {
     }
 
     pub(crate) fn on_frame(&self, from: NodeId, frame: WillFrame) {
-        if let WillFrame::Fire { owner, client, epoch, step: PublishVote::Done } = &frame
-            && *owner == self.context.me()
-        {
-            self.context.with_sessions(|sessions| {
-                if self.purpose == Purpose::Presence {
-                    sessions.on_presence_published(client, *epoch);
+        if let WillFrame::Fire { owner, client, epoch, step } = &frame {
+            let will = WillId::new(*owner, client, *epoch);
+            let is_own = *owner == self.context.me();
+            self.context.with_sessions(|sessions| match step {
+                PublishVote::Done if is_own => {
+                    match self.purpose {
+                        Purpose::Will => sessions.on_will_settled_elsewhere(will, None),
+                        Purpose::Presence => sessions.on_presence_published(client, *epoch),
+                    }
+                    sessions.close_outlived(now(), client, *epoch);
                 }
-                sessions.close_outlived(now(), client, *epoch);
+                PublishVote::Ask if *owner == from => sessions.on_will_settled_elsewhere(will, Some(from)),
+                _ => {}
             });
         }
         self.drive(|wills, out| wills.on_frame(now(), from, frame, out));
+    }
+
+    /// Tells this node and its peers to drop these Wills, should their owner publish them.
+    fn announce_cancelled(&self, wills: Vec<WillId>) {
+        if wills.is_empty() || self.purpose != Purpose::Will {
+            return;
+        }
+        for will in &wills {
+            self.context.with_sessions(|sessions| sessions.on_will_cancelled(now(), *will));
+        }
+        for peer in self.context.links.peers_where(|link| link.has(FEATURE_HANDOVER)) {
+            if let Some(link) = self.context.links.get(peer) {
+                link.session_sender.send_list(wills.clone().into_iter().map(Cancelled));
+                link.wake_control();
+            }
+        }
     }
 
     fn is_understood_by(&self, peer: NodeId) -> bool {
@@ -394,7 +435,7 @@ impl WillDriver {
 
     fn drive(&self, act: impl FnOnce(&mut Wills, &mut Vec<Action>)) {
         let mut actions = Vec::new();
-        let retractions = {
+        let (retractions, cancelled) = {
             let mut wills = self.wills.lock();
             act(&mut wills, &mut actions);
             // Do this under the lock, so any later claim for the client's session is answered after the Will.
@@ -404,8 +445,9 @@ impl WillDriver {
                 }
             }
             self.has_in_transit.store(!wills.in_transit.is_empty(), Ordering::Release);
-            std::mem::take(&mut wills.retractions)
+            (std::mem::take(&mut wills.retractions), std::mem::take(&mut wills.cancelled))
         };
+        self.announce_cancelled(cancelled);
         for (claimant, retraction) in retractions {
             self.context.links.send_or_reconnect(claimant, retraction);
         }
@@ -505,15 +547,25 @@ impl Feature for WillDriver {
     }
 
     fn on_control(&self, link: &Link, _: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
-        if kind == HAND_OVER {
-            self.on_handover(Handover::decode(kind, body)?);
-        } else {
-            self.on_frame(link.peer, ReplicaFrame::decode(kind, body)?.1);
+        match kind {
+            HAND_OVER => self.on_handover(link.peer, Handover::decode(kind, body)?),
+            CANCELLED => {
+                let Cancelled(will) = Cancelled::decode(kind, body)?;
+                self.context.with_sessions(|sessions| sessions.on_will_cancelled(now(), will));
+            }
+            _ => self.on_frame(link.peer, ReplicaFrame::decode(kind, body)?.1),
         }
         Ok(())
     }
 
     fn on_sessions_open(&self, peer: NodeId) {
+        // An older release would take the owner's request for that of another holder.
+        if self.context.links.get(peer).is_some_and(|link| link.has(FEATURE_HANDOVER)) {
+            let members = 1 + self.membership.with_peers(|peers| peers.members().count());
+            self.drive(|wills, out| wills.ask_for_missed(now(), peer, members, out));
+        } else {
+            self.wills.lock().missed.forget_peer(peer);
+        }
         if self.is_understood_by(peer) {
             self.drive(|wills, out| wills.on_open(now(), peer, out));
         }

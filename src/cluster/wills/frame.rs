@@ -3,7 +3,7 @@
 use flockmq_mqtt::session::ClientId;
 use serde::{Deserialize, Serialize};
 
-use super::Purpose;
+use super::{Purpose, WillId};
 use crate::frame::feature_bits::FEATURE_SESSIONS;
 use crate::frame::{CONTROL_FRAME_LEN_MAX, ControlFrame, FrameError, Kinds, client_id, get, put};
 use crate::node_id::NodeId;
@@ -13,6 +13,9 @@ use crate::stamp::Stamp;
 pub(super) const KINDS: &[Kinds] = &[
     Kinds::control(ENTRUST..=FIRE, "Will").needing(FEATURE_SESSIONS),
     Kinds::control(HAND_OVER..=HAND_OVER, "Will handover")
+        .needing(FEATURE_SESSIONS)
+        .announced_by(FEATURE_HANDOVER),
+    Kinds::control(CANCELLED..=CANCELLED, "Will cancellation")
         .needing(FEATURE_SESSIONS)
         .announced_by(FEATURE_HANDOVER),
 ];
@@ -41,6 +44,7 @@ const REVOKE: u8 = 0x39;
 const SWEEP: u8 = 0x3a;
 const FIRE: u8 = 0x3b;
 pub(super) const HAND_OVER: u8 = 0x8d;
+pub(super) const CANCELLED: u8 = 0x8f;
 
 /// A Will replication frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,7 +93,7 @@ pub enum WillFrame {
 /// A step towards the publication of a Will by one of its holders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PublishVote {
-    /// Requests permission to publish the Will.
+    /// Requests permission to publish the Will. From the owner, it asks the holder to publish it.
     Ask,
     /// Granted: the receiver publishes the Will, the sender does not.
     Yes,
@@ -141,6 +145,23 @@ impl ControlFrame for Handover {
             return Err(FrameError::Body("too long a Will"));
         }
         Ok(Self { owner, client: client_id(client)?, epoch, holders, is_orphan, bytes: bytes.to_vec() })
+    }
+}
+
+/// A holder has cancelled this Will, because its client has returned within the delay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Cancelled(pub(crate) WillId);
+
+impl ControlFrame for Cancelled {
+    fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
+        put(out, CANCELLED, &self.0.bits())
+    }
+
+    fn decode(kind: u8, body: &[u8]) -> Result<Self, FrameError> {
+        if kind != CANCELLED {
+            return Err(FrameError::Kind(kind));
+        }
+        Ok(Self(WillId::from_bits(get(body)?)))
     }
 }
 

@@ -32,6 +32,14 @@ impl WillId {
         Self(mix(parts.into_iter().fold(FNV_OFFSET, fnv)))
     }
 
+    pub(crate) fn from_bits(bits: u64) -> Self {
+        Self(bits)
+    }
+
+    pub(super) fn bits(self) -> u64 {
+        self.0
+    }
+
     /// Returns the publisher field with this ID, or `None` if that would be too long for a frame.
     pub(super) fn append_to(self, publisher: &str) -> Option<String> {
         let fits = publisher.len() + SUFFIX_LEN <= usize::from(u16::MAX);

@@ -12,9 +12,12 @@ use flockmq_mqtt::session::ClientId;
 
 use super::WillReplica;
 use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// The longest time for which a round waits for a peer that is alive and receives nothing.
 pub(super) const ROUND_TIME_MAX: Duration = Duration::from_secs(30);
+/// Maximum number of Wills that are tracked after their clients have connected again.
+const REPLACED_MAX: usize = 1 << 16;
 /// Memory overhead of an entry, in addition to the Will.
 const OVERHEAD: usize = size_of::<Published>() + 64;
 
@@ -33,6 +36,9 @@ pub(super) struct InTransit {
     wills: BTreeMap<ClientId, Published>,
     bytes: usize,
     round: Option<Round>,
+    /// The Wills whose clients have connected again, each with whether it is in the current round. They have no replicas to
+    /// keep, but a peer can still miss them.
+    replaced: Vec<(ClientId, Stamp, bool)>,
 }
 
 #[derive(Debug)]
@@ -67,16 +73,22 @@ impl Round {
 
 impl InTransit {
     pub(super) fn is_empty(&self) -> bool {
-        self.wills.is_empty()
+        self.wills.is_empty() && self.replaced.is_empty()
     }
 
     pub(super) fn replica(&self, client: &ClientId) -> Option<&WillReplica> {
         self.wills.get(client).map(|published| &published.replica)
     }
 
+    /// The client and the epoch of each Will.
+    pub(super) fn connections(&self) -> impl Iterator<Item = (&ClientId, Stamp)> {
+        let current = self.wills.iter().map(|(client, published)| (client, published.replica.epoch));
+        current.chain(self.replaced.iter().map(|(client, epoch, _)| (client, *epoch)))
+    }
+
     /// Adds a Will, unless all together would take more memory than `bytes_max`.
     pub(super) fn add(&mut self, client: &ClientId, replica: WillReplica, bytes_max: usize) {
-        self.remove(client);
+        self.replace(client);
         let published = Published { replica, is_in_round: false };
         if self.bytes + published.cost() <= bytes_max {
             self.bytes += published.cost();
@@ -84,15 +96,21 @@ impl InTransit {
         }
     }
 
-    pub(super) fn remove(&mut self, client: &ClientId) {
-        if let Some(published) = self.wills.remove(client) {
-            self.bytes -= published.cost();
+    /// Drops the replica of the client's Will, because a newer one takes its place.
+    pub(super) fn replace(&mut self, client: &ClientId) {
+        let Some(published) = self.wills.remove(client) else { return };
+        self.bytes -= published.cost();
+        if self.replaced.len() < REPLACED_MAX {
+            self.replaced.push((client.clone(), published.replica.epoch, published.is_in_round));
         }
     }
 
     fn begin_round(&mut self, now: Instant, queues: &BTreeMap<NodeId, QueueProgress>) -> Round {
         for published in self.wills.values_mut() {
             published.is_in_round = true;
+        }
+        for (_, _, is_in_round) in &mut self.replaced {
+            *is_in_round = true;
         }
         let awaited = queues.iter().map(|(peer, queue)| (*peer, queue.last)).collect();
         Round { awaited, deadline: now + ROUND_TIME_MAX }
@@ -105,12 +123,13 @@ impl InTransit {
         queues: &BTreeMap<NodeId, QueueProgress>,
     ) -> Vec<ClientId> {
         let mut clients = Vec::new();
-        while !self.wills.is_empty() {
+        while !self.is_empty() {
             let round = self.round.take().unwrap_or_else(|| self.begin_round(now, queues));
             if !round.is_over(now, queues) {
                 self.round = Some(round);
                 return clients;
             }
+            self.replaced.retain(|(_, _, is_in_round)| !is_in_round);
             for (client, published) in self.wills.extract_if(.., |_, published| published.is_in_round) {
                 self.bytes -= published.cost();
                 clients.push(client);

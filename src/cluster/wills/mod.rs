@@ -11,7 +11,8 @@
 //!
 //! A holder publishes only with the vote of the other holder, if that one is alive. Either can therefore
 //! veto, and two connected holders never both publish. A node that was only partitioned learns afterwards
-//! which Wills were published for it. A holder that hears no majority waits: see `membership::minority`.
+//! which Wills were published for it, and asks the holders for those that they have missed: see `missed`. A holder that hears
+//! no majority waits: see `membership::minority`.
 //!
 //! A claim cancels only a Will with a delay. One without is due whenever its connection ends, so the holders hand it over to
 //! the claimant: see `held::handover`.
@@ -26,6 +27,7 @@ pub mod frame;
 mod held;
 mod id;
 mod in_transit;
+mod missed;
 mod owned;
 #[cfg(test)]
 mod tests;
@@ -41,6 +43,7 @@ use self::held::Held;
 #[doc(hidden)]
 pub use self::id::WillId;
 use self::in_transit::InTransit;
+use self::missed::Missed;
 use self::owned::{Owned, Placement};
 use super::node_id::NodeId;
 use super::stamp::Stamp;
@@ -197,6 +200,7 @@ pub struct Wills {
     number: u64,
     owned: BTreeMap<ClientId, Owned>,
     in_transit: InTransit,
+    missed: Missed,
     /// Clients whose Wills from before this incarnation are void. Any node may hold such a Will, so each is
     /// sent the revocations on its first link.
     old_over: BTreeSet<ClientId>,
@@ -211,6 +215,8 @@ pub struct Wills {
     handed_over: BTreeMap<(ClientId, NodeId), Instant>,
     /// The handovers to take back, each with its claimant. The driver takes them after each call.
     retractions: Vec<(NodeId, Handover)>,
+    /// The Wills whose clients have returned within the delay, for all nodes to know. The driver takes them too.
+    cancelled: Vec<WillId>,
     /// Whether any replica may have a publication time, because its owner is gone.
     has_due: bool,
     /// The owners that may still be running, whose Wills wait although they are due.
@@ -254,6 +260,7 @@ impl Wills {
             number: first_number,
             owned: BTreeMap::new(),
             in_transit: InTransit::default(),
+            missed: Missed::default(),
             old_over: BTreeSet::new(),
             met: BTreeSet::new(),
             held: BTreeMap::new(),
@@ -261,6 +268,7 @@ impl Wills {
             claimed: BTreeMap::new(),
             handed_over: BTreeMap::new(),
             retractions: Vec::new(),
+            cancelled: Vec::new(),
             has_due: false,
             deferred: BTreeSet::new(),
             due_from: None,

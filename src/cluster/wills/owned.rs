@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use flockmq_mqtt::session::ClientId;
 
-use super::frame::WillFrame;
+use super::frame::{PublishVote, WillFrame};
 use super::in_transit::QueueProgress;
 use super::{
     Action, HOLDERS, SETTLE_PAUSE, SLICE, SPENT_MAX, WILL_BYTES_MAX, WillOutcome, WillReplica, Wills,
@@ -65,7 +65,7 @@ impl Wills {
         if replica.is_none() && self.in_transit.replica(client).is_some() {
             return;
         }
-        self.in_transit.remove(client);
+        self.in_transit.replace(client);
         let replica = replica.filter(|replica| {
             let fits = replica.bytes.len() <= WILL_BYTES_MAX;
             if !fits {
@@ -108,8 +108,41 @@ impl Wills {
     /// Defers the revocation of a local client's Will, whose message is in the queues to the peers now. Beyond the memory
     /// limit the revocation is not deferred.
     pub(super) fn on_published(&mut self, client: &ClientId, replica: WillReplica) {
-        if self.owned.get(client).is_some_and(|owned| owned.epoch == replica.epoch) {
-            self.in_transit.add(client, replica, self.bytes_max);
+        if self.owned.get(client).is_none_or(|owned| owned.epoch != replica.epoch) {
+            return;
+        }
+        if self.missed.is_recording() {
+            self.missed.add(client, replica.epoch);
+        }
+        self.in_transit.add(client, replica, self.bytes_max);
+    }
+
+    /// Handles a peer that is down while this node is in a minority. The messages that were queued for it are dropped.
+    pub(super) fn on_cut_off_from(&mut self, now: Instant, peer: NodeId) {
+        self.missed.on_cut_off_from(now, peer);
+        for (client, epoch) in self.in_transit.connections() {
+            self.missed.add(client, epoch);
+        }
+    }
+
+    /// Asks a peer that has returned to publish the Wills that it has missed. Call before anything else is sent to it, because
+    /// a revocation or a sweep would remove its replicas. `members` includes this node.
+    pub(super) fn ask_for_missed(
+        &mut self,
+        now: Instant,
+        peer: NodeId,
+        members: usize,
+        out: &mut Vec<Action>,
+    ) {
+        // After a near miss no holder may be asked at all, so the peer becomes one.
+        let sends_replicas = self.missed.is_near_miss(members);
+        for (client, epoch) in self.missed.on_open(now, peer) {
+            let replica = self.in_transit.replica(&client).filter(|replica| replica.epoch == epoch);
+            if let Some(replica) = replica.filter(|_| sends_replicas) {
+                let frame = self.entrust_frame(&client, vec![peer], replica.clone());
+                out.push(Action::Send { to: peer, frame });
+            }
+            self.send_vote(peer, &(client, self.me), epoch, PublishVote::Ask, out);
         }
     }
 
@@ -121,6 +154,9 @@ impl Wills {
         queues: &BTreeMap<NodeId, QueueProgress>,
         out: &mut Vec<Action>,
     ) {
+        if self.missed.keeps_wills(now) {
+            return;
+        }
         for client in self.in_transit.take_received(now, queues) {
             self.replicate(&client, None, out);
         }
@@ -141,16 +177,20 @@ impl Wills {
     #[must_use]
     pub fn replica_frame(&self, to: NodeId, client: &ClientId, replica: WillReplica) -> Option<WillFrame> {
         let Owned { holders, .. } = self.owned.get(client).filter(|owned| owned.holders.contains(&to))?;
+        Some(self.entrust_frame(client, holders.clone(), replica))
+    }
+
+    fn entrust_frame(&self, client: &ClientId, holders: Vec<NodeId>, replica: WillReplica) -> WillFrame {
         let WillReplica { epoch, wait, is_away, bytes } = replica;
-        Some(WillFrame::Entrust {
+        WillFrame::Entrust {
             number: self.number,
             client: client.clone(),
             epoch,
-            holders: holders.clone(),
+            holders,
             wait_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
             is_away,
             bytes,
-        })
+        }
     }
 
     /// Begins a reassignment once the links have settled.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use flockmq_broker::{Attached, Burst};
+use flockmq_mqtt::codec::Publish;
 use flockmq_runtime::net::clock;
 
 use super::{Conversation, End, Input, SCRATCH, Wants};
@@ -113,6 +114,13 @@ impl Conversation {
         self.throttle = throttle;
         self.takes_all = false;
         handled
+    }
+
+    /// Whether one of the last packets is a PUBLISH from behind a gap. Later packets still count, such as a DISCONNECT.
+    pub(super) fn discards(&self, publish: &Publish<'_>) -> bool {
+        self.attached().is_some_and(|attached| {
+            self.shared.broker.backpressure().discards(&attached.client, attached.generation, publish)
+        })
     }
 
     /// Handles one burst of input. Returns false when the socket is empty or the byte limit is reached.

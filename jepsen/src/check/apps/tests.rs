@@ -305,8 +305,9 @@ fn a_due_will_comes_once() {
         (Fault::Kill(0), 1_000, Some(10_000), 0, 0, 0),
         (Fault::Kill(0), 1_000, Some(10_000), 0, 2, 1),
         (Fault::Pause(0), 1_000, Some(15_000), 0, 0, 1),
-        (Fault::CutOff(0), 1_000, Some(12_000), 1, 0, 0),
-        (Fault::CutOff(0), 1_000, Some(12_000), 1, 2, 0),
+        (Fault::CutOff(0), 1_000, Some(12_000), 1, 0, 1),
+        (Fault::CutOff(0), 1_000, Some(12_000), 1, 2, 1),
+        (Fault::CutOff(0), 11_000, Some(12_000), 1, 0, 0),
         (Fault::CutOff(2), 1_000, Some(12_000), 1, 2, 1),
     ];
     for case @ (fault, connected, closed, next_node, times, expected) in cases {

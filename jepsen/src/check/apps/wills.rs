@@ -15,8 +15,11 @@ pub(super) fn once(apps: &Apps<'_>) -> Verdict {
     let mut verdict = Verdict::new("C28");
     let mut owed = 0;
     for source in apps.record.lines.values() {
-        let Some(will) = source.will.filter(|_| !ends_while_cut_off(apps, source)) else { continue };
-        let is_due = source.closed != NEVER && !may_be_lost(apps, source) && !is_cancelled(apps, source);
+        let Some(will) = source.will else { continue };
+        let is_due = source.closed != NEVER
+            && !may_be_lost(apps, source)
+            && !lives_while_cut_off(apps, source)
+            && !is_cancelled(apps, source);
         for (view, subscribed) in apps.record.views() {
             verdict.checked += 1;
             let times = view.arrivals.iter().filter(|arrival| arrival.message == will).count();
@@ -37,12 +40,13 @@ pub(super) fn once(apps: &Apps<'_>) -> Verdict {
     verdict
 }
 
-/// A node that is cut off publishes the Will and cannot notify its peers, so it may come twice or not at all.
-fn ends_while_cut_off(apps: &Apps<'_>, source: &Line) -> bool {
+/// Whether the connection began and ended while its node was cut off, so that the peers have never known of it.
+fn lives_while_cut_off(apps: &Apps<'_>, source: &Line) -> bool {
     // In Raft mode, a stalled link to the leader costs a node its lease.
     let isolates = |fault: &Fault| fault.is_cut_off() || fault.is_stall() && apps.terms.closes_without_lease;
-    source.closed != NEVER
-        && apps.faults.around(source.closed).any(|fault| isolates(fault) && fault.touches(source.node))
+    let is_around =
+        |time: Nanos| apps.faults.around(time).any(|fault| isolates(fault) && fault.touches(source.node));
+    source.accepted.is_some_and(is_around) && is_around(source.closed)
 }
 
 /// Whether the node crashed before it could replicate the Will, or before it could forward the published Will.

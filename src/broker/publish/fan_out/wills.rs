@@ -7,13 +7,48 @@ use flockmq_cluster::{Stamp, WillId};
 use flockmq_mqtt::message::{MessageId, Publication};
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::Copies;
+use flockmq_runtime::workers::EventKind;
 
-use super::FanOut;
+use super::{FanOut, Labels};
+use crate::capture::Publisher;
 use crate::clients::Burst;
 use crate::publish::SessionKinds;
 use crate::subscriptions::Target;
 
+/// Whether the store of retained messages has seen a Will.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Retention {
+    /// The Will is retained like any other message, if it has the flag.
+    Pending,
+    /// The caller has offered it to the store, which has kept it with this stamp or refused it.
+    Done(Option<Stamp>),
+}
+
 impl FanOut {
+    /// Like [`FanOut::publish_now`], for a Will.
+    pub(crate) fn publish_will(
+        &self,
+        now: Instant,
+        publication: &Publication<'_>,
+        publisher: Publisher<'_>,
+        will: Option<WillId>,
+        retention: Retention,
+        burst: &mut Burst,
+    ) {
+        let (id, publication) = self.accept(now, publication);
+        let stamp = match retention {
+            Retention::Done(stamp) => stamp,
+            Retention::Pending if publication.retain => self.retain(now, &publication, publisher),
+            Retention::Pending => None,
+        };
+        let labels = Labels { stamp, will };
+        if self.context.events.wants(EventKind::MessagePublish) {
+            self.capture_and_send(now, id, &publication, publisher, labels, burst);
+        } else {
+            self.send(now, id, &publication, labels, burst);
+        }
+    }
+
     /// Delivers a Will to those of the subscribers that have not had it, and forwards it with its ID. Returns the number of
     /// copies for peers.
     #[cold]
@@ -55,6 +90,7 @@ impl FanOut {
         if subscribers.is_empty() || seeded_bugs::has(Bug::WillRepeated) {
             return wanted;
         }
+        self.will_messages.note(id, will);
         let recipients = self.delivered_wills.lock().note(now, will, id, wanted);
         if recipients != wanted {
             self.context.counters.wills_deduplicated.inc();
@@ -67,8 +103,18 @@ impl FanOut {
         self.delivered_wills.lock().is_repetition(will, id)
     }
 
+    /// Treats a Will as delivered.
+    pub(crate) fn cancel_will(&self, now: Instant, will: WillId) {
+        self.delivered_wills.lock().cancel(now, will);
+    }
+
     /// Forgets the Wills that were delivered long ago. Call periodically.
     pub(crate) fn expire_delivered_wills(&self, now: Instant) {
-        self.delivered_wills.lock().expire(now);
+        let Some(cluster) = &self.context.cluster else { return };
+        if !self.delivered_wills.lock().is_empty() {
+            // A member that is cut off may have the same Wills in its spool, however long the partition lasts.
+            let may_be_spooled = cluster.membership().misses_member(now);
+            self.delivered_wills.lock().expire(now, may_be_spooled);
+        }
     }
 }

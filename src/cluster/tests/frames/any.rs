@@ -15,7 +15,7 @@ use crate::shared::frame::{SharedData, SharedFrame};
 use crate::standby::frame::StandbyFrame;
 use crate::takeover::frame::SessionFrame;
 use crate::takeover::session_registry::frame::RegistryFrame;
-use crate::wills::frame::{Handover, ReplicaFrame, WillFrame};
+use crate::wills::frame::{Cancelled, Handover, ReplicaFrame, WillFrame};
 
 /// An enum of the frame types of one stream, and a function that reads whichever of them knows a frame's kind.
 macro_rules! any_frame {
@@ -48,6 +48,7 @@ any_frame!(Control, decode_control, CONTROL_FRAME_LEN_MAX, {
     Directory(RegistryFrame),
     Will(WillFrame),
     Handover(Handover),
+    Cancelled(Cancelled),
     Presence(ReplicaFrame),
     Question(QueryFrame),
     Standby(StandbyFrame),
@@ -79,6 +80,7 @@ impl Control {
             Self::Detour(frame) => frame.encode(out),
             Self::Continuity(frame) => frame.encode(out),
             Self::Handover(frame) => frame.encode(out),
+            Self::Cancelled(frame) => frame.encode(out),
             Self::Question(frame) => frame.encode(out),
         }
     }

@@ -62,11 +62,12 @@ pub(in crate::wills) fn give(
     handovers
 }
 
-/// Takes a Will for a client that this node claims. `fresh` is a new stamp.
+/// Takes a Will from the holder `from`, for a client that this node claims. `fresh` is a new stamp.
 pub(in crate::wills) fn receive(
     wills: &mut Wills,
     now: Instant,
     fresh: Stamp,
+    from: NodeId,
     handover: Handover,
     is_owner_gone: bool,
     out: &mut Vec<Action>,
@@ -74,7 +75,7 @@ pub(in crate::wills) fn receive(
     let Handover { owner, client, epoch, holders, is_orphan, bytes } = handover;
     if bytes.is_empty() {
         let key = (client, owner);
-        if wills.held.get(&key).is_some_and(|held| held.is_handed_over && held.epoch == epoch) {
+        if wills.held.get(&key).is_some_and(|held| held.is_handed_over() && held.epoch == epoch) {
             wills.on_revoked(key);
         }
         return;
@@ -95,8 +96,9 @@ pub(in crate::wills) fn receive(
         false,
         bytes,
     );
-    held.is_handed_over = true;
-    held.ended_by = Some(fresh);
+    held.handed_over_at = Some(fresh);
+    held.is_confirmed =
+        from != wills.me || own.as_ref().is_some_and(|own| own.is_confirmed && own.epoch == epoch);
     held.is_orphan = is_orphan || own.is_some_and(|own| own.is_orphan && own.epoch == epoch);
     held.due = (is_owner_gone || held.is_orphan).then_some(now);
     let bytes = cost(&key.0, &held);
@@ -129,17 +131,33 @@ pub(in crate::wills) fn has_will_of(wills: &mut Wills, client: &ClientId) -> boo
     of_client(&mut wills.held, client).next().is_some()
 }
 
+/// What a claimant knows of a Will's owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::wills) enum Reach {
+    /// It publishes the Will itself.
+    Serving,
+    /// It is running, but has no link to this node. Neither its messages nor its revocations arrive.
+    Unlinked,
+    /// It has ended, is silent, or has not answered the claim.
+    Lost,
+}
+
 /// Publishes the Wills of a client that is about to be accepted here, if their owners are out of reach.
 pub(in crate::wills) fn before_connect(
     wills: &mut Wills,
     now: Instant,
     client: &ClientId,
     mountpoint: Option<&Mountpoint>,
-    is_out_of_reach: impl Fn(NodeId) -> bool,
+    reach: impl Fn(NodeId) -> Reach,
     out: &mut Vec<Action>,
 ) {
+    let is_out_of_reach = |owner: NodeId, held: &Held| match reach(owner) {
+        Reach::Serving => false,
+        Reach::Unlinked => held.is_confirmed,
+        Reach::Lost => true,
+    };
     let due: Vec<(ClientId, NodeId)> = of_client(&mut wills.held, client)
-        .filter(|((_, owner), held)| held.is_orphan || held.is_raced || is_out_of_reach(*owner))
+        .filter(|((_, owner), held)| held.is_orphan || held.is_raced || is_out_of_reach(*owner, held))
         .filter(|(_, held)| held.is_due_at_connect(now, mountpoint))
         .map(|(key, _)| key.clone())
         .collect();
@@ -150,7 +168,7 @@ pub(in crate::wills) fn before_connect(
 pub(in crate::wills) fn review(wills: &mut Wills, is_heard_since: impl Fn(NodeId, Instant) -> bool) {
     for (key, at) in std::mem::take(&mut wills.handed_over) {
         let is_outdated = is_heard_since(key.1, at + OWNER_TIME_MAX);
-        match wills.held.get(&key).filter(|held| held.is_handed_over) {
+        match wills.held.get(&key).filter(|held| held.is_handed_over()) {
             Some(held) if !held.is_orphan && is_outdated => _ = wills.drop_held(&key),
             Some(_) => _ = wills.handed_over.insert(key, at),
             None => {}

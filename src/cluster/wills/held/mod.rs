@@ -48,10 +48,10 @@ pub(super) struct Held {
     retry_at: Option<Instant>,
     /// Another holder, whose replica is from an earlier incarnation of the owner, was told to wait.
     is_awaited: bool,
-    /// The holders have given it up to this node, which therefore needs no vote.
-    is_handed_over: bool,
-    /// The time of that handover.
-    ended_by: Option<Stamp>,
+    /// The time at which the holders have given it up to this node, which therefore needs no vote.
+    handed_over_at: Option<Stamp>,
+    /// Another node has handed it over, so it is not merely a replica whose revocation this node has missed.
+    is_confirmed: bool,
     /// The claimant to which this node has given it up.
     handed_to: Option<NodeId>,
 }
@@ -82,10 +82,14 @@ impl Held {
             asked: None,
             retry_at: None,
             is_awaited: false,
-            is_handed_over: false,
-            ended_by: None,
+            handed_over_at: None,
+            is_confirmed: false,
             handed_to: None,
         }
+    }
+
+    fn is_handed_over(&self) -> bool {
+        self.handed_over_at.is_some()
     }
 
     /// The publication time to keep when a restarted owner replaces this replica with `next`. A restarted
@@ -108,7 +112,7 @@ impl Held {
     /// Whether the owner's sweep of this round removes the replica from the node `me`. The owner does not know of a claimant
     /// that is no holder, and so has not sent the Will there again.
     pub(super) fn is_swept(&self, me: NodeId, round: u64) -> bool {
-        let is_unknown_to_owner = self.is_handed_over && !self.holders.contains(&me);
+        let is_unknown_to_owner = self.is_handed_over() && !self.holders.contains(&me);
         !self.is_orphan && !is_unknown_to_owner && self.number < round
     }
 
@@ -173,7 +177,7 @@ impl Wills {
     /// Handles the owner's revocation of a Will.
     pub(super) fn on_revoked(&mut self, key: (ClientId, NodeId)) {
         // A restarted owner revokes its stored Will when it sees the claim, and leaves the publication to the claimant.
-        if self.held.get(&key).is_some_and(|held| held.is_handed_over && held.is_orphan) {
+        if self.held.get(&key).is_some_and(|held| held.is_handed_over() && held.is_orphan) {
             return;
         }
         let Some(held) = self.drop_held(&key) else { return };
@@ -292,6 +296,7 @@ impl Wills {
 
     /// Handles the end of an owner's incarnation, after a restart or its removal.
     pub fn on_ended(&mut self, now: Instant, owner: NodeId) {
+        self.missed.forget_peer(owner);
         self.has_due = true;
         for (_, held) in self.held.iter_mut().filter(|((_, it), held)| *it == owner && !held.is_orphan) {
             held.on_owner_gone(now, now, self.purpose);
@@ -301,6 +306,7 @@ impl Wills {
 
     /// Drops the replicas of a node that left gracefully and so published its own Wills.
     pub fn on_left(&mut self, owner: NodeId) {
+        self.missed.forget_peer(owner);
         self.drop_all(|it, held| it == owner && !held.is_orphan);
     }
 
@@ -349,6 +355,10 @@ impl Wills {
             // Giving up tells the owner to discard the Will, which the claimant may still be leaving to it.
             let is_with_claimant =
                 held.handed_to.is_some() && held.claimed_at.is_some_and(|at| now < at + CLAIM_TIME_MAX);
+            // The owner may only be cut off. It then publishes the Will after the delay, and sends it at the heal.
+            if held.handed_to.is_none() && !held.wait.is_zero() && !held.is_orphan {
+                self.cancelled.push(WillId::new(key.1, &key.0, held.epoch));
+            }
             if !is_with_claimant {
                 self.give_up(key, out);
             }
@@ -357,7 +367,7 @@ impl Wills {
         if held.yields_to_owner(now) || !held.is_orphan && self.deferred.contains(&key.1) {
             return;
         }
-        if held.is_handed_over {
+        if held.is_handed_over() {
             return self.publish_will(key, out);
         }
         let epoch = held.epoch;
@@ -403,7 +413,7 @@ impl Wills {
             self.send_vote(to, key, held.epoch, PublishVote::Done, out);
         }
         let id = WillId::new(key.1, &key.0, held.epoch);
-        out.push(Action::Identify(HeldWill { id, ended_by: held.ended_by }));
+        out.push(Action::Identify(HeldWill { id, ended_by: held.handed_over_at }));
         out.push(Action::Publish { client: key.0.clone(), bytes: held.bytes });
         self.note_spent(key, held.epoch, Some(self.me), true, out);
         out.push(Action::Count(WillOutcome::Published));
@@ -489,6 +499,7 @@ impl Wills {
             return;
         }
         match step {
+            PublishVote::Ask if from == key.1 => self.publish_missed(&key, epoch, out),
             PublishVote::Ask => {
                 let answer = self.answer(from, &key, epoch, out);
                 self.send_vote(from, &key, epoch, answer, out);
@@ -520,6 +531,14 @@ impl Wills {
         }
     }
 
+    /// Publishes a Will that its owner has published while it was cut off. No vote is needed, because the connection has
+    /// certainly ended. A holder that has given the Will up leaves it to the claimant, which the owner asks as well.
+    fn publish_missed(&mut self, key: &(ClientId, NodeId), epoch: Stamp, out: &mut Vec<Action>) {
+        if self.held.get(key).is_some_and(|held| held.epoch == epoch && !held.is_back) {
+            self.publish_will(key, out);
+        }
+    }
+
     /// Whether another holder may publish a Will.
     fn answer(
         &mut self,
@@ -535,7 +554,7 @@ impl Wills {
             return if spent.by == Some(from) { PublishVote::Yes } else { PublishVote::No };
         }
         let Some(held) = self.held.get_mut(key) else { return PublishVote::Yes };
-        if held.is_back || held.is_handed_over || epoch < held.epoch {
+        if held.is_back || held.is_handed_over() || epoch < held.epoch {
             return PublishVote::No;
         }
         if held.due.is_none() && !held.is_orphan {

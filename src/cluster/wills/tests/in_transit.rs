@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::wills::frame::Handover;
-use crate::wills::held::handover;
+use crate::wills::held::handover::{self, Reach};
 use crate::wills::in_transit::{QueueProgress, ROUND_TIME_MAX};
 
 impl World {
@@ -91,7 +91,7 @@ fn a_handed_over_will_outlasts_signs_of_life_and_sweeps_of_its_owner() {
         bytes: b"will".to_vec(),
     };
     let fresh = Stamp { time: 2, node: node(4) };
-    handover::receive(&mut claimant, start, fresh, will, false, &mut out);
+    handover::receive(&mut claimant, start, fresh, node(2), will, false, &mut out);
     let review_after = |claimant: &mut Wills, seconds| {
         handover::review(claimant, |_, since| since <= start + Duration::from_secs(seconds));
         claimant.held().0
@@ -99,4 +99,63 @@ fn a_handed_over_will_outlasts_signs_of_life_and_sweeps_of_its_owner() {
     claimant.on_frame(start, node(OWNER), WillFrame::Sweep { number: 7 }, &mut out);
     assert_eq!(review_after(&mut claimant, 10), 1, "a starved owner may not have got to the claim");
     assert_eq!(review_after(&mut claimant, 30), 0);
+}
+
+/// The owner publishes the Will into a cut, and declares both peers down. They hear from it again before they publish.
+#[test]
+fn a_holder_publishes_the_will_that_it_has_missed_in_a_short_cut() {
+    for client_returns in [false, true] {
+        let (mut world, id) = World::with_published_will();
+        world.cut_off(OWNER);
+        if client_returns {
+            world.connect(OWNER, Some(NO_DELAY));
+        }
+        for peer in [2, 3] {
+            world.act(node(OWNER), |wills, now, _| wills.on_cut_off_from(now, node(peer)));
+        }
+        world.report_progress(5, &[]);
+        world.heal(OWNER);
+        world.act(node(OWNER), |wills, now, out| wills.ask_for_missed(now, node(2), 3, out));
+        world.run();
+        world.act(node(OWNER), |wills, now, out| wills.ask_for_missed(now, node(3), 3, out));
+        world.settle();
+        assert_eq!(world.ids, [id], "the client returns: {client_returns}");
+    }
+}
+
+#[test]
+fn missed_wills_are_forgotten_some_time_after_the_last_peer_is_back() {
+    let (mut world, _) = World::with_published_will();
+    let start = world.now;
+    let owner = &mut world.site(OWNER).wills;
+    owner.on_cut_off_from(start, node(2));
+    let hour = Duration::from_secs(3_600);
+    owner.missed.expire(start + hour);
+    assert_eq!(owner.missed.on_open(start + hour, node(2)).len(), 1);
+    assert_eq!(owner.missed.on_open(start + hour, node(3)), [], "it was never down");
+    owner.missed.expire(start + 2 * hour);
+    assert_eq!(owner.missed.on_open(start + 2 * hour, node(2)), []);
+}
+
+/// The claimant's own replica proves nothing while the link is broken, because a revocation would not have arrived.
+#[test]
+fn the_will_of_an_owner_without_a_link_is_published_if_another_holder_has_handed_it_over() {
+    for (from, expected) in [(4, false), (2, true)] {
+        let now = clock::now();
+        let mut claimant = Wills::new(node(4), 1 << 20, 0);
+        let mut out = Vec::new();
+        let will = Handover {
+            owner: node(OWNER),
+            client: client(),
+            epoch: Stamp { time: 1, node: node(OWNER) },
+            holders: vec![node(2), node(4)],
+            is_orphan: false,
+            bytes: b"will".to_vec(),
+        };
+        let fresh = Stamp { time: 2, node: node(4) };
+        handover::receive(&mut claimant, now, fresh, node(from), will, false, &mut out);
+        handover::before_connect(&mut claimant, now, &client(), None, |_| Reach::Unlinked, &mut out);
+        let is_published = out.iter().any(|action| matches!(action, Action::Publish { .. }));
+        assert_eq!(is_published, expected, "handed over by node {from}");
+    }
 }

@@ -187,7 +187,9 @@ impl Pair<'_> {
             |attempt| self.view.wills.get(&(self.source.number, attempt)).copied().unwrap_or_default();
         let first_attempt =
             number.checked_sub(1).map_or(0, |before| self.source.connections[before].attempt) + 1;
-        if let Some(times) = (first_attempt..=connection.attempt).map(times).find(|times| 1 < *times) {
+        let is_last = number + 1 == self.source.connections.len();
+        let last_attempt = if is_last { self.source.dialer.attempts } else { connection.attempt };
+        if let Some(times) = (first_attempt..=last_attempt).map(times).find(|times| 1 < *times) {
             return Err(format!("gets {} {times} times", self.name(will)));
         }
         let was_subscribed = self.view.subscribed_at.is_some_and(|at| at <= connection.accepted_at)

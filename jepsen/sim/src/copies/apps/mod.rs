@@ -88,10 +88,21 @@ impl Apps {
         self.sources.iter_mut().for_each(|source| source.on_stored(node));
     }
 
-    /// Goes on as far as it can without waiting.
-    pub fn step(&mut self, step: Step, machines: &[Arc<Machine>]) -> Result<(), String> {
+    /// Notes that a node has been cut off from its peers since `began`.
+    pub fn on_cut_healed(&mut self, node: NodeAt, began: Duration) {
+        self.sources.iter_mut().for_each(|source| source.on_cut_healed(node, began));
+    }
+
+    /// Goes on as far as it can without waiting. With `reconnects_in_place`, the sources also lose their connections while
+    /// they must stay with their nodes.
+    pub fn step(
+        &mut self,
+        step: Step,
+        reconnects_in_place: bool,
+        machines: &[Arc<Machine>],
+    ) -> Result<(), String> {
         for source in &mut self.sources {
-            source.step(step, machines, &mut self.rng)?;
+            source.step(step, reconnects_in_place, machines, &mut self.rng)?;
         }
         for dashboard in &mut self.dashboards {
             dashboard.step(step, machines, &mut self.rng)?;

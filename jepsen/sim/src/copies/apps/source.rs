@@ -49,7 +49,7 @@ pub struct Connection {
     pub ended_at: Option<Duration>,
     /// The time at which each message was sent.
     pub sent_at: Vec<Duration>,
-    /// Whether its node has died before it could replicate the Will, or forward it. This loss is documented.
+    /// Whether its node has failed before it could replicate the Will, or forward it. This loss is documented.
     pub may_lose_will: bool,
     /// Whether its node has restarted with the Will on its disk.
     pub is_stored: bool,
@@ -91,13 +91,27 @@ impl Source {
         }
     }
 
+    /// The peers have no replica of the Will of a connection that began and ended during the cut.
+    pub fn on_cut_healed(&mut self, node: NodeAt, began: Duration) {
+        for connection in self.connections.iter_mut().filter(|connection| connection.node == node) {
+            let is_unknown = began <= connection.accepted_at + WILL_SPREADS_WITHIN;
+            connection.may_lose_will |= is_unknown && connection.ended_at.is_some();
+        }
+    }
+
     pub fn on_stored(&mut self, node: NodeAt) {
         if let Some(connection) = self.connections.last_mut().filter(|connection| connection.node == node) {
             connection.is_stored = true;
         }
     }
 
-    pub fn step(&mut self, step: Step, machines: &[Arc<Machine>], rng: &mut SmallRng) -> Result<(), String> {
+    pub fn step(
+        &mut self,
+        step: Step,
+        reconnects_in_place: bool,
+        machines: &[Arc<Machine>],
+        rng: &mut SmallRng,
+    ) -> Result<(), String> {
         let Step { now, manner, .. } = step;
         let is_over = self.dialer.receive(now, |dialer, packet| match packet {
             Packet::ConnAck(_) => self.connections.push(Connection {
@@ -121,7 +135,8 @@ impl Source {
             self.publish(now, rng);
             leaves |= rng.random_bool(MOVES);
         }
-        if is_over || leaves && manner == Manner::Roaming {
+        let may_leave = manner == Manner::Roaming || manner == Manner::Staying && reconnects_in_place;
+        if is_over || leaves && may_leave {
             if is_connected && let Some(connection) = self.connections.last_mut() {
                 connection.ended_at = Some(now);
             }

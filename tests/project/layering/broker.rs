@@ -51,7 +51,7 @@ pub(crate) const BROKER: Folders = Folders {
             "continuity",
             &["takeover", "sessions", "wills", "publish", "subscriptions", "access", "retained"],
         ),
-        folder("takeover", &["sessions", "wills", "subscribe", "subscriptions", "access"]),
+        folder("takeover", &["sessions", "wills", "publish", "subscribe", "subscriptions", "access"]),
         folder("sessions", &["wills", "subscribe", "shared"]),
         folder("wills", &["publish", "capture", "topics", "retained"]),
         folder("grants", &["publish", "subscribe", "access", "topics"]),

@@ -102,11 +102,24 @@ impl FanOut {
         let (id, publication) = &self.accept(now, publication);
         // Retain before delivering: a replay must not send an older message after this one.
         let stamp = if publication.retain { self.retain(now, publication, publisher) } else { None };
-        let labels = Labels { stamp, will: None };
+        self.send_accepted(now, *id, publication, publisher, Labels { stamp, will: None }, burst)
+    }
+
+    /// Sends a message that has its ID and has been retained, by way of the capture if that is on.
+    #[inline]
+    fn send_accepted(
+        &self,
+        now: Instant,
+        id: Option<MessageId>,
+        publication: &Publication<'_>,
+        publisher: Publisher<'_>,
+        labels: Labels,
+        burst: &mut Burst,
+    ) -> Reached {
         if self.context.events.wants(EventKind::MessagePublish) {
-            return self.capture_and_send(now, *id, publication, publisher, labels, burst);
+            return self.capture_and_send(now, id, publication, publisher, labels, burst);
         }
-        self.send(now, *id, publication, labels, burst)
+        self.send(now, id, publication, labels, burst)
     }
 
     /// Whether a message is retained or captured before its subscribers are looked up, so that it is part of no run.

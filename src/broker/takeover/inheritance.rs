@@ -54,7 +54,7 @@ impl Inheritance {
         self.owners
             .lock()
             .values()
-            .any(|it| it.sessions.get(client).is_some_and(|(adopted, _)| *adopted == epoch))
+            .any(|inherited| inherited.sessions.get(client).is_some_and(|(adopted, _)| *adopted == epoch))
     }
 
     /// The node from which the client's session has failed over with this epoch, and whether that node has returned.
@@ -76,8 +76,9 @@ impl Inheritance {
             let after =
                 sessions.last().map_or(Bound::Unbounded, |(client, _)| Bound::Excluded(client.clone()));
             let before = sessions.len();
-            if let Some(it) = self.owners.lock().get(&owner) {
-                let slice = it.sessions.range::<ClientId, _>((after, Bound::Unbounded)).take(SLICE_MAX);
+            if let Some(inherited) = self.owners.lock().get(&owner) {
+                let slice =
+                    inherited.sessions.range::<ClientId, _>((after, Bound::Unbounded)).take(SLICE_MAX);
                 sessions.extend(slice.map(|(client, (epoch, _))| (client.clone(), *epoch)));
             }
             if sessions.len() < before + SLICE_MAX {
@@ -91,7 +92,7 @@ impl Inheritance {
         let no_epoch = Stamp { time: 0, node: owner };
         for client in clients {
             if let Some((epoch, _)) =
-                self.owners.lock().get_mut(&owner).and_then(|it| it.sessions.get_mut(client))
+                self.owners.lock().get_mut(&owner).and_then(|inherited| inherited.sessions.get_mut(client))
             {
                 *epoch = no_epoch;
             }
@@ -100,7 +101,9 @@ impl Inheritance {
 
     /// Removes the messages that the session had in the owner's log.
     pub(crate) fn leave_out_logged(&self, owner: NodeId, client: &ClientId, messages: &mut Snapshot) {
-        if let Some((_, logged)) = self.owners.lock().get(&owner).and_then(|it| it.sessions.get(client)) {
+        if let Some((_, logged)) =
+            self.owners.lock().get(&owner).and_then(|inherited| inherited.sessions.get(client))
+        {
             let logged: BTreeSet<&MessageId> = logged.iter().collect();
             messages.leave_out(|id, _| logged.contains(&id));
         }
@@ -112,7 +115,7 @@ impl Inheritance {
 
     pub(crate) fn set_redirected(&self, owner: NodeId, origins: &BTreeSet<NodeId>) {
         self.owners.lock().entry(owner).or_default().redirected =
-            origins.iter().map(|it| it.as_u128()).collect();
+            origins.iter().map(|origin| origin.as_u128()).collect();
     }
 
     pub(crate) fn note_received(&self, owner: NodeId, messages: Vec<MessageId>) {
@@ -146,26 +149,34 @@ impl Inheritance {
 
     /// Notes the messages that another session of the client brings, which the owner may never have been sent.
     pub(super) fn note_merged(&self, client: &ClientId, other: &Snapshot) {
-        for it in self.owners.lock().values_mut().filter(|it| it.sessions.contains_key(client)) {
-            it.merged.extend(other.message_ids().filter(|id| !it.redirected.contains(&id.node)));
+        for inherited in
+            self.owners.lock().values_mut().filter(|inherited| inherited.sessions.contains_key(client))
+        {
+            inherited
+                .merged
+                .extend(other.message_ids().filter(|id| !inherited.redirected.contains(&id.node)));
         }
     }
 
     /// Removes the messages that a running owner answers for, if no client has used the session since its adoption.
     pub(super) fn trim(&self, client: &ClientId, epoch: Stamp, messages: &mut Snapshot) {
-        for it in self.owners.lock().values().filter(|it| it.is_owner_alive) {
-            if let Some((_, logged)) = it.sessions.get(client).filter(|(adopted, _)| *adopted == epoch) {
+        for inherited in self.owners.lock().values().filter(|inherited| inherited.is_owner_alive) {
+            if let Some((_, logged)) = inherited.sessions.get(client).filter(|(adopted, _)| *adopted == epoch)
+            {
                 let logged: BTreeSet<&MessageId> = logged.iter().collect();
                 messages.leave_out(|id, is_shared| {
                     // A message for a group goes to one member only.
-                    let is_sent_too =
-                        !(is_shared || it.redirected.contains(&id.node) || it.merged.contains(&id));
+                    let is_sent_too = !(is_shared
+                        || inherited.redirected.contains(&id.node)
+                        || inherited.merged.contains(&id));
                     let is_settled_will = || {
-                        self.will_messages.will_of(id).is_some_and(|will| it.settled_wills.contains(&will))
+                        self.will_messages
+                            .will_of(id)
+                            .is_some_and(|will| inherited.settled_wills.contains(&will))
                     };
                     is_sent_too
                         || logged.contains(&id)
-                        || !is_shared && (it.received.contains(&id) || is_settled_will())
+                        || !is_shared && (inherited.received.contains(&id) || is_settled_will())
                 });
             }
         }

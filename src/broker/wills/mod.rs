@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use self::presence::Presence;
 use flockmq_cluster::{Cluster, Stamp, WillId, WillReplica};
+use flockmq_mqtt::message::Publication;
 use flockmq_mqtt::session::{ClientId, Snapshot, Will};
 use flockmq_runtime::debug;
 use flockmq_runtime::metrics::DropReason;
@@ -140,40 +141,48 @@ impl Wills {
                 }
             };
         let publisher = Publisher::Absent(will.author());
-        if let Some(cluster) = &self.context.cluster {
-            // No spool has a Will at QoS 0, so a peer that is down must close its persistent subscribers too.
-            cluster.continuity().note_publish(publication.qos);
-        }
         burst.links().promise_room(); // No publisher can be paused, and the Will is already in memory.
         if destination.is_delayed() {
             self.publish.publish(now, &destination, &publication, publisher, burst);
             self.note_published(client);
             return false;
         }
-        let retention = match self.context.cluster.as_ref().zip(backdated_to).filter(|_| publication.retain) {
-            Some((cluster, date)) => {
-                match self.retained.set_late(now, &publication, cluster.identity().id, date) {
-                    LateWill::Void => {
-                        debug!(%client, "Will not published: its client has since connected to another node, or it was \
-                         published there");
-                        return false;
-                    }
-                    LateWill::New => Retention::Pending,
-                    LateWill::Set(stamp) => {
-                        self.retained.update_gauges();
-                        Retention::Done(Some(stamp))
-                    }
-                    LateWill::Refused => {
-                        self.context.metrics.dropped(DropReason::RetainedFull).inc();
-                        Retention::Done(None)
-                    }
-                }
-            }
-            None => Retention::Pending,
+        let Some(retention) = self.retain_backdated(now, &publication, backdated_to) else {
+            debug!(%client, "Will not published: its client has since connected to another node, or it was published there");
+            return false;
         };
+        if let Some(cluster) = &self.context.cluster {
+            // No spool has a Will at QoS 0, so a peer that is down must close its persistent subscribers too.
+            cluster.continuity().note_publish(publication.qos);
+        }
         self.fan_out.publish_will(now, &publication, publisher, id, retention, burst);
         self.note_published(client);
         true
+    }
+
+    /// Offers a backdated Will to the store of retained messages. Returns `None` if a newer message has made it void.
+    fn retain_backdated(
+        &self,
+        now: Instant,
+        publication: &Publication<'_>,
+        backdated_to: Option<Stamp>,
+    ) -> Option<Retention> {
+        let (Some(cluster), Some(date), true) = (&self.context.cluster, backdated_to, publication.retain)
+        else {
+            return Some(Retention::Pending);
+        };
+        match self.retained.set_late(now, publication, cluster.identity().id, date) {
+            LateWill::Void => None,
+            LateWill::New => Some(Retention::Pending),
+            LateWill::Set(stamp) => {
+                self.retained.update_gauges();
+                Some(Retention::Done(Some(stamp)))
+            }
+            LateWill::Refused => {
+                self.context.metrics.dropped(DropReason::RetainedFull).inc();
+                Some(Retention::Done(None))
+            }
+        }
     }
 
     pub(super) fn messages(&self) -> &Arc<WillMessages> {

@@ -115,9 +115,8 @@ impl ContinuityDriver {
     /// be cut off than to be the last survivor, and the owner then still serves their clients.
     #[must_use]
     pub fn defers_expiry(&self, now: Instant, owner: NodeId) -> bool {
-        let outage = self.continuity.lock().outage(owner);
-        outage.is_some_and(|outage| outage.is_minority && now < outage.since + EXPIRY_DEFERRED_MAX)
-            && self.may_run(owner)
+        let cut_off_since = self.continuity.lock().cut_off_since(owner);
+        cut_off_since.is_some_and(|since| now < since + EXPIRY_DEFERRED_MAX) && self.may_run(owner)
     }
 
     /// Tells `owner`, when it returns, that its session which has failed over with this epoch has expired here.
@@ -143,7 +142,7 @@ impl ContinuityDriver {
 
     /// Whether the peer is out of reach while this node is in a minority. Its subscribers then stay connected at the heal.
     pub(crate) fn is_cut_off_from(&self, peer: NodeId) -> bool {
-        self.continuity.lock().outage(peer).is_some_and(|outage| outage.is_minority)
+        self.continuity.lock().cut_off_since(peer).is_some()
     }
 
     /// Call before the routes of a peer that was down are used again.
@@ -159,7 +158,7 @@ impl ContinuityDriver {
         let closing = {
             let mut continuity = self.continuity.lock();
             continuity.on_back(now, fresh, (peer, incarnation), |since| self.has_qos0_since(since));
-            continuity.closing().filter(|_| continuity.outage(peer).is_some_and(|outage| outage.is_minority))
+            continuity.closing().filter(|_| continuity.cut_off_since(peer).is_some())
         };
         self.context.links.get(peer).inspect(|link| link.wake_control());
         if let Some((host, closing)) = self.host().zip(closing) {

@@ -162,6 +162,11 @@ impl Continuity {
         record.outage.get_or_insert(new).extend(new);
     }
 
+    /// When the peer went out of reach, if this node has been in a minority meanwhile.
+    pub(crate) fn cut_off_since(&self, peer: NodeId) -> Option<Instant> {
+        self.outage(peer).filter(|outage| outage.is_minority).map(|outage| outage.since)
+    }
+
     pub(crate) fn outage(&self, peer: NodeId) -> Option<Outage> {
         self.peers.get(&peer)?.outage
     }

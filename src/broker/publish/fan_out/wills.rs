@@ -7,7 +7,6 @@ use flockmq_cluster::{Stamp, WillId};
 use flockmq_mqtt::message::{MessageId, Publication};
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::Copies;
-use flockmq_runtime::workers::EventKind;
 
 use super::{FanOut, Labels};
 use crate::capture::Publisher;
@@ -41,12 +40,7 @@ impl FanOut {
             Retention::Pending if publication.retain => self.retain(now, &publication, publisher),
             Retention::Pending => None,
         };
-        let labels = Labels { stamp, will };
-        if self.context.events.wants(EventKind::MessagePublish) {
-            self.capture_and_send(now, id, &publication, publisher, labels, burst);
-        } else {
-            self.send(now, id, &publication, labels, burst);
-        }
+        self.send_accepted(now, id, &publication, publisher, Labels { stamp, will }, burst);
     }
 
     /// Delivers a Will to those of the subscribers that have not had it, and forwards it with its ID. Returns the number of

@@ -138,10 +138,18 @@ pub enum Bug {
     FirstResponsesTrusted,
     /// A deletion on a topic without a message makes the topic's pending correction void.
     CorrectionBuried,
+    /// A holder keeps a Will instead of giving it to the node that claims its client.
+    WillNotHandedOver,
+    /// A claimant leaves a Will to an owner to which it has no link.
+    UnlinkedOwnerTrusted,
+    /// Another user's Clean Start discards a session's late messages.
+    TailWithoutUser,
+    /// A correction does not wait for a writer that has just been declared down.
+    CorrectionOvertakes,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 65] = [
+pub const BUGS: [(Bug, &str); 69] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -207,6 +215,10 @@ pub const BUGS: [(Bug, &str); 65] = [
     (Bug::LastPacketsCrossGap, "last_packets_cross_gap"),
     (Bug::FirstResponsesTrusted, "first_responses_trusted"),
     (Bug::CorrectionBuried, "correction_buried"),
+    (Bug::WillNotHandedOver, "will_not_handed_over"),
+    (Bug::UnlinkedOwnerTrusted, "unlinked_owner_trusted"),
+    (Bug::TailWithoutUser, "tail_without_user"),
+    (Bug::CorrectionOvertakes, "correction_overtakes"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

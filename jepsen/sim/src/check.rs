@@ -6,7 +6,6 @@ pub mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use flockmq_mqtt::codec::Qos;
 use flockmq_mqtt::topic::{TopicFilter, TopicRef};
@@ -16,9 +15,6 @@ use crate::device::is_retained;
 use crate::history::{Delivery, Forgetting, History, Life, Message, NodeAt, Subscription};
 use crate::host::Slot;
 use crate::roamer::Roamers;
-
-/// A message that is this late can have waited in a spool for a node that was down.
-const SPOOLED_AFTER: Duration = Duration::from_millis(2_500);
 
 /// Checks that every node not in `down` is running, sees all others as live and reports convergence.
 pub fn convergence(slots: &[Arc<Slot>], down: &BTreeSet<NodeAt>) -> Result<(), String> {
@@ -173,7 +169,6 @@ fn once_and_in_order(history: &History) -> Result<(), String> {
         }
         if let Some(before) = last.insert(stream, delivery.message)
             && delivery.message <= before
-            && !may_have_come_early(history, before, delivery)
         {
             let earlier = &history.messages[before];
             return Err(format!("{delivery:?} came out of order: {message:?}, after {before}, {earlier:?}"));
@@ -189,14 +184,6 @@ fn may_be_correction(history: &History, delivery: &Delivery) -> bool {
     let is_retained_by_device =
         message.connection.is_some_and(|place| is_retained(history.connections[place].device));
     message.is_retained || is_retained_by_device
-}
-
-/// Whether the newer message `newer` may have come as a correction, ahead of the `older` one that was in a spool. A node sends
-/// a correction without waiting for the writer's messages only once it has declared the writer down.
-fn may_have_come_early(history: &History, newer: usize, older: &Delivery) -> bool {
-    let (newer, message) = (&history.messages[newer], &history.messages[older.message]);
-    let was_spooled = message.qos != Qos::AtMostOnce && message.sent + SPOOLED_AFTER <= older.at;
-    newer.is_retained && was_spooled && older.qos == Qos::AtMostOnce
 }
 
 /// Nothing comes to a client that has not asked for it.

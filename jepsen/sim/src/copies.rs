@@ -153,6 +153,8 @@ struct World {
     gained: Duration,
     /// Whether datagrams pass a link that is held.
     passes_datagrams: bool,
+    /// A node whose cut has healed, and the time at which the cut began. The node is isolated until it has its links again.
+    relinking: Option<(NodeAt, Duration)>,
     journal: Journal,
     faults: BTreeMap<String, u64>,
     /// Set in Raft mode.
@@ -230,6 +232,7 @@ impl World {
             hurried: Vec::new(),
             gained: Duration::ZERO,
             passes_datagrams: false,
+            relinking: None,
             journal: Journal::new("FLOCK".to_owned()),
             faults,
             raft: setup.raft.is_some().then(raft::Checks::default),
@@ -426,9 +429,10 @@ impl World {
             Fault::Isolate => {
                 self.devices.cut_off = Some(node);
                 let began = self.now();
-                let outcome = self.interrupt(|world, is_on| world.set_cut(node, is_on));
-                self.apps.on_cut_healed(node, began);
-                outcome
+                self.interrupt(|world, is_on| {
+                    world.set_cut(node, is_on);
+                    world.relinking = (!is_on).then_some((node, began));
+                })
             }
         }
     }
@@ -624,6 +628,12 @@ impl World {
             self.visits.step(now, &self.machines)?;
             self.devices.step(step, &self.machines)?;
             self.apps.step(step, self.setup.mode == Mode::Partitions, &self.machines)?;
+            let peers = self.machines.len() - 1;
+            if let Some((node, began)) =
+                self.relinking.take_if(|(node, _)| self.machines[*node].links() == peers)
+            {
+                self.apps.on_cut_healed(node, began);
+            }
             self.probes.iter_mut().try_for_each(|probes| probes.step(step, &self.machines))?;
             if let Some(checks) = &mut self.raft {
                 checks.step(now, self.tick, &self.machines, &mut self.rng)?;

@@ -59,6 +59,9 @@ impl Corrector {
         }
         // A flush does not wait for a peer that is down. Its messages may yet arrive, and so may its clients' Wills.
         for peer in cluster.continuity().just_down(now) {
+            if seeded_bugs::has(Bug::CorrectionOvertakes) {
+                break;
+            }
             self.retained.corrections.postpone(peer);
             self.retained.corrections.postpone(alias_of(peer));
         }

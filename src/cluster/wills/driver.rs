@@ -241,7 +241,8 @@ impl WillDriver {
             || is_own || self.context.links.get(claimant).is_some_and(|link| link.has(FEATURE_HANDOVER));
         let is_held = handover::has_will_of(&mut self.wills.lock(), client);
         let mut handovers = Vec::new();
-        if is_held && is_understood() && !seeded_bugs::has(Bug::WillCancelled) {
+        let is_withheld = seeded_bugs::has(Bug::WillCancelled) || seeded_bugs::has(Bug::WillNotHandedOver);
+        if is_held && is_understood() && !is_withheld {
             handovers = handover::give(&mut self.wills.lock(), now(), client, epoch, claimant, mountpoint);
         }
         self.on_claim(client, epoch, claimant, mountpoint);

@@ -260,6 +260,14 @@ impl Machine {
         })
     }
 
+    /// The number of live peers to which the node has a link.
+    pub fn links(&self) -> usize {
+        self.running().map_or(0, |running| {
+            let nodes = running.cluster.admin().status().nodes;
+            nodes.iter().filter(|node| !node.is_self && node.state == "live" && node.link == "up").count()
+        })
+    }
+
     /// Whether the node's tasks are stopped.
     pub fn is_paused(&self) -> bool {
         self.state.lock().is_paused

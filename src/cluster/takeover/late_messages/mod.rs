@@ -10,6 +10,7 @@ pub(crate) mod tails;
 
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{ClientId, Snapshot};
 
 use super::frame::Applicant;
@@ -58,7 +59,7 @@ impl Takeover {
         if messages.queue.is_empty() {
             return;
         }
-        if of == Applicant::Unsaid {
+        if of == Applicant::Unsaid && !seeded_bugs::has(Bug::TailWithoutUser) {
             of = messages.user.clone().map_or(Applicant::Unsaid, Applicant::User);
         }
         if let Some(before) = self.late_messages.remove(&client) {

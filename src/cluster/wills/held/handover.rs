@@ -8,6 +8,7 @@
 
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{ClientId, Mountpoint};
 
 use super::{Held, cost, of_client};
@@ -134,11 +135,11 @@ pub(in crate::wills) fn has_will_of(wills: &mut Wills, client: &ClientId) -> boo
 /// What a claimant knows of a Will's owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::wills) enum Reach {
-    /// It publishes the Will itself.
+    /// The owner publishes the Will itself.
     Serving,
-    /// It is running, but has no link to this node. Neither its messages nor its revocations arrive.
+    /// The owner is running, but has no link to this node. Neither its messages nor its revocations arrive.
     Unlinked,
-    /// It has ended, is silent, or has not answered the claim.
+    /// The owner has ended, is silent, or has not answered the claim.
     Lost,
 }
 
@@ -153,7 +154,7 @@ pub(in crate::wills) fn before_connect(
 ) {
     let is_out_of_reach = |owner: NodeId, held: &Held| match reach(owner) {
         Reach::Serving => false,
-        Reach::Unlinked => held.is_confirmed,
+        Reach::Unlinked => held.is_confirmed && !seeded_bugs::has(Bug::UnlinkedOwnerTrusted),
         Reach::Lost => true,
     };
     let due: Vec<(ClientId, NodeId)> = of_client(&mut wills.held, client)

@@ -8,6 +8,7 @@ mod check;
 mod client;
 mod cluster_config;
 mod cluster_credentials;
+mod cluster_directory;
 pub(crate) mod doctor;
 mod hooks;
 mod http_files;

@@ -236,6 +236,8 @@ pub struct SessionsSettings {
     pub copies: usize,
     /// Maximum bytes of memory for the sessions that this node keeps for others.
     pub copy_bytes_max: usize,
+    /// When those sessions reach this node's disk.
+    pub copy_durability: flockmq_cluster::CopyDurability,
     /// The mountpoints of this node's listeners. Each is a tenant, whose sessions are kept from the others.
     pub mountpoints: Vec<Mountpoint>,
 }
@@ -254,6 +256,7 @@ impl Default for SessionsSettings {
             will_after_restart: Duration::from_secs(10),
             copies: 1,
             copy_bytes_max: 1 << 30,
+            copy_durability: flockmq_cluster::CopyDurability::default(),
             mountpoints: Vec::new(),
         }
     }

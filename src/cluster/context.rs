@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::disk::ClusterDisk;
 use super::forwarding::congestion::Congestion;
 use super::forwarding::peer_queue::QueueLimits;
 use super::forwarding::peer_queues::PeerQueues;
@@ -82,6 +83,8 @@ pub struct Context {
     pub(super) awaited: Mutex<AwaitedPeers>,
     /// The peers of this node's last run, if its readiness waits for them.
     pub(super) last_peers: OnceLock<BTreeSet<NodeId>>,
+    /// Set if the node has a data directory.
+    pub(super) disk: OnceLock<Arc<dyn ClusterDisk>>,
     pub(super) pauses: PauseDetector,
     pub(super) ticker: Ticker,
     inbound: OnceLock<Arc<dyn Inbound>>,
@@ -130,6 +133,7 @@ impl Context {
             is_supplying: AtomicBool::new(false),
             awaited: Mutex::default(),
             last_peers: OnceLock::new(),
+            disk: OnceLock::new(),
             pauses: PauseDetector::new(),
             inbound: OnceLock::new(),
             message_seq: AtomicU64::new(0),

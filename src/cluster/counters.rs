@@ -46,8 +46,8 @@ flockmq_runtime::metrics! {
              became unreachable midway) or `malformed` (a peer sent an invalid session, and keeps it). Label: \
              `reason`";
         sessions_presumed_absent: Counter = "sessions_presumed_absent",
-            "Resuming clients that got a new session because a node did not respond in time. A session on that node \
-             is merged when it returns";
+            "Resuming clients that got a new session although a node that may have theirs did not respond, or is \
+             missing without a failover. A session on that node is merged when it returns";
         session_frames: Counter = "cluster_session_frames",
             "Takeover frames sent, without remote queries: one per peer for a CONNECT, plus sessions in 64 KiB \
              chunks";
@@ -97,6 +97,11 @@ flockmq_runtime::metrics! {
             "Replicated messages of long queues for which this node had no room; their own node still has them";
         refused: Counter = "replicas_refused",
             "Times that this node dropped another node's whole replica at `sessions.max_copy_bytes`";
+        file_bytes: Gauge = "replica_file_bytes", "Size of the files in which this node stores its replicas";
+        unstored: Gauge = "replicas_not_stored",
+            "Replicas that are only in memory, because this node's disk is nearly full, failing or too slow";
+        incomplete_failovers: Counter = "incomplete_failovers",
+            "Failovers to this node from a replica that lacked messages, or was read from the disk and may be behind";
         adoptions: Counter = "adoptions", "Failovers in which this node took over another node's sessions";
         adopted_sessions: Counter = "adopted_sessions", "Sessions that have failed over to this node";
         seals: Counter = "seals", "Unresponsive nodes that this node has fenced for a failover";

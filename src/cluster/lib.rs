@@ -17,6 +17,7 @@ mod connections;
 mod context;
 mod continuity;
 mod counters;
+mod disk;
 mod events;
 mod feature;
 pub mod forwarding;
@@ -80,6 +81,8 @@ pub use self::context::Context;
 #[doc(hidden)]
 pub use self::continuity::{driver::ContinuityDriver, publish_time::PublishSpan};
 pub use self::counters::{ClusterMetrics, CopiesMetrics, RaftMetrics};
+#[doc(hidden)]
+pub use self::disk::ClusterDisk;
 use self::feature::Feature;
 use self::forwarding::driver::ForwardingDriver;
 pub use self::forwarding::driver::forward::Touched;
@@ -122,8 +125,8 @@ pub use self::routing::table::RouteKey;
 use self::seed_list::SeedList;
 pub use self::seed_list::SeedStatus;
 pub use self::settings::{
-    Compression, Consistency, HealthSettings, Identity, Isolated, RaftSettings, Secret, SecretError,
-    Settings, SubackMode,
+    Compression, Consistency, CopyDurability, HealthSettings, Identity, Isolated, RaftSettings, Secret,
+    SecretError, Settings, SubackMode,
 };
 use self::shared::driver::SharedDriver;
 pub use self::shared::{GroupSnapshot, GroupState, NodeLoad, Rejections, RemoteGroup, SharedDelivery};
@@ -499,6 +502,12 @@ impl Cluster {
     #[must_use]
     pub fn drain_timeout(&self) -> Duration {
         self.context.settings.drain_timeout
+    }
+
+    /// Gives the cluster its files in the data directory. Call before the broker recovers.
+    #[doc(hidden)]
+    pub fn set_disk(&self, disk: Arc<dyn ClusterDisk>) {
+        self.context.disk.get_or_init(|| disk);
     }
 
     /// Advertises this node's HTTP address. A wildcard address is replaced by the host of the mesh address.

@@ -100,6 +100,8 @@ pub struct Settings {
     pub zone: Option<String>,
     /// Memory for the replicas that this node keeps as a standby.
     pub copy_bytes_max: usize,
+    /// When those replicas reach this node's disk, if it has one.
+    pub copy_durability: CopyDurability,
     /// The incarnation that last wrote the data directory; 0 if there was none.
     pub data_of: u64,
     /// That incarnation's last liveness timestamp, in Unix milliseconds; 0 if unknown.
@@ -187,6 +189,7 @@ impl Default for Settings {
             copies: 1,
             zone: None,
             copy_bytes_max: 256 << 20,
+            copy_durability: CopyDurability::default(),
             data_of: 0,
             data_until_ms: 0,
             join_grace: Duration::from_secs(2),
@@ -205,6 +208,25 @@ pub enum SubackMode {
     Reachable,
     /// The subscription is active on this node; peers are not awaited.
     Local,
+}
+
+/// The way in which a standby keeps its replicas.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CopyDurability {
+    /// The replicas end with the process.
+    Memory,
+    /// They are synced to the disk within a second.
+    #[default]
+    Async,
+    /// The standby confirms only what it has synced, so acknowledgements wait for its disk.
+    Sync,
+}
+
+impl CopyDurability {
+    /// The variants with their names in the configuration.
+    pub const WORDS: &[(&'static str, Self)] =
+        &[("memory", Self::Memory), ("async", Self::Async), ("sync", Self::Sync)];
 }
 
 /// Length from which a random secret cannot be guessed.

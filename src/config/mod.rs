@@ -482,7 +482,7 @@ impl Draft {
         let session = mqtt::read(reader, defaults.session)?;
         let mut broker = defaults.broker;
         broker.sessions.copies = cluster.as_ref().map_or(1, cluster::Draft::default_copies);
-        let mut broker = mqtt::read_broker(reader, broker)?;
+        let mut broker = mqtt::read_broker(reader, broker, data_dir.is_some())?;
         broker.rewrite = rules::read_rewrites(reader)?;
         broker.auto_subscribe = rules::read_auto_subscribe(reader)?;
         let listeners = listener::read(reader, &session, open)?;

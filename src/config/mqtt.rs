@@ -2,6 +2,7 @@
 //! `[delayed]` and `[flapping]`: node-wide limits.
 
 use flockmq_broker::{Overlapping, RetainedMode, Settings as BrokerSettings, SharedStrategy};
+use flockmq_cluster::CopyDurability;
 use flockmq_mqtt::session::Settings;
 
 use super::error::ConfigError;
@@ -117,6 +118,7 @@ fn mqtt_text(node: &Node) -> Fit<String> {
 pub(super) fn read_broker(
     reader: &mut Reader,
     mut settings: BrokerSettings,
+    has_data_dir: bool,
 ) -> Result<BrokerSettings, ConfigError> {
     let mut section = reader.section("sys")?;
     section.set("interval", &mut settings.sys_interval)?;
@@ -140,6 +142,11 @@ pub(super) fn read_broker(
     section.set_limit("max_queue_memory", &mut sessions.queue_memory_max)?;
     section.set("copies", &mut sessions.copies)?;
     section.set_limit("max_copy_bytes", &mut sessions.copy_bytes_max)?;
+    let place =
+        section.fill("copy_durability", word(CopyDurability::WORDS), &mut sessions.copy_durability)?;
+    if sessions.copy_durability == CopyDurability::Sync && !has_data_dir {
+        return Err(place.error("\"sync\" needs a data_dir, in which the replicas are stored"));
+    }
     section.set("will_after_restart", &mut sessions.will_after_restart)?;
     reader.close(section);
     let retained = &mut settings.retained;

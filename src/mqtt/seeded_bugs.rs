@@ -146,10 +146,18 @@ pub enum Bug {
     TailWithoutUser,
     /// A correction does not wait for a writer that has just been declared down.
     CorrectionOvertakes,
+    /// A standby confirms a batch that it has not synced, although acknowledgements wait for both disks.
+    ConfirmedUnsynced,
+    /// A node that starts ignores the files of its replicas.
+    ReplicaNotRestored,
+    /// A replica that was synced in the background counts as complete.
+    RestoredReplicaTrusted,
+    /// Messages are spooled for a node that has failed over, once its adopter has restarted.
+    RedirectForgotten,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 69] = [
+pub const BUGS: [(Bug, &str); 73] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -219,6 +227,10 @@ pub const BUGS: [(Bug, &str); 69] = [
     (Bug::UnlinkedOwnerTrusted, "unlinked_owner_trusted"),
     (Bug::TailWithoutUser, "tail_without_user"),
     (Bug::CorrectionOvertakes, "correction_overtakes"),
+    (Bug::ConfirmedUnsynced, "confirmed_unsynced"),
+    (Bug::ReplicaNotRestored, "replica_not_restored"),
+    (Bug::RestoredReplicaTrusted, "restored_replica_trusted"),
+    (Bug::RedirectForgotten, "redirect_forgotten"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

@@ -16,6 +16,7 @@ use flockmq_storage::{
 };
 
 use super::access_log::AccessLog;
+use super::cluster_directory::ClusterDirectory;
 use super::moment;
 #[cfg(feature = "redis")]
 pub(super) use super::redis::open as open_remote;
@@ -121,9 +122,10 @@ impl Backing {
         }
     }
 
-    /// Gives a member of a cluster its files. A remote store has no Raft log, and its heartbeats are its timestamps.
-    pub(super) fn attach(&self, cluster: &Cluster, tasks: &Tasks) {
+    /// Gives a member of a cluster its files. A remote store has no replica files or Raft log, and its heartbeats are its timestamps.
+    pub(super) fn attach(&self, cluster: &Cluster, disk_reserve: Option<u64>, tasks: &Tasks) {
         let Self::Directory { path, .. } = self else { return };
+        cluster.set_disk(Arc::new(ClusterDirectory::new(path, disk_reserve, tasks.clone())));
         tasks.spawn("alive", note_alive(path.clone(), tasks.clone()));
         match cluster.raft() {
             Some(raft) => raft.set_disk(Arc::new(RaftDirectory::new(path, tasks.clone()))),

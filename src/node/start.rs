@@ -280,7 +280,7 @@ impl Base {
             warn!(target: LOG_TARGET, "sessions.copies has no effect: it needs a cluster with cluster.sessions");
         }
         if let Some((backing, cluster)) = self.backing.as_ref().zip(cluster.as_ref()) {
-            backing.attach(cluster, tasks);
+            backing.attach(cluster, config.storage.disk_reserve, tasks);
             for address in config.data_dir.as_deref().map(recorded_members).unwrap_or_default() {
                 cluster.add_seed(&address).await;
             }
@@ -295,6 +295,7 @@ impl Base {
         settings.keeps_sessions = self.backing.is_some();
         settings.copies = if settings.sessions { broker.sessions.copies } else { 1 };
         settings.copy_bytes_max = broker.sessions.copy_bytes_max;
+        settings.copy_durability = broker.sessions.copy_durability;
         settings.data_of = self.data_of;
         settings.certificates = certificates;
         settings.data_until_ms = self.backing.as_ref().map_or(0, Backing::alive_at);

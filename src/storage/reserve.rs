@@ -86,6 +86,18 @@ impl Reserve {
         Ok(reserve)
     }
 
+    /// The space that files beside the store may take. They leave the reserve and half as much again, so that they never
+    /// make the node refuse its own messages.
+    ///
+    /// # Errors
+    /// The disk's size cannot be determined.
+    #[doc(hidden)]
+    pub fn spare_bytes(data_dir: &Path, bytes: Option<u64>) -> io::Result<u64> {
+        let disk = statvfs(data_dir)?;
+        let reserve = bytes.unwrap_or_else(|| suitable(disk.f_blocks.saturating_mul(disk.f_frsize)));
+        Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(reserve.saturating_add(reserve / 2)))
+    }
+
     /// Measures the free space, and recreates the reserve file if it fits.
     pub(super) fn room(&mut self) -> io::Result<Room> {
         let disk = statvfs(&self.data_dir)?;

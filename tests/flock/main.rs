@@ -88,6 +88,7 @@ mod oversized_files;
 mod owners;
 mod partitions;
 mod pauses;
+mod power_cuts;
 mod presence;
 mod procedures;
 mod process;

@@ -3,6 +3,7 @@
 //! Each fault begins when all sessions have their copies, and stays within what those copies cover.
 
 pub mod apps;
+mod cluster_disk;
 mod contenders;
 mod dialer;
 mod disk;
@@ -11,6 +12,7 @@ mod machine;
 mod messenger;
 pub mod one_fault;
 pub mod paced;
+pub mod power_cuts;
 mod presence;
 mod probes;
 pub mod raft;
@@ -85,6 +87,8 @@ pub enum Mode {
     LongQueues,
     /// The ring, a shared subscription and retained messages, with a single fault.
     OneFault,
+    /// The ring, with a power failure after which one node is late or empty.
+    PowerCuts,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,12 +188,7 @@ impl World {
         let has_disks = has_disks || mode == Mode::LongQueues;
         let tick = Duration::from_millis(TICKS_MS[rng.random_range(0..TICKS_MS.len())]);
         let nodes = nodes.unwrap_or(count);
-        Self::with(
-            seed,
-            rng,
-            Setup { mode, nodes, copies, has_disks, zones: Vec::new(), raft, minority_wait: Duration::ZERO },
-            tick,
-        )
+        Self::with(seed, rng, Setup { copies, has_disks, raft, ..Setup::new(mode, nodes) }, tick)
     }
 
     fn with(seed: u64, mut rng: SmallRng, setup: Setup, tick: Duration) -> Self {
@@ -343,7 +342,7 @@ impl World {
 
     fn disturb(&mut self) -> Result<(), String> {
         let kinds = match self.setup.mode {
-            Mode::Copies | Mode::Raft | Mode::OneFault => self.ring_faults(),
+            Mode::Copies | Mode::Raft | Mode::OneFault | Mode::PowerCuts => self.ring_faults(),
             Mode::Partitions => vec![Fault::Isolate],
             Mode::Streams => self.stream_faults(),
             Mode::LongQueues => {
@@ -364,7 +363,7 @@ impl World {
             self.pass_up_to(500)?;
         }
         let victim = match self.setup.mode {
-            Mode::Copies | Mode::Partitions | Mode::Raft | Mode::OneFault => None,
+            Mode::Copies | Mode::Partitions | Mode::Raft | Mode::OneFault | Mode::PowerCuts => None,
             Mode::Streams => Some(self.stream_victim(fault)?),
             Mode::LongQueues => Some(self.grow_queue()?),
         };

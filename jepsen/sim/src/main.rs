@@ -71,6 +71,12 @@ struct Arguments {
     /// Runs such nodes with the default settings, and cuts one of them off. Each Will must arrive once.
     #[arg(long, conflicts_with_all = ["devices", "copies", "raft", "streams", "long_queues", "one_fault"])]
     partitions: bool,
+    /// Cuts the power of such nodes, after which one of them is late or has an empty disk.
+    #[arg(
+        long,
+        conflicts_with_all = ["devices", "nodes", "copies", "raft", "streams", "long_queues", "partitions", "one_fault"]
+    )]
+    power_cuts: bool,
     /// Runs two to four such nodes with one fault and no exemption; with --raft in Raft mode.
     #[arg(long, conflicts_with_all = ["devices", "copies", "streams", "long_queues"])]
     one_fault: bool,
@@ -156,6 +162,7 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
     command.args(arguments.streams.then_some("--streams"));
     command.args(arguments.long_queues.then_some("--long-queues"));
     command.args(arguments.partitions.then_some("--partitions"));
+    command.args(arguments.power_cuts.then_some("--power-cuts"));
     command.args(arguments.one_fault.then_some("--one-fault"));
     command.args(arguments.cuts.then_some("--cuts"));
     command.args(arguments.nodes.map(|nodes| format!("--nodes={nodes}")));
@@ -177,8 +184,19 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
 
 /// Runs one seed in this process and prints the outcome.
 fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
-    let Arguments { copies, raft, streams, long_queues, partitions, one_fault, cuts, fault, nodes, .. } =
-        *arguments;
+    let Arguments {
+        copies,
+        raft,
+        streams,
+        long_queues,
+        partitions,
+        power_cuts,
+        one_fault,
+        cuts,
+        fault,
+        nodes,
+        ..
+    } = *arguments;
     let bug = arguments.bug.as_deref();
     let has_incarnations = bug != Some("no_incarnation");
     if let Some(name) = bug.filter(|_| has_incarnations) {
@@ -192,6 +210,7 @@ fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
         () if one_fault => copies::one_fault::run(seed, raft, cuts, fault, nodes),
         () if copies => copies::run(seed, Mode::Copies, nodes),
         () if partitions => copies::run(seed, Mode::Partitions, nodes),
+        () if power_cuts => copies::power_cuts::run(seed),
         () if streams => copies::run(seed, Mode::Streams, None),
         () if long_queues => copies::run(seed, Mode::LongQueues, None),
         () if raft => copies::raft::run(seed),

@@ -1,8 +1,11 @@
 //! Handles a data directory whose sessions another node has adopted, so that nothing comes twice and nothing that has
 //! ended returns.
 
+use std::sync::Arc;
+
 use flockmq_cluster::{NodeId, Stamp, Verdict};
 use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::session::QueueStore;
 use flockmq_runtime::info;
 use flockmq_storage::{Coverage, Recovered, Store, Write};
 
@@ -40,6 +43,8 @@ impl Recovery {
                 delayed_through = cluster.standby().adopted_delayed(life);
             }
             cluster.standby().await_last_peers().await;
+            let queue_store = self.context.disk().map(|disk| Arc::clone(disk) as Arc<dyn QueueStore>);
+            cluster.standby().restore_replicas(queue_store).await;
         }
         let _transaction = self.context.transaction();
         match self.context.cluster.as_ref().filter(|cluster| 1 < cluster.copies()) {

@@ -47,7 +47,8 @@ impl SessionLocator {
             Some(Err(reason)) => acquisition.wait = Wait::refused(reason),
             None => {
                 acquisition.wait = acquisition.start();
-                if matches!(acquisition.wait, Wait::Exclusive(_)) {
+                if let Wait::Exclusive(located) = acquisition.wait {
+                    acquisition.wanted.count_if_presumed_absent(located);
                     return None;
                 }
             }
@@ -175,9 +176,7 @@ impl Acquisition {
         if let Some(turn) = &mut self.turn {
             turn.await_exclusive(resumes && located != Located::Here).await?;
         }
-        if resumes && located == Located::Absent(Evidence::TimedOut) {
-            self.wanted.locator.context.counters.sessions_presumed_absent.inc();
-        }
+        self.wanted.count_if_presumed_absent(located);
         Ok(Wait::Over(located))
     }
 
@@ -229,6 +228,16 @@ struct Wanted {
 }
 
 impl Wanted {
+    /// Counts a client that gets a new session although its old one may still exist.
+    fn count_if_presumed_absent(&self, located: Located) {
+        if let Located::Absent(evidence) = located
+            && !self.demand.clean
+            && (evidence == Evidence::TimedOut || self.locator.standby.may_miss_sessions())
+        {
+            self.locator.context.counters.sessions_presumed_absent.inc();
+        }
+    }
+
     /// Limits the wait of a client with Clean Start, which will only discard the session.
     fn bounded<T: Send + Sync + 'static>(
         &self,

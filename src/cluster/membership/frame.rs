@@ -1,9 +1,10 @@
-//! Frames about the lives of nodes: goodbyes, forgotten nodes and earlier lives.
+//! Frames about the incarnations of nodes: goodbyes, forgotten nodes, earlier incarnations and stored facts.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::facts::Facts;
 use super::forgotten::{FORGOTTEN_MAX, Floor};
 use super::past::EarlierLife;
 use crate::frame::{ControlFrame, FrameError, Kinds, get, put};
@@ -11,16 +12,21 @@ use crate::frame::{ControlFrame, FrameError, Kinds, get, put};
 /// Feature bit: the node reports its record of a peer's earlier incarnations.
 pub(super) const FEATURE_PAST: u64 = 1 << 15;
 
+/// Feature bit: the node stores [`Facts`].
+pub(crate) const FEATURE_FACTS: u64 = 1 << 42;
+
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[
     Kinds::control(BYE..=BYE, "bye"),
     Kinds::control(FORGOTTEN..=FORGOTTEN, "forgotten nodes"),
     Kinds::control(EARLIER_LIFE..=EARLIER_LIFE, "earlier life").announced_by(FEATURE_PAST),
+    Kinds::control(FACTS..=FACTS, "facts").announced_by(FEATURE_FACTS),
 ];
 
 const BYE: u8 = 0x0c;
 const FORGOTTEN: u8 = 0x0d;
 const EARLIER_LIFE: u8 = 0x0f;
+const FACTS: u8 = 0x91;
 
 /// A frame about the lives of nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +38,9 @@ pub enum MemberFrame {
     /// Every node that the sender knows to be forgotten, with its last refused incarnation; at most 1,024
     /// nodes.
     Forgotten(Vec<Floor>),
+    /// All failovers that the sender knows. Only for peers with the feature.
+    #[doc(hidden)]
+    Facts(Facts),
 }
 
 impl ControlFrame for MemberFrame {
@@ -47,6 +56,7 @@ impl ControlFrame for MemberFrame {
             }
             Self::Bye => put(out, BYE, &()),
             Self::Forgotten(floors) => put(out, FORGOTTEN, floors),
+            Self::Facts(facts) => put(out, FACTS, facts),
         }
     }
 
@@ -69,6 +79,13 @@ impl ControlFrame for MemberFrame {
                     return Err(FrameError::Body("too many forgotten nodes"));
                 }
                 Self::Forgotten(floors)
+            }
+            FACTS => {
+                let facts = get::<Facts>(body)?;
+                if !facts.is_within_limits() {
+                    return Err(FrameError::Body("too many facts"));
+                }
+                Self::Facts(facts)
             }
             _ => return Err(FrameError::Kind(kind)),
         })

@@ -1,6 +1,7 @@
 //! The nodes of the flock: gossip, the state of each peer, joining, forgetting and readiness.
 
 pub mod driver;
+pub(super) mod facts;
 pub(super) mod forgotten;
 pub mod frame;
 pub mod gossip;

@@ -1,4 +1,4 @@
-//! The addresses of the members and the list of forgotten nodes, as a node stores them for its next start. Sans-io.
+//! The addresses of the members, the forgotten nodes and the other facts, as a node stores them for its next start. Sans-io.
 //!
 //! Seeds need not name every member: nodes also come by `cluster join` and by invitation, and seeds get replaced. Without
 //! the stored addresses, such a cluster would return from a power cut as several clusters.
@@ -9,6 +9,7 @@ use std::time::Duration;
 use flockmq_mqtt::sorting::SortCold as _;
 use serde::{Deserialize, Serialize};
 
+use super::facts::Facts;
 use super::forgotten::{Floor, Forgotten};
 use crate::hash::{FNV_OFFSET, fnv};
 use crate::node_id::NodeId;
@@ -33,6 +34,7 @@ pub(crate) struct Observed<'a> {
     pub(crate) peers: BTreeMap<NodeId, Listing>,
     pub(crate) own_address: &'a str,
     pub(crate) forgotten: &'a Forgotten,
+    pub(crate) facts: &'a Facts,
     /// Whether this node has run for `cluster.autoclean`, so that it gives up the members that it has not met.
     pub(crate) is_autoclean_over: bool,
 }
@@ -44,6 +46,7 @@ pub(crate) struct Roster {
     seeds: BTreeSet<u64>,
     members: BTreeMap<NodeId, Listing>,
     forgotten: Vec<Floor>,
+    facts: Facts,
     /// The members from earlier runs whose addresses gossip has not told in this one.
     #[serde(skip)]
     unmet: BTreeSet<NodeId>,
@@ -70,7 +73,8 @@ impl Roster {
         members.sort_cold_by_key(|(_, listing)| (listing.has_left, std::cmp::Reverse(listing.incarnation)));
         members.truncate(UNMET_MAX);
         let unmet = members.iter().map(|(id, _)| *id).collect();
-        (Self { seeds, members: members.into_iter().collect(), forgotten: stored.forgotten, unmet }, dropped)
+        let members = members.into_iter().collect();
+        (Self { seeds, members, forgotten: stored.forgotten, facts: stored.facts, unmet }, dropped)
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -79,7 +83,7 @@ impl Roster {
 
     /// Follows the membership. Returns true if the roster must be stored again.
     pub(crate) fn update(&mut self, observed: Observed<'_>) -> bool {
-        let Observed { peers, own_address, forgotten, is_autoclean_over } = observed;
+        let Observed { peers, own_address, forgotten, facts, is_autoclean_over } = observed;
         let is_taken =
             |address: &str| address == own_address || peers.values().any(|peer| peer.address == address);
         self.unmet.retain(|id| {
@@ -103,7 +107,30 @@ impl Roster {
             self.forgotten = forgotten.list();
             is_changed = true;
         }
+        if self.facts != *facts {
+            self.facts.clone_from(facts);
+            is_changed = true;
+        }
         is_changed
+    }
+
+    /// The members of earlier runs that had not left, and that this one has neither met nor given up.
+    pub(crate) fn unmet(&self) -> impl Iterator<Item = NodeId> {
+        self.unmet.iter().copied().filter(|id| self.members.get(id).is_some_and(|listing| !listing.has_left))
+    }
+
+    /// The last incarnation of each member that this run has neither met nor given up, including those that had left.
+    pub(crate) fn unmet_incarnations(&self) -> Vec<Floor> {
+        self.unmet.iter().filter_map(|id| Some((*id, self.members.get(id)?.incarnation))).collect()
+    }
+
+    /// Stops looking for a member. The next [`Self::update`] drops its address.
+    pub(crate) fn give_up(&mut self, id: NodeId) {
+        self.unmet.remove(&id);
+    }
+
+    pub(crate) fn facts(&self) -> &Facts {
+        &self.facts
     }
 
     /// The addresses at which to look for members, at this time since the start.
@@ -127,13 +154,14 @@ mod tests {
     use super::*;
 
     const OWN: &str = "own:1";
+    static NO_FACTS: std::sync::LazyLock<Facts> = std::sync::LazyLock::new(Facts::default);
 
     /// Peers in their incarnation 5, each with its ID and address.
     fn observed<'a>(peers: &[(u128, &str)], forgotten: &'a Forgotten) -> Observed<'a> {
         let listing =
             |address: &str| Listing { incarnation: 5, address: address.to_owned(), has_left: false };
         let peers = peers.iter().map(|(id, address)| (NodeId::new(*id), listing(address))).collect();
-        Observed { peers, own_address: OWN, forgotten, is_autoclean_over: false }
+        Observed { peers, own_address: OWN, forgotten, facts: &NO_FACTS, is_autoclean_over: false }
     }
 
     fn restart(roster: &Roster, seeds: &[&str]) -> Roster {

@@ -54,6 +54,13 @@ impl Adopted {
         )
     }
 
+    /// Whether this adoption is of a later incarnation, or of a replica that had this batch, whole or not.
+    pub(super) fn supersedes(&self, position: LogPosition) -> bool {
+        let seq =
+            if self.position.seq == 0 { self.spooled_through.incarnation / 2 } else { self.position.seq };
+        position <= LogPosition { seq, ..self.position }
+    }
+
     /// Whether the adopted replica had at least this position of the same incarnation.
     pub(super) fn covers(&self, from: LogPosition) -> bool {
         self.position.incarnation == from.incarnation && from <= self.position

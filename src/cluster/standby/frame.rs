@@ -24,6 +24,9 @@ pub(super) const FEATURE_ZONE: u64 = 1 << 27;
 /// Feature bit: the node knows [`Shortage`].
 pub(super) const FEATURE_SHORTAGE: u64 = 1 << 29;
 
+/// Feature bit: the node knows [`DiskReport`], and repeats its fill on request.
+pub(super) const FEATURE_REPLICA_FILES: u64 = 1 << 41;
+
 /// Most sessions that one [`Shortage`] asks for.
 pub(super) const WANTED_MAX: usize = 1 << 16;
 
@@ -33,6 +36,9 @@ pub(super) const KINDS: &[Kinds] = &[
         .needing(FEATURE_SESSIONS)
         .announced_by(FEATURE_STANDBY | FEATURE_ZONE | FEATURE_SEAL),
     Kinds::control(SHORTAGE..=SHORTAGE, "standby").needing(FEATURE_SESSIONS).announced_by(FEATURE_SHORTAGE),
+    Kinds::control(DISK_REPORT..=DISK_REPORT, "standby")
+        .needing(FEATURE_SESSIONS)
+        .announced_by(FEATURE_REPLICA_FILES),
 ];
 
 const LOG: u8 = 0x23;
@@ -41,6 +47,7 @@ const DISMISS: u8 = 0x25;
 const QUESTION: u8 = 0x26;
 const ANSWER: u8 = 0x27;
 const SHORTAGE: u8 = 0x2f;
+const DISK_REPORT: u8 = 0x90;
 
 /// A control frame of standbys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +71,9 @@ pub enum StandbyFrame {
     Answer(u64, Answer),
     /// The sender's replica of the receiver has lost messages, or has them all again.
     Shortage(Shortage),
+    /// The state of the file in which the sender stores its replica of the receiver.
+    #[doc(hidden)]
+    DiskReport(DiskReport),
 }
 
 /// A part of something that may be longer than a frame.
@@ -107,6 +117,22 @@ pub struct Shortage {
     pub is_cut: bool,
     /// The sessions whose messages the sender has room for now.
     pub wanted: Vec<u64>,
+}
+
+/// A node's report of what it has on its disk. It is sent whenever it changes.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskReport {
+    /// The owner's incarnation.
+    pub life: u64,
+    /// The stream of the replica; 0 if there is none.
+    pub stream: u64,
+    /// The standby wants a fill that begins after this batch, so that it can delete the earlier log; 0 if it never has.
+    pub fill_after: u64,
+    /// Counts up while a confirmation waits for a slow disk, so that the standby is not taken for silent; otherwise 0.
+    pub sync_beats: u32,
+    /// The sender knows of a missing node whose sessions have not failed over. A new node cannot know that by itself.
+    pub misses_sessions: bool,
 }
 
 /// A request to one node. Each may be repeated.
@@ -272,6 +298,7 @@ impl ControlFrame for StandbyFrame {
             Self::Question(piece) => piece.encode(QUESTION, &(), out),
             Self::Answer(number, answer) => put(out, ANSWER, &(number, answer)),
             Self::Shortage(shortage) => put(out, SHORTAGE, shortage),
+            Self::DiskReport(report) => put(out, DISK_REPORT, report),
         }
     }
 
@@ -283,6 +310,7 @@ impl ControlFrame for StandbyFrame {
             QUESTION => Piece::decode(body).map(|((), piece)| Self::Question(piece)),
             ANSWER => get(body).map(|(number, answer)| Self::Answer(number, answer)),
             SHORTAGE => get(body).map(Self::Shortage),
+            DISK_REPORT => get(body).map(Self::DiskReport),
             _ => Err(FrameError::Kind(kind)),
         }
     }

@@ -10,6 +10,7 @@ mod inherited;
 mod location;
 mod members;
 mod origins;
+mod replica_file;
 mod room;
 mod seal;
 mod streams;

@@ -142,6 +142,15 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// directory, or lose their replicas if there is none. A longer session that moves to this node is also written
         /// straight to disk.
         max_copy_bytes: Auto(&Size(0, 1 << 40)), default(r#""auto""#);
+        /// When the replicas that this node keeps reach its `data_dir`. After a power failure of the whole cluster, they
+        /// replace a node that does not return. Use the same value on all nodes.
+        ///
+        /// "async": they are synced in the background within a second, and that second may be lost.
+        ///
+        /// "sync": acknowledgements wait for both disks, so nothing is lost. This needs a `data_dir`.
+        ///
+        /// "memory": they are not stored, which saves writes.
+        copy_durability: Word(&["memory", "async", "sync"]), default(r#""async""#);
     }
 
     /// Compatibility with EMQX 5. Use the same values on all nodes. See docs/from-emqx.md.

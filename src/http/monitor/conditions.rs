@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use flockmq_broker::{BridgeReport, Streams, WorkerState};
-use flockmq_cluster::{NodeId, NodeStatus, SeedStatus, Status};
+use flockmq_cluster::{ClusterMetrics, CopiesMetrics, NodeId, NodeStatus, SeedStatus, Status};
 use flockmq_runtime::incidents::remedy;
 use flockmq_runtime::metrics::{Fullness, ReasonLabel};
 use flockmq_runtime::plural::counted;
@@ -20,6 +20,8 @@ use crate::state::State;
 
 /// Time for which a loss or a refusal keeps its alarm raised.
 const RECENT: Duration = Duration::from_secs(60);
+/// The same for an incomplete failover, which comes once, and often before the monitoring is back from the same outage.
+const FAILOVER_RECENT: Duration = Duration::from_secs(600);
 /// Time for which a state that is normal at a start or after a change must last.
 const SETTLING: Duration = Duration::from_secs(5);
 /// Time for which a peer's routes must differ without progress.
@@ -118,8 +120,8 @@ pub(super) struct Conditions {
     holding: BTreeMap<AlarmKey, Holding>,
     /// The digest of each peer whose routes differ, and the time since which it has not changed.
     digests: BTreeMap<NodeId, (String, Instant)>,
-    /// The counts of refusals at limits, and the time of their last rise.
-    refusals: BTreeMap<&'static str, (u64, Option<Instant>)>,
+    /// The counters that raise alarms, each with its value and the time of its last rise.
+    counts: BTreeMap<&'static str, (u64, Option<Instant>)>,
 }
 
 struct Holding {
@@ -149,6 +151,9 @@ impl Conditions {
             );
             of_streams(state.broker.streams(), own, &mut found);
             self.of_limits(now, state, own, &mut found);
+            if state.cluster.is_some() {
+                self.of_replicas(now, state, own, &mut found);
+            }
             found.extend(losses.iter().filter_map(|(reason, count)| of_loss(own, reason, *count)));
         }
         let (mut before, mut events) = (std::mem::take(&mut self.holding), Vec::new());
@@ -246,17 +251,46 @@ impl Conditions {
             ("listener.max_connect_rate", refused("ServerBusy"), "clients that exceeded the connection rate"),
             ("retained.max_messages", metrics.retained_refused.get(), "retained messages of other nodes"),
         ] {
-            let (known, rose_at) = self.refusals.entry(key).or_default();
-            if std::mem::replace(known, count) < count {
-                *rose_at = Some(now);
-            }
-            if rose_at.is_some_and(|at| now < at + RECENT) {
+            if self.has_risen(now, key, count, RECENT) {
                 let text = format!("{name} has refused {things} in the last minute.");
                 let remedy =
                     format!("If the load is expected, raise `{key}` or the limit that the log names.");
                 found.push(Condition::warning("limit_reached", own, text, remedy).about(key));
             }
         }
+    }
+
+    fn of_replicas(&mut self, now: Instant, state: &State, own: &NodeStatus, found: &mut Vec<Condition>) {
+        let name = &own.name;
+        let copies = CopiesMetrics::new(&state.metrics);
+        if 0 < copies.unstored.get() {
+            let text =
+                format!("{name} cannot store its replicas of other nodes, and has them only in memory.");
+            let remedy = "Free space on the disk, or repair it. The node then stores them automatically.";
+            found.push(Condition::warning("replicas_not_stored", own, text, remedy));
+        }
+        if self.has_risen(now, "incomplete_failovers", copies.incomplete_failovers.get(), FAILOVER_RECENT) {
+            let text = format!("Sessions have failed over to {name} from a replica that may lack messages.");
+            let remedy = "If the failed node still has its disk, start it, and its messages are merged. The log names it.";
+            found.push(Condition::warning("incomplete_failover", own, text, remedy));
+        }
+        let presumed_absent = ClusterMetrics::new(&state.metrics).sessions_presumed_absent.get();
+        if self.has_risen(now, "sessions_presumed_absent", presumed_absent, RECENT) {
+            let text = format!(
+                "{name} has given clients new sessions in the last minute, although a missing node may have theirs."
+            );
+            let remedy = "Start that node, and the sessions are merged. If it will not return, run `flockmq cluster forget`.";
+            found.push(Condition::warning("sessions_missing", own, text, remedy).critical());
+        }
+    }
+
+    /// Takes the value of a counter. Returns true if it has risen within this time.
+    fn has_risen(&mut self, now: Instant, key: &'static str, count: u64, within: Duration) -> bool {
+        let (known, rose_at) = self.counts.entry(key).or_default();
+        if std::mem::replace(known, count) < count {
+            *rose_at = Some(now);
+        }
+        rose_at.is_some_and(|at| now < at + within)
     }
 }
 

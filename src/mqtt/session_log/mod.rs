@@ -13,6 +13,8 @@ mod tests;
 
 pub use entry::{Away, Entry, Head, Later, Restated, Spooled, Stamp};
 pub use record::encode;
+#[doc(hidden)]
+pub use replica::FillMarks;
 pub use replica::{
     Contents, MalformedBatch, QueueSize, Replica, ReplicaClients, STUB_BYTES, SessionCopy, SpoolSegment,
     StagedSpooled, StoredInFlight,

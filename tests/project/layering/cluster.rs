@@ -13,6 +13,7 @@ pub(crate) const CLUSTER: Folders = Folders {
         "link",
         "requests",
         "counters",
+        "disk",
         "frame",
         "keyring",
         "seed_list",
@@ -175,6 +176,7 @@ const ROWS: &[Folder] = &[
     folder("requests", &[]),
     // Values.
     folder("counters", &[]),
+    folder("disk", &[]),
     folder("frame", &[]),
     folder("keyring", &[]),
     folder("settings", &[]),

@@ -37,6 +37,7 @@ const SETTINGS: &[&str] = &[
     "Limited",
     "Compression",
     "Consistency",
+    "CopyDurability",
     "Durability",
     "ForwardedHeader",
     "Isolated",

@@ -6,8 +6,8 @@ use std::time::Duration;
 use flockmq_auth::Authenticator;
 use flockmq_broker::{Broker, StreamSettings};
 use flockmq_cluster::{
-    self as cluster, Cluster, Consistency, Identity, Isolated, NodeId, RaftSettings, RaftStatus,
-    Sessions as _,
+    self as cluster, Cluster, Consistency, CopyDurability, Identity, Isolated, NodeId, RaftSettings,
+    RaftStatus, Sessions as _,
 };
 use flockmq_mqtt::session;
 use flockmq_mqtt::topic::TopicFilter;
@@ -22,6 +22,7 @@ use tokio::sync::Notify;
 use tokio::time::{advance, sleep, timeout};
 
 use super::Mode;
+use super::cluster_disk::SimulatedClusterDisk;
 use super::disk::CountingDisk;
 use super::raft_disk::SimulatedDisk;
 use crate::history::NodeAt;
@@ -61,6 +62,23 @@ pub struct Setup {
     /// Set in Raft mode.
     pub raft: Option<RaftSettings>,
     pub minority_wait: Duration,
+    pub copy_durability: CopyDurability,
+}
+
+impl Setup {
+    /// Nodes with disks and the default settings.
+    pub fn new(mode: Mode, nodes: usize) -> Self {
+        Self {
+            mode,
+            nodes,
+            copies: 2,
+            has_disks: true,
+            zones: Vec::new(),
+            raft: None,
+            minority_wait: Duration::ZERO,
+            copy_durability: CopyDurability::default(),
+        }
+    }
 }
 
 /// One machine of the cluster.
@@ -78,6 +96,7 @@ pub struct Machine {
 struct State {
     disk: CountingDisk,
     raft_disk: Arc<SimulatedDisk>,
+    cluster_disk: Arc<SimulatedClusterDisk>,
     /// The number of disks before this one. Each has its own node ID.
     replaced: u128,
     /// The incarnation that has last written the disk; 0 if it is new.
@@ -231,6 +250,11 @@ impl Machine {
         Arc::clone(&self.state.lock().raft_disk)
     }
 
+    /// The files of its replicas.
+    pub fn cluster_disk(&self) -> Arc<SimulatedClusterDisk> {
+        Arc::clone(&self.state.lock().cluster_disk)
+    }
+
     /// Its `mqtt.max_connect_hold`. Every other machine in a run with contenders refuses at once.
     pub fn connect_hold(&self) -> Duration {
         let holds = self.setup.mode != Mode::Raft || self.node.is_multiple_of(2);
@@ -287,11 +311,13 @@ impl Machine {
     /// Records the end of the process.
     pub fn on_killed(&self, keeps_disk: bool) {
         let mut state = self.state.lock();
-        let State { disk, raft_disk, replaced, data_of, streams, .. } = std::mem::take(&mut *state);
+        let State { disk, raft_disk, cluster_disk, replaced, data_of, streams, .. } =
+            std::mem::take(&mut *state);
+        cluster_disk.lose_power(true);
         // The broker outlives its tasks here, and with it the sockets.
         streams.iter().for_each(|stream| drop(stream.server_end()));
         *state = match keeps_disk {
-            true => State { disk, raft_disk, replaced, data_of, ..State::default() },
+            true => State { disk, raft_disk, cluster_disk, replaced, data_of, ..State::default() },
             false => State { replaced: replaced + 1, ..State::default() },
         };
     }
@@ -394,6 +420,7 @@ impl Machine {
             consistency: if self.setup.raft.is_some() { Consistency::Raft } else { Consistency::Gossip },
             raft: self.setup.raft.clone().unwrap_or_default(),
             minority_wait: self.setup.minority_wait,
+            copy_durability: self.setup.copy_durability,
             ..wiring::cluster_settings(self.seeds[self.node].clone(), &self.seeds)?
         };
         if self.setup.mode == Mode::LongQueues {
@@ -403,6 +430,9 @@ impl Machine {
         let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
         let cluster = Cluster::bind(settings, identity, tasks.clone(), Arc::clone(&metrics)).await?;
         cluster.raft().inspect(|raft| raft.set_disk(self.raft_disk()));
+        if self.setup.has_disks {
+            cluster.set_disk(self.cluster_disk());
+        }
         let (store, mut recovered) = self.open_store(&tasks, &metrics)?;
         let broker = Arc::new(Broker::with_store(
             wiring::broker_settings(),

@@ -101,6 +101,8 @@ pub struct Messenger {
     moves: usize,
     is_disturbed: bool,
     is_padding: bool,
+    /// Whether two states of its session may be merged, which repeats messages and changes their order.
+    allows_merges: bool,
     /// The numbers that may overtake earlier ones: the first that it sent to another node during a partition or
     /// several faults. The two nodes each spool for a subscriber that neither can reach.
     overtaking: Range<usize>,
@@ -164,6 +166,7 @@ impl Messenger {
             moves: 0,
             is_disturbed: false,
             is_padding: false,
+            allows_merges: false,
             overtaking: 0..0,
             resent: None,
             returned: None,
@@ -289,6 +292,16 @@ impl Messenger {
     /// Tells it that publishers may leave a node that is cut off.
     pub fn allow_changes_of_side(&mut self) {
         self.resent.get_or_insert_default();
+    }
+
+    /// Tells it that an old state of its session may be merged with a newer one. Every message must still arrive.
+    pub fn allow_merges(&mut self) {
+        self.allows_merges = true;
+    }
+
+    /// Counts the first messages of a topic as arrived.
+    pub fn excuse(&mut self, topic: &str, count: usize) {
+        self.arrived.entry(topic.to_owned()).or_default().extend(0..count);
     }
 
     /// An error unless it is connected and subscribed.
@@ -558,6 +571,10 @@ impl Messenger {
             return Ok(());
         }
         let arrived = self.arrived.entry(topic.to_owned()).or_default();
+        if self.allows_merges {
+            arrived.insert(number);
+            return Ok(());
+        }
         let is_resent = self.resent.as_mut().is_some_and(|resent| {
             resent.extend(may_overtake.then(|| (topic.to_owned(), number)));
             resent.contains(&(topic.to_owned(), number))

@@ -168,13 +168,10 @@ fn draw_setup(fault: Fault, is_raft: bool, rng: &mut SmallRng) -> Setup {
     let mut zones = if fault == Fault::DestroyZone { vec!["a", "a", "b", "b"] } else { Vec::new() };
     zones.shuffle(rng);
     Setup {
-        mode: Mode::OneFault,
-        nodes,
-        copies: 2,
         has_disks: rng.random_bool(0.8) || is_raft || fault == Fault::FullStop,
         zones,
         raft: is_raft.then(|| RaftSettings { isolated, ..RaftSettings::default() }),
-        minority_wait: Duration::ZERO,
+        ..Setup::new(Mode::OneFault, nodes)
     }
 }
 

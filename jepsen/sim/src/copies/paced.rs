@@ -74,8 +74,7 @@ struct Fleet {
 
 impl Fleet {
     fn start(has_disks: bool) -> Result<Self, String> {
-        let (mode, zones, minority_wait) = (Mode::Copies, Vec::new(), Duration::ZERO);
-        let setup = Setup { mode, nodes: NODES, copies: 2, has_disks, zones, raft: None, minority_wait };
+        let setup = Setup { has_disks, ..Setup::new(Mode::Copies, NODES) };
         let mut world = World::with(0, SmallRng::seed_from_u64(0), setup, STEP);
         for (one, other) in [(0, 1), (0, 2), (1, 2)] {
             world.sim.set_link_latency(crate::world::name(one), crate::world::name(other), STEP);

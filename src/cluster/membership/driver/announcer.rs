@@ -4,20 +4,20 @@ use super::MembershipDriver;
 use crate::frame::{ControlFrame, FrameError};
 use crate::link::Link;
 use crate::link::handshake::Hello;
-use crate::membership::frame::FEATURE_PAST;
-use crate::membership::frame::MemberFrame;
+use crate::membership::frame::{FEATURE_FACTS, FEATURE_PAST, MemberFrame};
 
-/// The progress of one connection in telling its peer about forgotten nodes and this node's goodbye.
+/// The progress of one connection in telling its peer about forgotten nodes, other facts and this node's goodbye.
 pub(crate) struct Announcer<'a> {
     membership: &'a MembershipDriver,
     link: &'a Link,
     told_forgotten: u64,
+    told_facts: u64,
     said_bye: bool,
 }
 
 impl<'a> Announcer<'a> {
     pub(crate) fn new(membership: &'a MembershipDriver, link: &'a Link) -> Self {
-        Self { membership, link, told_forgotten: 0, said_bye: false }
+        Self { membership, link, told_forgotten: 0, told_facts: 0, said_bye: false }
     }
 
     /// The first frame after the greeting, for a peer that knows it.
@@ -26,14 +26,19 @@ impl<'a> Announcer<'a> {
         is_known.then(|| MemberFrame::EarlierLife(self.membership.earlier_life(self.link.peer)))
     }
 
-    /// Appends the list of forgotten nodes, if it has changed.
+    /// Appends the list of forgotten nodes and the other facts, if they have changed.
     pub(crate) fn write_first(&mut self, out: &mut Vec<u8>) -> Result<(), FrameError> {
-        if self.told_forgotten != self.membership.forgotten_version() {
-            let (version, floors) = self.membership.forgotten();
-            MemberFrame::Forgotten(floors).encode(out)?;
-            self.told_forgotten = version;
-        }
-        Ok(())
+        self.membership.with_peers(|peers| {
+            let version = peers.forgotten().version();
+            if std::mem::replace(&mut self.told_forgotten, version) != version {
+                MemberFrame::Forgotten(peers.forgotten().list()).encode(out)?;
+            }
+            let version = peers.facts_version();
+            if std::mem::replace(&mut self.told_facts, version) != version && self.link.has(FEATURE_FACTS) {
+                MemberFrame::Facts(peers.facts().clone()).encode(out)?;
+            }
+            Ok(())
+        })
     }
 
     /// Appends the goodbye, once, when this node leaves.

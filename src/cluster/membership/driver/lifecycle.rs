@@ -1,7 +1,9 @@
-//! Joining a cluster and forgetting a node at run time, and the roster that makes both last.
+//! Joining a cluster and forgetting a node at run time, and the roster that stores the members and their failovers.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use flockmq_mqtt::log_position::LogPosition;
 use flockmq_runtime::{info, warn};
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
@@ -9,6 +11,7 @@ use utoipa::ToSchema;
 
 use super::MembershipDriver;
 use crate::link::probe::{ProbeError, probe};
+use crate::membership::facts::Facts;
 use crate::membership::peers::{PeerState, Peers};
 use crate::membership::roster::Roster;
 use crate::node_id::NodeId;
@@ -110,6 +113,7 @@ impl MembershipDriver {
         self.search_members(roster.addresses_to_search(Duration::ZERO));
         let mut state = self.state.lock();
         state.peers.restore_forgotten(roster.forgotten());
+        state.peers.change_facts(|facts| facts.merge(roster.facts()));
         state.roster = roster;
     }
 
@@ -127,6 +131,42 @@ impl MembershipDriver {
 
     pub(crate) fn roster(&self) -> Roster {
         self.state.lock().roster.clone()
+    }
+
+    /// The members of earlier runs that had not left, and that this one has neither met nor given up.
+    pub(crate) fn unmet_members(&self) -> Vec<NodeId> {
+        self.state.lock().roster.unmet().collect()
+    }
+
+    /// Passes a change on to the peers. The roster stores it at the next round.
+    fn change_facts(&self, change: impl FnOnce(&mut Facts) -> bool) -> bool {
+        let is_changed = self.state.lock().peers.change_facts(change);
+        if is_changed {
+            self.context.links.wake_control();
+        }
+        is_changed
+    }
+
+    /// Takes the facts of a peer.
+    pub(crate) fn on_facts(&self, theirs: &Facts) {
+        self.change_facts(|facts| facts.merge(theirs));
+    }
+
+    /// Records that a node's sessions have failed over at this position of its log.
+    pub(crate) fn note_failover(&self, node: NodeId, position: LogPosition) {
+        self.change_facts(|facts| facts.note_failover(node, position));
+    }
+
+    /// Records that a peer has shown itself, which ends its failover.
+    pub(crate) fn note_return(&self, peer: NodeId) {
+        if let Some(incarnation) = self.with_peers(|peers| Some(peers.get(peer)?.incarnation)) {
+            self.change_facts(|facts| facts.note_return(peer, incarnation));
+        }
+    }
+
+    /// The nodes that have failed over and are absent.
+    pub(crate) fn failed_over(&self) -> BTreeSet<NodeId> {
+        self.with_peers(Peers::failed_over)
     }
 
     fn search_members(&self, mut addresses: Vec<String>) {
@@ -171,13 +211,31 @@ impl MembershipDriver {
         let nodes =
             self.with_peers(|peers| Vec::from_iter(peers.unmet().filter(|id| is_called(word, *id, ""))));
         let id = match nodes[..] {
-            [] => return Err(ForgetError::Unknown(word.to_owned())),
+            [] => return self.forget_stored(word),
             [id] => id,
             _ => return Err(ForgetError::Ambiguous { word: word.to_owned(), nodes }),
         };
         info!(node = %id, "asked to forget a node of the last run");
         self.change_peers(|peers, events| peers.forget_unmet(id, events));
+        self.state.lock().roster.give_up(id);
         Ok(NodeName { id, name: id.short(), incarnation: 0 })
+    }
+
+    /// Makes the cluster forget a member that this node knows only from its roster.
+    fn forget_stored(&self, word: &str) -> Result<NodeName, ForgetError> {
+        let mut found = self.state.lock().roster.unmet_incarnations();
+        found.retain(|(id, _)| is_called(word, *id, ""));
+        let (id, incarnation) = match found[..] {
+            [] => return Err(ForgetError::Unknown(word.to_owned())),
+            [floor] => floor,
+            _ => {
+                let nodes = found.iter().map(|(id, _)| *id).collect();
+                return Err(ForgetError::Ambiguous { word: word.to_owned(), nodes });
+            }
+        };
+        info!(node = %id, incarnation, "asked to forget a node of the last run");
+        self.on_forgotten(&[(id, incarnation)]);
+        Ok(NodeName { id, name: id.short(), incarnation })
     }
 
     /// Joins the cluster of the node at `address` (`host:port`) and discovers the other nodes through it.

@@ -100,6 +100,7 @@ impl MembershipDriver {
                 roster: Roster::default(),
                 peers,
                 barriers: SubackBarriers::default(),
+                awaited_failovers: BTreeMap::new(),
             }),
             past: Mutex::new(Past::new(settings.data_of, settings.data_until_ms)),
             born_at: now(),
@@ -314,11 +315,6 @@ impl MembershipDriver {
         self.with_peers(|peers| (peers.forgotten().version(), peers.forgotten().list()))
     }
 
-    /// The version of the list of forgotten nodes.
-    fn forgotten_version(&self) -> u64 {
-        self.with_peers(|peers| peers.forgotten().version())
-    }
-
     /// Whether this incarnation of the node was forgotten.
     pub(crate) fn refuses(&self, node: NodeId, incarnation: u64) -> bool {
         let is_over = self.with_peers(|peers| peers.forgotten().refuses(node, incarnation));
@@ -465,6 +461,7 @@ impl Feature for MembershipDriver {
             MemberFrame::EarlierLife(life) => self.on_earlier_life(link.peer, life),
             MemberFrame::Bye => self.on_bye(link.peer, from.incarnation),
             MemberFrame::Forgotten(floors) => _ = self.on_forgotten(&floors),
+            MemberFrame::Facts(facts) => self.on_facts(&facts),
         }
         Ok(())
     }
@@ -475,6 +472,8 @@ struct State {
     roster: Roster,
     peers: Peers,
     barriers: SubackBarriers,
+    /// The failovers that this node awaits before it first becomes ready, by owner, each with the end of the wait.
+    awaited_failovers: BTreeMap<NodeId, Instant>,
 }
 
 impl State {

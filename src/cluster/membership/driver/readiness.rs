@@ -75,7 +75,7 @@ impl MembershipDriver {
             return true;
         }
         let grace_is_over = self.context.is_grace_over();
-        if !has_retained(grace_is_over) {
+        if !has_retained(grace_is_over) || self.awaits_failover() {
             return false;
         }
         let state = self.state.lock();
@@ -89,9 +89,31 @@ impl MembershipDriver {
         is_ready
     }
 
-    /// Whether this node is starting, and still lacks the routes of a running peer.
+    /// Whether this node is starting, and still lacks the routes of a running peer or of sessions that are about to fail over.
     pub(crate) fn lacks_routes(&self) -> bool {
-        !self.has_been_ready() && self.with_peers(|peers| peers.iter().any(|(_, peer)| peer.owes_routes()))
+        let is_owed_routes = || self.with_peers(|peers| peers.iter().any(|(_, peer)| peer.owes_routes()));
+        !self.has_been_ready() && (is_owed_routes() || self.awaits_failover())
+    }
+
+    /// Keeps a starting node from becoming ready until this time, unless it gets to know the owner.
+    pub(crate) fn await_failover(&self, owner: NodeId, until: Instant) {
+        if !self.has_been_ready() {
+            self.state.lock().awaited_failovers.insert(owner, until);
+        }
+    }
+
+    /// Notes that this node has the routes of the owner's sessions, or needs none.
+    pub(crate) fn stop_awaiting_failover(&self, owner: NodeId) {
+        self.state.lock().awaited_failovers.remove(&owner);
+    }
+
+    /// Whether this node waits for the failover of a node that it has never met.
+    pub(crate) fn awaits_failover(&self) -> bool {
+        let state = self.state.lock();
+        state
+            .awaited_failovers
+            .iter()
+            .any(|(owner, until)| now() < *until && state.peers.get(*owner).is_none())
     }
 
     /// Names the first peer that this starting node waits for, and the state of the link to it.

@@ -114,6 +114,9 @@ impl Rounds {
             return "this node has not reached a peer yet, and cluster.join_required is set: see `flockmq cluster \
                  seeds`";
         }
+        if self.membership.awaits_failover() {
+            return "the sessions of a missing node are about to fail over, and this node does not know their subscriptions yet";
+        }
         let grace_is_over = self.context.is_grace_over();
         if !grace_is_over && !self.seeds_are_known() {
             return "not all seeds have responded yet: waiting for them until cluster.join_grace expires";

@@ -20,6 +20,7 @@ use self::majority::Electorate;
 pub use self::majority::MajorityStatus;
 use self::peer::Lived;
 pub(crate) use self::peer::Peer;
+use super::facts::Facts;
 use super::forgotten::{Floor, Forgotten};
 use super::gossip::Member;
 use super::past::EarlierLife;
@@ -123,6 +124,9 @@ pub(crate) struct Peers {
     /// Replaced or expired peers, with the stale incarnation and heartbeat that gossip still repeats.
     gone: BTreeMap<NodeId, (u64, u64)>,
     forgotten: Forgotten,
+    facts: Facts,
+    /// Incremented on every change of the facts, so a link knows when to resend them.
+    facts_version: u64,
     /// The sealed incarnation of each adopted node. It gets no link, and its signs of life do not count.
     sealed: BTreeMap<NodeId, u64>,
     /// The sealed peers that have shown a sign of life.
@@ -158,6 +162,8 @@ impl Peers {
             returning: BTreeSet::new(),
             gone: BTreeMap::new(),
             forgotten: Forgotten::default(),
+            facts: Facts::default(),
+            facts_version: 0,
             sealed: BTreeMap::new(),
             sealed_signs: BTreeSet::new(),
             lived: BTreeMap::new(),
@@ -298,6 +304,7 @@ impl Peers {
             return false;
         }
         name.clone_into(&mut peer.name);
+        peer.first_hello_at.get_or_insert(now);
         self.on_sign(now, id, events);
         !self.is_sealed(id, incarnation)
     }
@@ -522,6 +529,7 @@ impl Peers {
                 events.push(PeerEvent::Down { peer: *id });
             }
         }
+        self.note_returns(now);
         self.drop_replaced(events);
         if self.may_shrink(now) {
             self.drop_expired(now, events);
@@ -668,8 +676,47 @@ impl Peers {
             peers: self.iter().map(|(id, peer)| (id, listing(peer))).collect(),
             own_address: &self.address,
             forgotten: &self.forgotten,
+            facts: &self.facts,
             is_autoclean_over: self.autoclean.is_some_and(|autoclean| autoclean <= uptime),
         })
+    }
+
+    pub(crate) fn facts(&self) -> &Facts {
+        &self.facts
+    }
+
+    pub(crate) fn facts_version(&self) -> u64 {
+        self.facts_version
+    }
+
+    /// Applies a change, which returns whether it has changed anything. Returns the same.
+    pub(crate) fn change_facts(&mut self, change: impl FnOnce(&mut Facts) -> bool) -> bool {
+        let is_changed = change(&mut self.facts);
+        self.facts_version += u64::from(is_changed);
+        is_changed
+    }
+
+    /// The nodes that have failed over and are absent. A fact from the other side of a partition says nothing about a peer
+    /// with which this node is in sync.
+    pub(crate) fn failed_over(&self) -> BTreeSet<NodeId> {
+        let is_absent = |peer: &Peer| peer.state().is_gone() || !peer.link_up && !peer.was_in_step;
+        let nodes = self.facts.failed_over().map(|(node, _)| node);
+        nodes.filter(|node| *node != self.me && self.get(*node).is_none_or(is_absent)).collect()
+    }
+
+    /// Ends the failovers that this node has learnt of only after their owners had returned.
+    fn note_returns(&mut self, now: Instant) {
+        let has_returned = |(node, incarnation): (NodeId, u64)| {
+            let peer = self.get(node)?;
+            let responds = peer.state() == PeerState::Live
+                && peer.responded_at.is_some_and(|at| now < at + HEARD_WITHIN);
+            (responds || peer.was_in_step && incarnation < peer.incarnation)
+                .then_some((node, peer.incarnation))
+        };
+        let returned: Vec<(NodeId, u64)> = self.facts.failed_over().filter_map(has_returned).collect();
+        for (node, incarnation) in returned {
+            self.change_facts(|facts| facts.note_return(node, incarnation));
+        }
     }
 
     /// Removes all peers permanently, because the cluster has forgotten this incarnation.

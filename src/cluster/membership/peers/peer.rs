@@ -61,6 +61,8 @@ pub(crate) struct Peer {
     pub(crate) responded_at: Option<Instant>,
     /// The time at which this incarnation became known.
     pub(super) known_since: Instant,
+    /// The time of its first handshake, in either direction. A peer that starts can gossip for 30 s before it opens its port.
+    pub(super) first_hello_at: Option<Instant>,
     /// Whether this incarnation has shown a sign of life. Stale gossip does not count.
     pub(super) was_heard: bool,
     /// Whether the control link that this node dialed is up.
@@ -122,6 +124,7 @@ impl Peer {
             last_sign: now,
             responded_at: None,
             known_since: now,
+            first_hello_at: None,
             was_heard: false,
             link_up: false,
             link_error: None,
@@ -204,7 +207,8 @@ impl Peer {
     pub(crate) fn is_awaited(&self, now: Instant) -> bool {
         // One mention in gossip does not show whether a peer runs. The dial or the next heartbeat will.
         let may_run = (self.was_heard || !self.address.is_empty()) && !self.is_down && !self.has_ended();
-        let is_new = now.saturating_duration_since(self.known_since) < LINK_PATIENCE;
+        let is_new =
+            now.saturating_duration_since(self.first_hello_at.unwrap_or(self.known_since)) < LINK_PATIENCE;
         let is_half_synced = self.link_up && self.state() == PeerState::Joining;
         self.owes_routes() || is_half_synced || (may_run && is_new && !self.was_in_step)
     }
@@ -266,6 +270,7 @@ impl Peer {
         (self.twin, self.was_in_step) = (None, false);
         (self.last_sign, self.known_since, self.was_heard) = (now, now, false);
         (self.heartbeat, self.responded_at) = (0, None);
+        self.first_hello_at = None;
         // Gossip supplies the address again, which triggers a dial.
         self.address.clear();
         self.draining = false;

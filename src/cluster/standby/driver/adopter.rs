@@ -18,7 +18,7 @@ use super::long_queues;
 use super::questions::{Questions, Reply};
 use super::records::Records;
 use super::relay::{Relay, id_of};
-use super::replicas::{Life, Replicas, SPILL_STEP_BYTES};
+use super::replicas::{Life, Provenance, Replicas, SPILL_STEP_BYTES};
 use super::sealer::Sealer;
 use super::spreader::Spreader;
 use super::time_share::TimeShare;
@@ -87,7 +87,7 @@ struct AdoptionRecord {
     progressed_at: Instant,
     /// The last time that the owner has asked for its sessions.
     asked_at: Option<Instant>,
-    /// Whether the replica lacked queued messages.
+    /// Whether the replica lacked queued messages, or may have lacked the last batches.
     is_partial: bool,
     is_done: bool,
 }
@@ -95,20 +95,67 @@ struct AdoptionRecord {
 impl Adopter {
     /// Starts an adoption for each full replica whose owner is gone and may still need it. Drops the other replicas of
     /// such owners.
-    pub(super) fn on_tick(self: &Arc<Self>) {
+    pub(super) fn on_tick(self: &Arc<Self>, now: Instant) {
+        self.review_restored(now);
         for (owner, through) in self.replicas.owners() {
             if !self.is_gone(owner) {
                 continue;
             }
             if through.is_none() || self.records.is_needed(owner) == Some(false) {
                 self.replicas.discard(owner);
-            } else if self.may_adopt() && self.state.lock().voting.insert(owner) {
+            } else if self.may_adopt() && self.is_due(now, owner) && self.state.lock().voting.insert(owner) {
                 let this = Arc::clone(self);
                 self.context.tasks.spawn("mesh-adoption", async move {
                     this.context.stop.run_until_cancelled(this.run(owner)).await;
                 });
             }
         }
+    }
+
+    /// Drops the restored replicas whose sessions have failed over while this node was down, and announces the others.
+    fn review_restored(&self, now: Instant) {
+        for (owner, position) in self.replicas.restored() {
+            let has_failed_over =
+                self.membership.with_peers(|peers| peers.facts().has_failover(owner, position))
+                    || self.records.get(owner).is_some_and(|adopted| adopted.supersedes(position));
+            if has_failed_over {
+                self.replicas.discard((owner, position.incarnation));
+            }
+        }
+        let unannounced = self.replicas.take_unannounced(now);
+        if !unannounced.is_empty() {
+            self.announce_restored(&self.all_nodes(), unannounced);
+        }
+    }
+
+    /// Tells these nodes that a failover is coming. They may never have met its owner, and would otherwise believe a claim
+    /// that has found no session.
+    pub(super) fn announce_restored(&self, nodes: &[NodeId], replicas: Vec<(NodeId, LogPosition)>) {
+        for (owner, position) in replicas {
+            let notice = Redirect { owner, position, routes: LogPosition::MAX, age_ms: 0, is_done: false };
+            self.questions.tell(nodes, &Question::Redirect(notice));
+        }
+    }
+
+    /// This node and all peers with a link. A busy adopter may not hear all peers that hear it.
+    fn all_nodes(&self) -> Vec<NodeId> {
+        let mut nodes = self.context.links.peers_with_sessions();
+        nodes.push(self.context.me());
+        nodes
+    }
+
+    /// Whether the vote on a full replica may begin.
+    fn is_due(&self, now: Instant, owner: Life) -> bool {
+        if self.replicas.provenance(owner) == Provenance::Stream {
+            return true;
+        }
+        // A restored replica needs no fence, because its owner is unknown. So nothing else checks that this node has met the
+        // other standbys, and is not in a minority.
+        let has_joined = self.membership.has_been_ready() && !self.context.is_frozen();
+        let is_starting = self.records.is_needed(owner).is_some()
+            && self.membership.peer_is(owner.0, |peer| !peer.state().is_gone());
+        let is_awaited = self.replicas.awaits_owner(now, owner) && !self.membership.refuses(owner.0, owner.1);
+        has_joined && !is_starting && !is_awaited
     }
 
     fn may_adopt(&self) -> bool {
@@ -124,7 +171,9 @@ impl Adopter {
             let peer = peers.get(owner.0).filter(|peer| peer.incarnation == owner.1);
             peer.map_or((now(), false), |peer| (peer.last_sign, peer.state() == PeerState::Left))
         });
-        let has_disk = self.context.links.get(owner.0).is_none_or(|link| link.has(FEATURE_DISK));
+        let has_disk = self.context.links.get(owner.0).is_none_or(|link| link.may_have(FEATURE_DISK));
+        let provenance = self.replicas.provenance(owner);
+        let may_be_behind = provenance == Provenance::File { is_complete: false };
         let (is_chosen, seal) = self.vote(owner, has_disk).await;
         let began = now();
         let announce = |replica: &mut Replica, seq| {
@@ -138,7 +187,7 @@ impl Adopter {
                 ticket: 0,
                 progressed_at: began,
                 asked_at: None,
-                is_partial: 0 < replica.missing(),
+                is_partial: 0 < replica.missing() || may_be_behind,
                 is_done: false,
             };
             self.state.lock().by_owner.insert(owner.0, adoption);
@@ -168,6 +217,11 @@ impl Adopter {
                 "failed-over queues lack messages, which are lost unless their node returns with them"
             );
         }
+        let is_whole = missing == 0 && !may_be_behind;
+        // Even a complete file is behind if its owner had gone on without this standby, and only the owner knows that.
+        if !is_whole || provenance != Provenance::Stream {
+            self.context.copies_counters.incomplete_failovers.inc();
+        }
         let redirect = |routes, is_done| {
             let age_ms =
                 u64::try_from(now().saturating_duration_since(began).as_millis()).unwrap_or(u64::MAX);
@@ -184,14 +238,15 @@ impl Adopter {
         let routes = self.with_notices(adoption, || redirect(LogPosition::MAX, false)).await;
         if has_disk {
             let unix_seconds = unix_ms() / 1_000;
-            self.records.add(match missing {
-                0 => Adopted { owner: owner.0, position, spooled_through, unix_seconds },
-                _ => Adopted::partial(owner.0, position, delayed_through, unix_seconds),
+            self.records.add(match is_whole {
+                true => Adopted { owner: owner.0, position, spooled_through, unix_seconds },
+                false => Adopted::partial(owner.0, position, delayed_through, unix_seconds),
             });
         }
         self.change(owner.0, |adoption| adoption.is_done = true);
+        self.replicas.release_files(owner);
         // The owner must give up nothing for a replica that lacks messages.
-        advance_seal(if missing == 0 { SealStage::Adopted } else { SealStage::Lifted });
+        advance_seal(if is_whole { SealStage::Adopted } else { SealStage::Lifted });
         self.raft.iter().for_each(|raft| raft.on_adopted(owner.0, owner.1));
         self.context.copies_counters.adoptions.inc();
         self.context.copies_counters.adopted_sessions.inc_by(sessions as u64);
@@ -213,10 +268,7 @@ impl Adopter {
             if let Ok(outcome) = timeout(period, &mut step).await {
                 return outcome;
             }
-            // A busy adopter may not hear all peers that hear it.
-            let mut nodes = self.context.links.peers_with_sessions();
-            nodes.push(self.context.me());
-            self.questions.tell(&nodes, &notice());
+            self.questions.tell(&self.all_nodes(), &notice());
         }
     }
 
@@ -545,7 +597,8 @@ impl Adopter {
         let has_met = self.relay.has_met_since(owner.0, began);
         StandInView {
             hears_owner: self.membership.hears(owner),
-            is_awaited: self.membership.peer_is(owner.0, |it| it.incarnation == owner.1 || !has_met),
+            is_awaited: self.membership.peer_is(owner.0, |peer| peer.incarnation == owner.1 || !has_met)
+                || self.membership.unmet_members().contains(&owner.0),
             is_calm: !self.takeover.is_moving_sessions() && self.takeover.hears_everybody(now()),
             asked_at: self.change(owner.0, |it| it.asked_at).flatten(),
         }

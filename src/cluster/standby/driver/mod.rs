@@ -8,6 +8,7 @@ mod inquiry;
 mod long_queues;
 mod majority;
 mod merges;
+mod missing;
 mod questions;
 mod records;
 mod relay;
@@ -19,16 +20,18 @@ mod sender;
 mod settling;
 mod spool_fill;
 mod spreader;
+mod startup;
 mod tails;
 mod time_share;
 mod waits;
+mod writer;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
-use flockmq_mqtt::session::ClientId;
+use flockmq_mqtt::session::{ClientId, QueueStore};
 use flockmq_mqtt::session_log::{Entry, Replica};
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::warn;
@@ -39,19 +42,22 @@ use self::comeback::Comeback;
 use self::doubts::Doubts;
 use self::inquiry::Inquiries;
 use self::majority::Majority;
+use self::missing::MissingSessions;
 use self::questions::{Questions, Reply, Respondent};
 use self::records::Records;
-pub use self::records::Verdict;
 use self::relay::Relay;
-use self::replicas::{Life, Replicas};
+use self::replicas::{Life, Provenance, Replicas};
 pub use self::resumption::ServeAloneError;
 use self::resumption::{Resumption, ResumptionState};
 use self::sealer::Sealer;
 use self::sender::LogSender;
+use self::startup::Startup;
+pub use self::startup::Verdict;
 use self::tails::Tails;
+use self::writer::StandbyWriter;
 use super::CopiesStatus;
 use super::failover::fencing::Fencing;
-use super::frame::{Answer, FEATURE_SEAL, FEATURE_STANDBY, FEATURE_ZONE, Progress, Question, StandbyFrame};
+use super::frame::{Answer, FEATURE_STANDBY, Question, StandbyFrame};
 use crate::context::{Context, Wakeup};
 use crate::continuity::driver::ContinuityDriver;
 use crate::feature::{ControlWriter, Feature};
@@ -99,10 +105,12 @@ pub struct StandbyDriver {
     relay: Arc<Relay>,
     doubts: Arc<Doubts>,
     records: Arc<Records>,
+    startup: Startup,
     adopter: Arc<Adopter>,
     comeback: Arc<Comeback>,
     tails: Tails,
     absences: Absences,
+    missing: MissingSessions,
     inquiries: Inquiries,
     /// Woken after each frame about standbys, such as a confirmation of the log or the end of an adoption.
     heard: Wakeup,
@@ -129,7 +137,8 @@ impl StandbyDriver {
         Arc::new_cyclic(|this: &Weak<Self>| {
             let questions = Questions::new(context, membership, this.clone());
             let replicas = Replicas::new(context);
-            let records = Records::new(context, gossip, membership);
+            let records = Records::new(context, membership);
+            let startup = Startup::new(context, gossip, &records);
             let relay = Relay::new(context, membership, routing, forwarding, &questions);
             let majority = Majority::new(context, membership, raft.clone());
             let sender = Arc::new(LogSender::new(context, membership, majority, address));
@@ -195,6 +204,7 @@ impl StandbyDriver {
                 takeover: Arc::clone(takeover),
                 questions: Arc::clone(&questions),
             };
+            let missing = MissingSessions::new(context, membership, routing, &relay, &replicas);
             Self {
                 context: Arc::clone(context),
                 membership: Arc::clone(membership),
@@ -208,10 +218,12 @@ impl StandbyDriver {
                 relay,
                 doubts,
                 records,
+                startup,
                 adopter,
                 comeback,
                 tails,
                 absences,
+                missing,
                 inquiries: Inquiries::default(),
                 heard: Wakeup::default(),
                 is_used: AtomicBool::new(false),
@@ -240,11 +252,11 @@ impl StandbyDriver {
                     if judges_peers {
                         self.absences.on_tick(now);
                     }
-                    self.adopter.on_tick();
+                    self.adopter.on_tick(now);
                     self.sealer.on_tick(now);
                     self.relay.on_tick(now);
                     self.doubts.on_tick();
-                    self.replicas.on_tick(now, |owner| self.membership.hears(owner));
+                    self.replicas.on_tick(now, ticks, |owner| self.membership.hears(owner));
                 }
             }
         };
@@ -253,6 +265,7 @@ impl StandbyDriver {
             tokio::join!(
                 ticks,
                 self.absences.run(),
+                self.replicas.run_files(),
                 sender.run_fills(),
                 sender.run_supplies(),
                 sender.run_delayed()
@@ -319,35 +332,52 @@ impl StandbyDriver {
             self.adopter.routing.forget_lives(node, floor);
         }
         self.membership.expect_members(self.records.stored_peers());
+        if !self.membership.failed_over().is_empty() {
+            self.is_used.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Reads the replicas of missing nodes from the disk. Long queues go to `store`. Call after [`Self::await_last_peers`],
+    /// and before [`crate::Cluster::start`], so that this node never denies having a session that is in its files.
+    #[doc(hidden)]
+    pub async fn restore_replicas(&self, store: Option<Arc<dyn QueueStore>>) {
+        let streams = self.replicas.list_files().await;
+        let (missing, awaited_until) = self.startup.find_missing(streams.owners()).await;
+        if !missing.is_empty() {
+            self.is_used.store(true, Ordering::Relaxed);
+            // Large files take longer than a health check waits.
+            self.startup.delayed.cancel();
+            self.replicas.restore(streams, missing, store, awaited_until).await;
+        }
     }
 
     /// Makes the start wait for the peers of this earlier incarnation, which may have newer states of its sessions. Call
     /// after [`Self::recover`].
     pub fn expect_last_peers(&self, life: u64) {
-        self.records.expect_last_peers(life);
+        self.startup.expect_last_peers(life);
     }
 
     /// Waits until gossip hears all the expected peers, or one that has finished its start. Call after
     /// [`Self::settle`], and before [`crate::Cluster::start`].
     pub async fn await_last_peers(&self) {
-        self.records.await_last_peers().await;
+        self.startup.await_last_peers().await;
     }
 
     /// Returns once the start has taken its usual time, and still waits for other nodes.
     pub async fn start_delayed(&self) {
-        self.records.delayed.cancelled().await;
+        self.startup.delayed.cancelled().await;
     }
 
     /// Finds out whether a replica of this node with at least this position has been adopted. Call before
     /// [`crate::Cluster::start`].
     pub async fn await_verdict(&self, covered_from: LogPosition) -> Option<Verdict> {
-        self.records.await_verdict(covered_from).await
+        self.startup.await_verdict(covered_from).await
     }
 
     /// Tells the standbys not to adopt this node's incarnations up to this one; 0 for none. Call before
     /// [`crate::Cluster::start`].
     pub async fn settle(&self, life: u64) {
-        self.records.settle(life).await;
+        self.startup.settle(life).await;
     }
 
     /// Whether this node had learnt of that adoption before it stopped.
@@ -358,13 +388,13 @@ impl StandbyDriver {
 
     /// Learns of the adoptions of an incarnation of this node that had no coverage. Call after [`Self::settle`].
     pub async fn learn_adoptions(&self, life: u64) {
-        self.records.learn_adoptions(life).await;
+        self.startup.learn_adoptions(life).await;
     }
 
     /// The serial number up to which the adopter of a partial replica has this incarnation's delayed messages.
     #[must_use]
     pub fn adopted_delayed(&self, life: u64) -> Option<u64> {
-        self.records.adopted_delayed(life)
+        self.records.get(self.context.me())?.delayed_through(life)
     }
 
     /// Makes this node stay after its goodbye until it has learnt of its adoption.
@@ -376,7 +406,7 @@ impl StandbyDriver {
     pub(crate) async fn await_own_adoption(&self) {
         if self.stays_for_adoption.load(Ordering::Relaxed) {
             let standbys: Vec<NodeId> = self.sender.status().standbys.iter().map(|it| it.id).collect();
-            self.records.await_own_adoption(&standbys).await;
+            self.startup.await_own_adoption(&standbys).await;
         }
     }
 
@@ -391,6 +421,11 @@ impl StandbyDriver {
         had_absence
             || self.adopter.takeover.had_doubt(now(), DOUBT_MAX)
             || !(self.relay.fresh_adoptions().is_empty() && self.unadopted_peers().is_empty())
+    }
+
+    /// Whether this node or a running peer knows of a missing node whose sessions have not failed over.
+    pub(crate) fn may_miss_sessions(&self) -> bool {
+        self.missing.are_known()
     }
 
     /// Whether a tail that has been missing since then may still come, from its old node or from an adopter.
@@ -488,6 +523,7 @@ impl StandbyDriver {
 
     pub(crate) fn remember_peers(&self) {
         remembered::remember_peers(self);
+        self.missing.review();
     }
 
     /// The members from earlier runs of this node that have not been heard of in this run. They may be down, or on the
@@ -552,23 +588,29 @@ impl StandbyDriver {
 
     /// Operator advice after a start without the peers of the last run; otherwise empty.
     pub(crate) fn start_advice(&self) -> String {
-        self.records.advice()
+        self.startup.advice()
     }
 
     pub(crate) fn on_round(&self, members: &[Member]) {
         self.records.on_members(members);
+        self.startup.on_round(|peer| self.relay.is_adopted(peer));
     }
 
     /// The record of adoptions for gossip.
     pub(crate) fn advertised(&self) -> Option<Vec<u8>> {
         let full = self.replicas.owners().into_iter().filter_map(|(owner, through)| through.map(|_| owner));
-        let mut pending: Vec<_> = full.chain(self.adopter.running()).collect();
-        pending.retain(|(owner, _)| self.context.links.get(*owner).is_none_or(|link| link.has(FEATURE_DISK)));
+        // An owner that starts has a disk that is at least as new as a restored replica, and need not wait for its adoption.
+        let current = full.filter(|owner| self.replicas.provenance(*owner) == Provenance::Stream);
+        let mut pending: Vec<_> = current.chain(self.adopter.running()).collect();
+        pending.retain(|(owner, _)| {
+            self.context.links.get(*owner).is_none_or(|link| link.may_have(FEATURE_DISK))
+        });
         self.records.advertised(pending)
     }
 
     /// Handles a peer's new incarnation. Returns true if the frames in flight must not reach it.
     pub(crate) fn on_peer_restarted(&self, link: &Link, life: u64) -> bool {
+        self.relay.apply_failovers();
         self.doubts.on_restarted(link, life)
     }
 
@@ -620,6 +662,7 @@ impl Respondent for StandbyDriver {
             Question::Standing(owner, life) => reply(self.adopter.standing((owner, life))),
             Question::Redirect(redirect) => {
                 self.adopter.on_rival(from, &redirect);
+                self.missing.review_readiness(&redirect);
                 if redirect.is_done {
                     self.inquiries.adopted.notify_waiters();
                 } else {
@@ -697,6 +740,10 @@ impl Feature for StandbyDriver {
             StandbyFrame::Shortage(shortage) => {
                 self.sender.on_shortage(from.node, from.incarnation, shortage)
             }
+            StandbyFrame::DiskReport(report) => {
+                missing::on_reported(link, report.misses_sessions);
+                self.sender.on_disk_report(from.node, from.incarnation, report);
+            }
             StandbyFrame::Dismiss => {
                 link.queue.log_stream.store(0, Ordering::Relaxed);
                 self.replicas.discard(owner);
@@ -713,24 +760,12 @@ impl Feature for StandbyDriver {
         if peer.features & self.context.endpoint.features() & FEATURE_STANDBY == 0 {
             return None;
         }
-        self.questions.set_open(link, true);
-        self.sender.on_connection(link.peer);
-        let is_used = 1 < self.context.settings.copies || peer.features & FEATURE_COPIED != 0;
-        if is_used && peer.features & FEATURE_ZONE != 0 {
-            self.questions.tell(&[link.peer], &Question::Zone(self.context.settings.zone.clone()));
-        }
-        if peer.features & FEATURE_SEAL != 0 {
-            self.sealer.on_connection(link.peer);
-        }
-        Some(Box::new(StandbyWriter {
-            driver: self,
-            link,
-            life: peer.incarnation,
-            is_used,
-            told: None,
-            told_cut: None,
-            is_dismissed: false,
-        }))
+        Some(Box::new(StandbyWriter::open(self, link, peer)))
+    }
+
+    fn on_control_accepted(&self, peer: NodeId) {
+        // The peer repeats its report on each connection, unless it has nothing to say.
+        self.context.links.get(peer).inspect(|link| missing::on_reported(link, false));
     }
 
     fn on_settlement(&self, connection: &mut Option<Connection>) {
@@ -741,56 +776,10 @@ impl Feature for StandbyDriver {
         let Some(link) = self.context.links.get(peer) else { return };
         self.is_used
             .fetch_or(link.has(FEATURE_COPIED) || 1 < self.context.settings.copies, Ordering::Relaxed);
+        self.replicas.discard_restored(peer);
         self.relay.on_handshake(&link);
         self.adopter.on_handshake(peer);
         self.comeback.on_handshake(&link);
-    }
-}
-
-/// Writes the frames of standbys to one connection.
-struct StandbyWriter<'a> {
-    driver: &'a StandbyDriver,
-    link: &'a Link,
-    /// The peer's incarnation.
-    life: u64,
-    /// Whether either end wants standbys.
-    is_used: bool,
-    told: Option<Progress>,
-    /// The stream and the state in the last shortage that was written.
-    told_cut: Option<(u64, bool)>,
-    is_dismissed: bool,
-}
-
-impl ControlWriter for StandbyWriter<'_> {
-    fn write(&mut self, out: &mut Vec<u8>) -> Result<(), LinkError> {
-        let Self { driver, link, life, .. } = *self;
-        if self.is_used {
-            let is_retiring = driver.is_retiring.load(Ordering::Acquire);
-            let (progress, shortage) = driver.replicas.report((link.peer, life));
-            if let Some(shortage) = shortage {
-                let state = (shortage.stream, shortage.is_cut);
-                if self.told_cut.replace(state) != Some(state) || !shortage.wanted.is_empty() {
-                    StandbyFrame::Shortage(shortage).encode(out)?;
-                }
-            }
-            let progress = Progress { is_retiring, ..progress };
-            if self.told.replace(progress) != Some(progress) {
-                StandbyFrame::Progress(progress).encode(out)?;
-            }
-            if let Some(is_spare) = driver.sender.write(link.peer, life, out)?
-                && !std::mem::replace(&mut self.is_dismissed, is_spare)
-                && is_spare
-            {
-                StandbyFrame::Dismiss.encode(out)?;
-            }
-        }
-        Ok(Questions::write(link, out)?)
-    }
-}
-
-impl Drop for StandbyWriter<'_> {
-    fn drop(&mut self) {
-        self.driver.questions.set_open(self.link, false);
     }
 }
 

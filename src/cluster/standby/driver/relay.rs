@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::message::MessageId;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session_log::{self, Entry, Spooled, StagedSpooled};
 use flockmq_runtime::metrics::DropReason;
 use flockmq_runtime::net::clock::now;
@@ -45,6 +46,7 @@ pub(super) struct Relay {
     routing: Arc<RoutingDriver>,
     forwarding: Arc<ForwardingDriver>,
     questions: Arc<Questions>,
+    /// Lock order: before the peers.
     state: Mutex<State>,
 }
 
@@ -52,6 +54,8 @@ pub(super) struct Relay {
 struct State {
     /// The adopter of each adopted node, and its last word.
     adopters: BTreeMap<NodeId, (NodeId, Redirect)>,
+    /// The absent nodes that have failed over, by the stored facts. Those outlast the restarts of all nodes.
+    failed_over: BTreeSet<NodeId>,
     /// The adopter of each adopted incarnation whose node has returned, and the time of the return.
     returned: BTreeMap<Life, (NodeId, Instant)>,
     /// The messages of adopted nodes, by target and origin.
@@ -157,7 +161,10 @@ impl Relay {
             }
             state.adopters.insert(owner, (adopter, redirect));
             // Under the lock, so that the owner's return cannot come in between.
-            self.context.queues.get(owner).inspect(|queue| queue.is_adopted.store(true, Ordering::Release));
+            self.update_queue(&state, owner);
+            if is_done {
+                self.membership.note_failover(owner, position);
+            }
         }
         // Also messages that are not yet ready to be sent: newer ones would overtake them.
         if self.context.queues.get(owner).is_some_and(|queue| queue.read(|it| !it.spool.is_empty()))
@@ -196,10 +203,34 @@ impl Relay {
     /// Spools for a node again, because it has shown itself.
     pub(super) fn on_returned(&self, peer: NodeId) {
         let mut state = self.state.lock();
-        if let Some((adopter, redirect)) = state.adopters.remove(&peer) {
-            state.returned.insert((peer, redirect.position.incarnation), (adopter, now()));
+        self.membership.note_return(peer);
+        state.failed_over.remove(&peer);
+        self.forget_adopter(&mut state, peer);
+    }
+
+    fn forget_adopter(&self, state: &mut State, owner: NodeId) {
+        if let Some((adopter, redirect)) = state.adopters.remove(&owner) {
+            state.returned.insert((owner, redirect.position.incarnation), (adopter, now()));
         }
-        self.context.queues.get(peer).inspect(|queue| queue.is_adopted.store(false, Ordering::Release));
+        self.update_queue(state, owner);
+    }
+
+    /// Stops spooling for the nodes that have failed over, also where no adopter says so any more. Their sessions get these
+    /// messages by their own routes, and the node would bring them a second time at its return.
+    pub(super) fn apply_failovers(&self) {
+        // Under the lock, so that a node's return cannot come in between.
+        let mut state = self.state.lock();
+        let before = std::mem::replace(&mut state.failed_over, self.membership.failed_over());
+        for node in before.union(&state.failed_over) {
+            self.update_queue(&state, *node);
+        }
+    }
+
+    fn update_queue(&self, state: &State, node: NodeId) {
+        if let Some(queue) = self.context.queues.get(node) {
+            let is_stored = state.failed_over.contains(&node) && !seeded_bugs::has(Bug::RedirectForgotten);
+            queue.is_adopted.store(is_stored || state.adopters.contains_key(&node), Ordering::Release);
+        }
     }
 
     /// Answers an adopter that wants to give sessions back. The redirect ends if this node sees the owner too.
@@ -236,7 +267,8 @@ impl Relay {
 
     /// Whether the node's sessions can be claimed at its adopter.
     pub(super) fn is_adopted(&self, peer: NodeId) -> bool {
-        self.adoption_of(peer).is_some_and(|(_, redirect)| redirect.is_done)
+        let state = self.state.lock();
+        state.adopters.get(&peer).map_or(state.failed_over.contains(&peer), |(_, redirect)| redirect.is_done)
     }
 
     /// The owner and the time of each adoption that a claim may have missed. An owner can have two.
@@ -269,6 +301,7 @@ impl Relay {
 
     /// Drops messages that are too old, and sends those whose way has opened.
     pub(super) fn on_tick(self: &Arc<Self>, now: Instant) {
+        self.apply_failovers();
         let (targets, too_old) = {
             let State { adopters, returned, inherited, adopted_at, .. } = &mut *self.state.lock();
             adopted_at.retain(|_, at| self.is_fresh(now, *at));
@@ -374,7 +407,7 @@ impl Relay {
             match self.send(receiver, origin, target, &entries).await {
                 Some(Answer::Done) => self.on_stored(target, origin, through),
                 // The adopter has restarted, and no longer knows the subscriptions of the adopted sessions.
-                Some(Answer::No) => return self.on_returned(target),
+                Some(Answer::No) => return self.forget_adopter(&mut self.state.lock(), target),
                 _ => waits::timer(&self.context, FailoverTimer::Retry).await,
             }
         }

@@ -22,7 +22,7 @@ use crate::frame::{ControlFrame, FrameError, PIECE_BYTES_MAX};
 use crate::link::Link;
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
-use crate::standby::frame::{FEATURE_SEAL, FEATURE_STANDBY, Progress, Shortage};
+use crate::standby::frame::{DiskReport, FEATURE_SEAL, FEATURE_STANDBY, Progress, Shortage};
 use crate::standby::location::Location;
 use crate::standby::streams::{CopiesStatus, Patience, Settled, Streams};
 use crate::standby::{FillStep, Filler};
@@ -345,6 +345,11 @@ impl LogSender {
         self.drive(|streams| streams.on_shortage(peer, life, shortage));
     }
 
+    pub(super) fn on_disk_report(&self, peer: NodeId, life: u64, report: DiskReport) {
+        self.streams.lock().on_disk_report(peer, life, report);
+        self.progressed.notify_one();
+    }
+
     /// Whether every node that should be a standby is a full one.
     pub(super) fn is_complete(&self) -> bool {
         let streams = self.streams.lock();
@@ -432,6 +437,7 @@ impl LogSender {
             };
             if step == FillStep::Done {
                 log.append(Entry::FillEnded);
+                self.streams.lock().on_fill_ended();
                 fill = None;
             }
             self.close_batch();

@@ -11,7 +11,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use self::solitude::Solitude;
-use super::frame::{Piece, Progress, Shortage, StandbyFrame, WANTED_MAX};
+use super::frame::{DiskReport, Piece, Progress, Shortage, StandbyFrame, WANTED_MAX};
 use super::location::Location;
 use crate::hash::ring_position;
 use crate::node_id::NodeId;
@@ -142,6 +142,18 @@ struct Stream {
     is_silent: bool,
     /// The time since which the standby has been unreachable, or halfway to silent.
     suspected_since: Option<Instant>,
+    /// The standby's last request for another fill, and the progress of that fill.
+    fill_after: u64,
+    refill: Refill,
+}
+
+/// A fill that a full standby has requested in order to shorten its file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Refill {
+    #[default]
+    None,
+    Requested,
+    Running,
 }
 
 impl Stream {
@@ -429,6 +441,22 @@ impl Streams {
         }
     }
 
+    /// Handles the disk report of this incarnation of a peer.
+    pub(super) fn on_disk_report(&mut self, peer: NodeId, life: u64, report: DiskReport) {
+        let Some(stream) = self.streams.get_mut(&peer) else { return };
+        if (stream.life, stream.id, self.life) != (life, report.stream, report.life) {
+            return;
+        }
+        if 0 < report.sync_beats && !stream.is_silent {
+            stream.idle_ticks = 0;
+        }
+        if stream.fill_after < report.fill_after {
+            stream.fill_after = report.fill_after;
+            stream.refill = Refill::Requested;
+            self.needs_fill = true;
+        }
+    }
+
     /// Notes that standbys lack queued messages of these sessions.
     pub(super) fn request_supply(&mut self, sessions: impl IntoIterator<Item = u64>) {
         for session in sessions {
@@ -520,15 +548,26 @@ impl Streams {
         self.streams.values().all(|stream| stream.unconfirmed.is_empty())
     }
 
-    /// Whether a standby has been added since the last call, so that a fill must begin anew.
+    /// Whether a standby has been added or has requested a fill since the last call, so that a fill must begin anew.
     pub(super) fn take_needs_fill(&mut self) -> bool {
+        for stream in self.streams.values_mut().filter(|stream| stream.refill == Refill::Requested) {
+            stream.refill = Refill::Running;
+        }
         std::mem::take(&mut self.needs_fill)
+    }
+
+    /// Notes that the fill which began at the last [`Self::take_needs_fill`] is in the log.
+    pub(super) fn on_fill_ended(&mut self) {
+        for stream in self.streams.values_mut().filter(|stream| stream.refill == Refill::Running) {
+            stream.refill = Refill::None;
+        }
     }
 
     /// Whether a fill may add more now; `None` if no standby needs it.
     pub(super) fn has_room_to_fill(&self) -> Option<bool> {
-        let filling = self.streams.values().filter(|stream| !stream.is_full);
-        filling.map(|stream| stream.bytes < FILL_WINDOW_BYTES).min()
+        let filling = self.streams.values().filter(|stream| !stream.is_full || stream.refill != Refill::None);
+        // A full standby that has fallen silent must not hold up the fill of its successor.
+        filling.map(|stream| stream.bytes < FILL_WINDOW_BYTES || stream.is_full && stream.is_silent).min()
     }
 
     pub(super) fn status(&self) -> CopiesStatus {

@@ -324,3 +324,34 @@ fn standby_that_reads_a_long_batch_is_not_silent() {
         assert_eq!(owner.streams.status().present, present);
     }
 }
+
+impl Owner {
+    fn report_disk(&mut self, peer: usize, report: DiskReport) {
+        let stream = self.streams.streams[&self.peers[peer]].id;
+        self.streams.on_disk_report(self.peers[peer], LIFE, DiskReport { life: LIFE, stream, ..report });
+    }
+}
+
+#[test]
+fn standby_that_waits_for_its_disk_is_not_silent() {
+    let mut owner = Owner::new(2);
+    owner.peers.truncate(1);
+    owner.push(1);
+    for sync_beats in 1..20 {
+        owner.report_disk(0, DiskReport { sync_beats, ..DiskReport::default() });
+        assert_eq!(owner.tick(), Settled::default());
+    }
+    assert_eq!(owner.confirm(0, 2).released, Some(2));
+}
+
+#[test]
+fn repeated_request_for_a_fill_begins_only_one() {
+    let mut owner = Owner::new(2);
+    let request = DiskReport { fill_after: 1, ..DiskReport::default() };
+    owner.report_disk(0, request);
+    assert!(owner.streams.take_needs_fill());
+    owner.streams.on_fill_ended();
+    owner.report_disk(0, request);
+    assert!(!owner.streams.take_needs_fill());
+    assert_eq!(owner.streams.status().present, 2, "the replica stays full");
+}

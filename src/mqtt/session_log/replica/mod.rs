@@ -49,6 +49,8 @@ pub struct Replica {
     spooled_through: LogPosition,
     taken: BTreeMap<u128, LogPosition>,
     fill: Fill,
+    /// The marks of a fill in the last batch.
+    marks: FillMarks,
     memory: Memory,
     /// The sessions whose queues are on the disk or lack messages.
     long: BTreeSet<u64>,
@@ -64,6 +66,16 @@ enum Fill {
     Awaited,
     Running,
     Done,
+}
+
+/// The marks of a fill in one batch. A replica that is full ignores the fill, but the log can be read anew from there.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FillMarks {
+    /// The owner has begun to restate everything.
+    pub begins: bool,
+    /// It has finished.
+    pub ends: bool,
 }
 
 /// The clients of a replica, each with the numbers of its sessions.
@@ -149,6 +161,22 @@ impl Replica {
         self.fill == Fill::Done
     }
 
+    /// The marks of a fill in the batch that was applied last.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn fill_marks(&self) -> FillMarks {
+        self.marks
+    }
+
+    /// Forgets the QoS 2 messages whose PUBREL is outstanding. In a replica that is behind, their publishers may have
+    /// released the Packet Identifiers, and a new message with such an identifier would be taken for a duplicate.
+    #[doc(hidden)]
+    pub fn forget_unreleased(&mut self) {
+        for session in self.sessions.values_mut() {
+            session.unreleased.clear();
+        }
+    }
+
     /// The estimated memory in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -183,6 +211,7 @@ impl Replica {
     /// The batch is malformed.
     pub fn apply(&mut self, now: Instant, batch: &[u8]) -> Result<(), MalformedBatch> {
         let (mut records, mut cursor) = (Decoder::new(batch), Cursor::default());
+        self.marks = FillMarks::default();
         while let Some(record) = self.apply_to_selected(now, &mut records, &mut cursor)? {
             self.apply_record(now, record, &mut cursor)?;
         }
@@ -267,9 +296,19 @@ impl Replica {
                 let taken = self.taken.entry(from).or_default();
                 *taken = place.max(*taken);
             }
-            Record::FillBegun if self.fill == Fill::Awaited => self.fill = Fill::Running,
-            Record::FillEnded if self.fill == Fill::Running => self.fill = Fill::Done,
-            Record::FillBegun | Record::FillEnded => {}
+            Record::FillBegun => {
+                // An end earlier in the batch belongs to another fill.
+                self.marks = FillMarks { begins: true, ends: false };
+                if self.fill == Fill::Awaited {
+                    self.fill = Fill::Running;
+                }
+            }
+            Record::FillEnded => {
+                self.marks.ends = true;
+                if self.fill == Fill::Running {
+                    self.fill = Fill::Done;
+                }
+            }
             _ => return Err(MalformedBatch("record")),
         }
         Ok(())

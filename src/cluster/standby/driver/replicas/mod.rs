@@ -1,5 +1,8 @@
 //! The replicas that this node keeps as a standby.
 
+mod files;
+mod restore;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,14 +13,19 @@ use flockmq_runtime::headroom::{Copies, Headroom, SMALL_BYTES_MAX};
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::tasks::drop_in_bulk;
 use flockmq_runtime::warn;
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use tokio::sync::Notify;
 
+pub(super) use self::restore::Provenance;
+use self::restore::Restored;
 use crate::context::{Context, DiskPacing};
 use crate::frame::FrameError;
 use crate::link::Link;
 use crate::link::handshake::Hello;
 use crate::node_id::NodeId;
 use crate::standby::frame::{Assembly, FEATURE_SHORTAGE, Piece, Progress, Shortage, WANTED_MAX};
+use crate::standby::replica_file::ReplicaFile;
+use crate::standby::replica_file::format::{Batch, Segment};
 use crate::standby::room::{Occupant, Relief, make_room, spill_longest};
 
 /// Bytes of a replica's long queues that go to the disk in one step.
@@ -38,8 +46,17 @@ pub(super) type Life = (NodeId, u64);
 /// The standby's driver.
 pub(super) struct Replicas {
     context: Arc<Context>,
-    held: Mutex<BTreeMap<Life, Held>>,
-    measured_at: Mutex<Option<Instant>>,
+    state: Mutex<State>,
+    /// Wakes the task that writes and deletes the files.
+    files_changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    held: BTreeMap<Life, Held>,
+    /// The files of the replicas that are failing over. They stay until the sessions are in this node's store.
+    failing_over: BTreeMap<Life, Vec<Segment>>,
+    measured_at: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -49,6 +66,10 @@ struct Held {
     through: u64,
     replica: Replica,
     assembly: Assembly,
+    /// Set while the stream goes to the disk.
+    file: Option<ReplicaFile>,
+    /// Set if an earlier incarnation of this node has received the replica.
+    restored: Option<Restored>,
     is_refused: bool,
     /// Whether the owner knows [`Shortage`].
     may_cut: bool,
@@ -64,7 +85,11 @@ struct Held {
 
 impl Replicas {
     pub(super) fn new(context: &Arc<Context>) -> Arc<Self> {
-        Arc::new(Self { context: Arc::clone(context), held: Mutex::default(), measured_at: Mutex::default() })
+        Arc::new(Self { context: Arc::clone(context), state: Mutex::default(), files_changed: Notify::new() })
+    }
+
+    fn held(&self) -> MappedMutexGuard<'_, BTreeMap<Life, Held>> {
+        MutexGuard::map(self.state.lock(), |state| &mut state.held)
     }
 
     /// Takes a piece of an owner's log. Returns true if the owner must be told the progress.
@@ -79,9 +104,12 @@ impl Replicas {
         let (owner, may_cut) = ((from.node, from.incarnation), from.features & FEATURE_SHORTAGE != 0);
         // Declared before the lock, so that a large replica is freed after it.
         let mut _dropped = None;
-        let mut all = self.held.lock();
+        let mut all = self.held();
         if before == 0 && all.get(&owner).is_none_or(|held| held.stream < stream) {
-            _dropped = all.insert(owner, Held::new(stream, may_cut));
+            let mut held = Held::new(stream, may_cut);
+            held.file = self.new_file(from, stream);
+            _dropped = all.insert(owner, held);
+            self.files_changed.notify_one();
         }
         let others: usize =
             all.iter().filter(|(life, _)| **life != owner).map(|(_, held)| held.replica.bytes()).sum();
@@ -103,9 +131,17 @@ impl Replicas {
                 warn!(owner = self.context.name_of(owner.0), %error, "dropped the replica of a node");
                 self.context.count_rejected("mesh_log");
                 _dropped = Some(held.refuse());
+                self.files_changed.notify_one();
                 return Ok(true);
             }
             held.through = number;
+            if let Some(file) = &mut held.file {
+                let was_idle = !file.has_unwritten();
+                file.on_batch(Batch { before, number, bytes: batch }, held.replica.fill_marks());
+                if was_idle || file.is_urgent() {
+                    self.files_changed.notify_one();
+                }
+            }
         }
         let bytes_max = self.context.settings.copy_bytes_max;
         let (is_applied, is_over) = (held.through == number, bytes_max < others + held.replica.bytes());
@@ -170,16 +206,21 @@ impl Replicas {
             "dropped the replica of a node: raise sessions.max_copy_bytes"
         );
         self.context.copies_counters.refused.inc();
+        self.files_changed.notify_one();
         held.refuse()
     }
 
     /// Moves long queues to the disk and asks for dropped ones while it has room, and clears it when it is full.
-    pub(super) fn on_tick(&self, now: Instant, is_heard: impl Fn(Life) -> bool) {
-        self.update_metrics(now);
+    pub(super) fn on_tick(&self, now: Instant, ticks: u32, is_heard: impl Fn(Life) -> bool) {
+        let has_measured = self.update_metrics(now);
         let Some(store) = self.context.queue_store() else { return };
+        self.time_writes(now, ticks);
         match store.disk_state() {
             DiskState::Ready => {
-                for held in self.held.lock().values_mut() {
+                if has_measured {
+                    self.review_files(now);
+                }
+                for held in self.held().values_mut() {
                     let spilled = held.replica.spill_long(&store, SPILL_STEP_BYTES);
                     self.context.copies_counters.spilled.inc_by(spilled as u64);
                     if held.ask_again(now) {
@@ -197,9 +238,16 @@ impl Replicas {
         }
     }
 
-    /// Deletes an owner's longest queues from a full disk, on which this node refuses the messages of its own sessions.
+    /// Deletes an owner's file, and then its longest queues, from a full disk. This node refuses the messages of its own
+    /// sessions meanwhile.
     fn clear_disk(&self, now: Instant, owner: Life) {
-        let mut all = self.held.lock();
+        let mut all = self.held();
+        if let Some(held) = all.get_mut(&owner)
+            && let Some(file) = held.file.as_mut().filter(|file| 0 < file.bytes())
+        {
+            self.give_up_file(now, owner, file, &"the disk is full");
+            held.cleared_at = Some(now);
+        }
         let is_due = |it: &&mut Held| {
             it.cleared_at.is_none_or(|at| at + RECLAIM_TIME <= now) && 0 < it.replica.disk_bytes()
         };
@@ -218,69 +266,80 @@ impl Replicas {
 
     /// The reports for an owner. There is no shortage unless a queue of the replica has been cut.
     pub(super) fn report(&self, owner: Life) -> (Progress, Option<Shortage>) {
-        let (mut all, life) = (self.held.lock(), owner.1);
+        let (mut all, life) = (self.held(), owner.1);
         let Some(held) = all.get_mut(&owner) else { return (Progress { life, ..Progress::default() }, None) };
         let Held { stream, through, is_refused, .. } = *held;
         let (is_full, is_cut) = (held.replica.is_full(), held.replica.cut_sessions().next().is_some());
         held.was_cut |= is_cut;
         let shortage =
             held.was_cut.then(|| Shortage { life, stream, is_cut, wanted: std::mem::take(&mut held.wanted) });
-        (Progress { life, stream, through, is_full, is_refused, is_retiring: false }, shortage)
+        let mut progress = Progress { life, stream, through, is_full, is_refused, is_retiring: false };
+        if let Some(file) = &held.file {
+            progress.through = file.confirmed(through);
+            progress.is_full &= file.may_count();
+            // The replica itself stays until the owner has a better one.
+            progress.is_refused |= file.is_sync() && file.has_failed();
+        }
+        (progress, shortage)
     }
 
     /// The length with which a replica `through` this batch stands in a vote. One that lacks messages counts half, so
     /// that a whole one wins.
     pub(super) fn standing(&self, owner: Life, through: u64) -> u64 {
-        if self.held.lock().get(&owner).is_none_or(|held| held.replica.is_whole()) {
-            through
-        } else {
-            through / 2
-        }
+        if self.held().get(&owner).is_none_or(|held| held.replica.is_whole()) { through } else { through / 2 }
     }
 
     /// The owners, each with the last batch if the replica is full.
     pub(super) fn owners(&self) -> Vec<(Life, Option<u64>)> {
-        let all = self.held.lock();
+        let all = self.held();
         all.iter().map(|(owner, held)| (*owner, held.replica.is_full().then_some(held.through))).collect()
     }
 
     /// The last batch of a full replica.
     pub(super) fn through(&self, owner: Life) -> Option<u64> {
-        self.held.lock().get(&owner).filter(|held| held.replica.is_full()).map(|held| held.through)
+        self.held().get(&owner).filter(|held| held.replica.is_full()).map(|held| held.through)
     }
 
     /// The owners whose replicas have a session of this client, even those that are still being filled.
     pub(super) fn owners_of(&self, client: &ClientId) -> Vec<Life> {
-        let all = self.held.lock();
+        let all = self.held();
         all.iter().filter(|(_, it)| it.replica.has(client)).map(|(owner, _)| *owner).collect()
     }
 
     pub(super) fn discard(&self, owner: Life) {
-        let _dropped = self.held.lock().remove(&owner);
+        let _dropped = self.held().remove(&owner);
+        self.files_changed.notify_one();
     }
 
     /// Takes a full replica out, with its last batch. `announce` runs first, so that no question finds its sessions
-    /// in neither place.
+    /// in neither place. Its files stay until [`Self::release_files`].
     pub(super) fn take(
         &self,
         owner: Life,
         announce: impl FnOnce(&mut Replica, u64),
     ) -> Option<(Replica, u64)> {
-        let mut all = self.held.lock();
+        let State { held: all, failing_over, .. } = &mut *self.state.lock();
         let held = all.get_mut(&owner).filter(|held| held.replica.is_full())?;
         announce(&mut held.replica, held.through);
+        failing_over.insert(owner, held.segments().collect());
         all.remove(&owner).map(|mut held| (std::mem::take(&mut held.replica), held.through))
     }
 
-    fn update_metrics(&self, now: Instant) {
-        let (all, metrics) = (self.held.lock(), &self.context.copies_counters);
+    /// Returns true if it has also measured the disk, which it does less often.
+    fn update_metrics(&self, now: Instant) -> bool {
+        let State { held: all, measured_at, .. } = &mut *self.state.lock();
+        let metrics = &self.context.copies_counters;
         metrics.held_sessions.set(all.values().map(|held| held.replica.sessions()).sum::<usize>() as i64);
         metrics.held_bytes.set(all.values().map(Held::bytes).sum::<usize>() as i64);
-        let mut measured_at = self.measured_at.lock();
-        if measured_at.is_none_or(|at| at + GAUGE_PAUSE <= now) {
-            *measured_at = Some(now);
-            metrics.disk_bytes.set(all.values().map(|held| held.replica.disk_bytes()).sum::<usize>() as i64);
+        if measured_at.is_some_and(|at| now < at + GAUGE_PAUSE) {
+            return false;
         }
+        *measured_at = Some(now);
+        metrics.disk_bytes.set(all.values().map(|held| held.replica.disk_bytes()).sum::<usize>() as i64);
+        let files = || all.values().filter_map(|held| held.file.as_ref());
+        metrics.file_bytes.set(files().map(ReplicaFile::bytes).sum::<u64>() as i64);
+        metrics.unstored.set(files().filter(|file| file.has_failed()).count() as i64);
+        true
     }
 }
 
@@ -310,6 +369,12 @@ impl Held {
 
     fn bytes(&self) -> usize {
         self.replica.bytes() + self.assembly.len()
+    }
+
+    /// The files that have this replica.
+    fn segments(&self) -> impl Iterator<Item = Segment> {
+        let restored = self.restored.iter().flat_map(|restored| restored.segments.iter().copied());
+        self.file.iter().flat_map(ReplicaFile::segments).chain(restored)
     }
 
     /// Notes the cut sessions for the next report, and returns true, if it is time to ask for them.

@@ -1,0 +1,185 @@
+//! A run in which every node loses its memory, while one node's sessions exist only in the others' files.
+
+use std::time::Duration;
+
+use flockmq_cluster::CopyDurability;
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::machine::Setup;
+use super::messenger::{Manner, Messenger, Role};
+use super::{MESSENGERS, Mode, World};
+use crate::entropy;
+use crate::history::NodeAt;
+use crate::world::Outcome;
+
+const TICK: Duration = Duration::from_millis(8);
+/// The time in which a replica that is synced in the background reaches the disk, with a margin for the network.
+const SYNCED_WITHIN: Duration = Duration::from_millis(1_500);
+/// The time for which starting nodes wait for a missing one.
+const START_WAIT: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    /// All nodes lose power. One of them is replaced by a node with an empty disk.
+    LostDisk,
+    /// All nodes lose power. One of them starts with its disk at about the time when the others give up waiting, or later.
+    LateNode,
+    /// A node dies and fails over. The others restart one by one, and then it returns with its disk.
+    RestartsMeanwhile,
+}
+
+/// Seeds take these in turn, so that a short range has them all.
+const RUNS: [(Fault, CopyDurability); 5] = [
+    (Fault::LostDisk, CopyDurability::Sync),
+    (Fault::LateNode, CopyDurability::Sync),
+    (Fault::LostDisk, CopyDurability::Async),
+    (Fault::LateNode, CopyDurability::Async),
+    (Fault::RestartsMeanwhile, CopyDurability::Async),
+];
+
+/// Runs one seed. The calling thread must be fresh.
+///
+/// # Errors
+///
+/// An invariant was violated.
+pub fn run(seed: u64) -> Result<Outcome, String> {
+    entropy::seed(seed);
+    let mut rng = SmallRng::seed_from_u64(seed ^ 0x90E4C07);
+    let (fault, copy_durability) = RUNS[seed as usize % RUNS.len()];
+    let setup = Setup { copy_durability, ..Setup::new(Mode::PowerCuts, rng.random_range(3..=4)) };
+    let mut world = World::with(seed, rng, setup, TICK);
+    world.run_power_cut(fault).map_err(|problem| world.explain(seed, &problem))
+}
+
+impl World {
+    fn run_power_cut(&mut self, fault: Fault) -> Result<Outcome, String> {
+        self.wait("the start", Self::has_all_copies)?;
+        let role = Role::Ring { count: MESSENGERS, hears_all: self.rng.random_bool(0.2) };
+        self.messengers = (0..MESSENGERS).map(|number| Messenger::new(number, role)).collect();
+        self.wait("the subscriptions", Self::is_everybody_connected)?;
+        self.manner = Manner::Roaming;
+        self.pass_up_to(2_000)?;
+        self.manner = Manner::Staying;
+        self.wait("the connections", Self::is_everybody_connected)?;
+        self.wait("the copies before the fault", Self::has_all_copies)?;
+        if fault == Fault::LostDisk && !self.waits_for_both_disks() {
+            // A QoS 2 message whose exchange is unfinished may be duplicated, so the client that leaves has none.
+            self.manner = Manner::Settling;
+            self.wait("the first messages", Self::is_everything_delivered)?;
+            self.manner = Manner::Staying;
+        }
+
+        // The victim has a session with a queue.
+        let absent = self.rng.random_range(0..MESSENGERS);
+        let now = self.now();
+        let victim = self.messengers[absent].stay_away(now, Duration::MAX);
+        self.pass(SYNCED_WITHIN)?;
+        let mut nodes = self.shuffled_nodes();
+        nodes.sort_by_key(|node| *node != victim);
+        self.count_fault(&fault, &nodes);
+        self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(true));
+        match fault {
+            Fault::LostDisk => self.lose_disk(victim, &nodes[1..], absent)?,
+            Fault::LateNode => self.start_late(victim, &nodes[1..], absent)?,
+            Fault::RestartsMeanwhile => self.restart_meanwhile(victim, &nodes[1..], absent)?,
+        }
+
+        let healed_in = self.wait("the copies after the fault", Self::has_all_copies)?;
+        self.pass_up_to(2_000)?;
+        self.manner = Manner::Settling;
+        self.wait("the last messages", Self::is_everything_delivered)?;
+        // Long enough for adopted sessions to merge or end, which may bring repetitions.
+        self.pass(Duration::from_secs(2))?;
+        self.check_sessions()?;
+        Ok(self.outcome(healed_in))
+    }
+
+    fn waits_for_both_disks(&self) -> bool {
+        self.setup.copy_durability == CopyDurability::Sync
+    }
+
+    fn lose_disk(&mut self, victim: NodeAt, others: &[NodeAt], absent: usize) -> Result<(), String> {
+        if !self.waits_for_both_disks() {
+            // The last second may be lost, so nothing happens in it.
+            self.manner = Manner::Settling;
+            self.pass(SYNCED_WITHIN)?;
+        }
+        let is_torn = self.rng.random_bool(0.5);
+        self.crash(victim, false);
+        self.cut_power(others, is_torn, absent)?;
+        // The new node may start during the wait, and knows nothing of the old one.
+        let time = self.rng.random_range(Duration::ZERO..START_WAIT * 3 / 2);
+        self.pass(time)?;
+        self.start(victim);
+        self.pass(START_WAIT.saturating_sub(time))
+    }
+
+    fn start_late(&mut self, victim: NodeAt, others: &[NodeAt], absent: usize) -> Result<(), String> {
+        let is_torn = self.rng.random_bool(0.3);
+        // A replica that may be behind is merged with the sessions of its owner. That repeats messages.
+        if is_torn || !self.waits_for_both_disks() {
+            self.messengers.iter_mut().for_each(Messenger::allow_merges);
+        }
+        if !self.waits_for_both_disks() {
+            self.excuse_qos2_in_flight(victim);
+        }
+        self.crash(victim, true);
+        self.cut_power(others, is_torn, absent)?;
+        self.pass(START_WAIT - Duration::from_secs(3))?;
+        self.pass_up_to(15_000)?;
+        self.start(victim);
+        Ok(())
+    }
+
+    /// A merge omits the QoS 2 messages that a node has sent to its connected clients, because those may have them.
+    fn excuse_qos2_in_flight(&mut self, node: NodeAt) {
+        let senders = self.messengers.iter().filter(|sender| sender.sends_once());
+        let sent: Vec<(String, usize)> = senders.map(|sender| (sender.topic(), sender.published())).collect();
+        for receiver in &mut self.messengers {
+            if receiver.was_last_served_by(node) && receiver.is_served().is_ok() {
+                sent.iter().for_each(|(topic, count)| receiver.excuse(topic, *count));
+            }
+        }
+    }
+
+    /// Ends these nodes at once, and starts them again. The clients then move freely.
+    fn cut_power(&mut self, nodes: &[NodeAt], is_torn: bool, absent: usize) -> Result<(), String> {
+        for node in nodes {
+            self.machines[*node].cluster_disk().lose_power(is_torn);
+            self.crash(*node, true);
+        }
+        self.release(absent);
+        for node in nodes {
+            self.pass_up_to(1_000)?;
+            self.start(*node);
+        }
+        Ok(())
+    }
+
+    fn release(&mut self, absent: usize) {
+        let now = self.now();
+        self.messengers[absent].stay_away(now, now);
+        self.manner = Manner::Roaming;
+    }
+
+    fn restart_meanwhile(&mut self, victim: NodeAt, others: &[NodeAt], absent: usize) -> Result<(), String> {
+        let have_standbys = |world: &Self| {
+            let ids: Vec<_> = others.iter().map(|node| world.machines[*node].id()).collect();
+            others.iter().try_for_each(|node| world.machines[*node].has_standbys(&ids))
+        };
+        self.crash(victim, true);
+        self.release(absent);
+        self.pass(Duration::from_secs(5))?;
+        for node in others {
+            self.wait("the copies before a restart", have_standbys)?;
+            self.machines[*node].leave();
+            self.wait("the shutdown", |world| world.machines[*node].has_left())?;
+            self.kill(&[*node], true)?;
+        }
+        self.wait("the copies after the restarts", have_standbys)?;
+        self.pass_up_to(5_000)?;
+        self.start(victim);
+        Ok(())
+    }
+}

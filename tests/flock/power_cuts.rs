@@ -1,0 +1,202 @@
+//! Replicas and failovers are on disk, so they outlast the end of all nodes.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::alarms::wait_alarm;
+use crate::standbys::{collect, destroy, publish, sleeper, wait_copies, wait_total};
+use crate::support::flock::Flock;
+use crate::support::mqtt::{Client, Options, Version};
+use crate::support::node::flockmq;
+use crate::support::{PATIENCE, wait_until};
+
+/// The time for which starting nodes wait for a missing one.
+const START_WAIT: Duration = Duration::from_secs(30);
+
+fn start(nodes: usize, copy_durability: &str) -> Flock {
+    let flock = Flock::start_with(nodes, |_, spec| {
+        spec.auth_lines = format!("[sessions]\ncopy_durability = \"{copy_durability}\"\n");
+    });
+    wait_copies(&flock, 0..nodes, 2);
+    flock
+}
+
+/// Stops all nodes before the first is killed, so that none sees another fail.
+fn cut_power(flock: &mut Flock) {
+    for node in &flock.nodes {
+        node.pause();
+    }
+    for node in &mut flock.nodes {
+        node.kill();
+    }
+}
+
+/// Starts all nodes but the last, which they wait for in vain.
+fn start_without_the_last(flock: &mut Flock) {
+    let others = flock.nodes.len() - 1;
+    for node in &mut flock.nodes[..others] {
+        node.restart();
+    }
+    for node in &mut flock.nodes[..others] {
+        wait_until(
+            "the wait ends",
+            START_WAIT + PATIENCE,
+            || node.log(),
+            |log| log.contains("have not returned"),
+        );
+        node.wait_ready();
+    }
+}
+
+fn folder(flock: &Flock, node: usize) -> PathBuf {
+    flock.directory().join(&flock.nodes[node].spec.name).join("cluster")
+}
+
+fn files(flock: &Flock, node: usize) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder(flock, node)).into_iter().flatten();
+    entries.map(|entry| entry.expect("an entry").path()).collect()
+}
+
+/// Waits until a node's replica files have this text.
+fn wait_stored(flock: &Flock, node: usize, text: &str) {
+    let has_text =
+        |path: &PathBuf| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).contains(text);
+    wait_until(text, PATIENCE, || files(flock, node), |paths| paths.iter().any(has_text));
+}
+
+#[test]
+fn power_cut_and_a_lost_disk_lose_nothing_when_both_disks_are_awaited() {
+    let mut flock = start(3, "sync");
+    let sleeper = sleeper(&flock, 2);
+    publish(&flock, 2, 0..10);
+    publish(&flock, 0, 10..20);
+    cut_power(&mut flock);
+    fs::remove_dir_all(flock.directory().join("node3")).expect("the node had a data directory");
+
+    start_without_the_last(&mut flock);
+    assert_eq!(collect(&flock, 1, &sleeper), Vec::from_iter(0..20));
+    wait_total(&flock, &[0, 1], "flockmq_sessions_presumed_absent_total", 0.0);
+}
+
+#[test]
+fn damaged_replica_fails_over_with_an_alarm_and_its_late_owner_brings_the_rest() {
+    let mut flock = start(2, "async");
+    let sleeper = sleeper(&flock, 1);
+    publish(&flock, 1, 0..10);
+    let mut publisher = Client::connect(flock.nodes[1].mqtt(), &Options::new(Version::V5, "publisher"));
+    publisher.publish("post/damaged", b"10", 2);
+    wait_stored(&flock, 0, "post/damaged");
+    cut_power(&mut flock);
+    for path in files(&flock, 0) {
+        let mut bytes = fs::read(&path).expect("the file can be read");
+        let topic = bytes.windows(7).position(|window| window == b"damaged").expect("the message is stored");
+        bytes[topic] ^= 1;
+        fs::write(path, bytes).expect("the file can be written");
+    }
+
+    start_without_the_last(&mut flock);
+    assert_eq!(collect(&flock, 0, &sleeper), Vec::from_iter(0..10));
+    wait_alarm(&flock.nodes[0], "incomplete_failover", "warning", "start it");
+    assert!(flock.nodes[0].log().contains("it is damaged"), "{}", flock.nodes[0].log());
+
+    flock.nodes[1].restart();
+    flock.nodes[1].wait_ready();
+    flock.wait_converged(2);
+    wait_total(&flock, &[0, 1], "flockmq_sessions", 1.0);
+    assert!(collect(&flock, 0, &sleeper).contains(&10));
+}
+
+#[test]
+fn empty_session_in_place_of_a_lost_one_raises_an_alarm() {
+    let mut flock = start(2, "memory");
+    let sleeper = sleeper(&flock, 1);
+    let lost_id = flock.nodes[0].status().node("node2").expect("it is listed").id.clone();
+    publish(&flock, 0, 0..10);
+    cut_power(&mut flock);
+    assert_eq!(files(&flock, 0), [] as [PathBuf; 0]);
+
+    start_without_the_last(&mut flock);
+    assert!(!Client::connect(flock.nodes[0].mqtt(), &sleeper).session_present);
+    wait_alarm(&flock.nodes[0], "sessions_missing", "critical", "cluster forget");
+
+    let output = flockmq(&["cluster", "forget", &lost_id, "--node", &flock.nodes[0].http().to_string()]);
+    assert!(output.status.success(), "{output:?}");
+    let mut newcomers = 0;
+    let count_newcomer = || {
+        let counted = || flock.nodes[0].metric("flockmq_sessions_presumed_absent_total");
+        let before = counted();
+        newcomers += 1;
+        let options = Options::new(Version::V5, &format!("newcomer{newcomers}")).persistent();
+        Client::connect(flock.nodes[0].mqtt(), &options).disconnect();
+        counted() - before
+    };
+    wait_until("a new client is not counted", PATIENCE, count_newcomer, |count| *count == 0.0);
+}
+
+#[test]
+fn replica_that_cannot_be_stored_raises_an_alarm_and_is_stored_later() {
+    let mut flock = start(2, "async");
+    flock.nodes[0].kill();
+    if folder(&flock, 0).exists() {
+        fs::remove_dir_all(folder(&flock, 0)).expect("the folder can be removed");
+    }
+    fs::write(folder(&flock, 0), "no folder").expect("the file can be written");
+    flock.nodes[0].restart();
+    flock.nodes[0].wait_ready();
+    wait_copies(&flock, 0..2, 2);
+    let sleeper = sleeper(&flock, 1);
+    publish(&flock, 1, 0..10);
+    wait_alarm(&flock.nodes[0], "replicas_not_stored", "warning", "only in memory");
+
+    fs::remove_file(folder(&flock, 0)).expect("the file can be removed");
+    wait_total(&flock, &[0], "flockmq_replicas_not_stored", 0.0);
+    wait_stored(&flock, 0, "post/1");
+    destroy(&mut flock, 1);
+    assert_eq!(collect(&flock, 0, &sleeper), Vec::from_iter(0..10));
+}
+
+#[test]
+fn replica_file_shrinks_when_its_messages_are_delivered() {
+    const MIB: usize = 1 << 20;
+    let flock = start(2, "async");
+    let options = Options::new(Version::V5, "reader").persistent();
+    let mut client = Client::connect(flock.nodes[1].mqtt(), &options);
+    client.subscribe("large", 1);
+    let mut publisher = Client::connect(flock.nodes[1].mqtt(), &Options::new(Version::V5, "publisher"));
+    wait_stored(&flock, 0, "large");
+    let first_files = files(&flock, 0);
+    for _ in 0..40 {
+        publisher.publish("large", &vec![0; MIB / 2], 1);
+        assert_eq!(client.expect_message().payload.len(), MIB / 2);
+    }
+
+    let is_replaced = |paths: &Vec<PathBuf>| !paths.iter().any(|path| first_files.contains(path));
+    wait_until("the first file is deleted", PATIENCE, || files(&flock, 0), is_replaced);
+    wait_stored(&flock, 0, "reader");
+    let bytes = || flock.nodes[0].metric("flockmq_replica_file_bytes");
+    wait_until("the new file is short", PATIENCE, bytes, |bytes| *bytes < (8 * MIB) as f64);
+}
+
+#[test]
+fn node_that_returns_after_the_others_have_restarted_repeats_nothing() {
+    let mut flock = start(3, "async");
+    let sleeper = sleeper(&flock, 2);
+    flock.nodes[2].kill();
+    wait_total(&flock, &[0, 1], "flockmq_adoptions_total", 1.0);
+    for node in 0..2 {
+        wait_copies(&flock, 0..2, 2);
+        flock.nodes[node].terminate();
+        assert!(flock.nodes[node].wait_exit().success());
+        flock.nodes[node].restart();
+        flock.nodes[node].wait_ready();
+    }
+    wait_copies(&flock, 0..2, 2);
+    publish(&flock, 0, 0..10);
+    assert_eq!(collect(&flock, 1, &sleeper), Vec::from_iter(0..10));
+    wait_total(&flock, &[0], "flockmq_cluster_spool_messages", 0.0);
+    flock.nodes[2].restart();
+    flock.nodes[2].wait_ready();
+    wait_copies(&flock, 0..3, 2);
+    assert_eq!(collect(&flock, 2, &sleeper), [0; 0]);
+}

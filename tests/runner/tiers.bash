@@ -181,13 +181,14 @@ simulations() {
     measured "simulation in Raft mode" "$FLOCKMQ_SIM" --raft --seeds 0..40
     measured "simulation with a stream" "$FLOCKMQ_SIM" --streams --seeds 0..20
     measured "simulation with long queues" "$FLOCKMQ_SIM" --long-queues --seeds 0..6 --twice
-    measured "simulation with partitions" "$FLOCKMQ_SIM" --partitions --seeds 0..8
+    measured "simulation with partitions" "$FLOCKMQ_SIM" --partitions --seeds 0..9
     measured "simulation with power cuts" "$FLOCKMQ_SIM" --power-cuts --seeds 0..10
     measured "simulation with one fault" "$FLOCKMQ_SIM" --one-fault --seeds 0..51
     measured "simulation with one fault in Raft mode" "$FLOCKMQ_SIM" --one-fault --raft --seeds 0..17 --twice
     measured "simulation with a cut-off node" "$FLOCKMQ_SIM" --one-fault --cuts --seeds 0..10
     measured "simulation with a cut-off node in Raft mode" "$FLOCKMQ_SIM" --one-fault --cuts --raft --seeds 0..4
     measured "simulation with a claim that outlasts a pause" "$FLOCKMQ_SIM" --one-fault --cuts --fault starve --seeds 2277
+    measured "simulation with a deaf node that blames a peer" "$FLOCKMQ_SIM" --one-fault --cuts --raft --fault deaf --seeds 97
     measured "simulation with one fault in 10 nodes" "$FLOCKMQ_SIM" --one-fault --nodes 10 --seeds 0..4
     measured "simulation with one fault in 18 nodes" "$FLOCKMQ_SIM" --one-fault --nodes 18 --seeds 2
     measured "a seeded bug for each rule of single faults" scripts/find-seeded-bugs \

@@ -31,6 +31,11 @@ impl Origins {
         self.redirected.iter().chain(&self.asked).chain(inherited).copied().collect()
     }
 
+    /// Whether messages have come from the spool of a node that has failed over, and is not known to run.
+    pub(super) fn has_inherited(&self) -> bool {
+        !self.inherited.is_empty()
+    }
+
     /// Records that these nodes are about to be asked for their spools.
     pub(super) fn on_asking(&mut self, nodes: &[NodeId]) {
         self.asked.extend(nodes);
@@ -106,6 +111,7 @@ mod tests {
             assert!(origins.redirected().contains(&PEER));
             origins.on_running(&BTreeSet::from([(PEER, running)]));
             assert_eq!(origins.redirected().contains(&PEER), is_redirected, "{from} {running}");
+            assert_eq!(origins.has_inherited(), from == adopter && is_redirected, "{from} {running}");
         }
     }
 

@@ -355,6 +355,12 @@ impl Machine {
         if status.converged { Ok(()) } else { Err(format!("node{} reports {status:?}", self.node)) }
     }
 
+    /// An error if its node keeps messages for the sessions of an absent node.
+    pub fn spools_nothing(&self) -> Result<(), String> {
+        let problem = self.running()?.cluster.standby().sessions_out_of_reach();
+        problem.map_or(Ok(()), |problem| Err(format!("node{} reports: {problem}", self.node)))
+    }
+
     /// The number of its sessions.
     pub fn sessions(&self) -> i64 {
         self.running().map_or(0, |running| running.metrics.sessions.get())

@@ -179,6 +179,10 @@ impl World {
         }
         self.wait("the copies after the restarts", have_standbys)?;
         self.pass_up_to(5_000)?;
+        // The sessions would take such messages for duplicates only while they are among the last 20,000.
+        let spool_nothing =
+            |world: &Self| others.iter().try_for_each(|node| world.machines[*node].spools_nothing());
+        self.wait("the spools", spool_nothing)?;
         self.start(victim);
         Ok(())
     }

@@ -86,6 +86,10 @@ impl Barriers {
         let overdue =
             self.waiting.lock().iter().filter(|it| it.began + time <= now).map(|it| it.position).max();
         let Some(overdue) = overdue else { return Vec::new() };
+        // A node that receives nothing cannot tell who is late. It must not cost a healthy peer its lease.
+        if member.parts.peers.standings(member.parts.context.settings.dead_after / 3).is_empty() {
+            return Vec::new();
+        }
         acknowledged(member).into_iter().filter(|(_, acked)| *acked < overdue).map(|(node, _)| node).collect()
     }
 }

@@ -87,6 +87,8 @@ struct AdoptionRecord {
     progressed_at: Instant,
     /// The last time that the owner has asked for its sessions.
     asked_at: Option<Instant>,
+    /// The first time that it has asked after the failover was complete.
+    first_asked_at: Option<Instant>,
     /// Whether the replica lacked queued messages, or may have lacked the last batches.
     is_partial: bool,
     is_done: bool,
@@ -187,6 +189,7 @@ impl Adopter {
                 ticket: 0,
                 progressed_at: began,
                 asked_at: None,
+                first_asked_at: None,
                 is_partial: 0 < replica.missing() || may_be_behind,
                 is_done: false,
             };
@@ -403,6 +406,9 @@ impl Adopter {
                 .collect()
         });
         self.change_origins(owner.0, |origins| origins.on_running(&running));
+        if self.awaits_origins(owner.0) {
+            return reply(Answer::Wait);
+        }
         // The sessions' routes leave with them, so every node must be sending to the owner again by then.
         let this = Arc::clone(self);
         self.context.tasks.spawn("mesh-hand-back", async move {
@@ -411,6 +417,17 @@ impl Adopter {
             let is_noticed = answers.iter().all(|(node, it)| *node == owner.0 || *it == Some(Answer::No));
             reply(if is_noticed { Answer::Done } else { Answer::Wait });
         });
+    }
+
+    /// Whether the owner must wait a little for the nodes whose spools have failed over. After a partition they are back a
+    /// moment later than the owner, which then has their messages already.
+    fn awaits_origins(&self, owner: NodeId) -> bool {
+        let patience = self.context.settings.dead_after / 2;
+        let is_early = |adoption: &mut AdoptionRecord| {
+            let first_asked_at = *adoption.first_asked_at.get_or_insert_with(now);
+            adoption.origins.has_inherited() && now() < first_asked_at + patience
+        };
+        self.change(owner, is_early) == Some(true)
     }
 
     /// Asks these nodes to send the owner's messages here.

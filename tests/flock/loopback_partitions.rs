@@ -19,6 +19,11 @@ fn one_way_cut_is_detected_on_loopback() {
 }
 
 #[test]
+fn third_node_carries_a_broken_link_on_loopback() {
+    on_loopback(partitions::third_node_carries_a_link_that_stays_broken);
+}
+
+#[test]
 fn udp_cut_only_raises_an_alarm_on_loopback() {
     on_loopback(partitions::without_gossip_the_links_carry_on);
 }

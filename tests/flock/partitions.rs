@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::mutual_tls::Files;
 use crate::network::{Network, Traffic};
 use crate::standbys::with_copies;
 use crate::support::flock::Flock;
@@ -307,6 +308,45 @@ pub(crate) fn without_gossip_the_links_carry_on() {
     network.heal();
     flock.wait_converged(3);
     wait_no_alarm(&flock);
+}
+
+fn check_broken_link(network: &Network, flock: &Flock) {
+    let mut publisher = client(flock, 0, "publisher");
+    let mut subscriber = client(flock, 1, "subscriber");
+    subscriber.subscribe("across", 1);
+    network.cut(Traffic::All, &[0], &[1]);
+    for (node, other) in [(0, "node2"), (1, "node1")] {
+        wait_alarm(&flock.nodes[node], other, "no_link", "allow TCP");
+        flock.wait_state(node, other, &["live"]);
+    }
+    check_flow(&mut publisher, &mut subscriber, "across", "by way of node3");
+    publisher.subscribe("back", 1);
+    check_flow(&mut subscriber, &mut publisher, "back", "the same way");
+    wait_alarm(&flock.nodes[0], "node2", "no_link", "allow TCP");
+
+    network.heal();
+    wait_no_alarm(flock);
+    check_flow(&mut publisher, &mut subscriber, "across", "directly");
+}
+
+#[test]
+pub(crate) fn third_node_carries_a_link_that_stays_broken() {
+    let Some((network, flock)) = three_nodes() else { return };
+    check_broken_link(&network, &flock);
+}
+
+#[test]
+fn third_node_carries_a_broken_link_with_certificates() {
+    let Some(network) = Network::new(3) else { return };
+    let files = Files::with_authorities(&["ours"]);
+    let flock = Flock::start_with(3, |node, spec| {
+        network.place(node, spec);
+        files.equip(spec, &["ours"]);
+        // The test needs the default timeouts.
+        let tls_at = spec.cluster_lines.find("[cluster.tls]").expect("the section");
+        spec.cluster_lines.drain(..tls_at);
+    });
+    check_broken_link(&network, &flock);
 }
 
 /// Without links nothing can be forwarded: the peers are suspect, and known to be alive.

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::renewal::Lease;
-use super::{Connections, control, data, dial, gossip};
+use super::{Connections, carrier, control, data, dial, gossip};
 use crate::link::endpoint::Connection;
 use crate::link::handshake::{ConnectionKind, Opened, StreamKind};
 use crate::link::socket::Socket;
@@ -108,6 +108,7 @@ async fn run(connections: &Connections, stream: TcpStream, from: SocketAddr, str
         ConnectionKind::Stream(kind) => run_stream(connections, kind, connection).await,
         ConnectionKind::Renewal => connections.proofs.renew(&connections.context, connection).await,
         ConnectionKind::Gossip => gossip::run_accepted(connections, from, connection).await,
+        ConnectionKind::Tunnel => carrier::carry(connections, connection).await,
         ConnectionKind::Settlement => {
             connections.membership.on_fenced_by(connection.opened.peer.node);
             let is_forgotten = connections

@@ -10,7 +10,7 @@ use flockmq_runtime::{debug, info};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::renewal::Lease;
-use super::{Connections, control, data};
+use super::{Connections, carrier, control, data};
 use crate::link::endpoint::{Connection, DialError};
 use crate::link::handshake::{Hello, Opened, StreamKind};
 use crate::link::socket::Socket;
@@ -22,6 +22,14 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Minimum duration of a connection that resets the backoff. A connection that the peer closes immediately,
 /// because it refuses this node, counts as a failed attempt.
 const SUCCESS_MIN: Duration = Duration::from_secs(1);
+
+/// The way that a connection takes to the peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Route {
+    Direct,
+    /// Through a third node.
+    Tunnel,
+}
 
 /// Runs until the link stops.
 pub(super) async fn run(connections: Arc<Connections>, link: Arc<Link>, kind: StreamKind) {
@@ -50,12 +58,15 @@ async fn keep_up(connections: &Connections, link: &Arc<Link>, kind: StreamKind) 
         was_wanted = true;
         let (dialed_at, mut is_nobody_there) = (now(), false);
         let error = match connect(connections, link, kind, &wanted).await {
-            Ok(connection) => {
+            Ok((connection, route)) => {
                 let began = now();
                 if kind == StreamKind::Control {
                     link.on_control_made(began, control_lost_at);
+                    connections
+                        .membership
+                        .change_peers(|peers, _| peers.set_tunnelled(link.peer, route == Route::Tunnel));
                 }
-                let error = run_connection(connections, link, kind, &wanted, connection).await;
+                let error = run_connection(connections, link, kind, &wanted, route, connection).await;
                 match kind {
                     StreamKind::Control => control_lost_at = Some(now()),
                     StreamKind::Data => link.queue.with(|queue| queue.on_closed()),
@@ -99,13 +110,27 @@ async fn connect(
     link: &Link,
     kind: StreamKind,
     address: &str,
-) -> Result<Connection, DialError> {
+) -> Result<(Connection, Route), DialError> {
     let opening = || match kind {
         StreamKind::Control => Vec::new(),
         StreamKind::Data => data::opening(link),
     };
-    let dialed = connections.context.endpoint.dial(address, kind.into(), Some(link.peer), opening);
-    let connection = dialed.await.inspect_err(|error| {
+    let endpoint = &connections.context.endpoint;
+    let mut dialed = endpoint.dial(address, kind.into(), Some(link.peer), opening).await;
+    let mut route = Route::Direct;
+    if dialed.as_ref().is_err_and(carrier::is_network_error)
+        && let Some(carrier) = carrier::choose_carrier(connections, link.peer)
+    {
+        match carrier::open(connections, &carrier, link.peer).await {
+            Ok(stream) => {
+                route = Route::Tunnel;
+                dialed = endpoint.dial_over(stream, kind.into(), Some(link.peer), opening).await;
+            }
+            // The error of the direct dial is the one that an operator needs.
+            Err(error) => debug!(carrier = connections.context.name_of(carrier.0), %error, "no tunnel"),
+        }
+    }
+    let connection = dialed.inspect_err(|error| {
         if let DialError::Handshake(error) = error
             && let Some(reason) = error.reason()
         {
@@ -126,7 +151,7 @@ async fn connect(
         return Err(DialError::OlderLife);
     }
     link.agreed_on(connection.opened.version);
-    Ok(connection)
+    Ok((connection, route))
 }
 
 async fn run_connection(
@@ -134,6 +159,7 @@ async fn run_connection(
     link: &Arc<Link>,
     kind: StreamKind,
     address: &str,
+    route: Route,
     Connection { opened, socket, proof }: Connection,
 ) -> String {
     let (life, lease) = (link.life(), Lease::new(&opened, proof));
@@ -146,6 +172,9 @@ async fn run_connection(
     let error = tokio::select! {
         biased;
         () = life.cancelled() => return "one of the two nodes stopped, restarted or was declared down".to_owned(),
+        () = Box::pin(carrier::await_direct_route(connections, link.peer, address)), if route == Route::Tunnel => {
+            return "the peer can be reached directly again".to_owned();
+        }
         error = ended => error,
         error = lease.hold_dialed(&connections.context, address) => error,
     };

@@ -4,6 +4,7 @@
 //! entry of the list of features.
 
 pub(super) mod accept;
+mod carrier;
 mod control;
 mod data;
 mod dial;
@@ -36,6 +37,8 @@ pub(super) struct Connections {
     forwarding: Arc<ForwardingDriver>,
     features: Features,
     proofs: AcceptedProofs,
+    /// Bounds the tunnels that this node carries for broken links.
+    tunnels: tokio::sync::Semaphore,
     /// The way to gossip, in a cluster with TLS.
     pub(super) tunnel: Option<Arc<Tunnel>>,
 }
@@ -59,6 +62,7 @@ impl Connections {
             forwarding: Arc::clone(forwarding),
             features,
             proofs: AcceptedProofs::default(),
+            tunnels: tokio::sync::Semaphore::new(carrier::TUNNELS_MAX),
             tunnel,
         })
     }

@@ -75,6 +75,9 @@ pub(crate) const FEATURE_OPERATIONS: u64 = 1 << 35;
 /// Feature bit: the node knows `cluster.minority_wait`, and ignores the gossip heartbeat of a fenced peer.
 pub(crate) const FEATURE_MINORITY_WAIT: u64 = 1 << 37;
 
+/// Feature bit: the node carries the connections of a broken link between two of its peers.
+pub(crate) const FEATURE_TUNNEL: u64 = 1 << 43;
+
 /// The bits of this file.
 pub(crate) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_SESSIONS
@@ -97,4 +100,5 @@ pub(crate) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_IMPORTS
     | FEATURE_OPERATIONS
     | FEATURE_MINORITY_WAIT
+    | FEATURE_TUNNEL
     | FEATURE_RAFT;

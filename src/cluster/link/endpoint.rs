@@ -137,8 +137,29 @@ impl Endpoint {
         peer: Option<NodeId>,
         opening: impl FnOnce() -> Vec<u8>,
     ) -> Result<Connection, DialError> {
+        self.greet(self.connect(address), kind, peer, opening).await
+    }
+
+    /// Like [`Self::dial`], over a stream that leads to the peer already.
+    pub(crate) async fn dial_over(
+        &self,
+        stream: TcpStream,
+        kind: ConnectionKind,
+        peer: Option<NodeId>,
+        opening: impl FnOnce() -> Vec<u8>,
+    ) -> Result<Connection, DialError> {
+        self.greet(self.prepare(stream), kind, peer, opening).await
+    }
+
+    async fn greet(
+        &self,
+        prepared: impl Future<Output = Result<Prepared, DialError>>,
+        kind: ConnectionKind,
+        peer: Option<NodeId>,
+        opening: impl FnOnce() -> Vec<u8>,
+    ) -> Result<Connection, DialError> {
         let dialed = timeout(self.handshake_max, async {
-            let Prepared { mut socket, own, proof } = self.connect(address).await?;
+            let Prepared { mut socket, own, proof } = prepared.await?;
             let opened =
                 handshake::dial(&mut socket, kind, &own, peer, &opening()).await.map_err(explained)?;
             Ok(Connection { proof: proof.unwrap_or(Proof::Key(opened.key)), opened, socket })
@@ -195,7 +216,10 @@ impl Endpoint {
     }
 
     async fn connect(&self, address: &str) -> Result<Prepared, DialError> {
-        let stream = names::connect(address, TcpStream::connect).await?;
+        self.prepare(names::connect(address, TcpStream::connect).await?).await
+    }
+
+    async fn prepare(&self, stream: TcpStream) -> Result<Prepared, DialError> {
         stream.set_nodelay(true)?;
         if let Some(config) = self.keyring.tls() {
             return Ok(self.in_tls(Secured::dial(stream, &config).await?, config));

@@ -23,6 +23,19 @@ pub(crate) enum Socket {
     Tls(Box<TlsStream<TcpStream>>),
 }
 
+impl Socket {
+    /// Leaves TLS, if there is any. Nothing may be in transit or unread.
+    pub(crate) fn into_tcp(self) -> TcpStream {
+        match self {
+            Self::Tcp(stream) => stream,
+            Self::Tls(stream) => match *stream {
+                TlsStream::Client(stream) => stream.into_inner().0,
+                TlsStream::Server(stream) => stream.into_inner().0,
+            },
+        }
+    }
+}
+
 /// The results of a TLS handshake.
 pub(super) struct Secured {
     pub(super) socket: Socket,

@@ -34,6 +34,8 @@ const AIMED_AT_MOVES: f64 = 0.5;
 const MOVE_STEPS: u32 = 16;
 /// The time that each slice of a starved node waits.
 const STARVED_MS: RangeInclusive<u64> = 50..=1_500;
+/// The time after which a third node carries a broken link.
+const TUNNEL_WITHIN: Duration = Duration::from_secs(18);
 /// The longest blip.
 const BLIP_MS_MAX: u64 = 1_500;
 /// The number of seeds of which one has a pause of minutes. Such a run costs as much as ten others.
@@ -80,6 +82,8 @@ pub enum Fault {
     Deaf,
     /// A node is cut off, and then a new one takes its address.
     CutOffAndReplaced,
+    /// The link between two nodes stays broken until all messages have crossed it by way of a third node.
+    BrokenLink,
 }
 
 /// With `--cuts`, seeds take these in turn, and then one of [`FAULTS`].
@@ -159,7 +163,7 @@ fn draw_setup(fault: Fault, is_raft: bool, rng: &mut SmallRng) -> Setup {
     let nodes = match fault {
         Fault::DestroyZone => 4,
         // The only link of two nodes is a partition.
-        Fault::Stall => nodes.max(3),
+        Fault::Stall | Fault::BrokenLink => nodes.max(3),
         // Two nodes have one voter, whose lost disk needs an operator.
         Fault::Destroy if is_raft => nodes.max(3),
         _ => nodes,
@@ -222,14 +226,15 @@ impl World {
         let closes_only_at = match fault {
             Fault::DestroyZone | Fault::FullStop => None,
             // A node that cannot reach the leader loses its lease.
-            Fault::Stall if closes_isolated => Some(nodes[..2].to_vec()),
-            Fault::Stall => Some(Vec::new()),
+            Fault::Stall | Fault::BrokenLink if closes_isolated => Some(nodes[..2].to_vec()),
+            Fault::Stall | Fault::BrokenLink => Some(Vec::new()),
             _ => (3 <= nodes.len()).then(|| vec![nodes[0]]),
         };
         let is_cut = matches!(fault, Fault::CutOff | Fault::Mute | Fault::Deaf);
         // Messages that wait for a link can be overtaken by those of the client's next connection, at another node.
         // So can those that a starved node has accepted between two pauses.
-        let delays_messages = is_cut || matches!(fault, Fault::Stall | Fault::DestroyZone | Fault::Starve);
+        let delays_messages =
+            is_cut || matches!(fault, Fault::Stall | Fault::BrokenLink | Fault::DestroyZone | Fault::Starve);
         Demands {
             order_across_connections: has_majority && !delays_messages,
             wills: has_majority && fault != Fault::DestroyZone,
@@ -309,6 +314,7 @@ impl World {
             Fault::Freeze => self.pause(node, |world| world.in_long_steps(&nodes[1..], Self::last)),
             Fault::Starve => self.starve(node),
             Fault::Stall => self.stall(node, nodes[1]),
+            Fault::BrokenLink => self.break_link(node, nodes[1]),
             Fault::Blip => self.blip(node, &nodes[1..]),
             Fault::FullStop => self.stop_all(nodes),
             Fault::CutOff | Fault::Mute | Fault::Deaf => self.cut(fault, node, &nodes[1..]),
@@ -445,6 +451,25 @@ impl World {
         self.sim.release(one, other);
         self.journal.note(self.now(), None, "the link works".to_owned());
         Ok(())
+    }
+
+    fn break_link(&mut self, one: NodeAt, other: NodeAt) -> Result<(), String> {
+        let (one, other) = (&*name(one), &*name(other));
+        if self.rng.random_bool(0.5) {
+            self.sim.partition(one, other);
+        } else {
+            self.sim.partition_oneway(one, other);
+        }
+        self.journal.note(self.now(), None, format!("the link from {one} to {other} breaks"));
+        self.pass(TUNNEL_WITHIN)?;
+        self.rush()?;
+        self.manner = Manner::Settling;
+        self.wait("the messages across the broken link", Self::is_everything_delivered)?;
+        self.manner = Manner::Roaming;
+        self.sim.repair(one, other);
+        self.journal.note(self.now(), None, "the link works".to_owned());
+        // The nodes go back to the direct link meanwhile.
+        self.last()
     }
 
     fn blip(&mut self, node: NodeAt, others: &[NodeAt]) -> Result<(), String> {

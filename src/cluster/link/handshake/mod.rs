@@ -58,6 +58,8 @@ pub(crate) enum ConnectionKind {
     Invitation,
     /// Asks a sealed node to settle with its adopter.
     Settlement,
+    /// Asks a node to carry a connection to one of its peers.
+    Tunnel,
 }
 
 impl From<StreamKind> for ConnectionKind {
@@ -428,6 +430,7 @@ fn preamble(kind: impl Into<ConnectionKind>, own: &Credentials) -> [u8; PREAMBLE
         ConnectionKind::Gossip => 4,
         ConnectionKind::Invitation => INVITATION,
         ConnectionKind::Settlement => 6,
+        ConnectionKind::Tunnel => 7,
     };
     bytes[8..].copy_from_slice(&own.cluster_hash);
     bytes
@@ -458,6 +461,7 @@ fn check_preamble(
         4 if own.is_in_tls => Ok((ConnectionKind::Gossip, version)),
         INVITATION => Ok((ConnectionKind::Invitation, version)),
         6 => Ok((ConnectionKind::Settlement, version)),
+        7 => Ok((ConnectionKind::Tunnel, version)),
         _ => Err(HandshakeError::Preamble),
     }
 }

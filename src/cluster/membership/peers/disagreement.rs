@@ -14,7 +14,7 @@ const LIMIT_FACTOR: u32 = 4;
 pub(crate) enum Disagreement {
     /// The link works, but no gossip heartbeat arrives.
     NoGossip,
-    /// The peer shows signs of life, but no link can be established.
+    /// The peer shows signs of life, but no direct link can be established.
     NoLink,
 }
 
@@ -51,18 +51,22 @@ pub(super) struct Witnesses {
     pub(super) gossip_at: Instant,
     /// The time at which the link was last lost; initially, when the peer became known.
     pub(super) link_lost_at: Instant,
+    /// The same, without the links that went through a third node.
+    pub(super) direct_link_lost_at: Instant,
     /// The time at which the peer last said that it has fenced this node; initially, when it became known.
     fenced_at: Instant,
 }
 
 impl Witnesses {
     pub(super) fn new(now: Instant) -> Self {
-        Self { gossip_at: now, link_lost_at: now, fenced_at: now }
+        Self { gossip_at: now, link_lost_at: now, direct_link_lost_at: now, fenced_at: now }
     }
 
     /// Discounts a pause of this process that ended at `now`.
     pub(super) fn forgive(&mut self, pause: Duration, now: Instant) {
-        for at in [&mut self.gossip_at, &mut self.link_lost_at, &mut self.fenced_at] {
+        for at in
+            [&mut self.gossip_at, &mut self.link_lost_at, &mut self.direct_link_lost_at, &mut self.fenced_at]
+        {
             *at = (*at + pause).min(now);
         }
     }
@@ -72,7 +76,7 @@ impl Witnesses {
         let (at, kind) = if is_linked {
             (self.gossip_at, Disagreement::NoGossip)
         } else {
-            (self.link_lost_at.max(self.fenced_at), Disagreement::NoLink)
+            (self.direct_link_lost_at.max(self.fenced_at), Disagreement::NoLink)
         };
         (limit <= now.saturating_duration_since(at)).then_some(kind)
     }
@@ -85,13 +89,22 @@ impl Peers {
         for (id, peer) in &mut self.peers {
             // A node that waits for a majority declares no silent peer down.
             let is_gone = peer.is_down || peer.has_left || peer.is_silent_for(now, self.dead_after);
-            let found = if is_gone { None } else { peer.witnesses.disagreement(now, peer.link_up, limit) };
+            // A tunnel keeps the alarm raised, because the next fault may end it.
+            let is_linked = peer.link_up && !peer.is_tunnelled;
+            let found = if is_gone { None } else { peer.witnesses.disagreement(now, is_linked, limit) };
             let before = std::mem::replace(&mut peer.disagreement, found);
             match found {
                 Some(kind) if before != found => events.push(PeerEvent::Disagrees { peer: *id, kind }),
                 None if before.is_some() && !is_gone => events.push(PeerEvent::Agrees { peer: *id }),
                 Some(_) | None => {}
             }
+        }
+    }
+
+    /// Records the route of a new control connection.
+    pub(crate) fn set_tunnelled(&mut self, id: NodeId, is_tunnelled: bool) {
+        if let Some(peer) = self.peers.get_mut(&id) {
+            peer.is_tunnelled = is_tunnelled;
         }
     }
 

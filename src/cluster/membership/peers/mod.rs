@@ -392,6 +392,9 @@ impl Peers {
         if peer.link_up {
             peer.witnesses.link_lost_at = now;
         }
+        if peer.link_up && !peer.is_tunnelled {
+            peer.witnesses.direct_link_lost_at = now;
+        }
         peer.link_up = false;
         peer.link_error = Some(error);
     }

@@ -65,6 +65,8 @@ pub(crate) struct Peer {
     pub(super) first_hello_at: Option<Instant>,
     /// Whether this incarnation has shown a sign of life. Stale gossip does not count.
     pub(super) was_heard: bool,
+    /// Whether the last control connection that this node dialed went through a third node.
+    pub(crate) is_tunnelled: bool,
     /// Whether the control link that this node dialed is up.
     pub(crate) link_up: bool,
     /// Why the last attempt to link failed.
@@ -125,6 +127,7 @@ impl Peer {
             responded_at: None,
             known_since: now,
             first_hello_at: None,
+            is_tunnelled: false,
             was_heard: false,
             link_up: false,
             link_error: None,
@@ -194,6 +197,11 @@ impl Peer {
     /// Whether its clients may be publishing. A starting node has no clients until it has this node's routes.
     pub(crate) fn may_have_publishers(&self) -> bool {
         !self.state().is_gone() && (self.counts || self.was_in_step)
+    }
+
+    /// Whether the peer is alive, and has been without a direct link for a long time.
+    pub(crate) fn lacks_direct_link(&self) -> bool {
+        self.disagreement == Some(Disagreement::NoLink)
     }
 
     /// Whether the peer is running and this node lacks its routes.
@@ -271,6 +279,7 @@ impl Peer {
         (self.last_sign, self.known_since, self.was_heard) = (now, now, false);
         (self.heartbeat, self.responded_at) = (0, None);
         self.first_hello_at = None;
+        self.is_tunnelled = false;
         // Gossip supplies the address again, which triggers a dial.
         self.address.clear();
         self.draining = false;

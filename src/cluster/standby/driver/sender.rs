@@ -198,7 +198,9 @@ impl LogSender {
     fn reachable(&self, now: Instant) -> Vec<(NodeId, u64)> {
         let peers: Vec<(NodeId, u64, bool)> = self.membership.with_peers(|peers| {
             let expected = peers.expected_back(now).filter_map(|id| Some((id, peers.get(id)?)));
-            expected.map(|(id, peer)| (id, peer.incarnation, peer.link_up)).collect()
+            // A standby behind a tunnel could not call this node to settle a failover.
+            let direct = expected.filter(|(_, peer)| !peer.is_tunnelled);
+            direct.map(|(id, peer)| (id, peer.incarnation, peer.link_up)).collect()
         });
         let mut reachable = Vec::with_capacity(peers.len());
         for (peer, life, is_linked) in peers {

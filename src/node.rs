@@ -21,6 +21,7 @@ mod queue_limits;
 #[cfg(feature = "redis")]
 mod redis;
 mod reload;
+mod repair;
 mod restart;
 mod start;
 mod start_notes;
@@ -264,7 +265,8 @@ impl Node {
         // Handle the packets already received. The timeout keeps a client that never stops sending from
         // delaying shutdown.
         if self.cluster.as_ref().is_some_and(|cluster| cluster.standby().is_superseded()) {
-            SEALED_RESTARTS.fetch_add(1, Ordering::Relaxed);
+            let is_sealed = !self.store.as_ref().is_some_and(|store| store.is_abandoned());
+            SEALED_RESTARTS.fetch_add(u64::from(is_sealed), Ordering::Relaxed);
         } else {
             _ = tokio::time::timeout(LAST_PACKETS_WAIT_MAX, self.broker.clients().all_last_packets()).await;
         }
@@ -282,6 +284,12 @@ impl Node {
         if let Some(store) = self.store.as_ref().filter(|store| store.has_disk()) {
             info!("stopping: data directory");
             store.close();
+        }
+        if let (Some(store), Some(cluster), Some(backing::Backing::Directory { path, .. })) =
+            (&self.store, &self.cluster, &self.backing)
+            && let Some(note) = repair::DamageNote::at_stop(store, cluster)
+        {
+            note.write(path);
         }
         info!("stopping: tasks");
         // A writer that still runs would take the freed sessions for ended ones, and a login would miss its sources.

@@ -490,6 +490,20 @@ impl Broker {
         Some(format!("the data directory cannot be written: {problem}"))
     }
 
+    /// Whether a part of the store is unreadable, and has not been repaired.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_store_damaged(&self) -> bool {
+        self.context.store.as_ref().is_some_and(|store| 0 < store.metrics().storage_damaged.get())
+    }
+
+    /// The number of damaged stores that the start of this node has replaced.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn store_repairs(&self) -> u64 {
+        self.context.store.as_ref().map_or(0, |store| store.metrics().storage_repairs.get())
+    }
+
     /// Whether the store has lost data, so that the node takes no message that it must keep until it is restarted.
     #[must_use]
     pub fn has_lost_commits(&self) -> bool {

@@ -164,6 +164,15 @@ impl Cluster {
         }
     }
 
+    /// Closes the ports of a cluster that has not been started, without a goodbye.
+    #[doc(hidden)]
+    pub async fn unbind(&self) {
+        self.context.stop.cancel();
+        self.listener.lock().take();
+        self.gossip.omit_goodbye();
+        self.gossip.stop().await;
+    }
+
     /// Gossips with the node at this `host:port` as with a seed. Returns false if too many have been added.
     pub async fn add_seed(&self, address: &str) -> bool {
         self.gossip.join(address).await

@@ -462,6 +462,7 @@ impl Draft {
         let mut storage = flockmq_storage::Settings::default();
         root.fill("durability", kind::word(flockmq_storage::Durability::WORDS), &mut storage.durability)?;
         root.set("flush_interval", &mut storage.flush_interval)?;
+        root.set("scrub_interval", &mut storage.scrub_interval)?;
         storage.disk_reserve = root.get("disk_reserve")?.map(|it| it.value);
         reader.close(root);
         let mut node = reader.section("node")?;

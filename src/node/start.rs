@@ -31,9 +31,13 @@ use super::invitation::{NodeInviter, recorded_members};
 use super::machine_metrics::MachineMetrics;
 use super::managed_access::ManagedAccess;
 use super::reload::{self, ConfigInForce, Process, Reloader};
+use super::repair::{self, DamageNote, Repaired};
 use super::restart::RestartOrders;
 use super::start_notes::{self, LOG_TARGET};
-use super::{Drained, Node, all_metrics, authenticator, cluster_credentials, moment, offered, span_exporter};
+use super::{
+    Drained, Node, STOP_GRACE, all_metrics, authenticator, cluster_credentials, moment, offered,
+    span_exporter,
+};
 use crate::config::{self, Config, ConfigError, UncoveredLogin};
 
 /// Interval at which the broker checks for due Wills, session expiries and delayed messages.
@@ -66,8 +70,18 @@ impl Node {
         process: Option<Arc<dyn Process>>,
         observers: Vec<super::builder::Observer>,
     ) -> Result<Self, ConfigError> {
-        let mut inputs = Inputs::read(&config)?;
-        let (mut base, access) = Base::open(config, renewal).await?;
+        Self::start_after(None, config, renewal, process, observers).await
+    }
+
+    async fn start_after(
+        repaired: Option<Repaired>,
+        given: Config,
+        renewal: Option<Renewal>,
+        process: Option<Arc<dyn Process>>,
+        observers: Vec<super::builder::Observer>,
+    ) -> Result<Self, ConfigError> {
+        let mut inputs = Inputs::read(&given)?;
+        let (mut base, access) = Base::open(given.clone(), renewal).await?;
         let registry = Arc::clone(&access.registry);
         registry.inherit(process.as_ref().map(|it| it.take_inherited_access()).unwrap_or_default());
         let started = base.add_cluster_config(&registry, process.as_deref(), &mut inputs);
@@ -81,7 +95,20 @@ impl Node {
             .await
             .map_err(|error| start_notes::http_bind_error(config, &error))?;
         let cluster = base.bind_cluster(cluster_certificates.clone()).await?;
-        let (store, mut recovered) = base.open_store(cluster.as_deref())?;
+        // An application that embeds the node may not restart it.
+        let may_resign = process.is_some();
+        let (store, mut recovered) = match base.open_or_repair_store(cluster.as_ref(), may_resign).await? {
+            OpenedStore::Usable(store, recovered) => (store, *recovered),
+            OpenedStore::Repaired(repaired) => {
+                tasks.shutdown(STOP_GRACE).await;
+                drop((server, http, cluster, access, base));
+                let renewal = Some(Renewal::OtherNode { is_copy: false });
+                return Box::pin(Self::start_after(Some(repaired), given, renewal, process, observers)).await;
+            }
+        };
+        if let Some((repaired, cluster)) = repaired.zip(cluster.as_ref()) {
+            repaired.rejoin(cluster, metrics, tasks).await;
+        }
 
         base.chain.replace(sources, metrics, &mut authenticator);
         let broker = base.build_broker(authenticator, cluster.clone(), store.clone(), away_limits);
@@ -196,12 +223,21 @@ impl Inputs {
     }
 }
 
+/// The outcome of opening the store.
+enum OpenedStore {
+    Usable(Option<Arc<Store>>, Box<Recovered>),
+    /// The store was damaged, and is moved aside. The cluster's ports are closed, and the node must start again.
+    Repaired(Repaired),
+}
+
 /// The values from which every part of a node is built.
 struct Base {
     config: Config,
     identity: Identity,
     /// The incarnation that last wrote the store, or 0.
     data_of: u64,
+    /// The last liveness timestamp before this start, in Unix milliseconds; 0 if unknown.
+    alive_at: u64,
     metrics: Arc<Metrics>,
     tasks: Tasks,
     backing: Option<Backing>,
@@ -231,6 +267,7 @@ impl Base {
                 config,
                 identity,
                 data_of,
+                alive_at: backing.as_ref().map_or(0, Backing::alive_at),
                 metrics,
                 tasks,
                 backing,
@@ -298,8 +335,61 @@ impl Base {
         settings.copy_durability = broker.sessions.copy_durability;
         settings.data_of = self.data_of;
         settings.certificates = certificates;
-        settings.data_until_ms = self.backing.as_ref().map_or(0, Backing::alive_at);
+        settings.data_until_ms = self.alive_at;
         Some(settings)
+    }
+
+    /// Like [`Self::open_store`], but replaces a damaged store whose data has failed over. With `may_resign`, damage that is
+    /// found later restarts the node for such a repair.
+    async fn open_or_repair_store(
+        &self,
+        cluster: Option<&Arc<Cluster>>,
+        may_resign: bool,
+    ) -> Result<OpenedStore, ConfigError> {
+        // In fetch mode, only this store has all the retained messages of this node.
+        let replicated =
+            cluster.filter(|cluster| 1 < cluster.copies() && !self.config.broker.retained.is_fetched());
+        let (Some(Backing::Directory { path, lock }), Some(cluster)) = (&self.backing, replicated) else {
+            let (store, recovered) = self.open_store(cluster.map(Arc::as_ref))?;
+            return Ok(OpenedStore::Usable(store, Box::new(recovered)));
+        };
+        let repair = async |note: &DamageNote| {
+            let repaired = note.repair(path, lock, cluster).await?;
+            cluster.unbind().await;
+            Some(OpenedStore::Repaired(repaired))
+        };
+        let note = DamageNote::read(path);
+        let has_resigned = note.as_ref().is_some_and(|note| note.is_from_stop_of(self.data_of));
+        // A read can also fail twice for a reason that has passed, such as too many open files.
+        if let Some(note) =
+            note.as_ref().filter(|_| has_resigned && flockmq_storage::is_damaged(lock, moment()))
+            && let Some(repaired) = repair(note).await
+        {
+            return Ok(repaired);
+        }
+        let (store, recovered) = match self.open_store(Some(cluster)) {
+            Ok(opened) => opened,
+            Err(error) if has_resigned || !flockmq_storage::is_damaged(lock, moment()) => return Err(error),
+            Err(error) => {
+                let note = note.unwrap_or_else(|| DamageNote::at_start(self.data_of, self.alive_at));
+                note.write(path);
+                return repair(&note).await.ok_or(error);
+            }
+        };
+        if note.is_some() {
+            DamageNote::remove(path);
+        }
+        if let Some(store) = &store {
+            // After a repair that has failed, the node would otherwise restart at each read of the damage.
+            if may_resign && !has_resigned {
+                repair::watch(store, cluster);
+            }
+            let interval = self.config.storage.scrub_interval;
+            if !interval.is_zero() {
+                repair::start_scrub(Arc::clone(store), interval, &self.tasks);
+            }
+        }
+        Ok(OpenedStore::Usable(store, Box::new(recovered)))
     }
 
     /// Opens the store and starts its writer. Without a backing store, only standbys need a store, in memory.

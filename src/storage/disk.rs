@@ -265,6 +265,22 @@ impl Engine for Disk {
         outcome
     }
 
+    fn scrub(&mut self, from: &[u8], bytes: usize) -> Result<Option<Vec<u8>>, EngineError> {
+        let opened = self.opened()?;
+        guarded(|| {
+            let mut read = 0;
+            // Every key begins with a letter.
+            for entry in opened.keys.range(from, &[u8::MAX]) {
+                let (key, value) = entry?;
+                if bytes <= read {
+                    return Ok(Some(key.to_vec()));
+                }
+                read += key.len() + value.len();
+            }
+            Ok(None)
+        })
+    }
+
     fn is_sweeping(&self) -> bool {
         self.opened
             .as_ref()

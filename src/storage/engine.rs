@@ -69,6 +69,15 @@ pub trait Engine: Send {
     /// values.
     fn commit(&mut self, batch: &Batch, sync: bool) -> Result<(), EngineError>;
 
+    /// Reads about `bytes` of entries from this key on, only to find damage. Returns the key at which to go on, or `None` at
+    /// the end.
+    ///
+    /// # Errors
+    /// An entry cannot be read.
+    fn scrub(&mut self, _from: &[u8], _bytes: usize) -> Result<Option<Vec<u8>>, EngineError> {
+        Ok(None)
+    }
+
     /// Whether maintenance runs in the background, so that [`Engine::tend`] is needed even without a commit.
     fn is_sweeping(&self) -> bool {
         false

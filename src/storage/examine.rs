@@ -61,6 +61,8 @@ pub struct Findings {
     /// The node that owns the store; `None` if its identity cannot be read.
     #[serde(skip)]
     pub(super) identity: Option<Incarnation>,
+    #[serde(skip)]
+    is_from_later_release: bool,
     /// The body of the file `access`, if there is a sound one.
     #[serde(skip)]
     pub(super) access: Option<Vec<u8>>,
@@ -95,11 +97,28 @@ pub(super) fn examine(
     moment: Moment,
     show: &mut dyn FnMut(Entry<'_>) -> io::Result<()>,
 ) -> Result<Findings, EngineError> {
-    let store = data_dir.join(STORE_DIRECTORY);
-    if !store.is_dir() {
+    if !data_dir.join(STORE_DIRECTORY).is_dir() {
         return Err(EngineError(format!("{} has no store", data_dir.display())));
     }
     let lock = DataDir::open(data_dir).map_err(|error| EngineError(error.to_string()))?;
+    examine_locked(&lock, moment, show)
+}
+
+/// Whether a store that does not open is damaged. It may instead be from a later release, or on a disk that does not work.
+#[doc(hidden)]
+#[must_use]
+pub fn is_damaged(lock: &DataDir, moment: Moment) -> bool {
+    let findings = examine_locked(lock, moment, &mut |_| Ok(()));
+    findings.is_ok_and(|findings| !findings.is_sound() && !findings.is_from_later_release)
+}
+
+fn examine_locked(
+    lock: &DataDir,
+    moment: Moment,
+    show: &mut dyn FnMut(Entry<'_>) -> io::Result<()>,
+) -> Result<Findings, EngineError> {
+    let data_dir = lock.path();
+    let store = data_dir.join(STORE_DIRECTORY);
     let mut findings = Findings { acknowledged_commit: acknowledged_commit(data_dir), ..Findings::default() };
     match lock.identity() {
         Ok(identity) => findings.identity = identity,
@@ -112,9 +131,9 @@ pub(super) fn examine(
     let copy = StoreCopy::of(data_dir);
     let Salvaged { opened, damage, repaired, .. } = copy.open()?;
     repaired.into_iter().for_each(|damage| findings.report(damage));
-    if let Some([older @ OLDEST_FORMAT..OLDEST_FORMAT_AS_IS]) =
-        opened.get(FORMAT_KEY).ok().flatten().as_deref()
-    {
+    let format = opened.get(FORMAT_KEY).ok().flatten();
+    findings.is_from_later_release = matches!(format.as_deref(), Some([format]) if FORMAT < *format);
+    if let Some([older @ OLDEST_FORMAT..OLDEST_FORMAT_AS_IS]) = format.as_deref() {
         return Err(EngineError(format!(
             "{} is from an earlier release, in format {older}: start a node with it first, which converts it",
             store.display()

@@ -16,6 +16,7 @@ use super::disk::{MARK_FILE, STORE_DIRECTORY};
 
 const IDENTITY_FILE: &str = "identity.json";
 const LOCK_FILE: &str = "lock";
+const DAMAGED_DIRECTORY: &str = "damaged-store";
 const ALIVE_FILE: &str = "alive";
 /// Amount added to the incarnation when the clock is behind the previous one. The previous process counted up
 /// from its own incarnation for an unknown time.
@@ -167,7 +168,28 @@ impl DataDir {
     /// # Errors
     /// The store cannot be moved.
     pub fn set_store_aside(&self, unix_ms: u64) -> Result<Option<PathBuf>, DataDirError> {
-        let aside = self.path.join(format!("copy-{unix_ms}"));
+        self.move_store(self.path.join(format!("copy-{unix_ms}")))
+    }
+
+    /// Moves a damaged store aside, in place of the last one. Returns its new path.
+    ///
+    /// # Errors
+    /// The last one cannot be removed, or the store cannot be moved.
+    #[doc(hidden)]
+    pub fn set_damaged_store_aside(&self) -> Result<PathBuf, DataDirError> {
+        let aside = self.path.join(DAMAGED_DIRECTORY);
+        if aside.exists() {
+            fs::remove_dir_all(&aside).map_err(|error| io_error("remove", &aside, error))?;
+        }
+        self.move_store(aside.clone())?;
+        Ok(aside)
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    fn move_store(&self, aside: PathBuf) -> Result<Option<PathBuf>, DataDirError> {
         for name in [MARK_FILE, STORE_DIRECTORY] {
             let from = self.path.join(name);
             if from.exists() {

@@ -53,7 +53,7 @@ pub use batch::Batch;
 pub use counters::StorageMetrics;
 pub use disk::{Disk, unreadable};
 pub use engine::{Condition, Engine, EngineError, Memory, RollbackCounters};
-pub use examine::Findings;
+pub use examine::{Findings, is_damaged};
 pub use export::{check, check_remote, export, export_remote, import, import_remote};
 pub use flockmq_mqtt::session_log::{Away, Head, Later, Spooled, Stamp};
 pub use identity::{DataDir, DataDirError, Incarnation, note_alive};

@@ -9,6 +9,7 @@ use flockmq_mqtt::session::Change;
 use flockmq_mqtt::session_log::{Entry, Log};
 use serde::{Deserialize, Serialize};
 
+use super::engine::EngineError;
 use super::store::{Open, Store};
 use super::write::Write;
 
@@ -92,11 +93,43 @@ impl Store {
         }
     }
 
+    /// Sets the function that is asked before unreadable entries are given up, if the standbys have everything. It returns true
+    /// if the node stops so that they take over. Nothing is given up then, and the reads that need those entries never end.
+    #[doc(hidden)]
+    pub fn set_damage_handler(&self, handler: impl Fn(&EngineError) -> bool + Send + Sync + 'static) {
+        self.on_damage.get_or_init(|| Box::new(handler));
+    }
+
+    /// Returns true if the standbys take over.
+    pub(super) fn report_damage(&self, error: &EngineError) -> bool {
+        let is_covered = || self.open.lock().covered_from.is_some();
+        if !self.is_abandoned() && self.on_damage.get().is_some_and(|handler| is_covered() && handler(error))
+        {
+            self.is_abandoned.store(true, Ordering::Release);
+        }
+        self.is_abandoned()
+    }
+
+    /// Whether the damage handler has left this store to the standbys.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::Acquire)
+    }
+
+    /// The replicas that have everything that this store has acknowledged; `None` if the log goes to no standby.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn coverage(&self) -> Option<Coverage> {
+        Some(Coverage { life: *self.life.get()?, from: self.open.lock().covered_from })
+    }
+
     pub(super) fn tell_entries(&self) {
         self.on_entries.get().inspect(|call| call());
     }
 
     fn set_coverage(&self, open: &mut Open, from: Option<u64>) {
+        open.covered_from = from;
         if let Some(life) = self.life.get().filter(|_| self.has_disk()) {
             self.queue(open, Write::Coverage(Coverage { life: *life, from }));
         }

@@ -32,6 +32,8 @@ pub struct Settings {
     pub retained_memory_max: usize,
     /// Disk space reserved for deletions, in bytes; `None` derives it from the disk's size.
     pub disk_reserve: Option<u64>,
+    /// Time between two background reads of the whole store on a node with standbys; zero for none.
+    pub scrub_interval: Duration,
 }
 
 impl Default for Settings {
@@ -41,6 +43,7 @@ impl Default for Settings {
             flush_interval: Duration::from_millis(200),
             retained_memory_max: 1 << 30,
             disk_reserve: None,
+            scrub_interval: Duration::from_hours(24),
         }
     }
 }

@@ -55,6 +55,10 @@ impl Ticket {
 type Then = Box<dyn FnOnce() + Send>;
 /// Callback that receives retained messages, with `None` for unreadable ones.
 type TakeRetained = Box<dyn FnOnce(Vec<Option<Arc<Message>>>) + Send>;
+/// Callback that receives the result of [`Engine::scrub`].
+type TakeScrubbed = Box<dyn FnOnce(Result<Option<Vec<u8>>, EngineError>) + Send>;
+/// Decides whether the standbys replace a damaged store.
+pub(super) type DamageHandler = Box<dyn Fn(&EngineError) -> bool + Send + Sync>;
 
 /// A request to read messages from disk, with its callback.
 pub(super) enum Reading {
@@ -64,6 +68,8 @@ pub(super) enum Reading {
     Spooled { peer: u128, places: Vec<LogPosition>, then: Box<dyn FnOnce(Vec<Spooled>) + Send> },
     /// Retained messages, by topic.
     Retained { topics: Vec<TopicName>, then: TakeRetained },
+    /// The entries from this key on, only to find damage.
+    Scrub { from: Vec<u8>, bytes: usize, then: TakeScrubbed },
 }
 
 /// One node's store. Calls never wait for the disk.
@@ -79,6 +85,9 @@ pub struct Store {
     pub(super) is_logging: AtomicBool,
     /// Called when entries begin to wait for the standbys.
     pub(super) on_entries: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    pub(super) on_damage: OnceLock<DamageHandler>,
+    /// Whether that handler has accepted damage.
+    pub(super) is_abandoned: AtomicBool,
     pub(super) open: Mutex<Open>,
     /// Signals a new write or read request, or that the store is closed.
     pub(super) arrived: Condvar,
@@ -106,6 +115,8 @@ pub(super) struct Open {
     pub(super) ticket: u64,
     /// The entries that the standbys lack.
     pub(super) uncopied: Uncopied,
+    /// The batch from which a full replica has everything acknowledged, if any does.
+    pub(super) covered_from: Option<u64>,
     /// To be called when the commit is done or cannot be done.
     curious: BTreeMap<u64, Vec<Then>>,
     /// To be called when the commit is done.
@@ -208,6 +219,8 @@ impl Store {
             life: OnceLock::new(),
             is_logging: AtomicBool::new(false),
             on_entries: OnceLock::new(),
+            on_damage: OnceLock::new(),
+            is_abandoned: AtomicBool::new(false),
             open: Mutex::new(Open { ticket: 1, ..Open::default() }),
             arrived: Condvar::new(),
             committed: AtomicU64::new(0),
@@ -322,6 +335,17 @@ impl Store {
         self.ask(Reading::Spooled { peer, places, then: Box::new(then) });
     }
 
+    /// Reads about `bytes` from this key on, only to find damage. `then` gets the key at which to go on, or `None` at the end.
+    #[doc(hidden)]
+    pub fn scrub(
+        &self,
+        from: Vec<u8>,
+        bytes: usize,
+        then: impl FnOnce(Result<Option<Vec<u8>>, EngineError>) + Send + 'static,
+    ) {
+        self.ask(Reading::Scrub { from, bytes, then: Box::new(then) });
+    }
+
     fn ask(&self, reading: Reading) {
         self.open.lock().readings.push_back(reading);
         self.arrived.notify_one();
@@ -343,6 +367,13 @@ impl Store {
     /// Runs it at once if the commit is already on disk.
     pub fn on_news(&self, ticket: Ticket, call: Then) {
         self.wait(ticket, call, |open| &mut open.curious);
+    }
+
+    /// The metrics of this store.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn metrics(&self) -> &StorageMetrics {
+        &self.counters
     }
 
     /// The clock of this store.

@@ -49,6 +49,8 @@ pub struct Writer {
     /// Reads that failed. The next commit shows whether the messages are lost or the whole disk is
     /// unavailable.
     doubted: Vec<Reading>,
+    /// Reads of damaged entries while the node stops for a repair. An answer would make their sessions drop those messages.
+    unanswered: Vec<Reading>,
 }
 
 impl Writer {
@@ -73,6 +75,7 @@ impl Writer {
             condition: Condition::default(),
             redating: Redating::new(clock()),
             doubted: Vec::new(),
+            unanswered: Vec::new(),
         }
     }
 
@@ -171,8 +174,7 @@ impl Writer {
                     if self.engine.has_transient_read_errors() {
                         self.read(reading);
                     } else {
-                        // The disk works, so anything still unreadable is lost.
-                        self.read_what_is_left(reading);
+                        self.read_on_working_disk(reading);
                     }
                 }
                 self.tend();
@@ -248,6 +250,9 @@ impl Writer {
             return Err(error.clone());
         }
         self.engine.commit(&Batch::default(), self.store.syncs())?;
+        if self.store.report_damage(error) {
+            return Err(error.clone());
+        }
         error!(%error, "a part of the store cannot be read, so the messages queued there are lost");
         self.store.counters.storage_errors.inc();
         let moment = (self.clock)();
@@ -260,29 +265,53 @@ impl Writer {
     /// Serves a read request. If any message is unreadable, the whole request is retried after the next
     /// commit.
     fn read(&mut self, reading: Reading) {
+        if let Some((reading, _)) = self.try_read(reading) {
+            self.doubted.push(reading);
+        }
+    }
+
+    /// Repeats a failed read after a successful commit, so that anything still unreadable is damaged.
+    fn read_on_working_disk(&mut self, reading: Reading) {
+        if self.store.on_damage.get().is_none() {
+            return self.read_what_is_left(reading);
+        }
+        match self.try_read(reading) {
+            Some((reading, error)) if self.store.report_damage(&error) => self.unanswered.push(reading),
+            Some((reading, _)) => self.read_what_is_left(reading),
+            None => {}
+        }
+    }
+
+    /// Serves a read request, or returns it with the first error.
+    fn try_read(&mut self, reading: Reading) -> Option<(Reading, EngineError)> {
         let (engine, batch, moment) = (&mut *self.engine, &self.batch, (self.clock)());
         match reading {
             Reading::Copies { session, places, then } => {
                 match scribe::read_copies(&mut self.scribe, engine, batch, moment, session, &places) {
                     Ok(copies) => then(copies),
-                    Err(_) => self.doubted.push(Reading::Copies { session, places, then }),
+                    Err(error) => return Some((Reading::Copies { session, places, then }, error)),
                 }
             }
             Reading::Spooled { peer, places, then } => {
                 let read = |place: &_| scribe::read_spooled(engine, batch, moment, peer, *place).transpose();
                 match places.iter().filter_map(read).collect() {
                     Ok(messages) => then(messages),
-                    Err(_) => self.doubted.push(Reading::Spooled { peer, places, then }),
+                    Err(error) => return Some((Reading::Spooled { peer, places, then }, error)),
                 }
             }
             Reading::Retained { topics, then } => {
                 let read = |topic| scribe::read_retained(engine, batch, moment, topic);
                 match topics.iter().map(read).collect() {
                     Ok(messages) => then(messages),
-                    Err(_) => self.doubted.push(Reading::Retained { topics, then }),
+                    Err(error) => return Some((Reading::Retained { topics, then }, error)),
                 }
             }
+            Reading::Scrub { from, bytes, then } => match engine.scrub(&from, bytes) {
+                Ok(next) => then(Ok(next)),
+                Err(error) => return Some((Reading::Scrub { from, bytes, then }, error)),
+            },
         }
+        None
     }
 
     /// Retries a read request message by message. Messages that are still unreadable are lost.
@@ -329,6 +358,7 @@ impl Writer {
                 }
                 then(messages);
             }
+            Reading::Scrub { from, bytes, then } => then(self.engine.scrub(&from, bytes)),
         }
     }
 

@@ -106,6 +106,7 @@ mod redis_store;
 mod refusals;
 mod released;
 mod reloading;
+mod repair;
 mod restrictions;
 mod retained;
 mod retained_faults;

@@ -5,7 +5,7 @@ use super::Reload::Always;
 use super::Scope::{InheritedNode, Node};
 use super::Secrecy::{Secret, Url};
 use super::Type::{Boolean, Duration, Integer, Path, Size, Text, Word};
-use super::{Key, Section, ms, secs};
+use super::{Key, Section, hours, ms, secs};
 
 pub(super) const SECTIONS: &[Section] = sections! {
     "": form(Plain) {
@@ -24,6 +24,9 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// refuses messages that it would have to store. If unset: 5 % of the disk, from 32 MiB to 2 GiB, or a quarter
         /// of a very small disk. 0 reserves nothing.
         disk_reserve: Size(0, u64::MAX), example(r#""400MiB""#).scope(Node);
+        /// A node with standbys reads its whole store this often, at 1 MiB a second, so that damage is repaired before a client
+        /// needs the data. The first pass begins within an hour of the start. "0s" turns this off.
+        scrub_interval: Duration(secs(0), hours(365 * 24)), default(r#""24h""#);
     }
 
     /// Redis instead of data_dir, for a machine without a disk. Each node.name has its own keys; see

@@ -20,7 +20,7 @@ use crate::state::State;
 
 /// Time for which a loss or a refusal keeps its alarm raised.
 const RECENT: Duration = Duration::from_secs(60);
-/// The same for an incomplete failover, which comes once, and often before the monitoring is back from the same outage.
+/// The same for a repair or an incomplete failover, which comes once, and often before the monitoring is back from the same outage.
 const FAILOVER_RECENT: Duration = Duration::from_secs(600);
 /// Time for which a state that is normal at a start or after a change must last.
 const SETTLING: Duration = Duration::from_secs(5);
@@ -273,6 +273,18 @@ impl Conditions {
             let text = format!("Sessions have failed over to {name} from a replica that may lack messages.");
             let remedy = "If the failed node still has its disk, start it, and its messages are merged. The log names it.";
             found.push(Condition::warning("incomplete_failover", own, text, remedy));
+        }
+        if state.broker.is_store_damaged() {
+            let text =
+                format!("A part of the store of {name} cannot be read, and no standby can take over now.");
+            let remedy =
+                "Restore the replication. If the alarm stays, drain the node, and move its store away.";
+            found.push(Condition::warning("store_damaged", own, text, remedy).critical());
+        }
+        if self.has_risen(now, "storage_repairs", state.broker.store_repairs(), FAILOVER_RECENT) {
+            let text = format!("{name} has replaced its damaged store, after its sessions had failed over.");
+            let remedy = "Check the disk. The folder damaged-store in the data directory can be deleted.";
+            found.push(Condition::warning("store_repaired", own, text, remedy));
         }
         let presumed_absent = ClusterMetrics::new(&state.metrics).sessions_presumed_absent.get();
         if self.has_risen(now, "sessions_presumed_absent", presumed_absent, RECENT) {

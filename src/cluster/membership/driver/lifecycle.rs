@@ -22,6 +22,8 @@ const MEET_MAX: Duration = Duration::from_secs(4);
 const LEARN_MAX: Duration = Duration::from_secs(2);
 /// Polling interval of `join`.
 const MEET_PAUSE: Duration = Duration::from_millis(20);
+/// Polling interval of the wait before a former ID is forgotten.
+const REACH_PAUSE: Duration = Duration::from_secs(1);
 
 /// Identifies a node in API responses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
@@ -204,6 +206,27 @@ impl MembershipDriver {
         info!(peer = node.name, node = %node.id, incarnation = node.incarnation, force, "asked to forget a node");
         self.on_forgotten(&[(node.id, node.incarnation)]);
         Ok(node)
+    }
+
+    /// Makes the cluster forget the ID that this node had before. That drops the messages which peers have for it. So it first
+    /// waits until all peers have been in reach for long enough to pass them on to the sessions.
+    #[doc(hidden)]
+    pub async fn forget_predecessor(&self, predecessor: NodeId, incarnation: u64) {
+        let is_as_expected = |id: NodeId, state: PeerState| {
+            if id == predecessor {
+                state.is_gone()
+            } else {
+                matches!(state, PeerState::Live | PeerState::Left)
+            }
+        };
+        let mut waited = Duration::ZERO;
+        while waited < self.context.wait_max() {
+            sleep(REACH_PAUSE).await;
+            let is_calm = self.has_been_ready()
+                && self.with_peers(|peers| peers.iter().all(|(id, peer)| is_as_expected(id, peer.state())));
+            waited = if is_calm { waited + REACH_PAUSE } else { Duration::ZERO };
+        }
+        self.on_forgotten(&[(predecessor, incarnation)]);
     }
 
     /// Gives up a member of this node's last run, of which it knows only the id.

@@ -164,12 +164,24 @@ impl MembershipDriver {
 
     /// Requests a restart of the node. Only the first request is signalled and logged.
     pub(crate) fn start_anew(&self, renewal: Renewal) {
-        let is_first = self.renewal.send_if_modified(|known| known.replace(renewal).is_none());
-        if is_first {
-            let reason = match renewal {
-                Renewal::LaterLife { .. } => "its peers have declared it down",
-                Renewal::OtherNode { .. } => "another running node has its node ID",
-            };
+        let reason = match renewal {
+            Renewal::LaterLife { .. } => "its peers have declared it down",
+            Renewal::OtherNode { .. } => "another running node has its node ID",
+        };
+        self.restart_because(reason, renewal);
+    }
+
+    /// Requests a restart that looks like a crash. A goodbye would make the peers drop the Wills of this node's clients.
+    pub(crate) fn restart_for_repair(&self) {
+        self.gossip.omit_goodbye();
+        self.restart_because(
+            "its store is damaged",
+            Renewal::LaterLife { above: self.context.identity.incarnation },
+        );
+    }
+
+    fn restart_because(&self, reason: &str, renewal: Renewal) {
+        if self.renewal.send_if_modified(|known| known.replace(renewal).is_none()) {
             warn!(reason, "this node is restarting automatically to rejoin its cluster");
         }
     }

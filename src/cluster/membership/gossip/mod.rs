@@ -126,6 +126,8 @@ pub trait Membership: Send + Sync + 'static {
     async fn join(&self, address: &str) -> bool;
     /// Replaces the addresses of members from earlier runs, which are contacted like seeds.
     fn search(&self, _addresses: Vec<String>) {}
+    /// Makes [`Self::stop`] look like a crash to the peers.
+    fn omit_goodbye(&self) {}
     /// Says goodbye and stops gossiping.
     async fn stop(&self);
 }
@@ -215,6 +217,7 @@ pub struct Gossip {
     /// State versions in which malformed values were counted, so that each counts once.
     malformed: Mutex<BTreeMap<Life, u64>>,
     stopped: Arc<AtomicBool>,
+    omits_goodbye: AtomicBool,
     seeds: Arc<SeedList>,
     /// This node, as the sources of the seeds make it known.
     local_node: LocalNode,
@@ -300,6 +303,7 @@ impl Gossip {
             rotation: Mutex::default(),
             malformed: Mutex::default(),
             stopped: Arc::default(),
+            omits_goodbye: AtomicBool::new(false),
             seeds: SeedList::new(&settings.seeds, metrics),
             local_node: LocalNode {
                 cluster_name: settings.cluster_name,
@@ -463,19 +467,25 @@ impl Membership for Gossip {
         *searched = addresses;
     }
 
+    fn omit_goodbye(&self) {
+        self.omits_goodbye.store(true, Ordering::SeqCst);
+    }
+
     async fn stop(&self) {
         if self.stopped.swap(true, Ordering::SeqCst) {
             return;
         }
         self.stop.cancel();
-        self.write(&[keys::leaving()]).await;
-        let peers = self.processes(|(id, _)| id != self.id).await;
-        for process in peers.values() {
-            // Fails only when chitchat has ended already.
-            let _ = self.handle.gossip(process.address);
-        }
-        if !peers.is_empty() {
-            tokio::time::sleep(GOODBYE).await;
+        if !self.omits_goodbye.load(Ordering::SeqCst) {
+            self.write(&[keys::leaving()]).await;
+            let peers = self.processes(|(id, _)| id != self.id).await;
+            for process in peers.values() {
+                // Fails only when chitchat has ended already.
+                let _ = self.handle.gossip(process.address);
+            }
+            if !peers.is_empty() {
+                tokio::time::sleep(GOODBYE).await;
+            }
         }
         let _ = self.handle.initiate_shutdown();
         let ended = tokio::time::timeout(STOP_MAX, self.handle.termination_watcher()).await;

@@ -70,6 +70,18 @@ impl RaftDirectory {
         }
     }
 
+    /// Moves the directory into another folder, if it exists.
+    ///
+    /// # Errors
+    /// The directory cannot be moved.
+    #[doc(hidden)]
+    pub fn move_to(data_dir: &Path, folder: &Path) -> io::Result<()> {
+        match fs::rename(data_dir.join(DIRECTORY), folder.join(DIRECTORY)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            outcome => outcome,
+        }
+    }
+
     async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Files) -> io::Result<T> + Send + 'static,

@@ -115,6 +115,14 @@ impl RaftOperator<'_> {
         }
     }
 
+    /// Whether the other voters to which this node has a link are a quorum.
+    pub(crate) fn has_quorum_without_me(&self) -> bool {
+        let mut voters = self.status().nodes;
+        voters.retain(|node| node.role == "voter");
+        let me = self.0.parts.context.me();
+        voters.len() < 2 * voters.iter().filter(|voter| voter.id != me && voter.is_linked).count()
+    }
+
     /// The reason for which clients are refused, if they are.
     #[must_use]
     pub fn obstacle(&self) -> Option<String> {

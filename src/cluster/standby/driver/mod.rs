@@ -14,6 +14,7 @@ mod records;
 mod relay;
 mod remembered;
 mod replicas;
+mod responses;
 mod resumption;
 mod sealer;
 mod sender;
@@ -32,7 +33,7 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::session::{ClientId, QueueStore};
-use flockmq_mqtt::session_log::{Entry, Replica};
+use flockmq_mqtt::session_log::Entry;
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::warn;
 
@@ -57,7 +58,7 @@ use self::tails::Tails;
 use self::writer::StandbyWriter;
 use super::CopiesStatus;
 use super::failover::fencing::Fencing;
-use super::frame::{Answer, FEATURE_STANDBY, Question, StandbyFrame};
+use super::frame::{FEATURE_STANDBY, Question, StandbyFrame};
 use crate::context::{Context, Wakeup};
 use crate::continuity::driver::ContinuityDriver;
 use crate::feature::{ControlWriter, Feature};
@@ -284,6 +285,43 @@ impl StandbyDriver {
     #[must_use]
     pub fn is_superseded(&self) -> bool {
         self.resumption.is_superseded()
+    }
+
+    /// Stops this node as if it were killed and requests its restart, so that its standbys take over. Returns false, and does
+    /// nothing, unless the cluster is healthy enough for that.
+    #[doc(hidden)]
+    pub fn resign(&self) -> bool {
+        // A silent peer may be another one that has resigned, and this one may have its last replica.
+        let has_settled_peers = self.unadopted_peers().is_empty();
+        let is_serving =
+            self.membership.has_been_ready() && !self.membership.is_leaving() && !self.context.is_frozen();
+        let is_replicated =
+            1 < self.context.settings.copies && !self.status().is_below() && self.sender.is_complete();
+        let keeps_quorum =
+            self.adopter.raft.as_ref().is_none_or(|raft| raft.operator().has_quorum_without_me());
+        let may_resign = has_settled_peers
+            && keeps_quorum
+            && is_serving
+            && is_replicated
+            && !self.relay.is_passing_on(None);
+        if may_resign {
+            self.resumption.resign();
+        }
+        may_resign
+    }
+
+    /// Waits until gossip shows a complete failover of this node that has this batch, and not from before `since_unix_ms`.
+    /// Returns the addresses of the peers, or `None` if no such failover is coming.
+    ///
+    /// Call instead of [`crate::Cluster::start`], on a node without a usable store.
+    #[doc(hidden)]
+    pub async fn await_own_failover(
+        &self,
+        incarnation: u64,
+        batch: u64,
+        since_unix_ms: u64,
+    ) -> Option<Vec<String>> {
+        self.startup.await_own_failover(LogPosition { incarnation, seq: batch }, since_unix_ms).await
     }
 
     /// Ends this node's wait for a majority. It serves alone until it hears one again.
@@ -655,65 +693,7 @@ impl StandbyDriver {
 
 impl Respondent for StandbyDriver {
     fn on_question(&self, from: NodeId, question: Question, reply: Reply) {
-        // A node that has never met the owner learns of standbys from its adopter.
-        self.is_used.store(true, Ordering::Relaxed);
-        let client = |text: &str| ClientId::parse(text, usize::MAX).ok();
-        match question {
-            Question::Standing(owner, life) => reply(self.adopter.standing((owner, life))),
-            Question::Redirect(redirect) => {
-                self.adopter.on_rival(from, &redirect);
-                self.missing.review_readiness(&redirect);
-                if redirect.is_done {
-                    self.inquiries.adopted.notify_waiters();
-                } else {
-                    self.context.awaited.lock().on_adopting(redirect.owner);
-                }
-                match self.relay.on_redirect(from, redirect) {
-                    Answer::Done if !redirect.is_done => self.tails.send(redirect.owner, from, reply),
-                    Answer::Done => {
-                        self.absences.release((redirect.owner, redirect.position.incarnation), true);
-                        self.adopter.takeover.on_peer_adopted(redirect.owner);
-                        reply(Answer::Done);
-                    }
-                    answer => reply(answer),
-                }
-            }
-            Question::Tail(tail) => self.tails.take(tail, reply),
-            Question::Session { client: text, waited_ms } => {
-                let waited = Duration::from_millis(waited_ms);
-                reply(client(&text).map_or(Answer::No, |client| self.adopter.find(&client, waited)));
-            }
-            Question::Copy(text) => reply(client(&text).map_or(Answer::No, |it| self.adopter.find_copy(&it))),
-            Question::Connected(text, epoch) => {
-                if let Some(client) = client(&text).filter(|_| self.context.observe(from, epoch)) {
-                    self.wills.on_waiting_claim(&client, epoch, from, None);
-                }
-            }
-            Question::Adopter { life, watermarks } => {
-                self.adopter.name_adopter((from, life), &watermarks, reply)
-            }
-            Question::Redirected(owner) => reply(self.relay.end_redirect(owner)),
-            Question::Zone(zone) => self.sender.on_zone(from, zone),
-            Question::Seal(seal) => reply(self.sealer.on_seal(seal)),
-            Question::Merging => {
-                reply(if self.adopter.takeover.is_merging() { Answer::Wait } else { Answer::No })
-            }
-            Question::Load => {
-                reply(Answer::Sessions(self.context.metrics.sessions.get().try_into().unwrap_or_default()));
-            }
-            Question::Messages { origin, target, batch } => {
-                let mut replica = Replica::default();
-                if replica.apply(now(), &batch).is_err() {
-                    self.context.count_rejected("mesh_log");
-                    return reply(Answer::Wait);
-                }
-                let messages = replica.take_contents().spooled;
-                match target == self.context.me() {
-                    true => self.relay.take(origin, &messages, reply),
-                    false => self.adopter.take(from, origin, target, &messages, reply),
-                }
-            }
-        }
+        responses::respond(self, from, question, reply);
     }
 }
 

@@ -77,6 +77,12 @@ impl Resumption {
         self.is_superseded.load(Ordering::Acquire)
     }
 
+    /// Leaves everything to the standbys, and requests a restart.
+    pub(super) fn resign(&self) {
+        self.is_superseded.store(true, Ordering::Release);
+        self.membership.restart_for_repair();
+    }
+
     /// Notices a pause or a lost majority, thaws, and runs the timeouts of the standbys. Returns false while this node
     /// must not judge its peers by their silence.
     pub(super) fn on_tick(self: &Arc<Self>, ticks: u32, is_adopting: impl FnOnce() -> bool) -> bool {

@@ -237,6 +237,26 @@ impl Startup {
         self.await_record(covered_from).await
     }
 
+    /// Like [`Self::await_verdict`], and returns the addresses of the peers. Advertises nothing: peers that are starting would
+    /// take that for this node's return with its store, and delete their files of its replica.
+    pub(super) async fn await_own_failover(
+        &self,
+        covered_from: LogPosition,
+        since_unix_ms: u64,
+    ) -> Option<Vec<String>> {
+        // An incarnation may have failed over in a pause, and then run on. So the first record that gossip shows proves nothing.
+        self.learn_adoptions(covered_from.incarnation).await;
+        let me = self.context.me();
+        let members = self.gossip.members().await;
+        let running = self.running(now(), &members);
+        let is_pending =
+            running.iter().any(|member| board_of(member).pending.contains(&(me, covered_from.incarnation)));
+        let adopted = self.records.get(me).filter(|_| !is_pending)?;
+        let peers = running.into_iter().filter(|member| member.id != me);
+        let is_current = adopted.covers(covered_from) && since_unix_ms / 1_000 <= adopted.unix_seconds;
+        is_current.then(|| peers.map(|member| member.mesh_address.clone()).collect())
+    }
+
     async fn await_record(&self, covered_from: LogPosition) -> Option<Verdict> {
         let me = self.context.me();
         let began = now();

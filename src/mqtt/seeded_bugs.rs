@@ -154,10 +154,20 @@ pub enum Bug {
     RestoredReplicaTrusted,
     /// Messages are spooled for a node that has failed over, once its adopter has restarted.
     RedirectForgotten,
+    /// The peers take a backdated Will on a new topic for a message that has been deleted.
+    LateWillDeleted,
+    /// A persistent subscriber stays connected although it has missed a Will at QoS 0.
+    Qos0WillUnnoted,
+    /// A node whose cut heals between two verdicts reports a gap to a healthy peer.
+    MinorityForgotten,
+    /// Messages flow to a returning peer before it has acknowledged the report of its gap.
+    GapAckNotAwaited,
+    /// A clean member of a group stays connected although it has missed messages.
+    MemberKept,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 73] = [
+pub const BUGS: [(Bug, &str); 78] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -231,6 +241,11 @@ pub const BUGS: [(Bug, &str); 73] = [
     (Bug::ReplicaNotRestored, "replica_not_restored"),
     (Bug::RestoredReplicaTrusted, "restored_replica_trusted"),
     (Bug::RedirectForgotten, "redirect_forgotten"),
+    (Bug::LateWillDeleted, "late_will_deleted"),
+    (Bug::Qos0WillUnnoted, "qos0_will_unnoted"),
+    (Bug::MinorityForgotten, "minority_forgotten"),
+    (Bug::GapAckNotAwaited, "gap_ack_not_awaited"),
+    (Bug::MemberKept, "member_kept"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

@@ -78,10 +78,12 @@ fn retained_messages_for_a_new_subscription_leave_room_for_live_ones() {
 fn node_that_was_declared_down_closes_the_subscribers_that_have_missed_messages() {
     let flock = start_replicated();
     let [paused, second, third] = &flock.nodes[..] else { panic!("three nodes") };
-    let mut missing = [clean(paused, "clean"), persistent(paused, "persistent at 0")];
+    let mut missing =
+        [clean(paused, "clean"), persistent(paused, "persistent at 0"), clean(paused, "only member")];
     let mut unaffected = [persistent(paused, "persistent at 1"), clean(third, "elsewhere")];
     missing[0].subscribe("door", 1);
     missing[1].subscribe("door", 0);
+    missing[2].subscribe("$share/guards/door", 1);
     unaffected.iter_mut().for_each(|subscriber| subscriber.subscribe("door", 1));
     let mut idle = clean(paused, "idle");
     let mut door = clean(second, "door");

@@ -183,6 +183,7 @@ simulations() {
     measured "simulation with long queues" "$FLOCKMQ_SIM" --long-queues --seeds 0..6 --twice
     measured "simulation with partitions" "$FLOCKMQ_SIM" --partitions --seeds 0..9
     measured "simulation with power cuts" "$FLOCKMQ_SIM" --power-cuts --seeds 0..10
+    measured "quiet simulation" "$FLOCKMQ_SIM" --quiet --seeds 0..30
     measured "simulation with one fault" "$FLOCKMQ_SIM" --one-fault --seeds 0..51
     measured "simulation with one fault in Raft mode" "$FLOCKMQ_SIM" --one-fault --raft --seeds 0..17 --twice
     measured "simulation with a cut-off node" "$FLOCKMQ_SIM" --one-fault --cuts --seeds 0..10

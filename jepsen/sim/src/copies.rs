@@ -15,11 +15,13 @@ pub mod paced;
 pub mod power_cuts;
 mod presence;
 mod probes;
+pub mod quiet;
 pub mod raft;
 mod raft_disk;
 mod reader;
 mod residents;
 mod retained;
+mod slow_heal;
 mod streams;
 mod visitor;
 mod visits;
@@ -89,6 +91,8 @@ pub enum Mode {
     OneFault,
     /// The ring, with a power failure after which one node is late or empty.
     PowerCuts,
+    /// A few simple clients, and one fault.
+    Quiet,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -342,7 +346,7 @@ impl World {
 
     fn disturb(&mut self) -> Result<(), String> {
         let kinds = match self.setup.mode {
-            Mode::Copies | Mode::Raft | Mode::OneFault | Mode::PowerCuts => self.ring_faults(),
+            Mode::Copies | Mode::Raft | Mode::OneFault | Mode::PowerCuts | Mode::Quiet => self.ring_faults(),
             Mode::Partitions => vec![Fault::Isolate],
             Mode::Streams => self.stream_faults(),
             Mode::LongQueues => {
@@ -363,7 +367,9 @@ impl World {
             self.pass_up_to(500)?;
         }
         let victim = match self.setup.mode {
-            Mode::Copies | Mode::Partitions | Mode::Raft | Mode::OneFault | Mode::PowerCuts => None,
+            Mode::Copies | Mode::Partitions | Mode::Raft | Mode::OneFault | Mode::PowerCuts | Mode::Quiet => {
+                None
+            }
             Mode::Streams => Some(self.stream_victim(fault)?),
             Mode::LongQueues => Some(self.grow_queue()?),
         };

@@ -77,6 +77,14 @@ struct Arguments {
         conflicts_with_all = ["devices", "nodes", "copies", "raft", "streams", "long_queues", "partitions", "one_fault"]
     )]
     power_cuts: bool,
+    /// Runs two or three such nodes with one fault, and with only one Will or one flow at QoS 0 for each node.
+    #[arg(
+        long,
+        conflicts_with_all = [
+            "devices", "nodes", "copies", "raft", "streams", "long_queues", "partitions", "power_cuts", "one_fault"
+        ]
+    )]
+    quiet: bool,
     /// Runs two to four such nodes with one fault and no exemption; with --raft in Raft mode.
     #[arg(long, conflicts_with_all = ["devices", "copies", "streams", "long_queues"])]
     one_fault: bool,
@@ -163,6 +171,7 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
     command.args(arguments.long_queues.then_some("--long-queues"));
     command.args(arguments.partitions.then_some("--partitions"));
     command.args(arguments.power_cuts.then_some("--power-cuts"));
+    command.args(arguments.quiet.then_some("--quiet"));
     command.args(arguments.one_fault.then_some("--one-fault"));
     command.args(arguments.cuts.then_some("--cuts"));
     command.args(arguments.nodes.map(|nodes| format!("--nodes={nodes}")));
@@ -191,6 +200,7 @@ fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
         long_queues,
         partitions,
         power_cuts,
+        quiet,
         one_fault,
         cuts,
         fault,
@@ -211,6 +221,7 @@ fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
         () if copies => copies::run(seed, Mode::Copies, nodes),
         () if partitions => copies::run(seed, Mode::Partitions, nodes),
         () if power_cuts => copies::power_cuts::run(seed),
+        () if quiet => copies::quiet::run(seed),
         () if streams => copies::run(seed, Mode::Streams, None),
         () if long_queues => copies::run(seed, Mode::LongQueues, None),
         () if raft => copies::raft::run(seed),

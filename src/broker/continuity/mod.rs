@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 pub(super) use corrector::Corrector;
 use flockmq_cluster::{Applicant, ContinuityHost, Gap, Stamp};
 use flockmq_mqtt::codec::{Qos, ReasonCode};
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{ClientId, Subscription};
 use flockmq_mqtt::topic::{SubscriptionFilter, SubscriptionKind, TopicRef};
 use flockmq_runtime::{debug, info};
@@ -152,13 +153,16 @@ fn role(state: &ClientState, published_at: u16, gap: Gap) -> Option<GapRole> {
     }
 }
 
-/// Whether a connection may have missed messages. Members of a group are promised no sequence.
+/// Whether a connection may have missed messages. The messages for a persistent member of a group are kept until
+/// some member has them, so that member has no gap.
 fn has_missed(state: &ClientState, gap: Gap) -> bool {
     let is_affected = |subscription: Subscription| {
         let is_spooled = state.session.is_persistent() && subscription.options.qos != Qos::AtMostOnce;
         let has_gap = if is_spooled { gap.persistent_subscribers } else { gap.volatile_subscribers };
         let SubscriptionFilter { kind, filter } = &subscription.filter;
-        has_gap && !matches!(kind, SubscriptionKind::Shared(_)) && !is_node_local(filter.as_str())
+        let is_exempt =
+            matches!(kind, SubscriptionKind::Shared(_)) && (is_spooled || seeded_bugs::has(Bug::MemberKept));
+        has_gap && !is_exempt && !is_node_local(filter.as_str())
     };
     is_older(state, gap) && state.session.subscriptions().any(is_affected)
 }

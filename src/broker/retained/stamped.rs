@@ -6,6 +6,7 @@ use std::time::Instant;
 use flockmq_cluster::retained::News;
 use flockmq_cluster::{Arrival, NodeId, Stamp};
 use flockmq_mqtt::message::{Publication, StoredMessage};
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::topic::{TopicName, TopicRef};
 
 use super::{Recipients, Retained, RetainedTable};
@@ -172,7 +173,8 @@ impl Retained {
         };
         // The peers know all that this node had written by its last digest. If they lack the topic, they would take an older
         // stamp of this node for a message that has been deleted since. So the stamp names a node that sends no digests.
-        let writer = if has_message || self.settings().is_fetched() { me } else { alias_of(me) };
+        let is_known = has_message || self.settings().is_fetched() || seeded_bugs::has(Bug::LateWillDeleted);
+        let writer = if is_known { me } else { alias_of(me) };
         let stamp = Stamp { time: newest.time + 1, node: writer };
         match self.apply(now, publication, stamp, Arrival::Live, false) {
             Outcome::Changed | Outcome::Buried => LateWill::Set(stamp),

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use self::presence::Presence;
 use flockmq_cluster::{Cluster, Stamp, WillId, WillReplica};
 use flockmq_mqtt::message::Publication;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{ClientId, Snapshot, Will};
 use flockmq_runtime::debug;
 use flockmq_runtime::metrics::DropReason;
@@ -151,7 +152,9 @@ impl Wills {
             debug!(%client, "Will not published: its client has since connected to another node, or it was published there");
             return false;
         };
-        if let Some(cluster) = &self.context.cluster {
+        if let Some(cluster) = &self.context.cluster
+            && !seeded_bugs::has(Bug::Qos0WillUnnoted)
+        {
             // No spool has a Will at QoS 0, so a peer that is down must close its persistent subscribers too.
             cluster.continuity().note_publish(publication.qos);
         }

@@ -334,7 +334,9 @@ impl Feature for ContinuityDriver {
 
     /// The messages from behind a gap must not overtake its report.
     fn holds_back_own_data(&self, link: &Link) -> bool {
-        link.may_have(FEATURE_CONTINUITY) && self.continuity.lock().awaits_gap_ack(link.peer)
+        link.may_have(FEATURE_CONTINUITY)
+            && self.continuity.lock().awaits_gap_ack(link.peer)
+            && !seeded_bugs::has(Bug::GapAckNotAwaited)
     }
 
     fn control_writer<'a>(&'a self, link: &'a Link, peer: &Hello) -> Option<Box<dyn ControlWriter + 'a>> {

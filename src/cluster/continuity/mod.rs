@@ -20,6 +20,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::ClientId;
 
 use self::connects::ConnectLog;
@@ -158,7 +159,7 @@ impl Continuity {
     /// Notes that messages for this incarnation of a peer are being dropped.
     pub(crate) fn on_outage(&mut self, peer: NodeId, incarnation: u64, mut new: Outage) {
         let record = record(&mut self.peers, peer, incarnation);
-        new.is_minority |= record.was_minority;
+        new.is_minority |= record.was_minority && !seeded_bugs::has(Bug::MinorityForgotten);
         record.outage.get_or_insert(new).extend(new);
     }
 

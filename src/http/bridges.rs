@@ -7,7 +7,7 @@ use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State as Shared};
 use axum::http::{HeaderMap, StatusCode};
-use flockmq_broker::{BridgeReport, FailedMessage};
+use flockmq_broker::{BridgeReport, FailedMessage, WorkerReport, WorkerState};
 use flockmq_cluster::NodeId;
 use flockmq_mqtt::sorting::SortCold as _;
 use flockmq_runtime::net::ask::{Method, encode_segment};
@@ -268,6 +268,10 @@ async fn order(
         if let Some(node) = &to_name {
             let workers = find(&state, &audience, &name).await?.0.workers;
             outcome.done &= wanted.len() <= workers.len() && workers.iter().all(|it| it.node == *node);
+            // The old node may have been starting a worker when its session left, and then takes the
+            // session back. That cannot happen once the new node has started the worker, because the
+            // later connection wins. A target that is slow to respond only delays the reply.
+            outcome.done &= workers.iter().all(has_started) || until <= clock::now();
         }
         // A second purge or retry would meet messages that have come since the order.
         let is_single =
@@ -277,6 +281,11 @@ async fn order(
         }
         tokio::time::sleep(ORDER_PAUSE).await;
     }
+}
+
+/// Whether the node that has a worker's session has started the worker, or will not start it.
+fn has_started(worker: &WorkerReport) -> bool {
+    worker.state != WorkerState::Retrying || worker.last_error.is_some()
 }
 
 /// Carries out an order on this node's sessions. It runs to its end even if the caller stops waiting.

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use flockmq_runtime::net::ask::{Access, Answer, AskError, Method, ask_with};
+use flockmq_runtime::net::clock::now;
 use flockmq_runtime::tls::is_self_signed;
 use hyper::StatusCode;
 use hyper::body::Bytes;
@@ -162,6 +163,8 @@ fn reachable(bind: SocketAddr) -> SocketAddr {
 
 /// Timeout for mutating requests, during which the node may have to contact other nodes.
 const PATIENCE_WITH_CHANGES: Duration = Duration::from_secs(10);
+/// The pause before a request to a restarting node is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The JSON that a node answers to GET `path`.
 pub(super) async fn get(address: &str, path: &str) -> Result<Value, Failure> {
@@ -219,6 +222,31 @@ impl Place {
 /// The JSON that a node answers to POST `path` with this body.
 pub(super) async fn post(address: &str, path: &str, body: &Value) -> Result<Value, Failure> {
     exchange_in(PATIENCE_WITH_CHANGES, address, Method::POST, path, body.to_string()).await
+}
+
+/// Like [`post`], for a request that may be repeated. After a 503 it is, until the node is back or `time_max` has passed.
+pub(super) async fn post_across_restart(
+    address: &str,
+    path: &str,
+    body: &Value,
+    time_max: Duration,
+) -> Result<Value, Failure> {
+    let mut deadline = None;
+    loop {
+        let failure = match ask(PATIENCE_WITH_CHANGES, address, Method::POST, path, body.to_string()).await {
+            Ok(Answer { status, body }) if status.is_success() => return read(address, &body),
+            Ok(Answer { status, body }) if status == StatusCode::SERVICE_UNAVAILABLE => {
+                deadline.get_or_insert_with(|| now() + time_max);
+                error_of(address, status, path, &body)
+            }
+            Ok(Answer { status, body }) => return Err(error_of(address, status, path, &body)),
+            Err(failure) => failure,
+        };
+        if deadline.is_none_or(|deadline| deadline <= now()) {
+            return Err(failure);
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
 }
 
 /// The JSON that a node answers to DELETE `path`.

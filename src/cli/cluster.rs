@@ -10,7 +10,7 @@ use flockmq_runtime::net::clock::now;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::api::{Target, get, is_turned_away, parse, parse_host_port, post, send};
+use super::api::{Target, get, is_turned_away, parse, parse_host_port, post, post_across_restart, send};
 use super::console::{Failure, Progress, say, say_json, say_list, say_table, visible};
 use super::convergence::Moment;
 use super::drain;
@@ -174,6 +174,21 @@ Any node accepts the command and informs the others. The forgotten node is refus
         #[arg(long)]
         force: bool,
     },
+    /// Forget a node, and keep it out even if it is started again
+    #[command(after_help = "Examples:
+  flockmq cluster remove node3
+  flockmq cluster remove node3 --force
+
+Any node accepts the command and informs the others. The removed node refuses clients until `flockmq cluster join` or an \
+invitation brings it back. A node without a data directory is a new node at each start, and cannot be kept out.")]
+    Remove {
+        /// The node's id, or its short id or name if unique
+        #[arg(value_name = "NODE")]
+        whom: String,
+        /// Remove the node even if it is alive; drain it first to hand over its clients
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
@@ -199,6 +214,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             Command::Raft(command) => raft::run(&address, command, arguments.json).await,
             Command::ServeAlone => serve_alone(&address, arguments.json).await,
             Command::Forget { whom, force } => forget(&address, whom, *force, arguments.json).await,
+            Command::Remove { whom, force } => remove(&address, whom, *force, arguments.json).await,
             Command::Wait(goal) => {
                 let status = wait(&address, goal).await?;
                 if arguments.json { say_json(&status) } else { Ok(()) }
@@ -245,10 +261,14 @@ async fn change(
 }
 
 async fn join(address: &str, by: &str, json: bool) -> Result<(), Failure> {
-    match change(address, "join", serde_json::json!({ "address": by }), "joined", json).await? {
-        Some(node) => say(format_args!("joined via {node}")),
-        None => Ok(()),
+    // A node that had been removed restarts before it can join.
+    let body = serde_json::json!({ "address": by });
+    let answer = post_across_restart(address, "/api/v1/cluster/join", &body, LEAVE_MAX).await?;
+    if json {
+        return say_json(&answer);
     }
+    let NodeName { id, name } = parse(address, answer["joined"].clone())?;
+    say(format_args!("joined via {}", visible(&format!("{name} ({id})"))))
 }
 
 /// The HTTP address at which this command reaches the named node.
@@ -327,6 +347,14 @@ async fn forget(address: &str, node: &str, force: bool, json: bool) -> Result<()
     let body = serde_json::json!({ "node": node, "force": force });
     match change(address, "forget", body, "forgotten", json).await? {
         Some(node) => say(format_args!("{node} is forgotten")),
+        None => Ok(()),
+    }
+}
+
+async fn remove(address: &str, node: &str, force: bool, json: bool) -> Result<(), Failure> {
+    let body = serde_json::json!({ "node": node, "force": force });
+    match change(address, "remove", body, "removed", json).await? {
+        Some(node) => say(format_args!("{node} is removed")),
         None => Ok(()),
     }
 }

@@ -278,6 +278,10 @@ impl Process for Sources {
     fn take_inherited_access(&self) -> Vec<AccessEntry> {
         self.invited.upgrade().map(|invited| invited.take_access()).unwrap_or_default()
     }
+
+    fn take_is_invited(&self) -> bool {
+        self.invited.upgrade().is_some_and(|invited| invited.take_is_new())
+    }
 }
 
 /// The kind of start.

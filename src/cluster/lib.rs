@@ -72,7 +72,7 @@ pub use self::admin::remote_query::{Answer, QueryHandler, QueryMethod, RemoteQue
 pub use self::admin::route_listing::{RouteCursor, RouteListing};
 pub use self::admin::route_views::{OwnedRoute, RoutePage, RouteView, RouteViews};
 use self::admin::status::reachable;
-pub use self::admin::status::{Concern, FORGOTTEN_ADVICE, NodeStatus, Status};
+pub use self::admin::status::{Concern, NodeStatus, Status};
 use self::admin::{Admin, RouteInspector};
 use self::bans::driver::BanDriver;
 pub use self::bans::{BANNED_BYTES_MAX, Ban, Bans, REASON_BYTES_MAX};
@@ -101,7 +101,8 @@ pub use self::locator::driver::{Acquisition, SessionLocator};
 pub use self::locator::{Evidence, Located, Refusal};
 use self::membership::driver::MembershipDriver;
 pub use self::membership::driver::PeerStanding;
-pub use self::membership::driver::lifecycle::{ForgetError, JoinError, NodeName};
+pub use self::membership::driver::lifecycle::{ForgetError, JoinError, NodeName, RemoveError};
+pub use self::membership::driver::readiness::FORGOTTEN_ADVICE;
 use self::membership::driver::twins::TwinWatch;
 use self::membership::gossip::Membership;
 pub use self::membership::gossip::task::LAST_PEERS_OBSTACLE;
@@ -526,7 +527,7 @@ impl Cluster {
     #[must_use]
     pub fn obstacle(&self) -> Option<String> {
         let reason = if self.membership.is_forgotten() {
-            FORGOTTEN_ADVICE
+            self.membership.forgotten_advice()
         } else if self.membership.is_draining() {
             "this node is draining, and no longer accepts clients"
         } else if self.membership.is_leaving() {

@@ -52,6 +52,8 @@ pub struct Settings {
     pub dead_after: Duration,
     /// Time for which a node that hears no majority stops serving. Zero turns that off, and [`Duration::MAX`] is forever.
     pub minority_wait: Duration,
+    /// The zone that keeps serving when the voters are split in half. Needs `minority_wait`.
+    pub tie_zone: Option<String>,
     /// Pause between two pings on a link.
     pub heartbeat_interval: Duration,
     /// The condition for sending a SUBACK.
@@ -139,6 +141,11 @@ impl Settings {
             .clamp(TICK_MIN, TICK_MAX)
     }
 
+    /// The time after which a node that is paused or hears no majority freezes, because its peers may soon declare it down.
+    pub(crate) fn freeze_after(&self) -> Duration {
+        (self.dead_after * 3 / 4).max(Duration::from_millis(250))
+    }
+
     /// The number of ticks in this time; at least two.
     pub(crate) fn ticks(&self, time: Duration) -> u32 {
         u32::try_from(time.as_millis() / self.tick().as_millis()).unwrap_or(u32::MAX).max(2)
@@ -167,6 +174,7 @@ impl Default for Settings {
             gossip_interval: Duration::from_millis(200),
             dead_after: Duration::from_millis(2_500),
             minority_wait: Duration::ZERO,
+            tie_zone: None,
             heartbeat_interval: Duration::from_millis(500),
             suback: SubackMode::Reachable,
             suback_timeout: Duration::from_millis(500),

@@ -210,6 +210,12 @@ impl Cluster {
         });
         self.spawn("mesh-standby", |this| async move { this.standby.run().await });
         self.spawn("mesh-twins", |this| async move { this.twins.run().await });
+        if !self.context.settings.minority_wait.is_zero() {
+            self.spawn("mesh-votes", |this| async move {
+                let votes = this.membership.run_votes(|| this.standby.store_roster());
+                this.context.stop.run_until_cancelled(votes).await;
+            });
+        }
         if let Some(raft) = self.raft.clone() {
             self.spawn("mesh-raft", |this| async move { raft.run(|| this.rounds.seed_nodes()).await });
         }

@@ -7,7 +7,7 @@ use flockmq_cluster::{Consistency, Secret, Settings, SubackMode};
 use flockmq_discovery::Seed;
 
 use super::error::ConfigError;
-use super::kind::{host_port, list, name, path, socket_address, word};
+use super::kind::{host_port, list, name, path, socket_address, word, zone};
 use super::section::{Place, Placed, Reader, Section};
 use super::{discovery, raft, text_file, tls};
 
@@ -87,6 +87,7 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
     section.set("max_spool_age", &mut settings.spool_age_max)?;
     section.set("route_log", &mut settings.route_log_max)?;
     section.set("minority_wait", &mut settings.minority_wait)?;
+    settings.tie_zone = section.take("tie_zone", zone)?.map(|placed| placed.value);
     section.set("autoclean", &mut settings.autoclean)?;
     section.set("drain_rate", &mut settings.drain_rate)?;
     section.set("drain_timeout", &mut settings.drain_timeout)?;
@@ -204,6 +205,9 @@ impl Draft {
                  lower node id then stops the other for that long. Run three nodes, or set \"0s\""
                     .to_owned(),
             );
+        }
+        if settings.minority_wait.is_zero() && settings.tie_zone.is_some() {
+            warnings.push("cluster.tie_zone has no effect without cluster.minority_wait".to_owned());
         }
         Ok(settings)
     }

@@ -15,7 +15,8 @@ use axum::response::{IntoResponse, Response};
 use flockmq_auth::managed::KEY_PREFIX;
 use flockmq_broker::{DrainOrder, DrainReport};
 use flockmq_cluster::{
-    AccessRegistry, Cluster, ForgetError, Identity, JoinError, NodeId, NodeName, QueryMethod, VoteHandover,
+    AccessRegistry, Cluster, ForgetError, Identity, JoinError, NodeId, NodeName, QueryMethod, RemoveError,
+    VoteHandover,
 };
 use flockmq_runtime::net::bodies::{self, BodyError};
 use serde::de::value::MapAccessDeserializer;
@@ -204,7 +205,7 @@ fn cluster(state: &State) -> Result<&Cluster, Refusal> {
 }
 
 pub(super) fn register(routes: &mut Routes) {
-    serve!(routes, forget, join, reload, serve_alone, leave, drain, drain_node, drained);
+    serve!(routes, forget, remove, join, reload, serve_alone, leave, drain, drain_node, drained);
 }
 
 /// The node to forget.
@@ -238,23 +239,59 @@ async fn forget(
     body: Body<Forget>,
 ) -> Result<Response, Refusal> {
     let Forget { node, force } = permit(&state, &headers, body)?;
-    cluster(&state)?.standby().await_adoptions().await;
+    prepare_to_forget(&state).await?;
+    let forgotten =
+        cluster(&state)?.membership().forget(&node, force).map_err(|error| refusal_to_forget(&error))?;
+    Ok(Json(ForgottenNode { forgotten }).into_response())
+}
+
+/// A node that the cluster has removed.
+#[derive(Serialize, ToSchema)]
+struct RemovedNode {
+    /// The node.
+    removed: NodeName,
+}
+
+/// Forget a node, and refuse it until it is joined or invited again.
+#[utoipa::path(post, path = "/api/v1/cluster/remove", request_body = Forget, responses(
+    (status = 200, description = "The node is removed.", body = RemovedNode),
+    (status = 404, description = "The node is unknown."),
+    (status = 409, description = "The name is ambiguous, the node is alive, is this one or runs an older release, \
+         or this node is standalone or waits for a majority.")))]
+async fn remove(
+    Shared(state): Shared<State>,
+    headers: HeaderMap,
+    body: Body<Forget>,
+) -> Result<Response, Refusal> {
+    let Forget { node, force } = permit(&state, &headers, body)?;
+    prepare_to_forget(&state).await?;
+    let removed = cluster(&state)?.membership().remove(&node, force).map_err(|error| match &error {
+        RemoveError::Forget(error) => refusal_to_forget(error),
+        RemoveError::OlderRelease(_) => Refusal(StatusCode::CONFLICT, error.to_string()),
+    })?;
+    Ok(Json(RemovedNode { removed }).into_response())
+}
+
+/// Waits for the failovers that forgetting a node would cut short, and checks that this node may decide on members.
+async fn prepare_to_forget(state: &State) -> Result<(), Refusal> {
+    cluster(state)?.standby().await_adoptions().await;
     super::recheck::credentials().await?;
     if state.broker.is_fenced() {
         let error = "this node cannot reach a majority, so it cannot remove a member: use another node, or run \
              `flockmq cluster serve-alone` first (in Raft mode `flockmq cluster raft recover`)";
         return Err(Refusal::new(StatusCode::CONFLICT, error));
     }
-    let forgotten = cluster(&state)?.membership().forget(&node, force).map_err(|error| {
-        let status = match error {
-            ForgetError::Unknown(_) => StatusCode::NOT_FOUND,
-            ForgetError::Ambiguous { .. } | ForgetError::Own(_) | ForgetError::Alive { .. } => {
-                StatusCode::CONFLICT
-            }
-        };
-        Refusal(status, error.to_string())
-    })?;
-    Ok(Json(ForgottenNode { forgotten }).into_response())
+    Ok(())
+}
+
+fn refusal_to_forget(error: &ForgetError) -> Refusal {
+    let status = match error {
+        ForgetError::Unknown(_) => StatusCode::NOT_FOUND,
+        ForgetError::Ambiguous { .. } | ForgetError::Own(_) | ForgetError::Alive { .. } => {
+            StatusCode::CONFLICT
+        }
+    };
+    Refusal(status, error.to_string())
 }
 
 /// The node to join.
@@ -277,15 +314,21 @@ struct JoinedNode {
 #[utoipa::path(post, path = "/api/v1/cluster/join", request_body = Join, responses(
     (status = 200, description = "The nodes are in one cluster.", body = JoinedNode),
     (status = 409, description = "This node is standalone, is forgotten, or has no room for another peer."),
-    (status = 502, description = "The other node cannot be reached, or refuses this one.")))]
+    (status = 502, description = "The other node cannot be reached, or refuses this one."),
+    (status = 503, description = "This node had been removed, and restarts in order to join. Repeat the request.")))]
 async fn join(
     Shared(state): Shared<State>,
     headers: HeaderMap,
     body: Body<Join>,
 ) -> Result<Response, Refusal> {
     let Join { address } = permit(&state, &headers, body)?;
-    let joined = cluster(&state)?.membership().join(&address).await.map_err(|error| {
+    let membership = cluster(&state)?.membership();
+    let joined = membership.join(&address).await.map_err(|error| {
         let status = match error {
+            JoinError::Forgotten if membership.is_removed() => {
+                let error = "this node had been removed, and restarts in order to join: repeat the request";
+                return Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error);
+            }
             JoinError::Probe { .. } | JoinError::NoGossip { .. } => StatusCode::BAD_GATEWAY,
             JoinError::Full | JoinError::Forgotten => StatusCode::CONFLICT,
         };

@@ -54,6 +54,12 @@ pub trait Process: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Whether this is the first start after an invitation was accepted. Returns true at most once.
+    #[doc(hidden)]
+    fn take_is_invited(&self) -> bool {
+        false
+    }
+
     /// Checks that the process could replace itself by its installed binary. May block.
     ///
     /// # Errors

@@ -106,6 +106,11 @@ impl Node {
                 return Box::pin(Self::start_after(Some(repaired), given, renewal, process, observers)).await;
             }
         };
+        if let Some(cluster) = &cluster
+            && process.as_ref().is_some_and(|process| process.take_is_invited())
+        {
+            cluster.membership().set_invited();
+        }
         if let Some((repaired, cluster)) = repaired.zip(cluster.as_ref()) {
             repaired.rejoin(cluster, metrics, tasks).await;
         }

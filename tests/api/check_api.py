@@ -67,6 +67,7 @@ WRITTEN_ONLY = {
     "/api/v1/cluster/join",
     "/api/v1/cluster/leave",
     "/api/v1/cluster/rebalance",
+    "/api/v1/cluster/remove",
     "/api/v1/cluster/restart",
     "/api/v1/cluster/serve-alone",
     "/api/v1/config/apply",
@@ -383,6 +384,8 @@ def provoke_errors(api: Api, options: argparse.Namespace) -> None:
     api.ask("POST /api/v1/bans", ["client:unnamed-in-the-audit-log"], 422)
     api.ask("POST /api/v1/cluster/forget", {"node": "nobody"}, 404)
     api.ask("POST /api/v1/cluster/forget", {"node": "node2"}, 409)
+    api.ask("POST /api/v1/cluster/remove", {"node": "nobody"}, 404)
+    api.ask("POST /api/v1/cluster/remove", {"node": "node2"}, 409)
     api.ask("POST /api/v1/cluster/serve-alone", {}, 409)
 
 
@@ -399,6 +402,7 @@ def change_the_members(api: Api, options: argparse.Namespace) -> None:
     api.until("GET /api/v1/cluster", lambda status: state_of_spare(status) in ("left", "down"))
     read_everything(api)
     api.ask("POST /api/v1/cluster/forget", {"node": "spare"})
+    api.ask("POST /api/v1/cluster/remove", {"node": spare})
     api.ask("POST /api/v1/cluster/drain", {}, 202, at=options.second)
     api.until("GET /api/v1/cluster/raft", lambda group: group["has_lease"], at=options.raft)
     api.ask("POST /api/v1/cluster/serve-alone", {}, at=options.survivor)

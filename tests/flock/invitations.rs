@@ -295,6 +295,22 @@ fn invited_nodes_find_each_other_again_without_their_only_seed() {
 }
 
 #[test]
+fn removed_node_returns_with_an_invitation() {
+    let (terminal, second) = (Terminal::new(), Ports::new());
+    let (first, _first) = first_node(&terminal, "", "--data-dir first");
+    let start_invited = || {
+        let (line, _) = invite(&terminal, &format!("flockmq invite --node {}", first.http));
+        let node = second.start(&terminal, &format!("{line} {} -d second --name second", second.flags()));
+        terminal.run(&format!("flockmq cluster wait --converged --nodes 2 --node {}", first.http));
+        node
+    };
+    drop(start_invited());
+    terminal.run(&format!("flockmq cluster remove second --force --node {}", first.http));
+    terminal.run("rm -r second/invited");
+    drop(start_invited());
+}
+
+#[test]
 fn files_for_other_systems_travel_and_a_note_has_the_number_of_its_seed() {
     let (terminal, elsewhere, second) = (Terminal::new(), Terminal::new(), Ports::new());
     let closed = format!("http://127.0.0.1:{}", free_port());

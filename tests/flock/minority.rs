@@ -264,7 +264,7 @@ fn serve_alone(node: &Node) -> Result<String, String> {
 }
 
 /// The command's output, or its error.
-fn cluster_command(node: &Node, arguments: &[&str]) -> Result<String, String> {
+pub(crate) fn cluster_command(node: &Node, arguments: &[&str]) -> Result<String, String> {
     let output = flockmq(&[&["cluster"], arguments, &["--node", &node.http().to_string()]].concat());
     let text = |bytes| String::from_utf8(bytes).unwrap();
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }

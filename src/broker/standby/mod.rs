@@ -416,6 +416,10 @@ impl StandbyHost for Standby {
     }
 
     fn keep_adoptions(&self, bytes: Vec<u8>) {
-        self.context.disk().inspect(|disk| _ = disk.push(Write::Adoptions(bytes)));
+        self.store_adoptions(bytes);
+    }
+
+    fn store_adoptions(&self, bytes: Vec<u8>) -> Option<u64> {
+        Some(self.context.disk()?.push(Write::Adoptions(bytes)).number())
     }
 }

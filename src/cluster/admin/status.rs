@@ -27,9 +27,6 @@ const RAFT_PEER_ADVICE: &str = "runs in Raft mode, which refuses nodes in gossip
 
 /// The state that this node reports once the cluster has forgotten it.
 const FORGOTTEN: &str = "forgotten";
-/// Operator advice for a forgotten node. A node with a data directory restarts by itself.
-pub const FORGOTTEN_ADVICE: &str = "the cluster has forgotten this node: restart it to rejoin as a new node, which \
-     loses the sessions that are only in its memory";
 /// Operator advice for a peer whose id another process also uses.
 pub(crate) const TWIN_OF_PEER_ADVICE: &str =
     "another process has the identity of this node and is refused: does it use a copy of the data directory?";
@@ -155,7 +152,7 @@ impl Admin {
             retained_agrees: Some(true),
             seen_ms_ago: 0,
             unacked: 0,
-            reason: if is_forgotten { FORGOTTEN_ADVICE.to_owned() } else { String::new() },
+            reason: if is_forgotten { self.membership.forgotten_advice().to_owned() } else { String::new() },
             alarm: [
                 self.twins.twin_advice(),
                 self.standby.start_advice(),
@@ -198,7 +195,7 @@ impl Admin {
             id: self.context.me(),
             name: self.context.identity.name.clone(),
             ready,
-            converged: converged && !is_forgotten,
+            converged: converged && !is_forgotten && self.membership.are_all_admitted(),
             shared_names: self
                 .membership
                 .with_peers(|peers| peers.shared_names(&self.context.identity.name))

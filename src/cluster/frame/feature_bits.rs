@@ -78,6 +78,9 @@ pub(crate) const FEATURE_MINORITY_WAIT: u64 = 1 << 37;
 /// Feature bit: the node carries the connections of a broken link between two of its peers.
 pub(crate) const FEATURE_TUNNEL: u64 = 1 << 43;
 
+/// Feature bit: the node has `cluster.minority_wait` set, and takes part in the agreement on voters (frame kind 0x92).
+pub(crate) const FEATURE_VOTERS: u64 = 1 << 44;
+
 /// The bits of this file.
 pub(crate) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_SESSIONS
@@ -101,4 +104,5 @@ pub(crate) const FEATURES: u64 = FEATURE_FORGOTTEN
     | FEATURE_OPERATIONS
     | FEATURE_MINORITY_WAIT
     | FEATURE_TUNNEL
+    | FEATURE_VOTERS
     | FEATURE_RAFT;

@@ -4,7 +4,7 @@ use super::channel::Cipher;
 use super::handshake::Versions;
 use crate::frame::feature_bits::{
     FEATURE_AES, FEATURE_COPIED, FEATURE_DIRECTORY, FEATURE_DISK, FEATURE_DRAIN, FEATURE_FETCH,
-    FEATURE_QUESTIONS, FEATURE_RAFT, FEATURE_SESSIONS, FEATURE_WILLS, FEATURES,
+    FEATURE_QUESTIONS, FEATURE_RAFT, FEATURE_SESSIONS, FEATURE_VOTERS, FEATURE_WILLS, FEATURES,
 };
 use crate::settings::{Consistency, Settings};
 
@@ -32,5 +32,6 @@ pub(crate) fn features_wanted(settings: &Settings) -> u64 {
     let aes = if Cipher::has_fast_aes() { u64::MAX } else { !FEATURE_AES };
     let copied = if 1 < settings.copies { u64::MAX } else { !FEATURE_COPIED };
     let raft = if settings.consistency == Consistency::Raft { u64::MAX } else { !FEATURE_RAFT };
-    FEATURES & raft & copied & sessions & fetch & disk & aes
+    let voters = if settings.minority_wait.is_zero() { !FEATURE_VOTERS } else { u64::MAX };
+    FEATURES & voters & raft & copied & sessions & fetch & disk & aes
 }

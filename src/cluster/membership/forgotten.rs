@@ -14,6 +14,20 @@ pub(crate) const FORGOTTEN_MAX: usize = 1_024;
 /// A node and its last refused incarnation.
 pub(crate) type Floor = (NodeId, u64);
 
+/// Incarnations follow the wall clock in milliseconds. The floor of a *removed* node lies this far ahead, about 139 years, so
+/// no restart gets above it. Every release stores and spreads such a floor like any other.
+const REMOVAL_SPAN: u64 = 1 << 42;
+
+/// The floor that refuses this incarnation of a node and those of all its restarts.
+pub(crate) fn removal_floor(incarnation: u64, unix_ms: u64) -> u64 {
+    incarnation.max(unix_ms).saturating_add(REMOVAL_SPAN)
+}
+
+/// Whether a floor that refuses this incarnation is from a removal.
+pub(crate) fn is_removal(floor: u64, incarnation: u64) -> bool {
+    REMOVAL_SPAN / 2 <= floor.saturating_sub(incarnation)
+}
+
 /// The forgotten nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Forgotten {
@@ -30,7 +44,8 @@ impl Forgotten {
         }
         self.floors.insert(node, floor);
         if FORGOTTEN_MAX < self.floors.len() {
-            let oldest = self.floors.iter().map(|(id, floor)| (*floor, *id)).min();
+            // Without the span, old removals would fill the list and keep every newly forgotten node out of it.
+            let oldest = self.floors.iter().map(|(id, floor)| (*floor % REMOVAL_SPAN, *id)).min();
             let Some((_, oldest)) = oldest else { return false };
             self.floors.remove(&oldest);
             if oldest == node {
@@ -122,6 +137,23 @@ mod tests {
             "what has no place is no news, or two full nodes would never rest"
         );
         assert_eq!(forgotten.version(), version);
+    }
+
+    #[test]
+    fn removal_outlasts_restarts_and_does_not_crowd_out_later_entries() {
+        const NOW: u64 = 1_800_000_000_000;
+        const TEN_YEARS: u64 = 315_360_000_000;
+        let floor = removal_floor(NOW - 5, NOW);
+        assert!(
+            is_removal(floor, NOW - 5) && is_removal(floor, NOW + TEN_YEARS) && !is_removal(NOW, NOW - 5)
+        );
+        assert!(
+            is_removal(removal_floor(floor + 1, NOW), floor + 1),
+            "a node is removed for the second time"
+        );
+
+        let removed: Vec<Floor> = (0..FORGOTTEN_MAX as u128).map(|id| (NodeId::new(id), floor)).collect();
+        assert!(made_of(&removed).insert((NodeId::new(5_000), NOW + 1)));
     }
 
     proptest! {

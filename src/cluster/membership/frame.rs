@@ -1,4 +1,4 @@
-//! Frames about the incarnations of nodes: goodbyes, forgotten nodes, earlier incarnations and stored facts.
+//! Frames about the incarnations of nodes: goodbyes, forgotten nodes, earlier incarnations, stored facts and votes.
 
 use std::time::Duration;
 
@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::facts::Facts;
 use super::forgotten::{FORGOTTEN_MAX, Floor};
 use super::past::EarlierLife;
+use super::peers::Zones;
+use super::voters::Vote;
+use crate::frame::feature_bits::FEATURE_VOTERS;
 use crate::frame::{ControlFrame, FrameError, Kinds, get, put};
 
 /// Feature bit: the node reports its record of a peer's earlier incarnations.
@@ -21,12 +24,14 @@ pub(super) const KINDS: &[Kinds] = &[
     Kinds::control(FORGOTTEN..=FORGOTTEN, "forgotten nodes"),
     Kinds::control(EARLIER_LIFE..=EARLIER_LIFE, "earlier life").announced_by(FEATURE_PAST),
     Kinds::control(FACTS..=FACTS, "facts").announced_by(FEATURE_FACTS),
+    Kinds::control(VOTE..=VOTE, "vote").needing(FEATURE_VOTERS),
 ];
 
 const BYE: u8 = 0x0c;
 const FORGOTTEN: u8 = 0x0d;
 const EARLIER_LIFE: u8 = 0x0f;
 const FACTS: u8 = 0x91;
+const VOTE: u8 = 0x92;
 
 /// A frame about the lives of nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +46,14 @@ pub enum MemberFrame {
     /// All failovers that the sender knows. Only for peers with the feature.
     #[doc(hidden)]
     Facts(Facts),
+    /// The sender's part in the agreement on voters. Only for peers with the feature.
+    #[doc(hidden)]
+    Vote {
+        /// The sender's settings.
+        zones: Zones,
+        /// Its stored vote.
+        vote: Box<Vote>,
+    },
 }
 
 impl ControlFrame for MemberFrame {
@@ -57,6 +70,7 @@ impl ControlFrame for MemberFrame {
             Self::Bye => put(out, BYE, &()),
             Self::Forgotten(floors) => put(out, FORGOTTEN, floors),
             Self::Facts(facts) => put(out, FACTS, facts),
+            Self::Vote { zones, vote } => put(out, VOTE, &(zones, vote)),
         }
     }
 
@@ -86,6 +100,13 @@ impl ControlFrame for MemberFrame {
                     return Err(FrameError::Body("too many facts"));
                 }
                 Self::Facts(facts)
+            }
+            VOTE => {
+                let (zones, vote) = get::<(Zones, Box<Vote>)>(body)?;
+                if !vote.is_within_limits() {
+                    return Err(FrameError::Body("too many voters"));
+                }
+                Self::Vote { zones, vote }
             }
             _ => return Err(FrameError::Kind(kind)),
         })

@@ -11,3 +11,4 @@ pub(super) mod peers;
 pub(super) mod roster;
 pub(super) mod seeds;
 pub(super) mod twins;
+pub(super) mod voters;

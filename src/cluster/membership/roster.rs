@@ -1,4 +1,4 @@
-//! The addresses of the members, the forgotten nodes and the other facts, as a node stores them for its next start. Sans-io.
+//! What a node stores about the membership for its next start: addresses, forgotten nodes, facts and its vote. Sans-io.
 //!
 //! Seeds need not name every member: nodes also come by `cluster join` and by invitation, and seeds get replaced. Without
 //! the stored addresses, such a cluster would return from a power cut as several clusters.
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::facts::Facts;
 use super::forgotten::{Floor, Forgotten};
+use super::voters::Vote;
 use crate::hash::{FNV_OFFSET, fnv};
 use crate::node_id::NodeId;
 
@@ -35,6 +36,8 @@ pub(crate) struct Observed<'a> {
     pub(crate) own_address: &'a str,
     pub(crate) forgotten: &'a Forgotten,
     pub(crate) facts: &'a Facts,
+    /// `None` without `cluster.minority_wait`.
+    pub(crate) vote: Option<&'a Vote>,
     /// Whether this node has run for `cluster.autoclean`, so that it gives up the members that it has not met.
     pub(crate) is_autoclean_over: bool,
 }
@@ -47,6 +50,7 @@ pub(crate) struct Roster {
     members: BTreeMap<NodeId, Listing>,
     forgotten: Vec<Floor>,
     facts: Facts,
+    vote: Option<Vote>,
     /// The members from earlier runs whose addresses gossip has not told in this one.
     #[serde(skip)]
     unmet: BTreeSet<NodeId>,
@@ -74,7 +78,7 @@ impl Roster {
         members.truncate(UNMET_MAX);
         let unmet = members.iter().map(|(id, _)| *id).collect();
         let members = members.into_iter().collect();
-        (Self { seeds, members, forgotten: stored.forgotten, facts: stored.facts, unmet }, dropped)
+        (Self { seeds, members, unmet, ..stored }, dropped)
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -83,7 +87,7 @@ impl Roster {
 
     /// Follows the membership. Returns true if the roster must be stored again.
     pub(crate) fn update(&mut self, observed: Observed<'_>) -> bool {
-        let Observed { peers, own_address, forgotten, facts, is_autoclean_over } = observed;
+        let Observed { peers, own_address, forgotten, facts, vote, is_autoclean_over } = observed;
         let is_taken =
             |address: &str| address == own_address || peers.values().any(|peer| peer.address == address);
         self.unmet.retain(|id| {
@@ -111,6 +115,10 @@ impl Roster {
             self.facts.clone_from(facts);
             is_changed = true;
         }
+        if self.vote.as_ref() != vote {
+            self.vote = vote.cloned();
+            is_changed = true;
+        }
         is_changed
     }
 
@@ -127,6 +135,10 @@ impl Roster {
     /// Stops looking for a member. The next [`Self::update`] drops its address.
     pub(crate) fn give_up(&mut self, id: NodeId) {
         self.unmet.remove(&id);
+    }
+
+    pub(crate) fn vote(&self) -> Option<&Vote> {
+        self.vote.as_ref()
     }
 
     pub(crate) fn facts(&self) -> &Facts {
@@ -161,7 +173,14 @@ mod tests {
         let listing =
             |address: &str| Listing { incarnation: 5, address: address.to_owned(), has_left: false };
         let peers = peers.iter().map(|(id, address)| (NodeId::new(*id), listing(address))).collect();
-        Observed { peers, own_address: OWN, forgotten, facts: &NO_FACTS, is_autoclean_over: false }
+        Observed {
+            peers,
+            own_address: OWN,
+            forgotten,
+            facts: &NO_FACTS,
+            vote: None,
+            is_autoclean_over: false,
+        }
     }
 
     fn restart(roster: &Roster, seeds: &[&str]) -> Roster {

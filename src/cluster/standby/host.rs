@@ -136,6 +136,12 @@ pub trait StandbyHost: Send + Sync {
 
     /// Stores the record of adopted nodes.
     fn keep_adoptions(&self, bytes: Vec<u8>);
+
+    /// Like [`StandbyHost::keep_adoptions`]. Returns a ticket, or `None` without a disk.
+    fn store_adoptions(&self, bytes: Vec<u8>) -> Option<u64> {
+        self.keep_adoptions(bytes);
+        None
+    }
 }
 
 /// The messages that a sealed node's own publishers have queued in one session.

@@ -44,9 +44,12 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// at least twice gossip_interval and twice heartbeat_interval.
         dead_after: Duration(ms(100), hours(1)), default(r#""2500ms""#);
         /// Time for which a node without a majority disconnects its clients and acknowledges nothing, or "forever".
-        /// Afterwards it serves alone. Use "60s" for three or more nodes, to prevent split brain. With "0s", both sides
-        /// of a partition keep serving, and can lose or duplicate messages. Use the same value on all nodes.
+        /// Afterwards it serves alone. Use "forever" for three or more nodes, to prevent split brain. With "0s", both
+        /// sides of a partition keep serving, and can lose or duplicate messages. Use the same value on all nodes.
         minority_wait: Forever(&Duration(ms(0), hours(10_000))), default(r#""0s""#);
+        /// The node.zone that keeps serving when the cluster is split into equal halves. Needs minority_wait, and the same
+        /// value on all nodes. If unset: the half with the lowest node ID.
+        tie_zone: Text, example(r#""rack-1""#);
         /// Time between heartbeats on a link. The handshake of a link may take six times as long, and at least 3 s.
         heartbeat_interval: Duration(ms(10), secs(60)), default(r#""500ms""#);
         /// "reachable": SUBACK waits until every live peer has the route, so a later message from any node is

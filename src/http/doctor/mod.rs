@@ -222,10 +222,17 @@ fn examine_majority(state: &State) -> Option<Finding> {
 }
 
 fn examine_zones(state: &State) -> Option<Finding> {
-    let zone = state.cluster.as_ref()?.standby().decisive_zone()?;
+    let cluster = state.cluster.as_ref()?;
+    if let Some(zone) = cluster.membership().ineffective_tie_zone() {
+        let text = format!("cluster.tie_zone is {zone:?}, but that zone would not win a tie.");
+        let remedy = "Set it to the node.zone of a running node. Give all nodes the same value, and cluster.minority_wait.";
+        return Some(Finding::new("majority", Severity::Warning, text, remedy));
+    }
+    let zone = cluster.standby().decisive_zone()?;
     let text =
         format!("If the zone {zone:?} fails, the nodes in other zones have no majority and stop serving.");
-    let remedy = "Spread the nodes over at least three zones, with fewer than half of them in each.";
+    let remedy = "Spread the nodes over at least three zones, with fewer than half of them in each. With two equal zones, \
+         cluster.tie_zone chooses the one that survives.";
     Some(Finding::new("majority", Severity::Warning, text, remedy))
 }
 

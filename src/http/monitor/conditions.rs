@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use flockmq_broker::{BridgeReport, Streams, WorkerState};
-use flockmq_cluster::{ClusterMetrics, CopiesMetrics, NodeId, NodeStatus, SeedStatus, Status};
+use flockmq_cluster::{Cluster, ClusterMetrics, CopiesMetrics, NodeId, NodeStatus, SeedStatus, Status};
 use flockmq_runtime::incidents::remedy;
 use flockmq_runtime::metrics::{Fullness, ReasonLabel};
 use flockmq_runtime::plural::counted;
@@ -384,8 +384,12 @@ fn of_node(state: &State, status: &Status, own: &NodeStatus, found: &mut Vec<Con
         let condition = Condition::warning("certificate", own, format!("{lead}{}.", it.text), remedy);
         found.push(condition.about(&it.server).critical_if(it.has_expired));
     }
-    // Raft mode has an alarm of its own.
-    if state.cluster.as_ref().is_some_and(|it| it.raft().is_none() && it.membership().is_in_minority()) {
+    // Raft mode has an alarm of its own, and so has a removed node.
+    let is_in_minority = |cluster: &Cluster| {
+        let membership = cluster.membership();
+        cluster.raft().is_none() && membership.is_in_minority() && !membership.is_removed()
+    };
+    if state.cluster.as_deref().is_some_and(is_in_minority) {
         let (effect, command) = match state.broker.is_fenced() {
             true => ("refuses clients", "serve-alone"),
             false => ("serves alone", "forget NODE"),

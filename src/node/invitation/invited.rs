@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -29,6 +30,8 @@ pub(crate) struct Invited {
     /// Whether the directory is removed on drop: the node has no data directory, or the invitation has failed.
     is_temporary: bool,
     access: Mutex<Vec<AccessEntry>>,
+    /// Whether the invitation has just been accepted, and no node has started with it.
+    is_new: AtomicBool,
     /// Sentences for the operator.
     pub(crate) notes: Vec<String>,
 }
@@ -78,6 +81,7 @@ impl Invited {
         this.access = access.ok_or(UNKNOWN_FORM)?.into();
         let (text, notes) = heir.settle(contents.configuration, &this.directory)?;
         this.write(FILE, &format!("{HEAD}{text}"))?;
+        this.is_new = true.into();
         (this.notes, this.is_temporary) = (notes, data_dir.is_none());
         Ok(this)
     }
@@ -92,8 +96,12 @@ impl Invited {
         std::mem::take(&mut *self.access.lock())
     }
 
+    pub(crate) fn take_is_new(&self) -> bool {
+        self.is_new.swap(false, Ordering::Relaxed)
+    }
+
     fn at(directory: PathBuf, is_temporary: bool) -> Self {
-        Self { directory, is_temporary, access: Mutex::default(), notes: Vec::new() }
+        Self { directory, is_temporary, access: Mutex::default(), is_new: false.into(), notes: Vec::new() }
     }
 
     /// Makes a directory that only this user can enter.

@@ -1,6 +1,7 @@
 //! The frames about membership that a dialed control connection sends: the first ones of each turn, and the last of all.
 
 use super::MembershipDriver;
+use crate::frame::feature_bits::FEATURE_VOTERS;
 use crate::frame::{ControlFrame, FrameError};
 use crate::link::Link;
 use crate::link::handshake::Hello;
@@ -12,12 +13,13 @@ pub(crate) struct Announcer<'a> {
     link: &'a Link,
     told_forgotten: u64,
     told_facts: u64,
+    told_vote: u64,
     said_bye: bool,
 }
 
 impl<'a> Announcer<'a> {
     pub(crate) fn new(membership: &'a MembershipDriver, link: &'a Link) -> Self {
-        Self { membership, link, told_forgotten: 0, told_facts: 0, said_bye: false }
+        Self { membership, link, told_forgotten: 0, told_facts: 0, told_vote: 0, said_bye: false }
     }
 
     /// The first frame after the greeting, for a peer that knows it.
@@ -26,8 +28,13 @@ impl<'a> Announcer<'a> {
         is_known.then(|| MemberFrame::EarlierLife(self.membership.earlier_life(self.link.peer)))
     }
 
-    /// Appends the list of forgotten nodes and the other facts, if they have changed.
+    /// Appends this node's vote, the list of forgotten nodes and the other facts, if they have changed.
     pub(crate) fn write_first(&mut self, out: &mut Vec<u8>) -> Result<(), FrameError> {
+        if self.link.has(FEATURE_VOTERS)
+            && let Some(frame) = self.membership.unsent_vote(&mut self.told_vote)
+        {
+            frame.encode(out)?;
+        }
         self.membership.with_peers(|peers| {
             let version = peers.forgotten().version();
             if std::mem::replace(&mut self.told_forgotten, version) != version {

@@ -1,9 +1,10 @@
-//! Joining a cluster and forgetting a node at run time, and the roster that stores the members and their failovers.
+//! Joining a cluster and forgetting or removing a node at run time, and the roster that stores the members and their failovers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use flockmq_mqtt::log_position::LogPosition;
+use flockmq_runtime::net::clock::unix_ms;
 use flockmq_runtime::{info, warn};
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
@@ -12,6 +13,8 @@ use utoipa::ToSchema;
 use super::MembershipDriver;
 use crate::link::probe::{ProbeError, probe};
 use crate::membership::facts::Facts;
+use crate::membership::forgotten::removal_floor;
+use crate::membership::frame::FEATURE_FACTS;
 use crate::membership::peers::{PeerState, Peers};
 use crate::membership::roster::Roster;
 use crate::node_id::NodeId;
@@ -61,6 +64,20 @@ pub enum ForgetError {
         /// The state that the asked node sees.
         state: &'static str,
     },
+}
+
+/// Why a node was not removed.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RemoveError {
+    /// The node could not be forgotten either.
+    #[error(transparent)]
+    Forget(#[from] ForgetError),
+    /// The node would restart itself and rejoin.
+    #[error(
+        "{0} runs an older release, which would rejoin by itself: stop it for good, and forget it instead"
+    )]
+    OlderRelease(String),
 }
 
 /// Why this node did not join.
@@ -116,6 +133,11 @@ impl MembershipDriver {
         let mut state = self.state.lock();
         state.peers.restore_forgotten(roster.forgotten());
         state.peers.change_facts(|facts| facts.merge(roster.facts()));
+        if let Some(vote) = roster.vote().filter(|_| state.peers.own_vote().is_some()) {
+            state.peers.restore_vote(vote);
+            state.stored_vote = Some(vote.clone());
+            state.vote_version += 1;
+        }
         state.roster = roster;
     }
 
@@ -183,6 +205,42 @@ impl MembershipDriver {
     /// `word` does not identify exactly one peer, or the peer is neither down nor has left and `force` is not
     /// set.
     pub fn forget(&self, word: &str, force: bool) -> Result<NodeName, ForgetError> {
+        let node = self.find_to_forget(word, force)?;
+        info!(peer = node.name, node = %node.id, incarnation = node.incarnation, force, "asked to forget a node");
+        self.give_up(node.id, node.incarnation);
+        Ok(node)
+    }
+
+    /// Like [`Self::forget`], and also refuses the node after it has restarted, until it is joined or invited again.
+    ///
+    /// # Errors
+    /// As for [`Self::forget`], or the node runs a release that would rejoin all the same.
+    #[doc(hidden)]
+    pub fn remove(&self, word: &str, force: bool) -> Result<NodeName, RemoveError> {
+        let node = match self.find_to_forget(word, force) {
+            Err(ForgetError::Unknown(_)) => self.find_forgotten(word)?,
+            found => found?,
+        };
+        if self.context.links.get(node.id).is_some_and(|link| !link.may_have(FEATURE_FACTS)) {
+            return Err(RemoveError::OlderRelease(node.name));
+        }
+        info!(peer = node.name, node = %node.id, incarnation = node.incarnation, force, "asked to remove a node");
+        self.give_up(node.id, removal_floor(node.incarnation, unix_ms()));
+        Ok(node)
+    }
+
+    /// Stops looking for a node, and makes the cluster refuse it up to `floor`. With a floor of 0, no other node is told.
+    fn give_up(&self, id: NodeId, floor: u64) {
+        if floor == 0 {
+            self.change_peers(|peers, events| peers.forget_unmet(id, events));
+        } else {
+            self.state.lock().peers.stop_expecting(id);
+        }
+        self.state.lock().roster.give_up(id);
+        self.on_forgotten(&[(id, floor)]);
+    }
+
+    fn find_to_forget(&self, word: &str, force: bool) -> Result<NodeName, ForgetError> {
         let own = &self.context.identity;
         let mut found: Vec<(NodeName, PeerState)> = self.with_peers(|peers| {
             let named = peers.iter().map(|(id, peer)| {
@@ -199,12 +257,10 @@ impl MembershipDriver {
         if is_own {
             return Err(ForgetError::Own(own.name.clone()));
         }
-        let Some((node, state)) = found.pop() else { return self.forget_unmet(word) };
+        let Some((node, state)) = found.pop() else { return self.find_unmet(word) };
         if !state.is_gone() && !force {
             return Err(ForgetError::Alive { name: node.name, state: state.as_str() });
         }
-        info!(peer = node.name, node = %node.id, incarnation = node.incarnation, force, "asked to forget a node");
-        self.on_forgotten(&[(node.id, node.incarnation)]);
         Ok(node)
     }
 
@@ -229,36 +285,26 @@ impl MembershipDriver {
         self.on_forgotten(&[(predecessor, incarnation)]);
     }
 
-    /// Gives up a member of this node's last run, of which it knows only the id.
-    fn forget_unmet(&self, word: &str) -> Result<NodeName, ForgetError> {
-        let nodes =
-            self.with_peers(|peers| Vec::from_iter(peers.unmet().filter(|id| is_called(word, *id, ""))));
-        let id = match nodes[..] {
-            [] => return self.forget_stored(word),
-            [id] => id,
-            _ => return Err(ForgetError::Ambiguous { word: word.to_owned(), nodes }),
-        };
-        info!(node = %id, "asked to forget a node of the last run");
-        self.change_peers(|peers, events| peers.forget_unmet(id, events));
-        self.state.lock().roster.give_up(id);
-        Ok(NodeName { id, name: id.short(), incarnation: 0 })
+    /// Finds a member that this run has not met. Its incarnation is 0 if the store has only its ID.
+    fn find_unmet(&self, word: &str) -> Result<NodeName, ForgetError> {
+        let state = self.state.lock();
+        let mut incarnations: BTreeMap<NodeId, u64> = state.peers.unmet().map(|id| (id, 0)).collect();
+        incarnations.extend(state.roster.unmet_incarnations());
+        let mut nodes: BTreeMap<NodeId, NodeName> = incarnations
+            .into_iter()
+            .map(|(id, incarnation)| (id, NodeName { id, name: id.short(), incarnation }))
+            .collect();
+        for (id, voter) in state.peers.voter_record().into_iter().flat_map(|record| &record.voters) {
+            let incarnation = nodes.get(id).map_or(0, |node| node.incarnation).max(voter.incarnation);
+            nodes.insert(*id, NodeName { id: *id, name: voter.name.clone(), incarnation });
+        }
+        find_one(word, nodes.into_values())
     }
 
-    /// Makes the cluster forget a member that this node knows only from its roster.
-    fn forget_stored(&self, word: &str) -> Result<NodeName, ForgetError> {
-        let mut found = self.state.lock().roster.unmet_incarnations();
-        found.retain(|(id, _)| is_called(word, *id, ""));
-        let (id, incarnation) = match found[..] {
-            [] => return Err(ForgetError::Unknown(word.to_owned())),
-            [floor] => floor,
-            _ => {
-                let nodes = found.iter().map(|(id, _)| *id).collect();
-                return Err(ForgetError::Ambiguous { word: word.to_owned(), nodes });
-            }
-        };
-        info!(node = %id, incarnation, "asked to forget a node of the last run");
-        self.on_forgotten(&[(id, incarnation)]);
-        Ok(NodeName { id, name: id.short(), incarnation })
+    /// Finds a node that is forgotten already, and so is known only by its ID.
+    fn find_forgotten(&self, word: &str) -> Result<NodeName, ForgetError> {
+        let floors = self.forgotten().1.into_iter();
+        find_one(word, floors.map(|(id, incarnation)| NodeName { id, name: id.short(), incarnation }))
     }
 
     /// Joins the cluster of the node at `address` (`host:port`) and discovers the other nodes through it.
@@ -288,6 +334,7 @@ impl MembershipDriver {
         };
         let has_met = timeout(MEET_MAX, until(&is_known)).await.is_ok();
         if self.is_forgotten() {
+            self.return_after_removal();
             return Err(JoinError::Forgotten);
         }
         if !has_met {
@@ -298,6 +345,15 @@ impl MembershipDriver {
         let _ = timeout(LEARN_MAX, until(&has_learnt)).await;
         Ok(NodeName { id: hello.node, name: hello.name, incarnation: hello.incarnation })
     }
+}
+
+fn find_one(word: &str, nodes: impl Iterator<Item = NodeName>) -> Result<NodeName, ForgetError> {
+    let mut found: Vec<NodeName> = nodes.filter(|node| is_called(word, node.id, &node.name)).collect();
+    if 1 < found.len() {
+        let nodes = found.iter().map(|node| node.id).collect();
+        return Err(ForgetError::Ambiguous { word: word.to_owned(), nodes });
+    }
+    found.pop().ok_or_else(|| ForgetError::Unknown(word.to_owned()))
 }
 
 /// Whether `word` is the node's id, short id or name.

@@ -2,12 +2,13 @@
 
 pub(crate) mod announcer;
 pub(crate) mod lifecycle;
-mod readiness;
+pub(crate) mod readiness;
 pub(crate) mod twins;
+mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
@@ -17,13 +18,14 @@ use flockmq_runtime::{error, warn};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use super::forgotten::{Floor, gives_way};
+use super::forgotten::{Floor, gives_way, is_removal};
 use super::frame::MemberFrame;
 use super::gossip::{Member, Membership};
 use super::past::Past;
 use super::peers::{Peer, PeerEvent, PeerState, Peers};
 use super::roster::Roster;
 use super::twins::Renewal;
+use super::voters::Vote;
 use crate::context::{Context, Wakeup};
 use crate::feature::Feature;
 use crate::frame::{ControlFrame, Kinds};
@@ -61,6 +63,8 @@ pub struct MembershipDriver {
     /// The time at which this incarnation became visible to peers.
     born_at: Instant,
     barriers_changed: Notify,
+    /// Woken when this node's vote differs from the stored one.
+    vote_changed: Notify,
     /// Names that several nodes had at the last round.
     shared_names: Mutex<BTreeSet<String>>,
     /// Set when the node must restart within its process, to the kind of restart needed.
@@ -70,6 +74,10 @@ pub struct MembershipDriver {
     is_leaving: AtomicBool,
     /// Whether the cluster has forgotten this incarnation.
     is_forgotten: AtomicBool,
+    /// Set if the cluster has removed this node, to the last incarnation that it refuses.
+    removal_floor: OnceLock<u64>,
+    /// Whether this start has used an invitation, which ends a removal.
+    is_invited: AtomicBool,
     /// Set while no peer is declared down, to the silent peers whose connections have been closed instead.
     suspension: Mutex<Option<BTreeSet<NodeId>>>,
     was_ready: AtomicBool,
@@ -85,13 +93,17 @@ impl MembershipDriver {
         observer: Weak<dyn PeerObserver>,
     ) -> Arc<Self> {
         let settings = &context.settings;
-        let peers = Peers::new(
+        let mut peers = Peers::new(
             context.me(),
             address,
             settings.dead_after,
             settings.autoclean,
             settings.gossip_interval,
         );
+        if !settings.minority_wait.is_zero() {
+            let identity = &context.identity;
+            peers.enable_voting(identity.incarnation, identity.name.clone(), voters::own_zones(settings));
+        }
         Arc::new(Self {
             context: Arc::clone(context),
             gossip,
@@ -101,16 +113,21 @@ impl MembershipDriver {
                 peers,
                 barriers: SubackBarriers::default(),
                 awaited_failovers: BTreeMap::new(),
+                stored_vote: None,
+                vote_version: 0,
             }),
             past: Mutex::new(Past::new(settings.data_of, settings.data_until_ms)),
             born_at: now(),
             barriers_changed: Notify::default(),
+            vote_changed: Notify::default(),
             shared_names: Mutex::default(),
             renewal: watch::Sender::default(),
             membership_started: AtomicBool::default(),
             is_draining: AtomicBool::default(),
             is_leaving: AtomicBool::default(),
             is_forgotten: AtomicBool::default(),
+            removal_floor: OnceLock::new(),
+            is_invited: AtomicBool::default(),
             suspension: Mutex::default(),
             was_ready: AtomicBool::default(),
             readiness_changed: Wakeup::default(),
@@ -218,6 +235,7 @@ impl MembershipDriver {
             }
             peers.on_tick(now, events);
         });
+        self.review_voters();
         // Ignore the state of earlier incarnations and of clones of a peer.
         self.with_peers(|peers| members.retain(|member| peers.is_life_of(member)));
         members
@@ -289,6 +307,9 @@ impl MembershipDriver {
             self.context.counters.cluster_forgotten.set(1);
             self.change_peers(|peers, events| peers.part(events));
             match own {
+                Some((_, floor)) if is_removal(*floor, self.context.identity.incarnation) => {
+                    self.on_removed(*floor)
+                }
                 // With a data directory the node's state survives, so it can restart itself.
                 Some((_, floor)) if self.context.settings.keeps_sessions => {
                     warn!("this node was forgotten by its cluster");
@@ -462,6 +483,7 @@ impl Feature for MembershipDriver {
             MemberFrame::Bye => self.on_bye(link.peer, from.incarnation),
             MemberFrame::Forgotten(floors) => _ = self.on_forgotten(&floors),
             MemberFrame::Facts(facts) => self.on_facts(&facts),
+            MemberFrame::Vote { zones, vote } => self.on_vote(link.peer, zones, *vote),
         }
         Ok(())
     }
@@ -474,6 +496,10 @@ struct State {
     barriers: SubackBarriers,
     /// The failovers that this node awaits before it first becomes ready, by owner, each with the end of the wait.
     awaited_failovers: BTreeMap<NodeId, Instant>,
+    /// The last vote of this node that is on its disk, and so may be sent.
+    stored_vote: Option<Vote>,
+    /// Incremented on every change of `stored_vote`, so a link knows when to resend it.
+    vote_version: u64,
 }
 
 impl State {

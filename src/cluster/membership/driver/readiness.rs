@@ -6,13 +6,19 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use flockmq_runtime::net::clock::{now, unix_ms};
-use flockmq_runtime::warn;
+use flockmq_runtime::{error, warn};
 
 use super::MembershipDriver;
 use crate::membership::frame::FEATURE_PAST;
 use crate::membership::past::EarlierLife;
 use crate::membership::twins::Renewal;
 use crate::node_id::NodeId;
+
+/// Operator advice for a forgotten node. A node with a data directory restarts by itself.
+pub const FORGOTTEN_ADVICE: &str = "the cluster has forgotten this node: restart it to rejoin as a new node, which \
+     loses the sessions that are only in its memory";
+const REMOVED_ADVICE: &str = "this node was removed from its cluster, and refuses clients: stop it, or bring it \
+     back with `flockmq cluster join HOST:PORT`";
 
 impl MembershipDriver {
     /// This node's record of a peer's previous incarnation.
@@ -79,7 +85,9 @@ impl MembershipDriver {
             return false;
         }
         let state = self.state.lock();
-        let is_ready = (seeds_are_known && state.peers.all_synced())
+        // Whoever restarts nodes one by one stops the next when this one is ready, and counts on its vote from then on.
+        let has_vote = state.peers.has_own_vote(self.responses_count_from(now()));
+        let is_ready = (seeds_are_known && state.peers.all_synced() && has_vote)
             || (grace_is_over && state.peers.none_awaited(now()));
         if is_ready {
             self.was_ready.store(true, Ordering::Release);
@@ -162,6 +170,43 @@ impl MembershipDriver {
         self.is_forgotten.load(Ordering::Acquire)
     }
 
+    /// Whether an operator has removed this node from its cluster. It then refuses clients until it is joined again.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        self.removal_floor.get().is_some()
+    }
+
+    /// Operator advice for a node that [is forgotten](Self::is_forgotten).
+    pub(crate) fn forgotten_advice(&self) -> &'static str {
+        if self.is_removed() { REMOVED_ADVICE } else { FORGOTTEN_ADVICE }
+    }
+
+    /// Lets this node return if it finds during its start that it was removed. Call before [`crate::Cluster::start`].
+    #[doc(hidden)]
+    pub fn set_invited(&self) {
+        self.is_invited.store(true, Ordering::Release);
+    }
+
+    pub(super) fn on_removed(&self, floor: u64) {
+        self.removal_floor.get_or_init(|| floor);
+        if self.is_invited.load(Ordering::Acquire) && !self.has_been_ready() {
+            self.return_after_removal();
+        } else {
+            error!("{REMOVED_ADVICE}");
+        }
+    }
+
+    /// Requests a restart with an incarnation that the cluster accepts. Does nothing unless this node was removed.
+    pub(super) fn return_after_removal(&self) {
+        if let Some(floor) = self.removal_floor.get() {
+            self.restart_because(
+                "it was removed, and is asked to join again",
+                Renewal::LaterLife { above: *floor },
+            );
+        }
+    }
+
     /// Requests a restart of the node. Only the first request is signalled and logged.
     pub(crate) fn start_anew(&self, renewal: Renewal) {
         let reason = match renewal {
@@ -239,13 +284,16 @@ impl MembershipDriver {
         if !is_waiting {
             return None;
         }
-        let mut missing = self.silent_members(now(), settings.dead_after / 2);
-        self.with_peers(|peers| missing.extend(peers.unmet()));
+        let since = now().checked_sub(settings.dead_after / 2).unwrap_or_else(now);
+        let missing = self.with_peers(|peers| peers.silent_voters(since)).unwrap_or_else(|| {
+            let mut members = self.silent_members(now(), settings.dead_after / 2);
+            self.with_peers(|peers| members.extend(peers.unmet()));
+            members.into_iter().map(|id| self.context.name_of(id)).collect()
+        });
         if missing.is_empty() || self.hears_majority(now()) {
             return Some("this node is rejoining its cluster".to_owned());
         }
-        let names = BTreeSet::from_iter(missing.into_iter().map(|id| self.context.name_of(id)));
-        let names = Vec::from_iter(names).join(", ");
+        let names = Vec::from_iter(BTreeSet::from_iter(missing)).join(", ");
         Some(format!("this node cannot reach a majority of its cluster; these members are missing: {names}"))
     }
 

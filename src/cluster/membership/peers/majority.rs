@@ -1,7 +1,8 @@
 //! Whether this node is on the larger side of a possible partition. Sans-io.
 //!
-//! The members are this node and all peers that have neither left nor been replaced. Only a response
-//! counts as hearing a peer: a node that receives but cannot send would otherwise count itself in the majority.
+//! With `cluster.minority_wait`, the agreed voters decide. Without them, as by default or beside an older release, the
+//! members do: this node and all peers that have neither left nor been replaced. Only a response counts as hearing a peer: a
+//! node that receives but cannot send would otherwise count itself in the majority.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -17,9 +18,9 @@ use crate::node_id::NodeId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct MajorityStatus {
-    /// The number of members, including this node and those that are down.
+    /// The number of members that have a vote, including those that are down.
     pub members: usize,
-    /// The members that respond, including this node.
+    /// Those of them that respond. This node counts as responding.
     pub reachable: usize,
     /// False if reachable peers would have no majority after this node's failure.
     pub survives_loss: bool,
@@ -53,9 +54,14 @@ impl Peers {
     /// Stops counting a member of the last run that an operator has given up. Its incarnation is unknown, so no other node
     /// is told, and it may return.
     pub(crate) fn forget_unmet(&mut self, id: NodeId, events: &mut Vec<PeerEvent>) {
-        if self.electorate.as_mut().is_some_and(|it| it.unmet.remove(&id)) {
+        if self.stop_expecting(id) {
             events.push(PeerEvent::Forgotten { peer: id, floor: 0 });
         }
+    }
+
+    /// Stops counting a member of the last run. Returns false if it was not counted.
+    pub(crate) fn stop_expecting(&mut self, id: NodeId) -> bool {
+        self.electorate.as_mut().is_some_and(|electorate| electorate.unmet.remove(&id))
     }
 
     /// Finds the peers that have been replaced. Call at each round, if a majority is required.
@@ -102,7 +108,8 @@ impl Peers {
 
     /// Whether this node and the peers that have responded after `since` are a majority.
     pub(crate) fn hears_majority(&self, since: Instant) -> bool {
-        is_majority(self.responses(since).chain([(self.me, true)]))
+        self.has_votes(since, |_| false)
+            .unwrap_or_else(|| is_majority(self.responses(since).chain([(self.me, true)])))
     }
 
     /// Whether this node and the peers that have responded after `since` are less than half of the members. Members that
@@ -114,13 +121,16 @@ impl Peers {
         for (id, peer) in self.members() {
             let was_gone = id != lost && peer.gone_since.is_some() && peer.gone_since < lost_at;
             members += usize::from(!was_gone);
-            heard += usize::from(id != lost && !peer.state().is_gone() && Some(since) < peer.responded_at);
+            heard += usize::from(id != lost && peer.has_responded_after(since));
         }
         2 * heard < members
     }
 
     /// Predicts whether the peers would keep a majority without this node. Only responses after `since` count.
     pub(crate) fn majority_status(&self, since: Instant) -> MajorityStatus {
+        if let Some(status) = self.voter_status(since) {
+            return status;
+        }
         let heard_peers = self.responses(since).filter(|(_, has_responded)| *has_responded).count();
         MajorityStatus {
             members: 1 + self.responses(since).count(),
@@ -131,16 +141,18 @@ impl Peers {
     }
 
     /// Whether the other members would be a majority without those that are `lost`, if all of them responded.
-    pub(crate) fn keeps_majority_without(&self, is_lost: impl Fn(NodeId) -> bool) -> bool {
+    pub(crate) fn keeps_majority_without(&self, since: Instant, is_lost: impl Fn(NodeId) -> bool) -> bool {
+        if let Some(has_votes) = self.could_have_votes(since, &is_lost) {
+            return has_votes;
+        }
         let members = self.members().map(|(id, _)| id).chain(self.unmet()).chain([self.me]);
         is_majority(members.map(|id| (id, !is_lost(id))))
     }
 
     /// Each other member, and whether it has responded after `since`.
     fn responses(&self, since: Instant) -> impl Iterator<Item = (NodeId, bool)> {
-        let has_responded = move |peer: &Peer| !peer.state().is_gone() && Some(since) < peer.responded_at;
         self.members()
-            .map(move |(id, peer)| (id, has_responded(peer)))
+            .map(move |(id, peer)| (id, peer.has_responded_after(since)))
             .chain(self.unmet().map(|id| (id, false)))
     }
 

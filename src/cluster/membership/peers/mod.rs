@@ -6,6 +6,7 @@
 mod disagreement;
 mod majority;
 mod peer;
+mod voting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,6 +21,8 @@ use self::majority::Electorate;
 pub use self::majority::MajorityStatus;
 use self::peer::Lived;
 pub(crate) use self::peer::Peer;
+use self::voting::Voting;
+pub(crate) use self::voting::{Circumstances, Zones};
 use super::facts::Facts;
 use super::forgotten::{Floor, Forgotten};
 use super::gossip::Member;
@@ -140,6 +143,8 @@ pub(crate) struct Peers {
     last_tick: Option<Instant>,
     /// Set with `cluster.minority_wait`.
     electorate: Option<Electorate>,
+    /// Set with `cluster.minority_wait`. Once it has a record, that decides the majority in place of the members.
+    voting: Option<Voting>,
     /// This node may be the one that is cut off, so it declares no peer down.
     is_suspended: bool,
 }
@@ -171,6 +176,7 @@ impl Peers {
             is_over: false,
             last_tick: None,
             electorate: None,
+            voting: None,
             is_suspended: false,
         }
     }
@@ -680,6 +686,7 @@ impl Peers {
             own_address: &self.address,
             forgotten: &self.forgotten,
             facts: &self.facts,
+            vote: self.own_vote(),
             is_autoclean_over: self.autoclean.is_some_and(|autoclean| autoclean <= uptime),
         })
     }

@@ -184,6 +184,11 @@ impl Peer {
         self.has_left || self.is_nobody_there && !self.link_up
     }
 
+    /// Whether it has responded to a heartbeat after this time, and is not gone.
+    pub(super) fn has_responded_after(&self, since: Instant) -> bool {
+        !self.state().is_gone() && Some(since) < self.responded_at
+    }
+
     /// Whether its last sign of life is at least this old.
     pub(super) fn is_silent_for(&self, now: Instant, time: Duration) -> bool {
         time <= now.saturating_duration_since(self.last_sign)

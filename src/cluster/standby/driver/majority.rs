@@ -53,11 +53,16 @@ impl Majority {
 
     /// The majority counts as lost before any peer can declare this node down.
     pub(super) fn quorum(&self, now: Instant) -> Quorum {
+        // Nobody would get the messages that a removed node accepts.
+        if self.membership.is_removed() {
+            return Quorum::NoMajority(Duration::MAX);
+        }
         if let Some(lease) = self.lease() {
             return if lease.is_missing() { Quorum::NoLease } else { Quorum::Held };
         }
         let Some(wait) = self.wait() else { return Quorum::Held };
-        match self.membership.with_peers(|peers| peers.hears_majority(self.responses_count_from(now))) {
+        let since = self.membership.responses_count_from(now);
+        match self.membership.with_peers(|peers| peers.hears_majority(since)) {
             true => Quorum::Held,
             false => Quorum::NoMajority(wait),
         }
@@ -101,11 +106,12 @@ impl Majority {
     /// `None` unless the count of members decides whether this node serves.
     pub(super) fn status(&self, now: Instant) -> Option<MajorityStatus> {
         self.wait().filter(|_| self.lease().is_none())?;
-        Some(self.membership.with_peers(|peers| peers.majority_status(self.responses_count_from(now))))
+        let since = self.membership.responses_count_from(now);
+        Some(self.membership.with_peers(|peers| peers.majority_status(since)))
     }
 
     /// The zone without which the members in other zones would have no majority. At most one zone can be that large.
-    pub(super) fn decisive_zone(&self) -> Option<Arc<str>> {
+    pub(super) fn decisive_zone(&self, now: Instant) -> Option<Arc<str>> {
         self.wait().filter(|_| self.lease().is_none())?;
         let peers: Vec<NodeId> =
             self.membership.with_peers(|peers| peers.members().map(|(id, _)| id).collect());
@@ -113,17 +119,14 @@ impl Majority {
         let mut zones: BTreeMap<NodeId, Arc<str>> = peers.into_iter().filter_map(zone_of).collect();
         zones.extend(self.context.settings.zone.as_deref().map(|zone| (self.context.me(), Arc::from(zone))));
         let names: BTreeSet<&Arc<str>> = zones.values().collect();
+        let since = self.membership.responses_count_from(now);
         let is_decisive = |name: &&Arc<str>| {
             !self
                 .membership
-                .with_peers(|peers| peers.keeps_majority_without(|id| zones.get(&id) == Some(*name)))
+                .with_peers(|peers| peers.keeps_majority_without(since, |id| zones.get(&id) == Some(*name)))
         };
         // Nobody expects a cluster in one zone to survive its loss.
         (1 < names.len()).then(|| names.into_iter().find(is_decisive).cloned())?
-    }
-
-    fn responses_count_from(&self, now: Instant) -> Instant {
-        now.checked_sub(FailoverTimer::Freeze.duration(&self.context.settings)).unwrap_or(now)
     }
 
     /// Whether the members that may be waiting in a minority could have all replicas of a session.

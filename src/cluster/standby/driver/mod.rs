@@ -341,7 +341,7 @@ impl StandbyDriver {
     /// The zone whose loss would leave the other zones without the majority that `cluster.minority_wait` requires.
     #[must_use]
     pub fn decisive_zone(&self) -> Option<Arc<str>> {
-        self.sender.majority.decisive_zone()
+        self.sender.majority.decisive_zone(now())
     }
 
     /// The names of the members whose older release keeps a configured `cluster.minority_wait` from taking effect.
@@ -562,6 +562,11 @@ impl StandbyDriver {
     pub(crate) fn remember_peers(&self) {
         remembered::remember_peers(self);
         self.missing.review();
+    }
+
+    /// Writes the roster to the disk, if there is one. Returns false if the node stops first.
+    pub(crate) async fn store_roster(&self) -> bool {
+        waits::written(&self.context, self.records.store_roster()).await
     }
 
     /// The members from earlier runs of this node that have not been heard of in this run. They may be down, or on the

@@ -70,6 +70,12 @@ impl Records {
         self.change(|state| state.members.update(listed, departed) || is_roster_changed);
     }
 
+    /// Writes the roster even if another thread has just done so. Returns the ticket of the write; `None` without a store.
+    pub(super) fn store_roster(&self) -> Option<u64> {
+        self.membership.review_roster();
+        self.store(&self.state.lock())
+    }
+
     pub(super) fn has_unmet_members(&self) -> bool {
         self.state.lock().members.has_unmet()
     }
@@ -147,12 +153,15 @@ impl Records {
 
     fn change(&self, is_changed: impl FnOnce(&mut State) -> bool) {
         let mut state = self.state.lock();
-        if is_changed(&mut state)
-            && let Some(host) = self.context.standby_host()
-        {
-            let roster = self.membership.roster().encode();
-            host.keep_adoptions(state.board.encode_stored(&state.peers, &state.members.to_store(), &roster));
+        if is_changed(&mut state) {
+            self.store(&state);
         }
+    }
+
+    fn store(&self, state: &State) -> Option<u64> {
+        let host = self.context.standby_host()?;
+        let roster = self.membership.roster().encode();
+        host.store_adoptions(state.board.encode_stored(&state.peers, &state.members.to_store(), &roster))
     }
 
     /// The value for gossip; `None` as long as there has been nothing to say.

@@ -60,7 +60,7 @@ impl FailoverTimer {
             Self::Idle => settings.forward_timeout,
             Self::Vote => settings.session_timeout,
             Self::Contact => settings.dead_after * 3 / 4,
-            Self::Freeze => Self::Contact.duration(settings).max(Duration::from_millis(250)),
+            Self::Freeze => settings.freeze_after(),
             Self::Reconnect => settings.dead_after + settings.session_timeout,
         }
     }

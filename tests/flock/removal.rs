@@ -1,0 +1,62 @@
+//! `flockmq cluster remove` keeps a node out until it is joined again.
+
+use crate::minority::cluster_command;
+use crate::raft::{sleeper, wait_unready, wake};
+use crate::standbys::wait_copies;
+use crate::support::flock::Flock;
+use crate::support::mqtt::{Client, Options, Version};
+use crate::support::node::Node;
+use crate::support::{PATIENCE, wait_for};
+
+const ADVICE: &str = "this node was removed from its cluster";
+
+fn start() -> Flock {
+    let flock = Flock::start_with(3, |_, spec| spec.auth_lines += "[mqtt]\nmax_connect_hold = \"0s\"\n");
+    wait_copies(&flock, 0..3, 2);
+    flock
+}
+
+#[test]
+fn removed_node_stays_out_through_all_restarts_until_it_is_joined() {
+    let mut flock = start();
+    let sleeper = sleeper(&flock.nodes[2]);
+    assert!(cluster_command(&flock.nodes[0], &["remove", "node3"]).unwrap_err().contains("not down"));
+    flock.nodes[2].kill();
+    flock.wait_state(0, "node3", &["down"]);
+    assert!(cluster_command(&flock.nodes[0], &["remove", "node3"]).unwrap().contains("is removed"));
+
+    for node in &mut flock.nodes[..2] {
+        wait_for("the node is gone", PATIENCE, || node.status().node("node3").is_none().then_some(()));
+    }
+    for node in 0..2 {
+        flock.nodes[node].terminate();
+        assert!(flock.nodes[node].wait_exit().success());
+        flock.nodes[node].restart();
+        flock.nodes[node].wait_ready();
+    }
+    flock.nodes[2].restart();
+    wait_unready(&flock.nodes[2], ADVICE);
+    assert_eq!(Client::refusal(flock.nodes[2].mqtt(), &sleeper), Some(0x88));
+    assert!(flock.nodes[0].status().node("node3").is_none());
+
+    cluster_command(&flock.nodes[2], &["join", &flock.nodes[0].spec.mesh_address()]).unwrap();
+    flock.wait_converged(3);
+    wake(&flock.nodes[2], &sleeper);
+
+    flock.nodes[2].kill();
+    flock.nodes[2].restart();
+    flock.nodes.iter_mut().for_each(Node::wait_ready);
+    flock.wait_converged(3);
+}
+
+#[test]
+fn running_node_that_is_removed_gives_up_its_clients_and_sessions() {
+    let flock = start();
+    let sleeper = sleeper(&flock.nodes[2]);
+    let mut device = Client::connect(flock.nodes[2].mqtt(), &Options::new(Version::V5, "device"));
+    cluster_command(&flock.nodes[0], &["remove", "node3", "--force"]).unwrap();
+    wait_unready(&flock.nodes[2], ADVICE);
+    assert!(device.next_packet(PATIENCE).is_ok_and(|packet| packet.body[0] == 0x9c));
+    wake(&flock.nodes[1], &sleeper);
+    assert!(!flock.nodes[2].log().contains("restarting automatically"));
+}

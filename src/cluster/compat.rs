@@ -668,9 +668,10 @@ pub mod frame {
         let member = MemberFrame::decode(kind, body).and_then(|frame| match frame {
             MemberFrame::Bye => Ok(Control::Bye),
             MemberFrame::Forgotten(floors) => Ok(Control::Forgotten(floors)),
-            MemberFrame::EarlierLife(_) | MemberFrame::Facts(_) | MemberFrame::Vote { .. } => {
-                Err(FrameError::Kind(kind))
-            }
+            MemberFrame::EarlierLife(_)
+            | MemberFrame::Facts(_)
+            | MemberFrame::Vote { .. }
+            | MemberFrame::CrashReport(_) => Err(FrameError::Kind(kind)),
         });
         let retained = RetainedFrame::decode(kind, body).map(|frame| match frame {
             RetainedFrame::RetainedDigest(digest) => Control::RetainedDigest(digest),

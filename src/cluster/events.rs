@@ -25,7 +25,13 @@ impl PeerObserver for Cluster {
     fn on_peer(&self, event: PeerEvent) {
         self.context.ticker.on_activity();
         let name = |peer| self.context.name_of(peer);
-        if matches!(event, PeerEvent::Live { .. } | PeerEvent::Down { .. } | PeerEvent::Left { .. }) {
+        if matches!(
+            event,
+            PeerEvent::Live { .. }
+                | PeerEvent::Down { .. }
+                | PeerEvent::Crashed { .. }
+                | PeerEvent::Left { .. }
+        ) {
             self.standby.remember_peers();
         }
         match event {
@@ -62,18 +68,24 @@ impl PeerObserver for Cluster {
                 self.wills.on_peer_back(peer);
                 self.standby.on_peer_back(peer);
             }
-            PeerEvent::Down { peer } => {
+            PeerEvent::Down { peer } | PeerEvent::Crashed { peer } => {
                 warn!(peer = name(peer), peer_id = peer.short(), "peer down");
                 self.routing.set_live(peer, false);
                 self.continuity.on_peer_down(peer);
                 self.forwarding.overflows().review();
                 self.takeover.on_peer_gone(peer, false);
                 self.shared.on_peer_gone(peer);
-                self.wills.on_peer_down(peer, self.continuity.is_cut_off_from(peer));
+                if matches!(event, PeerEvent::Down { .. }) {
+                    self.wills.on_peer_down(peer, self.continuity.is_cut_off_from(peer));
+                }
                 self.retained.on_peer_away(peer);
                 self.connections.give_up_volatile(peer);
                 self.context.links.get_or_create(peer).restart_connections();
             }
+            PeerEvent::Overdue { peer } => {
+                self.wills.on_peer_down(peer, self.continuity.is_cut_off_from(peer))
+            }
+            PeerEvent::CrashReportChanged => self.context.links.wake_control(),
             PeerEvent::Left { peer } => {
                 info!(peer = name(peer), peer_id = peer.short(), "peer left");
                 self.takeover.on_peer_gone(peer, true);

@@ -50,6 +50,9 @@ pub struct Settings {
     pub gossip_interval: Duration,
     /// A peer without any sign of life for this long is down.
     pub dead_after: Duration,
+    /// Whether a peer whose host refuses all nodes' connections is down at once. A configuration turns this on unless it sets
+    /// `dead_after`.
+    pub fast_failover: bool,
     /// Time for which a node that hears no majority stops serving. Zero turns that off, and [`Duration::MAX`] is forever.
     pub minority_wait: Duration,
     /// The zone that keeps serving when the voters are split in half. Needs `minority_wait`.
@@ -173,6 +176,7 @@ impl Default for Settings {
             certificates: None,
             gossip_interval: Duration::from_millis(200),
             dead_after: Duration::from_millis(2_500),
+            fast_failover: false,
             minority_wait: Duration::ZERO,
             tie_zone: None,
             heartbeat_interval: Duration::from_millis(500),

@@ -41,6 +41,7 @@ mod emqx;
 mod every_client;
 mod explain;
 mod extras;
+mod fast_failover;
 mod first_day;
 mod footprint;
 mod from_mosquitto;

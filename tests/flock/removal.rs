@@ -28,11 +28,11 @@ fn removed_node_stays_out_through_all_restarts_until_it_is_joined() {
     for node in &mut flock.nodes[..2] {
         wait_for("the node is gone", PATIENCE, || node.status().node("node3").is_none().then_some(()));
     }
-    for node in 0..2 {
-        flock.nodes[node].terminate();
-        assert!(flock.nodes[node].wait_exit().success());
-        flock.nodes[node].restart();
-        flock.nodes[node].wait_ready();
+    for node in &mut flock.nodes[..2] {
+        node.terminate();
+        assert!(node.wait_exit().success());
+        node.restart();
+        node.wait_ready();
     }
     flock.nodes[2].restart();
     wait_unready(&flock.nodes[2], ADVICE);

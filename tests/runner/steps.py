@@ -184,6 +184,8 @@ STEPS = [
     *simulations("one-fault-raft", "--one-fault --raft", 1000, 2),
     *simulations("cuts", "--one-fault --cuts", 1000, 2),
     *simulations("cuts-raft", "--one-fault --cuts --raft", 300, 1),
+    *simulations("refusals", "--one-fault --refusals", 500, 1),
+    *simulations("refusals-cuts", "--one-fault --refusals --cuts", 300, 1),
     *simulations("10-nodes-cuts", "--one-fault --cuts --nodes 10", 60, 1),
     *simulations("10-nodes", "--one-fault --nodes 10", 340, 2),
     *simulations("20-nodes", "--one-fault --nodes 20", 68, 2),

@@ -190,6 +190,8 @@ simulations() {
     measured "simulation with a cut-off node in Raft mode" "$FLOCKMQ_SIM" --one-fault --cuts --raft --seeds 0..4
     measured "simulation with a claim that outlasts a pause" "$FLOCKMQ_SIM" --one-fault --cuts --fault starve --seeds 2277
     measured "simulation with a deaf node that blames a peer" "$FLOCKMQ_SIM" --one-fault --cuts --raft --fault deaf --seeds 97
+    measured "simulation with refused dials" "$FLOCKMQ_SIM" --one-fault --refusals --seeds 0..10
+    measured "simulation with a rejecting firewall" "$FLOCKMQ_SIM" --one-fault --refusals --cuts --seeds 0..5
     measured "simulation with a broken link" "$FLOCKMQ_SIM" --one-fault --fault broken-link --seeds 0..6
     measured "simulation with one fault in 10 nodes" "$FLOCKMQ_SIM" --one-fault --nodes 10 --seeds 0..4
     measured "simulation with one fault in 18 nodes" "$FLOCKMQ_SIM" --one-fault --nodes 18 --seeds 2

@@ -91,6 +91,9 @@ struct Arguments {
     /// Sets cluster.minority_wait, or in Raft mode isolated = "close". Most seeds then cut a node off from its peers.
     #[arg(long, requires = "one_fault")]
     cuts: bool,
+    /// Refuses the dials that cannot be delivered, and sets cluster.fast_failover. Without --cuts, each seed kills a node.
+    #[arg(long, requires = "one_fault")]
+    refusals: bool,
     /// Gives every seed this fault.
     #[arg(long, requires = "one_fault")]
     fault: Option<copies::one_fault::Fault>,
@@ -174,6 +177,7 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
     command.args(arguments.quiet.then_some("--quiet"));
     command.args(arguments.one_fault.then_some("--one-fault"));
     command.args(arguments.cuts.then_some("--cuts"));
+    command.args(arguments.refusals.then_some("--refusals"));
     command.args(arguments.nodes.map(|nodes| format!("--nodes={nodes}")));
     if let Some(fault) = arguments.fault.and_then(|fault| fault.to_possible_value()) {
         command.args(["--fault", fault.get_name()]);
@@ -203,6 +207,7 @@ fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
         quiet,
         one_fault,
         cuts,
+        refusals,
         fault,
         nodes,
         ..
@@ -217,7 +222,16 @@ fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
         seeded_bugs::put_in(*bug);
     }
     let outcome = run_fresh(seed, move || match () {
-        () if one_fault => copies::one_fault::run(seed, raft, cuts, fault, nodes),
+        () if one_fault => {
+            let variant = copies::one_fault::Variant {
+                is_raft: raft,
+                has_cuts: cuts,
+                has_refusals: refusals,
+                fault,
+                nodes,
+            };
+            copies::one_fault::run(seed, variant)
+        }
         () if copies => copies::run(seed, Mode::Copies, nodes),
         () if partitions => copies::run(seed, Mode::Partitions, nodes),
         () if power_cuts => copies::power_cuts::run(seed),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::facts::Facts;
 use super::forgotten::{FORGOTTEN_MAX, Floor};
 use super::past::EarlierLife;
-use super::peers::Zones;
+use super::peers::{CrashReport, PEERS_MAX, Zones};
 use super::voters::Vote;
 use crate::frame::feature_bits::FEATURE_VOTERS;
 use crate::frame::{ControlFrame, FrameError, Kinds, get, put};
@@ -18,6 +18,9 @@ pub(super) const FEATURE_PAST: u64 = 1 << 15;
 /// Feature bit: the node stores [`Facts`].
 pub(crate) const FEATURE_FACTS: u64 = 1 << 42;
 
+/// Feature bit: the node takes a [`CrashReport`].
+pub(super) const FEATURE_CRASH_REPORTS: u64 = 1 << 45;
+
 /// The kinds of these frames.
 pub(super) const KINDS: &[Kinds] = &[
     Kinds::control(BYE..=BYE, "bye"),
@@ -25,6 +28,7 @@ pub(super) const KINDS: &[Kinds] = &[
     Kinds::control(EARLIER_LIFE..=EARLIER_LIFE, "earlier life").announced_by(FEATURE_PAST),
     Kinds::control(FACTS..=FACTS, "facts").announced_by(FEATURE_FACTS),
     Kinds::control(VOTE..=VOTE, "vote").needing(FEATURE_VOTERS),
+    Kinds::control(CRASH_REPORT..=CRASH_REPORT, "crash report").announced_by(FEATURE_CRASH_REPORTS),
 ];
 
 const BYE: u8 = 0x0c;
@@ -32,6 +36,7 @@ const FORGOTTEN: u8 = 0x0d;
 const EARLIER_LIFE: u8 = 0x0f;
 const FACTS: u8 = 0x91;
 const VOTE: u8 = 0x92;
+const CRASH_REPORT: u8 = 0x93;
 
 /// A frame about the lives of nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +59,9 @@ pub enum MemberFrame {
         /// Its stored vote.
         vote: Box<Vote>,
     },
+    /// The peers that refuse the sender's dials and are silent. Only for peers with the feature.
+    #[doc(hidden)]
+    CrashReport(CrashReport),
 }
 
 impl ControlFrame for MemberFrame {
@@ -71,6 +79,7 @@ impl ControlFrame for MemberFrame {
             Self::Forgotten(floors) => put(out, FORGOTTEN, floors),
             Self::Facts(facts) => put(out, FACTS, facts),
             Self::Vote { zones, vote } => put(out, VOTE, &(zones, vote)),
+            Self::CrashReport(report) => put(out, CRASH_REPORT, report),
         }
     }
 
@@ -107,6 +116,13 @@ impl ControlFrame for MemberFrame {
                     return Err(FrameError::Body("too many voters"));
                 }
                 Self::Vote { zones, vote }
+            }
+            CRASH_REPORT => {
+                let report = get::<CrashReport>(body)?;
+                if PEERS_MAX < report.len() {
+                    return Err(FrameError::Body("too many crashed nodes"));
+                }
+                Self::CrashReport(report)
             }
             _ => return Err(FrameError::Kind(kind)),
         })

@@ -166,6 +166,20 @@ impl Namespaces {
         nft("delete table ip firewall");
     }
 
+    /// Runs `action` while a node resets all cluster connections that reach it, and neither sends nor receives gossip.
+    pub(crate) fn while_rejecting_peers(&self, node: usize, action: impl FnOnce()) {
+        let nft = |command: &str| self.nft_at(node, command);
+        nft("add table ip firewall");
+        nft("add chain ip firewall arriving { type filter hook input priority 0 ; }");
+        nft("add chain ip firewall leaving { type filter hook output priority 0 ; }");
+        nft("add rule ip firewall arriving udp dport 7946 drop");
+        nft("add rule ip firewall leaving udp dport 7946 drop");
+        nft("add rule ip firewall arriving tcp dport 7946 reject with tcp reset");
+        nft("add rule ip firewall arriving tcp sport 7946 reject with tcp reset");
+        action();
+        nft("delete table ip firewall");
+    }
+
     fn nft_at(&self, node: usize, command: &str) {
         run("ip", &["netns", "exec", &self.namespace(node), "nft", command]).expect("nft works");
     }

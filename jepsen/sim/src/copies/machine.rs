@@ -62,6 +62,8 @@ pub struct Setup {
     /// Set in Raft mode.
     pub raft: Option<RaftSettings>,
     pub minority_wait: Duration,
+    /// Dials that cannot be delivered are refused, and the nodes have `cluster.fast_failover`.
+    pub has_refusals: bool,
     pub copy_durability: CopyDurability,
 }
 
@@ -76,6 +78,7 @@ impl Setup {
             zones: Vec::new(),
             raft: None,
             minority_wait: Duration::ZERO,
+            has_refusals: false,
             copy_durability: CopyDurability::default(),
         }
     }
@@ -426,6 +429,7 @@ impl Machine {
             consistency: if self.setup.raft.is_some() { Consistency::Raft } else { Consistency::Gossip },
             raft: self.setup.raft.clone().unwrap_or_default(),
             minority_wait: self.setup.minority_wait,
+            fast_failover: self.setup.has_refusals,
             copy_durability: self.setup.copy_durability,
             ..wiring::cluster_settings(self.seeds[self.node].clone(), &self.seeds)?
         };

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use flockmq_cluster::{Isolated, RaftSettings};
+use flockmq_runtime::net::mesh::REFUSES_DIALS;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -116,21 +117,32 @@ const FAULTS: [Fault; 19] = [
     Fault::Blip,
 ];
 
+/// With `--refusals`, seeds take these in turn. A node whose dials are all refused takes its peers for dead, so only a node that
+/// requires a majority can be cut off that way.
+const KILLS: [Fault; 2] = [Fault::Crash, Fault::Destroy];
+
+/// The options of the command line.
+#[derive(Clone, Copy, Debug)]
+pub struct Variant {
+    pub is_raft: bool,
+    pub has_cuts: bool,
+    pub has_refusals: bool,
+    pub fault: Option<Fault>,
+    pub nodes: Option<usize>,
+}
+
 /// Runs one seed. The calling thread must be fresh.
 ///
 /// # Errors
 ///
 /// An invariant was violated.
-pub fn run(
-    seed: u64,
-    is_raft: bool,
-    has_cuts: bool,
-    fault: Option<Fault>,
-    nodes: Option<usize>,
-) -> Result<Outcome, String> {
+pub fn run(seed: u64, variant: Variant) -> Result<Outcome, String> {
+    let Variant { is_raft, has_cuts, has_refusals, fault, nodes } = variant;
     entropy::seed(seed);
+    REFUSES_DIALS.set(has_refusals);
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x1FA017 ^ u64::from(is_raft) << 40);
     let fault = fault.or(CUTS.get(seed as usize % (CUTS.len() + 1)).copied().filter(|_| has_cuts));
+    let fault = fault.or(has_refusals.then_some(KILLS[seed as usize % KILLS.len()]));
     let fault = fault.unwrap_or(match FAULTS[seed as usize % FAULTS.len()] {
         _ if seed % LONG_PAUSE_EVERY == FAULTS.len() as u64 => Fault::LongPause,
         // A zone with half of the nodes may have the quorum.
@@ -138,6 +150,7 @@ pub fn run(
         fault => fault,
     });
     let mut setup = draw_setup(fault, is_raft, &mut rng);
+    setup.has_refusals = has_refusals;
     if has_cuts {
         setup.nodes = setup.nodes.max(3);
         match &mut setup.raft {

@@ -33,6 +33,7 @@ use crate::link::handshake::Hello;
 use crate::link::{Link, LinkError};
 use crate::node_id::NodeId;
 use crate::routing::suback_barrier::{Done, Ended, SubackBarriers};
+use crate::settings::Consistency;
 
 /// Receives the events of peers, in their order. No lock is held during a call.
 pub(crate) trait PeerObserver: Send + Sync {
@@ -103,6 +104,10 @@ impl MembershipDriver {
         if !settings.minority_wait.is_zero() {
             let identity = &context.identity;
             peers.enable_voting(identity.incarnation, identity.name.clone(), voters::own_zones(settings));
+        }
+        // Without replicas nothing fails over, and in Raft mode a failover waits for the end of the lease.
+        if settings.fast_failover && 1 < settings.copies && settings.consistency == Consistency::Gossip {
+            peers.enable_crash_detection();
         }
         Arc::new(Self {
             context: Arc::clone(context),
@@ -484,6 +489,9 @@ impl Feature for MembershipDriver {
             MemberFrame::Forgotten(floors) => _ = self.on_forgotten(&floors),
             MemberFrame::Facts(facts) => self.on_facts(&facts),
             MemberFrame::Vote { zones, vote } => self.on_vote(link.peer, zones, *vote),
+            MemberFrame::CrashReport(report) => self.change_peers(|peers, events| {
+                peers.on_crash_report(now(), (link.peer, from.incarnation), report, events);
+            }),
         }
         Ok(())
     }
@@ -515,6 +523,7 @@ impl State {
                 }
                 PeerEvent::Restarted { peer, .. }
                 | PeerEvent::Down { peer }
+                | PeerEvent::Overdue { peer }
                 | PeerEvent::Left { peer }
                 | PeerEvent::Replaced { peer }
                 | PeerEvent::Parted { peer }
@@ -525,6 +534,8 @@ impl State {
                     }
                 }
                 PeerEvent::Dial { .. }
+                | PeerEvent::Crashed { .. }
+                | PeerEvent::CrashReportChanged
                 | PeerEvent::Live { .. }
                 | PeerEvent::Back { .. }
                 | PeerEvent::Disagrees { .. }

@@ -1,8 +1,10 @@
 //! The peer table: this node's view of each peer as joining, live, suspect, down or left. Sans-io.
 //!
 //! Failure detection is local: a peer is down after `dead_after` without link traffic or a gossip heartbeat.
-//! A peer whose links fail while its heartbeat continues is suspect, not down.
+//! A peer whose links fail while its heartbeat continues is suspect, not down. Only a peer whose process
+//! has evidently ended is down sooner: see `crashes`.
 
+mod crashes;
 mod disagreement;
 mod majority;
 mod peer;
@@ -15,6 +17,8 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 
+use self::crashes::CrashDetection;
+pub(crate) use self::crashes::CrashReport;
 use self::disagreement::Witnesses;
 pub(crate) use self::disagreement::{DISAGREEMENTS, Disagreement};
 use self::majority::Electorate;
@@ -93,6 +97,12 @@ pub(crate) enum PeerEvent {
     Back { peer: NodeId },
     /// The peer is down: mask its routes and drop the volatile entries of its queue.
     Down { peer: NodeId },
+    /// Like `Down`, before `dead_after` has passed. SUBACKs and Wills still wait for the peer.
+    Crashed { peer: NodeId },
+    /// A peer that has crashed has now been silent for `dead_after`.
+    Overdue { peer: NodeId },
+    /// This node's [`CrashReport`] must be sent again.
+    CrashReportChanged,
     /// The peer left for good: drop its routes, stop dialing it.
     Left { peer: NodeId },
     /// Another node took the peer's address: the peer is known no longer.
@@ -145,6 +155,8 @@ pub(crate) struct Peers {
     electorate: Option<Electorate>,
     /// Set with `cluster.minority_wait`. Once it has a record, that decides the majority in place of the members.
     voting: Option<Voting>,
+    /// Set with `cluster.fast_failover`.
+    crash_detection: Option<CrashDetection>,
     /// This node may be the one that is cut off, so it declares no peer down.
     is_suspended: bool,
 }
@@ -177,6 +189,7 @@ impl Peers {
             last_tick: None,
             electorate: None,
             voting: None,
+            crash_detection: None,
             is_suspended: false,
         }
     }
@@ -379,6 +392,7 @@ impl Peers {
         peer.was_heard = true;
         if peer.is_down && !peer.has_left {
             (peer.is_down, peer.gone_since) = (false, None);
+            peer.is_down_early = false;
             peer.witnesses = Witnesses::new(now);
             events.push(PeerEvent::Back { peer: id });
         }
@@ -510,6 +524,7 @@ impl Peers {
         // A sealed node ends like a killed one: it has handed nothing over, and has published no Will.
         if peer.incarnation == incarnation && !peer.has_left && self.sealed.get(&id) != Some(&incarnation) {
             (peer.has_left, peer.counts) = (true, false);
+            peer.is_down_early = false;
             peer.gone_since = peer.gone_since.or(Some(now));
             events.push(PeerEvent::Left { peer: id });
         }
@@ -523,8 +538,12 @@ impl Peers {
 
     /// The first moment at which a peer that stays silent is down.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        let present = self.peers.values().filter(|peer| !self.is_suspended && !peer.state().is_gone());
-        present.filter_map(|peer| peer.last_sign.checked_add(self.dead_after)).min()
+        if self.is_suspended {
+            return None;
+        }
+        let awaited = self.peers.values().filter(|peer| !peer.state().is_gone() || peer.is_down_early);
+        let deadlines = awaited.filter_map(|peer| peer.last_sign.checked_add(self.dead_after));
+        deadlines.chain(self.next_crash_deadline()).min()
     }
 
     /// Marks silent peers as down. Call once per gossip interval, and at [`Self::next_deadline`].
@@ -532,12 +551,19 @@ impl Peers {
         self.forgive_own_pause(now);
         for (id, peer) in &mut self.peers {
             let is_silent = peer.is_silent_for(now, self.dead_after);
-            if is_silent && !self.is_suspended && !peer.is_down && !peer.has_left {
-                (peer.is_down, peer.was_live, peer.link_up) = (true, false, false);
-                (peer.counts, peer.gone_since) = (false, Some(now));
+            if !is_silent || self.is_suspended || peer.has_left {
+                continue;
+            }
+            if !peer.is_down {
+                peer.set_down(now);
+                peer.counts = false;
                 events.push(PeerEvent::Down { peer: *id });
+            } else if std::mem::take(&mut peer.is_down_early) {
+                peer.counts = false;
+                events.push(PeerEvent::Overdue { peer: *id });
             }
         }
+        self.review_crashes(now, events);
         self.note_returns(now);
         self.drop_replaced(events);
         if self.may_shrink(now) {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
 
+use super::crashes::CrashReport;
 use super::disagreement::{Disagreement, Witnesses};
 use super::{HEARD_WITHIN, PeerState};
 use crate::node_id::NodeId;
@@ -97,6 +98,10 @@ pub(crate) struct Peer {
     /// have the routes and send messages here although this node cannot link to it.
     pub(super) counts: bool,
     pub(super) is_down: bool,
+    /// Whether it is down because it looks crashed, and has not been silent for `dead_after` yet.
+    pub(crate) is_down_early: bool,
+    /// The peers that look crashed to it; `None` unless it has `cluster.fast_failover`.
+    pub(super) crash_report: Option<CrashReport>,
     pub(super) has_left: bool,
     /// Whether the peer is gone and another node answers at its address, as after a replaced disk.
     pub(crate) is_address_taken: bool,
@@ -145,6 +150,8 @@ impl Peer {
             was_in_step: false,
             counts: false,
             is_down: false,
+            is_down_early: false,
+            crash_report: None,
             has_left: false,
             is_address_taken: false,
             is_newcomer: false,
@@ -201,7 +208,7 @@ impl Peer {
 
     /// Whether its clients may be publishing. A starting node has no clients until it has this node's routes.
     pub(crate) fn may_have_publishers(&self) -> bool {
-        !self.state().is_gone() && (self.counts || self.was_in_step)
+        (!self.state().is_gone() || self.is_down_early) && (self.counts || self.was_in_step)
     }
 
     /// Whether the peer is alive, and has been without a direct link for a long time.
@@ -278,6 +285,13 @@ impl Peer {
         self.was_in_step.then_some(lived)
     }
 
+    pub(super) fn set_down(&mut self, now: Instant) {
+        self.is_down = true;
+        self.was_live = false;
+        self.link_up = false;
+        self.gone_since = Some(now);
+    }
+
     pub(super) fn restart(&mut self, incarnation: u64, now: Instant) {
         self.incarnation = incarnation;
         (self.twin, self.was_in_step) = (None, false);
@@ -285,6 +299,8 @@ impl Peer {
         (self.heartbeat, self.responded_at) = (0, None);
         self.first_hello_at = None;
         self.is_tunnelled = false;
+        self.is_down_early = false;
+        self.crash_report = None;
         // Gossip supplies the address again, which triggers a dial.
         self.address.clear();
         self.draining = false;

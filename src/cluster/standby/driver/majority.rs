@@ -68,12 +68,16 @@ impl Majority {
         }
     }
 
-    /// Whether an incarnation needs no seal. One whose port refuses dials may be waiting behind a firewall.
+    /// Whether an incarnation needs no seal. One whose port refuses dials may be waiting behind a firewall, or may
+    /// not even have noticed that yet.
     pub(super) fn has_ended(&self, (owner, incarnation): (NodeId, u64)) -> bool {
         let may_wait = self.lease().is_some() || self.wait().is_some();
         self.membership.with_peers(|peers| {
             peers.get(owner).is_none_or(|it| {
-                incarnation < it.incarnation || it.state() == PeerState::Left || !may_wait && it.has_ended()
+                let is_refusal_trusted = !may_wait && !it.is_down_early;
+                incarnation < it.incarnation
+                    || it.state() == PeerState::Left
+                    || is_refusal_trusted && it.has_ended()
             })
         })
     }

@@ -150,7 +150,7 @@ impl Watcher {
 
     fn on_status(&mut self, life: u32, status: &broker::Status) {
         let own = status.nodes.iter().find(|peer| peer.is_self);
-        let is_expected = own.is_some_and(|own| own.name == broker::name(self.node));
+        let is_expected = own.is_some_and(|own| broker::number(&own.name) == Some(self.node));
         let incarnation = own.map_or(0, |own| own.incarnation);
         let known = *self.known.insert(match self.known {
             Some((of, incarnation)) if of == life => (of, incarnation),

@@ -7,7 +7,7 @@ mod others;
 mod rabbitmq;
 mod said;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -71,9 +71,9 @@ pub(crate) fn name(node: Node) -> String {
     format!("n{}", node + 1)
 }
 
-/// The number of the node of that name.
+/// The number of the node of that name, which may have the suffix of a renamed one.
 pub(crate) fn number(name: &str) -> Option<Node> {
-    name.strip_prefix('n')?.parse::<Node>().ok()?.checked_sub(1)
+    name.split('-').next()?.strip_prefix('n')?.parse::<Node>().ok()?.checked_sub(1)
 }
 
 /// A node's start count and current PID (0 if not running). Read by the monitor.
@@ -104,6 +104,8 @@ pub(crate) struct Brokers {
     program: PathBuf,
     /// Nodes that run the other release now.
     changed: BTreeSet<Node>,
+    /// The number of times that each node has got a new name and cluster port.
+    renamings: BTreeMap<Node, u16>,
     directory: PathBuf,
     namespaces: Vec<String>,
     children: Vec<Option<Child>>,
@@ -133,6 +135,7 @@ impl Brokers {
             plan,
             program,
             changed,
+            renamings: BTreeMap::new(),
             directory,
             namespaces,
             children,
@@ -240,10 +243,13 @@ impl Brokers {
     }
 
     fn flockmq_config(&self, node: Node, seeds: &[Node]) -> String {
-        let (host, mesh) = (net::client_address(node), net::mesh_address(node, self.plan.has_switch));
+        let host = net::client_address(node);
+        let mesh = self.mesh(node);
+        let label =
+            self.renamings.get(&node).map_or_else(|| name(node), |count| format!("{}-{count}", name(node)));
         let seeds: Vec<String> = seeds.iter().map(|seed| format!("\"{}\"", self.mesh(*seed))).collect();
         let cluster = format!(
-            "[cluster]\nname = \"jepsen\"\nlisten = \"{mesh}:7946\"\nnode_address = [{}]\n\
+            "[cluster]\nname = \"jepsen\"\nlisten = \"{mesh}\"\nnode_address = [{}]\n\
              secret = \"known to these nodes only\"\n{}\n",
             seeds.join(", "),
             self.plan.cluster_lines
@@ -259,15 +265,21 @@ impl Brokers {
         };
         let copies = self.plan.copies.map(|it| format!("[sessions]\ncopies = {it}\n")).unwrap_or_default();
         format!(
-            "{data_dir}[node]\nname = {:?}\n{cluster}[[listener]]\nbind = \"{host}:1883\"\n\
-             [http]\nbind = \"{host}:8080\"\nallow_changes = true\n[auth]\n{users}\n{copies}",
-            name(node),
+            "{data_dir}[node]\nname = {label:?}\n{cluster}[[listener]]\nbind = \"{host}:1883\"\n\
+             [http]\nbind = \"{host}:8080\"\nallow_changes = true\n[auth]\n{users}\n{copies}"
         )
     }
 
     /// The address at which peers reach the node.
     fn mesh(&self, node: Node) -> String {
-        format!("{}:7946", net::mesh_address(node, self.plan.has_switch))
+        let port = 7_946 + self.renamings.get(&node).copied().unwrap_or(0);
+        format!("{}:{port}", net::mesh_address(node, self.plan.has_switch))
+    }
+
+    /// Gives a node a name and a cluster port that no node has had, from its next start on.
+    pub(crate) fn rename(&mut self, node: Node) -> Result<()> {
+        *self.renamings.entry(node).or_default() += 1;
+        self.configure(node, &Vec::from_iter(0..self.plan.nodes))
     }
 
     /// The program that a node runs.
@@ -473,5 +485,6 @@ mod tests {
             (super::name(0), super::number("n1"), super::number("n0")),
             ("n1".to_owned(), Some(0), None)
         );
+        assert_eq!(super::number("n2-5"), Some(1));
     }
 }

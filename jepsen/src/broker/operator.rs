@@ -47,8 +47,12 @@ impl Brokers {
 
     /// Empties the data directory of a node that does not run.
     pub(crate) fn delete_data(&self, node: Node) -> Result<()> {
-        fs::remove_dir_all(self.data(node))?;
-        Ok(fs::create_dir_all(self.data(node))?)
+        // The directory itself may be a mount point.
+        for entry in fs::read_dir(self.data(node))? {
+            let path = entry?.path();
+            if path.is_dir() { fs::remove_dir_all(path)? } else { fs::remove_file(path)? }
+        }
+        Ok(())
     }
 
     /// Joins a node without seeds to the cluster.

@@ -6,7 +6,7 @@ use anyhow::Result;
 use rustix::process::Signal;
 
 use super::errors::Errors;
-use super::{Active, Field, Kind, harm, machine};
+use super::{Active, Field, Kind, Return, harm, machine};
 use crate::broker::Stop;
 use crate::chance::Chance;
 use crate::history::{Node, What};
@@ -14,6 +14,9 @@ use crate::net::Traffic;
 
 /// Timeout for a graceful stop.
 const STOP_PATIENCE: Duration = Duration::from_secs(15);
+
+/// The time for which the other nodes serve before a late one starts. Its sessions fail over meanwhile.
+const LATE_BY: Duration = Duration::from_secs(5);
 
 /// Starts a fault.
 pub(super) fn begin(active: &mut Active, field: &mut Field<'_>, chance: &mut Chance) -> Result<()> {
@@ -27,6 +30,7 @@ pub(super) fn begin(active: &mut Active, field: &mut Field<'_>, chance: &mut Cha
             }
         }
         Kind::Destroy { cut_ms, .. } => destroy(&active.nodes, Duration::from_millis(*cut_ms), field)?,
+        Kind::Reject => field.network.reject_peers(active.nodes[0])?,
         Kind::Power { .. } => {
             // Pause all nodes first, so that none acknowledges a message after its disk has lost power.
             for node in &active.nodes {
@@ -112,7 +116,11 @@ pub(super) fn heal(mut active: Active, field: &mut Field<'_>) -> Result<()> {
         Kind::Flap { .. } => field.network.mend(Traffic::All)?,
         Kind::Air { .. } => field.network.set_air(&active.pairs, None)?,
         Kind::Damage { .. } => start_damaged(active.nodes[0], field)?,
-        Kind::Destroy { .. } => start_empty(&active.nodes, field)?,
+        Kind::Destroy { renames, .. } => start_empty(&active.nodes, *renames, field)?,
+        Kind::Reject => field.network.accept_peers(active.nodes[0])?,
+        Kind::Power { one_returns: how @ (Return::Late | Return::Empty), .. } => {
+            start_after_power_failure(&active.nodes, *how, field)?;
+        }
         Kind::Replace { has_seeds } => {
             let node = active.nodes[0];
             field.brokers.forget(node, *has_seeds)?;
@@ -133,14 +141,7 @@ pub(super) fn heal(mut active: Active, field: &mut Field<'_>) -> Result<()> {
         | Kind::Upgrade { .. } => {
             // A new process would hold the mounts of the other dead disks.
             active.nodes.iter().try_for_each(|node| make_ready(&active.kind, *node, field))?;
-            for node in &active.nodes {
-                field.brokers.spawn(*node)?;
-                field.history.note(What::Started { node: *node });
-            }
-            for node in &active.nodes {
-                field.brokers.wait_ready(*node)?;
-                field.history.note(What::Ready { node: *node });
-            }
+            start(&active.nodes, field)?;
         }
         Kind::Stop => field.brokers.signal(active.nodes[0], Signal::CONT)?,
         Kind::Cpu { .. } => active.quota = None,
@@ -181,11 +182,9 @@ fn destroy(nodes: &[Node], cut: Duration, field: &mut Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Starts empty nodes in the places of destroyed ones, with the steps that an operator would take.
-fn start_empty(nodes: &[Node], field: &mut Field<'_>) -> Result<()> {
-    field.network.mend(Traffic::All)?;
+/// Starts nodes together, and waits until they are ready.
+fn start(nodes: &[Node], field: &mut Field<'_>) -> Result<()> {
     for node in nodes {
-        field.brokers.vacate(*node)?;
         field.brokers.spawn(*node)?;
         field.history.note(What::Started { node: *node });
     }
@@ -193,7 +192,32 @@ fn start_empty(nodes: &[Node], field: &mut Field<'_>) -> Result<()> {
         field.brokers.wait_ready(*node)?;
         field.history.note(What::Ready { node: *node });
     }
+    Ok(())
+}
+
+/// Starts empty nodes in the places of destroyed ones. Unless they are renamed, takes the steps that an operator would.
+fn start_empty(nodes: &[Node], renames: bool, field: &mut Field<'_>) -> Result<()> {
+    field.network.mend(Traffic::All)?;
+    if renames {
+        nodes.iter().try_for_each(|node| field.brokers.rename(*node))?;
+        return start(nodes, field);
+    }
+    nodes.iter().try_for_each(|node| field.brokers.vacate(*node))?;
+    start(nodes, field)?;
     nodes.iter().try_for_each(|node| field.brokers.take_place(*node))
+}
+
+/// Starts the nodes after a power failure, the first of them late or empty.
+fn start_after_power_failure(nodes: &[Node], how: Return, field: &mut Field<'_>) -> Result<()> {
+    nodes.iter().try_for_each(|node| field.brokers.disk(*node)?.return_power())?;
+    let (first, others) = nodes.split_at(1);
+    if how == Return::Empty {
+        field.brokers.delete_data(first[0])?;
+        return start(nodes, field);
+    }
+    start(others, field)?;
+    std::thread::sleep(LATE_BY);
+    start(first, field)
 }
 
 /// Prepares a node for its restart.

@@ -63,11 +63,19 @@ pub(crate) enum Kind {
         /// Time for which the nodes are cut off before they die, so that unsent data dies with them.
         #[serde(default)]
         cut_ms: u64,
+        /// Whether the new nodes get other names and cluster ports, and nobody forgets the old ones, as in an autoscaling group.
+        #[serde(default)]
+        renames: bool,
     },
+    /// A node's firewall resets its connections with other nodes, refuses new ones, and drops its gossip.
+    Reject,
     /// A power failure of one node or all, which loses unsynced data. The nodes restart at the end.
     Power {
         #[serde(default)]
         all: bool,
+        /// The way in which one of the nodes returns.
+        #[serde(default)]
+        one_returns: Return,
     },
     /// A node's disk is full.
     DiskFull,
@@ -119,6 +127,19 @@ pub(crate) enum Kind {
     RemoteSilence,
 }
 
+/// The way in which a node returns after a power failure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Return {
+    /// With its disk, together with the others.
+    #[default]
+    Promptly,
+    /// With its disk, after the others have stopped waiting for it.
+    Late,
+    /// Together with the others, but it has lost its disk.
+    Empty,
+}
+
 impl Kind {
     /// The fault's name in cells and reports.
     pub(crate) fn name(&self) -> &'static str {
@@ -129,6 +150,7 @@ impl Kind {
             Self::Air { .. } => "air",
             Self::Kill { .. } => "kill",
             Self::Destroy { .. } => "destroy",
+            Self::Reject => "reject",
             Self::Power { .. } => "power",
             Self::DiskFull => "disk_full",
             Self::DiskSlow { .. } => "disk_slow",
@@ -166,7 +188,7 @@ impl Kind {
             | Self::Damage { .. }
             | Self::Replace { .. } => Severity::Dead,
             Self::Restart | Self::Leave | Self::Drain | Self::Upgrade { .. } => Severity::Left,
-            Self::Stop => Severity::Severed,
+            Self::Stop | Self::Reject => Severity::Severed,
             Self::Cpu { .. } | Self::Flap { .. } | Self::Air { .. } => Severity::Slow,
             Self::Partition { .. }
             | Self::Reset { .. }
@@ -371,8 +393,12 @@ impl Nemesis {
                     severity = of_cut;
                 }
             }
-            Kind::Kill { all: true } | Kind::Power { all: true } => {
+            Kind::Kill { all: true } | Kind::Power { all: true, one_returns: Return::Promptly } => {
                 active.nodes = (0..field.nodes).collect();
+            }
+            // The first node is the one that returns differently.
+            Kind::Power { all: true, .. } => {
+                active.nodes = (0..field.nodes).map(|step| (node + step) % field.nodes).collect();
             }
             Kind::Destroy { nodes, .. } => {
                 active.nodes = (0..field.nodes.min(*nodes)).map(|step| (node + step) % field.nodes).collect();

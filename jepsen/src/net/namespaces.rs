@@ -156,6 +156,22 @@ impl Network {
         Ok(String::from_utf8_lossy(&output.stdout).lines().count())
     }
 
+    /// Makes a node's firewall reset all TCP from other nodes, and drop its gossip in both directions.
+    pub(crate) fn reject_peers(&self, node: Node) -> Result<()> {
+        let rules = "add table ip firewall ; \
+             add chain ip firewall arriving { type filter hook input priority 0 ; } ; \
+             add chain ip firewall leaving { type filter hook output priority 0 ; } ; \
+             add rule ip firewall arriving ip saddr 10.77.0.0/25 ip protocol tcp reject with tcp reset ; \
+             add rule ip firewall arriving ip protocol udp drop ; \
+             add rule ip firewall leaving ip protocol udp drop";
+        run("ip", &["netns", "exec", &self.namespace(node), "nft", rules])
+    }
+
+    /// Ends [`Self::reject_peers`].
+    pub(crate) fn accept_peers(&self, node: Node) -> Result<()> {
+        run("ip", &["netns", "exec", &self.namespace(node), "nft", "delete table ip firewall"])
+    }
+
     /// Sets the link quality for the given pairs. Requires the switch.
     pub(crate) fn set_air(&self, pairs: &[(Node, Node)], air: Option<Air>) -> Result<()> {
         let Some(switch) = &self.switch else { bail!("the cell has no switch: set switch = true") };

@@ -45,7 +45,7 @@ impl Fault {
     /// Whether the victim runs without its peers. A short cut before a destruction only keeps unsent data from leaving.
     pub(super) fn is_cut_off(&self) -> bool {
         match self.kind.as_str() {
-            "partition" => self.victim.is_some(),
+            "partition" | "reject" => self.victim.is_some(),
             "destroy" => self.died.is_some_and(|died| self.begin + TRANSIT < died),
             _ => false,
         }

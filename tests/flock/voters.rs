@@ -26,19 +26,21 @@ fn failed_nodes_lose_their_votes_to_new_ones_and_cannot_serve_when_they_return()
         wait_copies(&flock, survivor..=added, 2);
     }
 
-    // Two of the five nodes that the cluster has had are still a majority.
-    destroy(&mut flock, 2);
-    wake(&flock.nodes[3], &sleeper);
-
-    // The first two were a majority when they last ran together.
+    // The first three are most of the nodes that the cluster has had, and were a majority when they last ran together.
     flock.nodes[3..].iter().for_each(Node::pause);
+    wait_unready(&flock.nodes[2], "cannot reach a majority");
     flock.nodes[..2].iter_mut().for_each(Node::restart);
     for node in &flock.nodes[..2] {
-        wait_for("the node waits", 2 * PATIENCE, || is_waiting(node).then_some(()));
+        wait_voters(node, "node3 node4 node5");
+        flock.wait_state(2, &node.spec.name, &["live"]);
     }
+    assert_eq!(majority(&flock.nodes[2])["reachable"], 1);
+    assert_eq!(Client::refusal(flock.nodes[2].mqtt(), &sleeper), Some(0x88));
+
     flock.nodes[3..].iter().for_each(Node::resume);
     flock.nodes[..2].iter_mut().for_each(Node::wait_ready);
-    wait_until("all vote", PATIENCE, || majority(&flock.nodes[3]), |status| status["reachable"] == 4);
+    wait_voters(&flock.nodes[0], "node1 node2 node3 node4 node5");
+    wake(&flock.nodes[0], &sleeper);
 }
 
 #[test]
@@ -168,10 +170,6 @@ fn add_node(flock: &mut Flock, seed: usize, adapt: impl Fn(&mut Spec)) -> usize 
 
 fn majority(node: &Node) -> Value {
     json(node, "/api/v1/cluster")["majority"].clone()
-}
-
-fn is_waiting(node: &Node) -> bool {
-    node.log().contains("cannot reach a majority of its cluster")
 }
 
 /// Waits until the last voters that the node has stored are these.

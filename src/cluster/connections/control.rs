@@ -212,7 +212,9 @@ pub(super) async fn send_away(
     let told = async {
         // Closing a socket with unread data resets the connection and discards the written frame.
         reader.fill().await?;
-        send(writer, MemberFrame::Forgotten(vec![(peer.node, peer.incarnation)])).await
+        // The floor itself tells the node whether it was removed.
+        let floor = connections.membership.with_peers(|peers| peers.forgotten().floor_of(peer.node));
+        send(writer, MemberFrame::Forgotten(vec![(peer.node, floor.unwrap_or(peer.incarnation))])).await
     };
     // If this fails, the node still learns it through gossip.
     let _: Result<Result<(), LinkError>, _> =

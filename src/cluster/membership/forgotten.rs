@@ -61,6 +61,10 @@ impl Forgotten {
         self.floors.get(&node).is_some_and(|&floor| incarnation <= floor)
     }
 
+    pub(crate) fn floor_of(&self, node: NodeId) -> Option<u64> {
+        self.floors.get(&node).copied()
+    }
+
     /// All entries, by id.
     pub(crate) fn list(&self) -> Vec<Floor> {
         self.iter().collect()

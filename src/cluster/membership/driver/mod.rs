@@ -308,13 +308,19 @@ impl MembershipDriver {
         let own = floors
             .iter()
             .find(|(id, floor)| *id == self.context.me() && self.context.identity.incarnation <= *floor);
+        let removal = own.filter(|(_, floor)| is_removal(*floor, self.context.identity.incarnation));
+        if let Some((_, floor)) = removal
+            && self.removal_floor.set(*floor).is_ok()
+        {
+            // A starting node opens its listeners once it is forgotten, which may be before the next tick fences it.
+            self.context.pauses.freeze();
+            self.context.pauses.fence();
+        }
         if own.is_some() && !self.is_forgotten.swap(true, Ordering::AcqRel) {
             self.context.counters.cluster_forgotten.set(1);
             self.change_peers(|peers, events| peers.part(events));
             match own {
-                Some((_, floor)) if is_removal(*floor, self.context.identity.incarnation) => {
-                    self.on_removed(*floor)
-                }
+                _ if removal.is_some() => self.on_removed(),
                 // With a data directory the node's state survives, so it can restart itself.
                 Some((_, floor)) if self.context.settings.keeps_sessions => {
                     warn!("this node was forgotten by its cluster");

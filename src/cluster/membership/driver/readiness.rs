@@ -188,8 +188,7 @@ impl MembershipDriver {
         self.is_invited.store(true, Ordering::Release);
     }
 
-    pub(super) fn on_removed(&self, floor: u64) {
-        self.removal_floor.get_or_init(|| floor);
+    pub(super) fn on_removed(&self) {
         if self.is_invited.load(Ordering::Acquire) && !self.has_been_ready() {
             self.return_after_removal();
         } else {

@@ -15,8 +15,10 @@ use crate::stamp::Stamp;
 const VOTERS_MIN: usize = 3;
 /// The head start that a node gives each node with a lower ID before it makes a change, so that ballots rarely compete.
 const TURN: Duration = Duration::from_millis(500);
-/// The time after which a ballot that has chosen nothing is started again.
-const BALLOT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that the first ballot on a record gets before a node starts another. Each later round gets that much more, up to
+/// a limit, because a ballot takes four syncs and some disks are slow.
+const BALLOT_TIMEOUT: Duration = Duration::from_secs(1);
+const BALLOT_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// The settings of a node that concern ties.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,8 +39,20 @@ pub(super) struct Voting {
     zones: BTreeMap<NodeId, Zones>,
     /// The time since which the current record has needed a change.
     outdated_since: Option<Instant>,
-    /// The start of this node's last ballot on the current record.
-    ballot_at: Option<Instant>,
+    /// The round and proposer of the highest known ballot, and the end of the time that it gets.
+    ballot: Option<((u64, NodeId), Instant)>,
+}
+
+impl Voting {
+    /// Whether a ballot of any node has begun recently. Another one would only cancel it.
+    fn is_ballot_running(&mut self, now: Instant) -> bool {
+        let Some(highest @ (round, _)) = self.agreement.ballot() else { return false };
+        if self.ballot.is_none_or(|(known, _)| known != highest) {
+            let time = BALLOT_TIMEOUT.saturating_mul(u32::try_from(round).unwrap_or(u32::MAX));
+            self.ballot = Some((highest, now + time.min(BALLOT_TIMEOUT_MAX)));
+        }
+        self.ballot.is_some_and(|(_, until)| now < until)
+    }
 }
 
 /// What a review needs to know beside the peer table.
@@ -68,7 +82,7 @@ impl Peers {
             tie_zone: zones.tie,
             zones: BTreeMap::new(),
             outdated_since: None,
-            ballot_at: None,
+            ballot: None,
         });
     }
 
@@ -211,17 +225,16 @@ impl Peers {
 
     fn start_change(&mut self, now: Instant, circumstances: Circumstances) {
         let Circumstances { since, has_been_ready, is_stopping, .. } = circumstances;
-        let Some(Voting { agreement, ballot_at, .. }) = &self.voting else { return };
+        let may_begin = self.voting.as_mut().is_some_and(|voting| !voting.is_ballot_running(now));
+        let Some(Voting { agreement, .. }) = &self.voting else { return };
         let Some(record) = agreement.record() else { return };
         let wanted = self.wanted_record(circumstances);
         let is_behind = agreement.later_records().any(|(peer, _)| self.responds(peer, since));
         let is_needed = wanted.is_some() && !is_stopping && !is_behind;
-        let may_begin = ballot_at.is_none_or(|at| at + BALLOT_TIMEOUT <= now);
 
         if record.has_majority(|id| self.responds(id, since).into()) {
             let voters: BTreeSet<NodeId> = record.voters.keys().copied().collect();
-            if self.is_own_turn(now, is_needed, since, |id| voters.contains(&id)) && may_begin {
-                self.voting.iter_mut().for_each(|voting| voting.ballot_at = Some(now));
+            if self.is_own_turn(now, is_needed && may_begin, since, |id| voters.contains(&id)) {
                 self.change_agreement(|agreement| {
                     agreement.begin_ballot();
                     agreement.advance(wanted.as_ref());
@@ -260,7 +273,7 @@ impl Peers {
         change(&mut voting.agreement);
         if voting.agreement.record().map(VoterRecord::rank) != before {
             voting.outdated_since = None;
-            voting.ballot_at = None;
+            voting.ballot = None;
         }
     }
 

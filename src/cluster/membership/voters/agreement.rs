@@ -49,7 +49,7 @@ impl Vote {
         self.record.iter().chain(proposed).all(|record| record.voters.len() <= VOTERS_MAX)
     }
 
-    /// The proposer and round of the ballot that the node has promised, and whether it has accepted its proposal.
+    /// The round and proposer of the ballot that the node has promised, and whether it has accepted its proposal.
     #[cfg(test)]
     pub(super) fn progress(&self) -> Option<((u64, NodeId), bool)> {
         let promised = self.promised?;
@@ -92,6 +92,11 @@ impl Agreement {
     /// Whether a proposal has been made, and is not known to be chosen.
     pub(crate) fn has_open_proposal(&self) -> bool {
         self.votes().any(|vote| vote.accepted.is_some())
+    }
+
+    /// The round and proposer of the highest ballot on the next record, if any has begun.
+    pub(crate) fn ballot(&self) -> Option<(u64, NodeId)> {
+        self.highest_promise().map(|ballot| (ballot.round, ballot.proposer))
     }
 
     pub(crate) fn on_vote(&mut self, peer: NodeId, vote: Vote) {

@@ -55,7 +55,7 @@ impl Majority {
     pub(super) fn quorum(&self, now: Instant) -> Quorum {
         // Nobody would get the messages that a removed node accepts.
         if self.membership.is_removed() {
-            return Quorum::NoMajority(Duration::MAX);
+            return Quorum::NoLease;
         }
         if let Some(lease) = self.lease() {
             return if lease.is_missing() { Quorum::NoLease } else { Quorum::Held };

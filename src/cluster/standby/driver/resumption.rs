@@ -158,6 +158,9 @@ impl Resumption {
         if self.sender.majority.lease().is_some() {
             return Err(ServeAloneError::NeedsLease);
         }
+        if self.membership.is_removed() {
+            return Err(ServeAloneError::NotWaiting);
+        }
         let is_alone = self.drive(&mut self.state.lock().fencing, OwnerFence::serve_alone);
         is_alone.then_some(()).ok_or(ServeAloneError::NotWaiting)
     }

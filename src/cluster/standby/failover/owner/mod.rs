@@ -69,7 +69,7 @@ pub(crate) enum Quorum {
     Held,
     /// The node hears none, and serves alone after this wait.
     NoMajority(Duration),
-    /// The Raft lease has ended, so the node must close its clients at once and never serves alone.
+    /// The Raft lease has ended or the node was removed, so it must close its clients at once and never serves alone.
     NoLease,
 }
 

@@ -103,18 +103,19 @@ impl Store {
     /// Returns true if the standbys take over.
     pub(super) fn report_damage(&self, error: &EngineError) -> bool {
         let is_covered = || self.open.lock().covered_from.is_some();
-        if !self.is_abandoned() && self.on_damage.get().is_some_and(|handler| is_covered() && handler(error))
-        {
-            self.is_abandoned.store(true, Ordering::Release);
+        // The handler stops the node, and that stop must not read the flag before it is set.
+        let mut is_abandoned = self.is_abandoned.lock();
+        if !*is_abandoned {
+            *is_abandoned = self.on_damage.get().is_some_and(|handler| is_covered() && handler(error));
         }
-        self.is_abandoned()
+        *is_abandoned
     }
 
     /// Whether the damage handler has left this store to the standbys.
     #[doc(hidden)]
     #[must_use]
     pub fn is_abandoned(&self) -> bool {
-        self.is_abandoned.load(Ordering::Acquire)
+        *self.is_abandoned.lock()
     }
 
     /// The replicas that have everything that this store has acknowledged; `None` if the log goes to no standby.

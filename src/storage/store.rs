@@ -87,7 +87,7 @@ pub struct Store {
     pub(super) on_entries: OnceLock<Box<dyn Fn() + Send + Sync>>,
     pub(super) on_damage: OnceLock<DamageHandler>,
     /// Whether that handler has accepted damage.
-    pub(super) is_abandoned: AtomicBool,
+    pub(super) is_abandoned: Mutex<bool>,
     pub(super) open: Mutex<Open>,
     /// Signals a new write or read request, or that the store is closed.
     pub(super) arrived: Condvar,
@@ -220,7 +220,7 @@ impl Store {
             is_logging: AtomicBool::new(false),
             on_entries: OnceLock::new(),
             on_damage: OnceLock::new(),
-            is_abandoned: AtomicBool::new(false),
+            is_abandoned: Mutex::new(false),
             open: Mutex::new(Open { ticket: 1, ..Open::default() }),
             arrived: Condvar::new(),
             committed: AtomicU64::new(0),

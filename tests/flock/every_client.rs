@@ -106,7 +106,7 @@ fn node_that_was_declared_down_closes_the_subscribers_that_have_missed_messages(
     }
     idle.ping();
     door.ping();
-    assert_eq!(paused.metric_of("flockmq_connections_closed_after_gap_total", "subscriber"), 2.0);
+    assert_eq!(paused.metric_of("flockmq_connections_closed_after_gap_total", "subscriber"), 3.0);
 }
 
 #[test]

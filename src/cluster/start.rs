@@ -212,7 +212,8 @@ impl Cluster {
         self.spawn("mesh-twins", |this| async move { this.twins.run().await });
         if !self.context.settings.minority_wait.is_zero() {
             self.spawn("mesh-votes", |this| async move {
-                let votes = this.membership.run_votes(|| this.standby.store_roster());
+                let voters = this.membership.voters();
+                let votes = voters.run(|| this.standby.store_roster());
                 this.context.stop.run_until_cancelled(votes).await;
             });
         }

@@ -195,7 +195,7 @@ impl Admin {
             id: self.context.me(),
             name: self.context.identity.name.clone(),
             ready,
-            converged: converged && !is_forgotten && self.membership.are_all_admitted(),
+            converged: converged && !is_forgotten && self.membership.voters().are_all_admitted(),
             shared_names: self
                 .membership
                 .with_peers(|peers| peers.shared_names(&self.context.identity.name))

@@ -223,7 +223,7 @@ fn examine_majority(state: &State) -> Option<Finding> {
 
 fn examine_zones(state: &State) -> Option<Finding> {
     let cluster = state.cluster.as_ref()?;
-    if let Some(zone) = cluster.membership().ineffective_tie_zone() {
+    if let Some(zone) = cluster.membership().voters().ineffective_tie_zone() {
         let text = format!("cluster.tie_zone is {zone:?}, but that zone would not win a tie.");
         let remedy = "Set it to the node.zone of a running node. Give all nodes the same value, and cluster.minority_wait.";
         return Some(Finding::new("majority", Severity::Warning, text, remedy));

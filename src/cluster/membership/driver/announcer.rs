@@ -40,7 +40,7 @@ impl<'a> Announcer<'a> {
     /// Appends this node's vote, the list of forgotten nodes, the other facts and the crash report, if they have changed.
     pub(crate) fn write_first(&mut self, out: &mut Vec<u8>) -> Result<(), FrameError> {
         if self.link.has(FEATURE_VOTERS)
-            && let Some(frame) = self.membership.unsent_vote(&mut self.told_vote)
+            && let Some(frame) = self.membership.voters().unsent_vote(&mut self.told_vote)
         {
             frame.encode(out)?;
         }

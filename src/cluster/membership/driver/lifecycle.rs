@@ -133,8 +133,8 @@ impl MembershipDriver {
         let mut state = self.state.lock();
         state.peers.restore_forgotten(roster.forgotten());
         state.peers.change_facts(|facts| facts.merge(roster.facts()));
-        if let Some(vote) = roster.vote().filter(|_| state.peers.own_vote().is_some()) {
-            state.peers.restore_vote(vote);
+        if let Some((vote, voting)) = roster.vote().zip(state.peers.voting.as_mut()) {
+            voting.restore(self.context.me(), vote.clone());
             state.stored_vote = Some(vote.clone());
             state.vote_version += 1;
         }

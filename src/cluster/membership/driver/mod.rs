@@ -18,6 +18,7 @@ use flockmq_runtime::{error, warn};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use self::voters::VoterDriver;
 use super::forgotten::{Floor, gives_way, is_removal};
 use super::frame::MemberFrame;
 use super::gossip::{Member, Membership};
@@ -96,14 +97,13 @@ impl MembershipDriver {
         let settings = &context.settings;
         let mut peers = Peers::new(
             context.me(),
-            address,
+            address.clone(),
             settings.dead_after,
             settings.autoclean,
             settings.gossip_interval,
         );
         if !settings.minority_wait.is_zero() {
-            let identity = &context.identity;
-            peers.enable_voting(identity.incarnation, identity.name.clone(), voters::own_zones(settings));
+            peers.voting = Some(voters::new_voting(context, address));
         }
         // Without replicas nothing fails over, and in Raft mode a failover waits for the end of the lease.
         if settings.fast_failover && 1 < settings.copies && settings.consistency == Consistency::Gossip {
@@ -137,6 +137,18 @@ impl MembershipDriver {
             was_ready: AtomicBool::default(),
             readiness_changed: Wakeup::default(),
         })
+    }
+
+    /// The agreement on who counts towards the majority.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn voters(&self) -> VoterDriver<'_> {
+        VoterDriver { membership: self }
+    }
+
+    /// Only responses after this time count towards a majority. It is lost before any peer can declare this node down.
+    pub(crate) fn responses_count_from(&self, now: Instant) -> Instant {
+        now.checked_sub(self.context.settings.freeze_after()).unwrap_or(now)
     }
 
     /// Runs a closure on the locked peer table.
@@ -240,7 +252,7 @@ impl MembershipDriver {
             }
             peers.on_tick(now, events);
         });
-        self.review_voters();
+        self.voters().review();
         // Ignore the state of earlier incarnations and of clones of a peer.
         self.with_peers(|peers| members.retain(|member| peers.is_life_of(member)));
         members
@@ -494,7 +506,7 @@ impl Feature for MembershipDriver {
             MemberFrame::Bye => self.on_bye(link.peer, from.incarnation),
             MemberFrame::Forgotten(floors) => _ = self.on_forgotten(&floors),
             MemberFrame::Facts(facts) => self.on_facts(&facts),
-            MemberFrame::Vote { zones, vote } => self.on_vote(link.peer, zones, *vote),
+            MemberFrame::Vote { zones, vote } => self.voters().on_vote(link.peer, zones, *vote),
             MemberFrame::CrashReport(report) => self.change_peers(|peers, events| {
                 peers.on_crash_report(now(), (link.peer, from.incarnation), report, events);
             }),

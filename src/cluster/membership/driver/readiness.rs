@@ -86,7 +86,8 @@ impl MembershipDriver {
         }
         let state = self.state.lock();
         // Whoever restarts nodes one by one stops the next when this one is ready, and counts on its vote from then on.
-        let has_vote = state.peers.has_own_vote(self.responses_count_from(now()));
+        let has_vote =
+            state.peers.tally(self.responses_count_from(now())).is_none_or(|tally| tally.has_own_vote());
         let is_ready = (seeds_are_known && state.peers.all_synced() && has_vote)
             || (grace_is_over && state.peers.none_awaited(now()));
         if is_ready {
@@ -284,11 +285,12 @@ impl MembershipDriver {
             return None;
         }
         let since = now().checked_sub(settings.dead_after / 2).unwrap_or_else(now);
-        let missing = self.with_peers(|peers| peers.silent_voters(since)).unwrap_or_else(|| {
-            let mut members = self.silent_members(now(), settings.dead_after / 2);
-            self.with_peers(|peers| members.extend(peers.unmet()));
-            members.into_iter().map(|id| self.context.name_of(id)).collect()
-        });
+        let missing =
+            self.with_peers(|peers| Some(peers.tally(since)?.silent_voters())).unwrap_or_else(|| {
+                let mut members = self.silent_members(now(), settings.dead_after / 2);
+                self.with_peers(|peers| members.extend(peers.unmet()));
+                members.into_iter().map(|id| self.context.name_of(id)).collect()
+            });
         if missing.is_empty() || self.hears_majority(now()) {
             return Some("this node is rejoining its cluster".to_owned());
         }

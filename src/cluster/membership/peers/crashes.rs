@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::{HEARD_WITHIN, Peer, PeerEvent, Peers};
+use super::{HEARD_WITHIN, Peer, PeerEvent};
 use crate::node_id::NodeId;
 
 /// The peers that look crashed to one node, each with its incarnation.
@@ -26,93 +26,72 @@ pub(super) struct CrashDetection {
     version: u64,
 }
 
-impl Peers {
-    pub(crate) fn enable_crash_detection(&mut self) {
+type PeerTable = BTreeMap<NodeId, Peer>;
+
+impl CrashDetection {
+    pub(super) fn new(gossip_round: Duration) -> Self {
         // A running peer gossips in every round.
-        let silence = self.round * 3 / 2;
+        let silence = gossip_round * 3 / 2;
         // Each connection gets the first report although it is empty, and so learns that this node takes part.
-        self.crash_detection = Some(CrashDetection { silence, report: CrashReport::new(), version: 1 });
+        Self { silence, report: CrashReport::new(), version: 1 }
     }
 
-    /// This node's report and its version; `None` if it does not take part.
-    pub(crate) fn crash_report(&self) -> Option<(u64, &CrashReport)> {
-        self.crash_detection.as_ref().map(|detection| (detection.version, &detection.report))
+    /// The report's version, and the report.
+    pub(super) fn report(&self) -> (u64, &CrashReport) {
+        (self.version, &self.report)
     }
 
-    pub(crate) fn on_crash_report(
-        &mut self,
-        now: Instant,
-        (id, incarnation): (NodeId, u64),
-        report: CrashReport,
-        events: &mut Vec<PeerEvent>,
-    ) {
-        if let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.incarnation == incarnation) {
-            peer.crash_report = Some(report);
-            self.declare_crashed(now, events);
-        }
-    }
-
-    /// The first moment at which another peer enters this node's report, if it stays silent.
-    pub(super) fn next_crash_deadline(&self) -> Option<Instant> {
-        let detection = self.crash_detection.as_ref()?;
-        let unreported = self.iter().filter(|(id, _)| !detection.report.contains_key(id));
+    /// The first moment at which another peer enters the report, if it stays silent.
+    pub(super) fn next_deadline(&self, peers: &PeerTable) -> Option<Instant> {
+        let unreported = peers.iter().filter(|(id, _)| !self.report.contains_key(id));
         let refusing = unreported.filter(|(_, peer)| is_refusing(peer) && !peer.is_down);
-        refusing.map(|(_, peer)| peer.last_sign + detection.silence).min()
+        refusing.map(|(_, peer)| peer.last_sign + self.silence).min()
     }
 
-    /// Updates this node's report. Call at each tick, after the peers that have been silent for `dead_after` are down.
-    pub(super) fn review_crashes(&mut self, now: Instant, events: &mut Vec<PeerEvent>) {
-        let Some(detection) = &mut self.crash_detection else { return };
+    /// Call at each tick, after the peers that have been silent for `dead_after` are down.
+    pub(super) fn update_report(&mut self, now: Instant, peers: &PeerTable, events: &mut Vec<PeerEvent>) {
         // A peer stays in the report after this node's verdict, because the other nodes need it for theirs.
-        let looks_crashed = |peer: &Peer| {
-            is_refusing(peer)
-                && peer.is_silent_for(now, detection.silence)
-                && (!peer.is_down || peer.is_down_early)
-        };
-        let crashed = self.peers.iter().filter(|(_, peer)| looks_crashed(peer));
-        let report: CrashReport = crashed.map(|(id, peer)| (*id, peer.incarnation)).collect();
-        if report != detection.report {
-            detection.report = report;
-            detection.version += 1;
+        let is_reported =
+            |peer: &Peer| self.looks_crashed(now, peer) && (!peer.is_down || peer.is_down_early);
+        let reported = peers.iter().filter(|(_, peer)| is_reported(peer));
+        let report: CrashReport = reported.map(|(id, peer)| (*id, peer.incarnation)).collect();
+        if report != self.report {
+            self.report = report;
+            self.version += 1;
             events.push(PeerEvent::CrashReportChanged);
         }
-        self.declare_crashed(now, events);
     }
 
-    fn declare_crashed(&mut self, now: Instant, events: &mut Vec<PeerEvent>) {
-        let Some(detection) = self.crash_detection.as_ref().filter(|_| !self.is_suspended) else { return };
-        if detection.report.is_empty() {
-            return;
+    /// The peers that are not down yet, and look crashed to all other nodes.
+    pub(super) fn confirmed(&self, now: Instant, peers: &PeerTable) -> Vec<NodeId> {
+        if self.report.is_empty() {
+            return Vec::new();
         }
         // The report is from the last tick, and a peer may have shown a sign of life since.
-        let looks_crashed = |id: NodeId, peer: &Peer| {
-            detection.report.get(&id) == Some(&peer.incarnation)
-                && is_refusing(peer)
-                && peer.is_silent_for(now, detection.silence)
+        let is_suspect = |id: &NodeId, peer: &Peer| {
+            self.report.get(id) == Some(&peer.incarnation) && self.looks_crashed(now, peer)
         };
-        let present = self.iter().filter(|(_, peer)| !peer.state().is_gone());
-        let (suspects, witnesses): (Vec<_>, Vec<_>) =
-            present.partition(|(id, peer)| looks_crashed(*id, peer));
+        let present = peers.iter().filter(|(_, peer)| !peer.state().is_gone());
+        let (suspects, witnesses): (Vec<_>, Vec<_>) = present.partition(|(id, peer)| is_suspect(id, peer));
         // To a node behind a rejecting firewall, all others look crashed. Two nodes cannot tell which of them that is.
         let unsuspected = 1 + witnesses.len();
         if unsuspected <= suspects.len() {
-            return;
+            return Vec::new();
         }
-        let is_confirmed = |id: NodeId, incarnation: u64| {
+        let is_confirmed = |id: &NodeId, incarnation: u64| {
             witnesses.iter().all(|(_, witness)| {
-                let confirms = |report: &CrashReport| report.get(&id) == Some(&incarnation);
+                let confirms = |report: &CrashReport| report.get(id) == Some(&incarnation);
                 witness.link_up
                     && witness.is_heard_within(now, HEARD_WITHIN)
                     && witness.crash_report.as_ref().is_some_and(confirms)
             })
         };
-        let confirmed = suspects.iter().filter(|(id, peer)| is_confirmed(*id, peer.incarnation));
-        let crashed: Vec<NodeId> = confirmed.map(|(id, _)| *id).collect();
-        for (id, peer) in self.peers.iter_mut().filter(|(id, _)| crashed.contains(id)) {
-            peer.set_down(now);
-            peer.is_down_early = true;
-            events.push(PeerEvent::Crashed { peer: *id });
-        }
+        let confirmed = suspects.iter().filter(|(id, peer)| is_confirmed(id, peer.incarnation));
+        confirmed.map(|(id, _)| **id).collect()
+    }
+
+    fn looks_crashed(&self, now: Instant, peer: &Peer) -> bool {
+        is_refusing(peer) && peer.is_silent_for(now, self.silence)
     }
 }
 
@@ -126,7 +105,7 @@ mod tests {
     use flockmq_runtime::net::clock::now;
 
     use super::*;
-    use crate::membership::peers::PeerState;
+    use crate::membership::peers::{PeerState, Peers};
 
     const DEAD_AFTER: Duration = Duration::from_millis(2_500);
     const ROUND: Duration = Duration::from_millis(200);

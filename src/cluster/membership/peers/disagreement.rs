@@ -3,11 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::{PeerEvent, Peers};
-use crate::node_id::NodeId;
-
 /// A disagreement raises an alarm after this multiple of `dead_after`.
-const LIMIT_FACTOR: u32 = 4;
+pub(super) const LIMIT_FACTOR: u32 = 4;
 
 /// The channel that fails although the peer is alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,7 +51,7 @@ pub(super) struct Witnesses {
     /// The same, without the links that went through a third node.
     pub(super) direct_link_lost_at: Instant,
     /// The time at which the peer last said that it has fenced this node; initially, when it became known.
-    fenced_at: Instant,
+    pub(super) fenced_at: Instant,
 }
 
 impl Witnesses {
@@ -79,49 +76,5 @@ impl Witnesses {
             (self.direct_link_lost_at.max(self.fenced_at), Disagreement::NoLink)
         };
         (limit <= now.saturating_duration_since(at)).then_some(kind)
-    }
-}
-
-impl Peers {
-    /// Updates each peer's disagreement and emits an event on change.
-    pub(super) fn compare_witnesses(&mut self, now: Instant, events: &mut Vec<PeerEvent>) {
-        let limit = self.dead_after * LIMIT_FACTOR;
-        for (id, peer) in &mut self.peers {
-            // A node that waits for a majority declares no silent peer down.
-            let is_gone = peer.is_down || peer.has_left || peer.is_silent_for(now, self.dead_after);
-            // A tunnel keeps the alarm raised, because the next fault may end it.
-            let is_linked = peer.link_up && !peer.is_tunnelled;
-            let found = if is_gone { None } else { peer.witnesses.disagreement(now, is_linked, limit) };
-            let before = std::mem::replace(&mut peer.disagreement, found);
-            match found {
-                Some(kind) if before != found => events.push(PeerEvent::Disagrees { peer: *id, kind }),
-                None if before.is_some() && !is_gone => events.push(PeerEvent::Agrees { peer: *id }),
-                Some(_) | None => {}
-            }
-        }
-    }
-
-    /// Records the route of a new control connection.
-    pub(crate) fn set_tunnelled(&mut self, id: NodeId, is_tunnelled: bool) {
-        if let Some(peer) = self.peers.get_mut(&id) {
-            peer.is_tunnelled = is_tunnelled;
-        }
-    }
-
-    /// The peer refuses links on purpose, because this node's sessions are failing over. The network is not to blame.
-    pub(crate) fn on_fenced_by(&mut self, now: Instant, id: NodeId) {
-        if let Some(peer) = self.peers.get_mut(&id) {
-            peer.witnesses.fenced_at = now;
-        }
-    }
-
-    /// The time since the peer's gossip heartbeat last increased.
-    pub(crate) fn gossip_silence(&self, peer: NodeId, now: Instant) -> Option<Duration> {
-        Some(now.saturating_duration_since(self.peers.get(&peer)?.witnesses.gossip_at))
-    }
-
-    /// Number of peers with this kind of disagreement.
-    pub(crate) fn disagreeing(&self, kind: Disagreement) -> usize {
-        self.peers.values().filter(|peer| peer.disagreement == Some(kind)).count()
     }
 }

@@ -11,8 +11,11 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::voting::{Circumstances, Tally, Voting};
 use super::{Peer, PeerEvent, PeerState, Peers};
+use crate::membership::voters::{Vote, VoterRecord};
 use crate::node_id::NodeId;
+use crate::stamp::Stamp;
 
 /// The majority that `cluster.minority_wait` requires, and whether it depends on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
@@ -108,8 +111,43 @@ impl Peers {
 
     /// Whether this node and the peers that have responded after `since` are a majority.
     pub(crate) fn hears_majority(&self, since: Instant) -> bool {
-        self.has_votes(since, |_| false)
-            .unwrap_or_else(|| is_majority(self.responses(since).chain([(self.me, true)])))
+        self.tally(since).map_or_else(|| self.hears_most_members(since), |tally| tally.hears_majority())
+    }
+
+    /// Like [`Self::hears_majority`], without the agreed voters.
+    pub(super) fn hears_most_members(&self, since: Instant) -> bool {
+        is_majority(self.responses(since).chain([(self.me, true)]))
+    }
+
+    /// Whether the node is this one, or has responded after `since`.
+    pub(super) fn responds(&self, id: NodeId, since: Instant) -> bool {
+        id == self.me || self.get(id).is_some_and(|peer| peer.has_responded_after(since))
+    }
+
+    /// The count of the agreed voters; `None` while there are none.
+    pub(crate) fn tally(&self, since: Instant) -> Option<Tally<'_>> {
+        self.voting.as_ref()?.tally(self, since)
+    }
+
+    pub(crate) fn own_vote(&self) -> Option<&Vote> {
+        self.voting.as_ref().map(Voting::vote)
+    }
+
+    pub(crate) fn voter_record(&self) -> Option<&VoterRecord> {
+        self.own_vote()?.record()
+    }
+
+    /// See [`Voting::review`].
+    pub(crate) fn review_voters(
+        &mut self,
+        now: Instant,
+        circumstances: Circumstances,
+        origin: impl FnOnce() -> Stamp,
+    ) {
+        if let Some(mut voting) = self.voting.take() {
+            voting.review(now, self, circumstances, origin);
+            self.voting = Some(voting);
+        }
     }
 
     /// Whether this node and the peers that have responded after `since` are less than half of the members. Members that
@@ -128,8 +166,8 @@ impl Peers {
 
     /// Predicts whether the peers would keep a majority without this node. Only responses after `since` count.
     pub(crate) fn majority_status(&self, since: Instant) -> MajorityStatus {
-        if let Some(status) = self.voter_status(since) {
-            return status;
+        if let Some(tally) = self.tally(since) {
+            return tally.status();
         }
         let heard_peers = self.responses(since).filter(|(_, has_responded)| *has_responded).count();
         MajorityStatus {
@@ -142,8 +180,8 @@ impl Peers {
 
     /// Whether the other members would be a majority without those that are `lost`, if all of them responded.
     pub(crate) fn keeps_majority_without(&self, since: Instant, is_lost: impl Fn(NodeId) -> bool) -> bool {
-        if let Some(has_votes) = self.could_have_votes(since, &is_lost) {
-            return has_votes;
+        if let Some(tally) = self.tally(since) {
+            return tally.keeps_majority_without(is_lost);
         }
         let members = self.members().map(|(id, _)| id).chain(self.unmet()).chain([self.me]);
         is_majority(members.map(|id| (id, !is_lost(id))))

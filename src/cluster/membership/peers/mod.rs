@@ -5,6 +5,7 @@
 //! has evidently ended is down sooner: see `crashes`.
 
 mod crashes;
+mod detection;
 mod disagreement;
 mod majority;
 mod peer;
@@ -25,8 +26,7 @@ use self::majority::Electorate;
 pub use self::majority::MajorityStatus;
 use self::peer::Lived;
 pub(crate) use self::peer::Peer;
-use self::voting::Voting;
-pub(crate) use self::voting::{Circumstances, Zones};
+pub(crate) use self::voting::{Circumstances, Voting, Zones};
 use super::facts::Facts;
 use super::forgotten::{Floor, Forgotten};
 use super::gossip::Member;
@@ -154,7 +154,7 @@ pub(crate) struct Peers {
     /// Set with `cluster.minority_wait`.
     electorate: Option<Electorate>,
     /// Set with `cluster.minority_wait`. Once it has a record, that decides the majority in place of the members.
-    voting: Option<Voting>,
+    pub(super) voting: Option<Voting>,
     /// Set with `cluster.fast_failover`.
     crash_detection: Option<CrashDetection>,
     /// This node may be the one that is cut off, so it declares no peer down.
@@ -534,75 +534,6 @@ impl Peers {
     /// replace it.
     pub(crate) fn set_returning(&mut self, returning: BTreeSet<NodeId>) {
         self.returning = returning;
-    }
-
-    /// The first moment at which a peer that stays silent is down.
-    pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        if self.is_suspended {
-            return None;
-        }
-        let awaited = self.peers.values().filter(|peer| !peer.state().is_gone() || peer.is_down_early);
-        let deadlines = awaited.filter_map(|peer| peer.last_sign.checked_add(self.dead_after));
-        deadlines.chain(self.next_crash_deadline()).min()
-    }
-
-    /// Marks silent peers as down. Call once per gossip interval, and at [`Self::next_deadline`].
-    pub(crate) fn on_tick(&mut self, now: Instant, events: &mut Vec<PeerEvent>) {
-        self.forgive_own_pause(now);
-        for (id, peer) in &mut self.peers {
-            let is_silent = peer.is_silent_for(now, self.dead_after);
-            if !is_silent || self.is_suspended || peer.has_left {
-                continue;
-            }
-            if !peer.is_down {
-                peer.set_down(now);
-                peer.counts = false;
-                events.push(PeerEvent::Down { peer: *id });
-            } else if std::mem::take(&mut peer.is_down_early) {
-                peer.counts = false;
-                events.push(PeerEvent::Overdue { peer: *id });
-            }
-        }
-        self.review_crashes(now, events);
-        self.note_returns(now);
-        self.drop_replaced(events);
-        if self.may_shrink(now) {
-            self.drop_expired(now, events);
-        }
-        self.compare_witnesses(now, events);
-        self.look_for_twins(now, events);
-        for peer in self.peers.values_mut() {
-            let state = peer.state();
-            if peer.seen_state.0 != state {
-                peer.seen_state = (state, now);
-            }
-        }
-    }
-
-    fn look_for_twins(&mut self, now: Instant, events: &mut Vec<PeerEvent>) {
-        for (id, peer) in &mut self.peers {
-            let Some(address) = peer.twin_address(now).map(str::to_owned) else { continue };
-            if let Some(twin) = peer.twin.as_mut().filter(|twin| !twin.is_told) {
-                twin.is_told = true;
-                events.push(PeerEvent::Twin { peer: *id, address });
-            }
-        }
-    }
-
-    /// Discounts a pause of this process, so peers are not blamed for the silence.
-    fn forgive_own_pause(&mut self, now: Instant) {
-        let since_last = self.last_tick.map_or(Duration::ZERO, |last| now.saturating_duration_since(last));
-        self.last_tick = Some(now);
-        // Subtract the normal tick interval, since `dead_after` may be as short as two rounds.
-        let pause = since_last.saturating_sub(self.round);
-        if pause * 2 < self.dead_after {
-            return;
-        }
-        for peer in self.peers.values_mut() {
-            peer.last_sign = (peer.last_sign + pause).min(now);
-            peer.gone_since = peer.gone_since.map(|since| (since + pause).min(now));
-            peer.witnesses.forgive(pause, now);
-        }
     }
 
     /// Removes a peer that is gone when another node, or this one, uses its address, as after a reinstall. A

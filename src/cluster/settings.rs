@@ -50,7 +50,7 @@ pub struct Settings {
     pub gossip_interval: Duration,
     /// A peer without any sign of life for this long is down.
     pub dead_after: Duration,
-    /// Whether a peer whose host refuses all nodes' connections is down at once. A configuration turns this on unless it sets
+    /// Whether a peer whose host refuses all nodes' connections is down at once. A configuration turns this on unless it raises
     /// `dead_after`.
     pub fast_failover: bool,
     /// Time for which a node that hears no majority stops serving. Zero turns that off, and [`Duration::MAX`] is forever.

@@ -70,10 +70,11 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
         file: section.take("accepted_secret_file", path)?,
     };
     section.set("gossip_interval", &mut settings.gossip_interval)?;
-    // Whoever has set this may rely on a quick restart causing no failover.
-    settings.fast_failover = !section.has("dead_after");
-    section.set("fast_failover", &mut settings.fast_failover)?;
+    let default_dead_after = settings.dead_after;
     let dead_after = section.set("dead_after", &mut settings.dead_after)?;
+    // Whoever has raised the time may rely on a quick restart causing no failover.
+    settings.fast_failover = settings.dead_after <= default_dead_after;
+    section.set("fast_failover", &mut settings.fast_failover)?;
     section.set("heartbeat_interval", &mut settings.heartbeat_interval)?;
     settings.persistent_suback_waits = !section.has("suback") && !section.has("suback_timeout");
     let modes = &[("reachable", SubackMode::Reachable), ("local", SubackMode::Local)];

@@ -63,7 +63,7 @@ fn node_behind_a_rejecting_firewall_is_fenced_and_loses_nothing() {
 }
 
 #[test]
-fn configured_dead_after_keeps_its_meaning() {
+fn raised_dead_after_keeps_its_meaning() {
     let mut flock = Flock::start_with(3, |_, spec| spec.cluster_lines += "dead_after = \"3s\"\n");
     wait_copies(&flock, 0..3, 2);
     flock.nodes[0].kill();

@@ -538,8 +538,13 @@ impl World {
 
     fn crash(&mut self, node: NodeAt, keeps_disk: bool) {
         // A power failure loses the segments in flight, and closes no connection.
-        if self.rng.random_bool(0.6) {
+        if self.rng.random_bool(if self.setup.has_refusals { 0.2 } else { 0.6 }) {
             self.set_cut(node, true);
+        } else if self.setup.has_refusals {
+            // A crashed host would leave a dial unanswered. Only one that cannot be delivered is refused.
+            for other in (0..self.machines.len()).filter(|other| *other != node) {
+                self.sim.partition_oneway(name(other), name(node));
+            }
         }
         self.visits.doubt(self.now()..self.now());
         let silent_since = self.silent_since.get(&node).copied().unwrap_or(self.now());

@@ -44,7 +44,7 @@ pub(super) const SECTIONS: &[Section] = sections! {
         /// at least twice gossip_interval and twice heartbeat_interval.
         dead_after: Duration(ms(100), hours(1)), default(r#""2500ms""#);
         /// Fail over a node in under a second if its process has ended, and its host refuses the connections of all other
-        /// nodes. Needs three or more nodes in gossip mode. If unset: true, unless dead_after is set.
+        /// nodes. Needs three or more nodes in gossip mode. If unset: true, unless dead_after is raised.
         fast_failover: Boolean, example("true");
         /// Time for which a node without a majority disconnects its clients and acknowledges nothing, or "forever".
         /// Afterwards it serves alone. Use "forever" for three or more nodes, to prevent split brain. With "0s", both

@@ -128,9 +128,11 @@ fn in_order(apps: &Apps<'_>) -> Verdict {
             }
             // A message that waits for a link can be overtaken through another node.
             let is_excused = apps.faults.between(sent_at.min(arrival.at), arrival.at).any(|fault| {
-                // So can one that the old node had accepted when its fault began. A starved node accepts some in between.
+                // So can one that the old node had accepted when it crashed or paused. A crash comes some time after its
+                // fault is recorded. A starved node accepts some messages in between.
+                let stopped_at = fault.crashed().unwrap_or(fault.begin);
                 let was_accepted =
-                    fault.victim == Some(source.node) && (sent_at <= fault.begin || fault.is_starvation());
+                    fault.victim == Some(source.node) && (sent_at <= stopped_at || fault.is_starvation());
                 fault.is_stall() || fault.is_cut_off() || was_accepted || is_closed_for(apps, view, fault)
             });
             if !is_excused {

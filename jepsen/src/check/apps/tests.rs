@@ -244,6 +244,24 @@ fn only_a_stall_or_a_cut_reorders_and_only_between_connections() {
 }
 
 #[test]
+fn message_that_a_node_has_accepted_before_its_crash_may_be_overtaken() {
+    for (sent_at, expected) in [(10_200, 0), (10_600, 1)] {
+        // On a busy machine, the process ends well after the fault is recorded.
+        let mut run = Run::new(Fault::Kill(0));
+        run.events.retain(|(_, what)| !matches!(what, What::Died { .. }));
+        run.events.push((10_500, What::Died { node: 0 }));
+        let old = run.connect(1_000, SOURCE, 0);
+        run.publish(sent_at, old, FLOW, 1);
+        run.leave(11_000, old);
+        let new = run.connect(12_000, SOURCE, 2);
+        run.publish(12_000, new, FLOW, 2);
+        run.show(12_000, &[1], FLOW, 2);
+        run.show(13_000, &[1], FLOW, 1);
+        assert_eq!(run.violations("C26"), expected, "sent at {sent_at}");
+    }
+}
+
+#[test]
 fn all_dashboards_end_with_the_last_value_unless_it_died_with_its_node() {
     let cases: [(_, &[usize], _); 5] = [
         // The fault, the nodes whose dashboards get the second value, and the violations.

@@ -72,7 +72,7 @@ fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, 
     section.set("gossip_interval", &mut settings.gossip_interval)?;
     let default_dead_after = settings.dead_after;
     let dead_after = section.set("dead_after", &mut settings.dead_after)?;
-    // Whoever has raised the time may rely on a quick restart causing no failover.
+    // An operator may have raised `dead_after` so that a quick restart causes no failover.
     settings.fast_failover = settings.dead_after <= default_dead_after;
     section.set("fast_failover", &mut settings.fast_failover)?;
     section.set("heartbeat_interval", &mut settings.heartbeat_interval)?;

@@ -85,7 +85,7 @@ impl MembershipDriver {
             return false;
         }
         let state = self.state.lock();
-        // Whoever restarts nodes one by one stops the next when this one is ready, and counts on its vote from then on.
+        // A rolling restart stops the next node as soon as this one is ready, and then needs its vote.
         let has_vote =
             state.peers.tally(self.responses_count_from(now())).is_none_or(|tally| tally.has_own_vote());
         let is_ready = (seeds_are_known && state.peers.all_synced() && has_vote)

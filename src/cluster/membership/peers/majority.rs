@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 
 use super::voting::{Circumstances, Tally, Voting};
 use super::{Peer, PeerEvent, PeerState, Peers};
-use crate::membership::voters::{Vote, VoterRecord};
+use crate::membership::voters::{Vote, VoterRecord, is_majority};
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
 
@@ -231,17 +231,4 @@ impl Peers {
     pub(crate) fn unmet(&self) -> impl Iterator<Item = NodeId> {
         self.electorate.iter().flat_map(|it| &it.unmet).copied()
     }
-}
-
-/// Whether more than half of the members are heard. At exactly half, the side with the lowest node id has the majority.
-fn is_majority(members: impl Iterator<Item = (NodeId, bool)>) -> bool {
-    let (mut all, mut heard, mut lowest) = (0, 0, None);
-    for (id, is_heard) in members {
-        all += 1;
-        heard += usize::from(is_heard);
-        if lowest.is_none_or(|(lowest_id, _)| id < lowest_id) {
-            lowest = Some((id, is_heard));
-        }
-    }
-    all < 2 * heard || all == 2 * heard && lowest.is_some_and(|(_, is_heard)| is_heard)
 }

@@ -9,4 +9,4 @@ mod model;
 mod record;
 
 pub(crate) use self::agreement::{Agreement, Vote};
-pub(crate) use self::record::{Presence, VOTERS_MAX, Voter, VoterRecord};
+pub(crate) use self::record::{Presence, VOTERS_MAX, Voter, VoterRecord, is_majority};

@@ -77,27 +77,31 @@ impl VoterRecord {
     /// Whether more than half of the voters are present. Exactly half are a majority if they include the voter that breaks
     /// ties, which is the lowest node ID in the tie zone, or else the lowest of all. Any two majorities therefore overlap.
     pub(crate) fn has_majority(&self, presence: impl Fn(NodeId) -> Presence) -> bool {
-        let mut total = 0;
-        let mut present = 0;
-        let mut tie_breaker = None;
-        for (id, voter) in &self.voters {
+        let counted = self.voters.iter().filter_map(|(id, voter)| {
             let presence = presence(*id);
-            if presence == Presence::Departed {
-                continue;
-            }
-            let is_present = presence == Presence::Present;
-            total += 1;
-            present += usize::from(is_present);
             let is_outside_tie_zone = self.tie_zone.is_none() || voter.zone != self.tie_zone;
-            let candidate = (is_outside_tie_zone, *id, is_present);
-            if tie_breaker.is_none_or(|best| candidate < best) {
-                tie_breaker = Some(candidate);
-            }
-        }
-        // If all voters have departed, nobody can outvote the nodes that have not been admitted yet.
-        let wins_tie = tie_breaker.is_none_or(|(_, _, is_present)| is_present);
-        total < 2 * present || total == 2 * present && wins_tie
+            let rank = (is_outside_tie_zone, *id);
+            (presence != Presence::Departed).then_some((rank, presence == Presence::Present))
+        });
+        is_majority(counted)
     }
+}
+
+/// Whether more than half of the nodes are present. At exactly half, the side with the lowest rank has the majority.
+pub(crate) fn is_majority<Rank: Ord + Copy>(nodes: impl Iterator<Item = (Rank, bool)>) -> bool {
+    let mut total = 0;
+    let mut present = 0;
+    let mut tie_breaker = None;
+    for (rank, is_present) in nodes {
+        total += 1;
+        present += usize::from(is_present);
+        if tie_breaker.is_none_or(|(lowest, _)| rank < lowest) {
+            tie_breaker = Some((rank, is_present));
+        }
+    }
+    // If all voters have departed, nobody can outvote the nodes that have not been admitted yet.
+    let wins_tie = tie_breaker.is_none_or(|(_, is_present)| is_present);
+    total < 2 * present || total == 2 * present && wins_tie
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ pub(crate) struct Voting {
     ballot: Option<((u64, NodeId), Instant)>,
 }
 
-/// What a review needs to know beside the peer table.
+/// The inputs of a review that are not in the peer table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Circumstances {
     /// Only responses after this time count.
@@ -109,8 +109,10 @@ impl Voting {
             return self.make_first_record(now, peers, circumstances, origin);
         };
         // The change that was under way comes first, since it may be the one that is wanted.
-        let wanted = tally.wanted_record(has_replicas);
-        self.change_agreement(|agreement| agreement.advance(wanted.as_ref()));
+        if self.agreement.ballot().is_some() {
+            let wanted = tally.wanted_record(has_replicas);
+            self.change_agreement(|agreement| agreement.advance(wanted.as_ref()));
+        }
         self.start_change(now, peers, circumstances);
     }
 

@@ -21,7 +21,6 @@ mod raft_disk;
 mod reader;
 mod residents;
 mod retained;
-mod slow_heal;
 mod streams;
 mod visitor;
 mod visits;

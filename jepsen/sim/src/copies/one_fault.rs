@@ -255,7 +255,7 @@ impl World {
         }
     }
 
-    fn is_whole(&self) -> Result<(), String> {
+    pub(super) fn is_whole(&self) -> Result<(), String> {
         if self.raft.is_some() { self.is_group_whole() } else { self.has_standbys() }
     }
 

@@ -1,0 +1,78 @@
+//! Runs with one Will and no other traffic.
+
+use flockmq_mqtt::codec::{Qos, Will, WillProperties};
+
+use super::{COMPARED_WITHIN, Client};
+use crate::copies::World;
+use crate::history::NodeAt;
+use crate::world::name;
+
+const TOPIC: &str = "will/device";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// A link of the device's node stalls, and its Will is the first retained message of its topic.
+    StallWithRetainedWill,
+    /// The subscriber's node is cut off, and the Will has QoS 0, which no spool keeps.
+    CutWithQos0Will,
+    /// The subscriber's node is cut off, and it is the only member of a group, with a clean session.
+    CutWithCleanMember,
+    /// The device's node dies when it has published the Will, and only the subscriber's node has not received it.
+    DeathWithWillInTransit,
+}
+
+pub(super) fn will(qos: Qos, retain: bool) -> Will<'static> {
+    Will { topic: TOPIC, payload: b"0", qos, retain, properties: WillProperties::default() }
+}
+
+impl World {
+    /// The device is at the first node, and the subscriber at the second.
+    pub(super) fn run_will(&mut self, fault: Fault, nodes: &[NodeAt]) -> Result<(), String> {
+        let is_retained = fault == Fault::StallWithRetainedWill;
+        let is_persistent = matches!(fault, Fault::StallWithRetainedWill | Fault::CutWithQos0Will);
+        let filter = match fault {
+            Fault::CutWithCleanMember => format!("$share/group/{TOPIC}"),
+            _ => TOPIC.to_owned(),
+        };
+        let watcher = Client::new("watcher", nodes[1], is_persistent);
+        let mut watcher = self.add_subscriber(watcher, &filter, Qos::AtLeastOnce)?;
+        let mut device = Client::new("device", nodes[0], false);
+        let qos = if fault == Fault::CutWithQos0Will { Qos::AtMostOnce } else { Qos::AtLeastOnce };
+        self.connect(&mut device, Some(will(qos, is_retained)))?;
+        self.pass(COMPARED_WITHIN)?;
+
+        match fault {
+            Fault::StallWithRetainedWill => {
+                self.sim.partition(name(nodes[0]), name(nodes[2]));
+                self.vanish_within_seconds(&mut device)?;
+                self.sim.repair(name(nodes[0]), name(nodes[2]));
+            }
+            Fault::CutWithQos0Will | Fault::CutWithCleanMember => {
+                self.set_cut(nodes[1], true);
+                self.vanish_within_seconds(&mut device)?;
+                self.set_cut(nodes[1], false);
+            }
+            Fault::DeathWithWillInTransit => {
+                self.sim.partition(name(nodes[0]), name(nodes[1]));
+                device.dialer.hang_up(self.now(), None, &mut self.rng);
+                self.pass_up_to(200)?;
+                self.kill(&nodes[..1], false)?;
+            }
+        }
+
+        self.wait_until_whole("the copies after the fault")?;
+        let may_be_closed = fault != Fault::DeathWithWillInTransit;
+        self.wait_for(&mut watcher, "the Will", |it| 0 < it.messages || it.is_closed && may_be_closed)?;
+        self.pass(COMPARED_WITHIN)?;
+        self.wait_retained(TOPIC, |_, node, retained| match retained.contains_key(TOPIC) == is_retained {
+            true => Ok(()),
+            false => Err(format!("node{node} retains {retained:?}")),
+        })
+    }
+
+    fn vanish_within_seconds(&mut self, device: &mut Client) -> Result<(), String> {
+        self.pass_up_to(4_000)?;
+        device.dialer.hang_up(self.now(), None, &mut self.rng);
+        self.pass_up_to(4_000)
+    }
+}

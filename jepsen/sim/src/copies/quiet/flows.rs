@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use flockmq_mqtt::codec::{Packet, PacketId, Publish, Qos};
 
-use super::wills::will;
-use super::{COMPARED_WITHIN, Client};
+use super::Client;
 use crate::copies::World;
 use crate::copies::dialer::Dialer;
 use crate::copies::messenger::read_payload;
@@ -23,8 +22,6 @@ const PUBLISH_PAUSE: Duration = Duration::from_millis(20);
 const UNACKNOWLEDGED_MAX: u16 = 256;
 /// The time after a heal in which the nodes have closed all clients that they are going to close.
 const CLOSED_WITHIN: Duration = Duration::from_secs(10);
-/// The devices with a Will on each node. They are enough for almost every pair of holders to have one.
-const DEVICES_PER_NODE: usize = 8;
 
 /// A clean client that publishes numbers, and gets those of the others at QoS 0. It does not return after a close.
 struct Talker {
@@ -108,7 +105,7 @@ impl World {
         let mut talkers = self.add_talkers(Qos::AtLeastOnce)?;
         self.talk_for_ms(&mut talkers, 200..=500)?;
         self.sim.partition(name(nodes[0]), name(nodes[1]));
-        self.talk_for_ms(&mut talkers, 100..=500)?;
+        self.talk_for_ms(&mut talkers, 500..=2_000)?;
         self.set_cut(nodes[0], true);
         self.talk_for_ms(&mut talkers, 2_500..=6_000)?;
         self.set_cut(nodes[0], false);
@@ -123,17 +120,6 @@ impl World {
                 resumed.flatten().filter(|sent| matches!(sent.protocol(), turmoil::Protocol::Tcp(_)));
             segments.for_each(|segment| segment.deliver());
         });
-    }
-
-    fn add_devices_with_wills(&mut self, nodes: &[NodeAt]) -> Result<Vec<Client>, String> {
-        let mut devices = Vec::new();
-        for (number, node) in nodes.repeat(DEVICES_PER_NODE).into_iter().enumerate() {
-            let mut device = Client::new(&format!("device{number}"), node, false);
-            self.connect(&mut device, Some(will(Qos::AtLeastOnce, false)))?;
-            devices.push(device);
-        }
-        self.pass(COMPARED_WITHIN)?;
-        Ok(devices)
     }
 
     fn add_talkers(&mut self, qos: Qos) -> Result<Vec<Talker>, String> {

@@ -12,6 +12,8 @@ use crate::world::name;
 
 /// A time in which a silent node is certainly declared out.
 const OUT_WITHIN: Duration = Duration::from_secs(6);
+/// The time that an election may take, of a lease of 2.5 s. A leader that was starved has used up the rest.
+const ELECTED_WITHIN: Duration = Duration::from_millis(1_400);
 
 impl World {
     /// Cuts off the first node. Once the second has accepted its client or a subscription without it, it must serve no longer.
@@ -61,6 +63,11 @@ impl World {
         let time = self.draw_ms(50..=300);
         self.pass(time)?;
         self.set_paused(nodes[0], true);
+        self.pass(ELECTED_WITHIN)?;
+        let leader = self.machines[nodes[2]].raft_status()?.leader;
+        if leader.is_none_or(|leader| leader == self.machines[nodes[0]].id()) {
+            return Err(format!("the two other voters have elected no leader within {ELECTED_WITHIN:?}"));
+        }
         self.pass(OUT_WITHIN)?;
         self.sim.release(name(nodes[0]), name(nodes[1]));
         self.set_paused(nodes[0], false);

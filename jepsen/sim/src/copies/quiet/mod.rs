@@ -30,6 +30,8 @@ const COMPARED_WITHIN: Duration = Duration::from_secs(3);
 enum Scenario {
     /// A device vanishes during a fault.
     Will(wills::Fault),
+    /// A node dies when it has published Wills, and only the subscriber's node has not received them.
+    WillsInTransit,
     /// A cut heals over a slow network, at about the time of the verdicts.
     SlowHeal,
     /// A cut heals for half of the peers first.
@@ -51,7 +53,7 @@ const SCENARIOS: [Scenario; 11] = [
     Scenario::Will(wills::Fault::StallWithRetainedWill),
     Scenario::Will(wills::Fault::CutWithQos0Will),
     Scenario::Will(wills::Fault::CutWithCleanMember),
-    Scenario::Will(wills::Fault::DeathWithWillInTransit),
+    Scenario::WillsInTransit,
     Scenario::SlowHeal,
     Scenario::UnevenHeal,
     Scenario::RelayedFlow,
@@ -79,6 +81,8 @@ fn draw_setup(scenario: Scenario, rng: &mut SmallRng) -> Setup {
     let mut setup = Setup::new(Mode::Quiet, 3);
     let closing_raft = RaftSettings { isolated: Isolated::Close, ..RaftSettings::default() };
     match scenario {
+        // With four nodes, the subscriber's does not hold every Will.
+        Scenario::WillsInTransit => setup.nodes = 4,
         Scenario::Will(_) | Scenario::StaleRetained => {}
         Scenario::SlowHeal => setup.nodes = rng.random_range(2..=3),
         // With five nodes, both holders of a Will can lose sight of its owner and of each other.
@@ -153,6 +157,7 @@ impl World {
         self.count_fault(&scenario, &nodes);
         match scenario {
             Scenario::Will(fault) => self.run_will(fault, &nodes),
+            Scenario::WillsInTransit => self.run_wills_in_transit(&nodes),
             Scenario::SlowHeal => self.run_slow_heal(&nodes),
             Scenario::UnevenHeal => self.run_uneven_heal(&nodes),
             Scenario::RelayedFlow => self.run_relayed_flow(&nodes),

@@ -1,4 +1,4 @@
-//! Runs with one Will and no other traffic.
+//! Runs with Wills and no other traffic.
 
 use flockmq_mqtt::codec::{Qos, Will, WillProperties};
 
@@ -8,6 +8,8 @@ use crate::history::NodeAt;
 use crate::world::name;
 
 const TOPIC: &str = "will/device";
+/// The devices with a Will on each node. They are enough for almost every pair of holders to have one.
+const DEVICES_PER_NODE: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -17,11 +19,9 @@ pub(super) enum Fault {
     CutWithQos0Will,
     /// The subscriber's node is cut off, and it is the only member of a group, with a clean session.
     CutWithCleanMember,
-    /// The device's node dies when it has published the Will, and only the subscriber's node has not received it.
-    DeathWithWillInTransit,
 }
 
-pub(super) fn will(qos: Qos, retain: bool) -> Will<'static> {
+fn will(qos: Qos, retain: bool) -> Will<'static> {
     Will { topic: TOPIC, payload: b"0", qos, retain, properties: WillProperties::default() }
 }
 
@@ -29,7 +29,7 @@ impl World {
     /// The device is at the first node, and the subscriber at the second.
     pub(super) fn run_will(&mut self, fault: Fault, nodes: &[NodeAt]) -> Result<(), String> {
         let is_retained = fault == Fault::StallWithRetainedWill;
-        let is_persistent = matches!(fault, Fault::StallWithRetainedWill | Fault::CutWithQos0Will);
+        let is_persistent = fault != Fault::CutWithCleanMember;
         let filter = match fault {
             Fault::CutWithCleanMember => format!("$share/group/{TOPIC}"),
             _ => TOPIC.to_owned(),
@@ -52,22 +52,50 @@ impl World {
                 self.vanish_within_seconds(&mut device)?;
                 self.set_cut(nodes[1], false);
             }
-            Fault::DeathWithWillInTransit => {
-                self.sim.partition(name(nodes[0]), name(nodes[1]));
-                device.dialer.hang_up(self.now(), None, &mut self.rng);
-                self.pass_up_to(200)?;
-                self.kill(&nodes[..1], false)?;
-            }
         }
 
         self.wait_until_whole("the copies after the fault")?;
-        let may_be_closed = fault != Fault::DeathWithWillInTransit;
-        self.wait_for(&mut watcher, "the Will", |it| 0 < it.messages || it.is_closed && may_be_closed)?;
+        self.wait_for(&mut watcher, "the Will", |it| 0 < it.messages || it.is_closed)?;
         self.pass(COMPARED_WITHIN)?;
         self.wait_retained(TOPIC, |_, node, retained| match retained.contains_key(TOPIC) == is_retained {
             true => Ok(()),
             false => Err(format!("node{node} retains {retained:?}")),
         })
+    }
+
+    /// The devices are at the first node, and the subscriber at the second.
+    pub(super) fn run_wills_in_transit(&mut self, nodes: &[NodeAt]) -> Result<(), String> {
+        let watcher = Client::new("watcher", nodes[1], false);
+        let mut watcher = self.add_subscriber(watcher, TOPIC, Qos::AtLeastOnce)?;
+        let mut devices = self.add_devices_with_wills(&nodes[..1])?;
+
+        self.sim.partition(name(nodes[0]), name(nodes[1]));
+        for device in &mut devices {
+            device.dialer.hang_up(self.now(), None, &mut self.rng);
+        }
+        self.pass_up_to(200)?;
+        self.kill(&nodes[..1], false)?;
+
+        self.wait_for(&mut watcher, "the Wills", |it| devices.len() <= it.messages)?;
+        self.pass(COMPARED_WITHIN)?;
+        watcher.receive(self.now())?;
+        match watcher.messages == devices.len() {
+            true => Ok(()),
+            false => {
+                Err(format!("the watcher has got {} Wills of {} devices", watcher.messages, devices.len()))
+            }
+        }
+    }
+
+    pub(super) fn add_devices_with_wills(&mut self, nodes: &[NodeAt]) -> Result<Vec<Client>, String> {
+        let mut devices = Vec::new();
+        for (number, node) in nodes.repeat(DEVICES_PER_NODE).into_iter().enumerate() {
+            let mut device = Client::new(&format!("device{number}"), node, false);
+            self.connect(&mut device, Some(will(Qos::AtLeastOnce, false)))?;
+            devices.push(device);
+        }
+        self.pass(COMPARED_WITHIN)?;
+        Ok(devices)
     }
 
     fn vanish_within_seconds(&mut self, device: &mut Client) -> Result<(), String> {

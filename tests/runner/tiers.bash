@@ -183,7 +183,7 @@ simulations() {
     measured "simulation with long queues" "$FLOCKMQ_SIM" --long-queues --seeds 0..6 --twice
     measured "simulation with partitions" "$FLOCKMQ_SIM" --partitions --seeds 0..9
     measured "simulation with power cuts" "$FLOCKMQ_SIM" --power-cuts --seeds 0..10
-    measured "quiet simulation" "$FLOCKMQ_SIM" --quiet --seeds 0..30
+    measured "quiet simulation" "$FLOCKMQ_SIM" --quiet --seeds 0..33
     measured "simulation with one fault" "$FLOCKMQ_SIM" --one-fault --seeds 0..51
     measured "simulation with one fault in Raft mode" "$FLOCKMQ_SIM" --one-fault --raft --seeds 0..17 --twice
     measured "simulation with a cut-off node" "$FLOCKMQ_SIM" --one-fault --cuts --seeds 0..10
@@ -199,7 +199,9 @@ simulations() {
         lone_release moved_session_kept absent_peer_skipped share_not_redirected spilled_copy_lost zone_ignored \
         suback_times_out will_outlived minority_serves request_overtakes replay_fills_outbox gap_unreported \
         publisher_kept gap_overtaken moved_client_read retained_uncorrected will_cancelled expired_resumed \
-        starved_leader_stays deaf_leader_stays will_repeated missed_will_cancelled last_packets_cross_gap
+        starved_leader_stays deaf_leader_stays will_repeated missed_will_cancelled last_packets_cross_gap \
+        will_revoked_early first_responses_trusted relayed_messages_skipped new_session_unannounced stale_retained_wins \
+        lease_ignored shorter_log_blocks
 }
 
 lints() {

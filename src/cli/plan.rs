@@ -1,5 +1,6 @@
 //! `flockmq cluster plan remove`: the cost of losing one node now, from the status of every live node.
 
+use flockmq_cluster::TUNNEL_NOTE;
 use serde::{Deserialize, Serialize};
 
 use super::api::{Place, parse};
@@ -15,7 +16,7 @@ pub(super) enum Command {
   flockmq cluster plan remove 0f3a92c1 --json
 
 Nothing is changed. The exit code is 0 only when no session and no delayed message would be lost, and the other \
-nodes would keep the Raft quorum or the majority that they need.")]
+nodes would stay connected and keep the Raft quorum or the majority that they need.")]
     Remove {
         /// The node's id, or its short id or name if unique
         #[arg(value_name = "NODE")]
@@ -56,6 +57,8 @@ struct Member {
     name: String,
     copies: Copies,
     majority: Option<Majority>,
+    /// The IDs of the peers that it reaches only through a third node.
+    tunnelled: Vec<String>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -72,6 +75,8 @@ struct Plan {
     refilled: Vec<String>,
     /// The nodes for whose copies too few nodes would remain.
     below_copies: Vec<String>,
+    /// The pairs of nodes that have no direct link, and no other node to carry it.
+    partitioned: Vec<[String; 2]>,
     /// `None` in gossip mode.
     quorum: Option<Quorum>,
     /// `None` unless `cluster.minority_wait` is in effect.
@@ -94,7 +99,10 @@ pub(super) async fn run(address: &str, command: &Command, json: bool) -> Result<
             false => Place::other(address, &node.id, &node.http).get("cluster").await?,
         };
         let copies: Option<Copies> = parse(address, report["copies"].clone())?;
+        let mut peers: Vec<NodeStatus> = parse(address, report["nodes"].clone())?;
+        peers.retain(|peer| peer.alarm.ends_with(TUNNEL_NOTE));
         members.push(Member {
+            tunnelled: peers.into_iter().map(|peer| peer.id).collect(),
             id: node.id.clone(),
             name: node.name.clone(),
             copies: copies.unwrap_or_default(),
@@ -108,6 +116,9 @@ pub(super) async fn run(address: &str, command: &Command, json: bool) -> Result<
     }
     match plan.is_safe {
         true => Ok(()),
+        false if plan.keeps_state && !plan.partitioned.is_empty() => {
+            Err(Failure::new(visible(&format!("{} carries a broken link: repair that first", plan.node))))
+        }
         false if plan.keeps_state && plan.quorum.is_none_or(|it| it.holds) => {
             Err(Failure::new(visible(&format!("the cluster would have no majority if {} failed", plan.node))))
         }
@@ -129,6 +140,7 @@ impl Plan {
         let adopters = names(&|member| standbys.iter().any(|it| it.id == member.id && it.state == "full"));
         let keeps_state =
             *adopting == 0 && (!adopters.is_empty() || (*sessions, *delayed) == (Some(0), Some(0)));
+        let partitioned = partitioned_pairs(&others().collect::<Vec<_>>());
         Self {
             node: gone.name.clone(),
             node_id: gone.id.clone(),
@@ -138,12 +150,13 @@ impl Plan {
             quorum: None,
             majority: gone.majority,
             keeps_state,
-            is_safe: keeps_state && gone.majority.is_none_or(|it| it.survives_loss),
+            is_safe: keeps_state && partitioned.is_empty() && gone.majority.is_none_or(|it| it.survives_loss),
             adopters,
             refilled: names(&|it| {
                 !is_short(it) && it.copies.standbys.iter().any(|standby| standby.id == gone.id)
             }),
             below_copies: names(&is_short),
+            partitioned,
         }
     }
 
@@ -181,8 +194,29 @@ impl Plan {
                 it.members
             )
         });
-        [held, outcome].into_iter().chain(refilled).chain(short).chain(quorum).chain(minority).collect()
+        let partitioned = self.partitioned.iter().map(|[one, other]| {
+            format!("{one} and {other} have no direct link, and no node would remain to carry it")
+        });
+        let replicas = [held, outcome].into_iter().chain(refilled).chain(short);
+        replicas.chain(partitioned).chain(quorum).chain(minority).collect()
     }
+}
+
+/// The names of the pairs among these members that reach each other neither directly nor through one of the others.
+fn partitioned_pairs(members: &[&Member]) -> Vec<[String; 2]> {
+    let are_linked = |one: &Member, other: &Member| {
+        !one.tunnelled.contains(&other.id) && !other.tunnelled.contains(&one.id)
+    };
+    let mut pairs = Vec::new();
+    for (index, one) in members.iter().enumerate() {
+        for other in &members[index + 1..] {
+            // Each of the two passes this test if they have a direct link.
+            if !members.iter().any(|via| are_linked(one, via) && are_linked(via, other)) {
+                pairs.push([one.name.clone(), other.name.clone()]);
+            }
+        }
+    }
+    pairs
 }
 
 #[cfg(test)]
@@ -193,7 +227,7 @@ mod tests {
         let standbys = vec![Standby { id: standby.0.to_owned(), state: standby.1.to_owned(), lag_bytes: 0 }];
         let copies =
             Copies { wanted, present: 1, sessions, delayed: sessions.map(|_| 0), adopting: 0, standbys };
-        Member { id: name.to_owned(), name: name.to_owned(), copies, majority: None }
+        Member { id: name.to_owned(), name: name.to_owned(), copies, majority: None, tunnelled: Vec::new() }
     }
 
     #[test]
@@ -208,6 +242,19 @@ mod tests {
             let members = [member("a", sessions, 2, ("b", state)), member("b", Some(1), 1, ("", ""))];
             assert_eq!(Plan::of(&members[0], &members).is_safe, is_safe, "{sessions:?} {state}");
         }
+    }
+
+    #[test]
+    fn the_last_node_that_can_carry_a_broken_link_is_not_safe_to_remove() {
+        let mut members = Vec::from(["a", "b", "c"].map(|name| member(name, Some(0), 2, ("", ""))));
+        members[1].tunnelled.push("c".to_owned());
+        let plan = Plan::of(&members[0], &members);
+        assert!(!plan.is_safe);
+        assert_eq!(plan.partitioned, [["b", "c"]]);
+        assert!(Plan::of(&members[1], &members).is_safe, "an end of the link");
+
+        members.push(member("d", Some(0), 2, ("", "")));
+        assert!(Plan::of(&members[0], &members).is_safe);
     }
 
     #[test]

@@ -43,7 +43,7 @@ pub(super) struct NodeStatus {
     seen_ms_ago: u64,
     unacked: u64,
     pub(super) reason: String,
-    alarm: String,
+    pub(super) alarm: String,
 }
 
 impl Status {

@@ -72,7 +72,7 @@ pub use self::admin::remote_query::{Answer, QueryHandler, QueryMethod, RemoteQue
 pub use self::admin::route_listing::{RouteCursor, RouteListing};
 pub use self::admin::route_views::{OwnedRoute, RoutePage, RouteView, RouteViews};
 use self::admin::status::reachable;
-pub use self::admin::status::{Concern, NodeStatus, Status};
+pub use self::admin::status::{Concern, NodeStatus, Status, TUNNEL_NOTE};
 use self::admin::{Admin, RouteInspector};
 use self::bans::driver::BanDriver;
 pub use self::bans::{BANNED_BYTES_MAX, Ban, Bans, REASON_BYTES_MAX};
@@ -401,6 +401,13 @@ impl Cluster {
     #[must_use]
     pub fn copies(&self) -> usize {
         self.context.settings.copies
+    }
+
+    /// Whether `sessions.copy_durability` puts replicas on the disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stores_replicas(&self) -> bool {
+        self.context.settings.copy_durability != CopyDurability::Memory
     }
 
     /// The registry of which node has which session.

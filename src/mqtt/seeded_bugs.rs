@@ -164,10 +164,16 @@ pub enum Bug {
     GapAckNotAwaited,
     /// A clean member of a group stays connected although it has missed messages.
     MemberKept,
+    /// A failover from a replica's file leaves its Wills to holders, which have lost them.
+    StoredWillsDropped,
+    /// A node that has failed over keeps its vote.
+    FailedVoterKept,
+    /// A node whose port refuses dials is failed over without a fence.
+    RefusalTrusted,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 78] = [
+pub const BUGS: [(Bug, &str); 81] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -246,6 +252,9 @@ pub const BUGS: [(Bug, &str); 78] = [
     (Bug::MinorityForgotten, "minority_forgotten"),
     (Bug::GapAckNotAwaited, "gap_ack_not_awaited"),
     (Bug::MemberKept, "member_kept"),
+    (Bug::StoredWillsDropped, "stored_wills_dropped"),
+    (Bug::FailedVoterKept, "failed_voter_kept"),
+    (Bug::RefusalTrusted, "refusal_trusted"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

@@ -78,6 +78,20 @@ impl Store {
         self.push(Write::Coverage(Coverage { life, from: None }));
     }
 
+    /// Declares that the standbys store their replicas. Those then need the Wills too, whose other replicas are in memory.
+    #[doc(hidden)]
+    pub fn log_wills(&self) {
+        self.logs_wills.store(true, Ordering::Relaxed);
+    }
+
+    /// Adds the beginning or the end of a Will to the log, if the standbys need it.
+    #[doc(hidden)]
+    pub fn append_will(&self, entry: impl FnOnce() -> Entry) {
+        if self.logs_wills.load(Ordering::Relaxed) && self.is_logging() {
+            self.append(entry());
+        }
+    }
+
     /// Whether the log goes to standbys, as far as there are any.
     #[must_use]
     pub fn is_replicated(&self) -> bool {

@@ -83,6 +83,8 @@ pub struct Store {
     pub(super) life: OnceLock<u64>,
     /// Whether entries are collected for standbys. Changes under the lock of `open`.
     pub(super) is_logging: AtomicBool,
+    /// Whether the log has the Wills of clients without a persistent session.
+    pub(super) logs_wills: AtomicBool,
     /// Called when entries begin to wait for the standbys.
     pub(super) on_entries: OnceLock<Box<dyn Fn() + Send + Sync>>,
     pub(super) on_damage: OnceLock<DamageHandler>,
@@ -218,6 +220,7 @@ impl Store {
             has_disk: false,
             life: OnceLock::new(),
             is_logging: AtomicBool::new(false),
+            logs_wills: AtomicBool::new(false),
             on_entries: OnceLock::new(),
             on_damage: OnceLock::new(),
             is_abandoned: Mutex::new(false),

@@ -19,6 +19,7 @@ pub mod quiet;
 pub mod raft;
 mod raft_disk;
 mod reader;
+pub mod replacements;
 mod residents;
 mod retained;
 mod streams;
@@ -90,6 +91,8 @@ pub enum Mode {
     OneFault,
     /// The ring, with a power failure after which one node is late or empty.
     PowerCuts,
+    /// The ring, on machines that are replaced one by one.
+    Replacements,
     /// A few simple clients, and one fault.
     Quiet,
 }
@@ -345,7 +348,12 @@ impl World {
 
     fn disturb(&mut self) -> Result<(), String> {
         let kinds = match self.setup.mode {
-            Mode::Copies | Mode::Raft | Mode::OneFault | Mode::PowerCuts | Mode::Quiet => self.ring_faults(),
+            Mode::Copies
+            | Mode::Raft
+            | Mode::OneFault
+            | Mode::PowerCuts
+            | Mode::Replacements
+            | Mode::Quiet => self.ring_faults(),
             Mode::Partitions => vec![Fault::Isolate],
             Mode::Streams => self.stream_faults(),
             Mode::LongQueues => {
@@ -366,9 +374,13 @@ impl World {
             self.pass_up_to(500)?;
         }
         let victim = match self.setup.mode {
-            Mode::Copies | Mode::Partitions | Mode::Raft | Mode::OneFault | Mode::PowerCuts | Mode::Quiet => {
-                None
-            }
+            Mode::Copies
+            | Mode::Partitions
+            | Mode::Raft
+            | Mode::OneFault
+            | Mode::PowerCuts
+            | Mode::Replacements
+            | Mode::Quiet => None,
             Mode::Streams => Some(self.stream_victim(fault)?),
             Mode::LongQueues => Some(self.grow_queue()?),
         };
@@ -545,6 +557,13 @@ impl World {
                 self.sim.partition_oneway(name(other), name(node));
             }
         }
+        self.note_death(node, keeps_disk);
+        self.sim.crash(name(node));
+        self.machines[node].on_killed(keeps_disk);
+    }
+
+    /// Tells the checks that a node has ended without a shutdown.
+    fn note_death(&mut self, node: NodeAt, keeps_disk: bool) {
         self.visits.doubt(self.now()..self.now());
         let silent_since = self.silent_since.get(&node).copied().unwrap_or(self.now());
         self.devices.on_died(node, silent_since);
@@ -554,8 +573,6 @@ impl World {
         }
         let disk = if keeps_disk { "keeps its disk" } else { "leaves nothing" };
         self.journal.note(self.now(), None, format!("node{node} ends and {disk}"));
-        self.sim.crash(name(node));
-        self.machines[node].on_killed(keeps_disk);
     }
 
     fn start(&mut self, node: NodeAt) {
@@ -687,17 +704,21 @@ impl World {
         }
     }
 
+    fn members(&self) -> impl Iterator<Item = &Arc<Machine>> {
+        self.machines.iter().filter(|machine| !machine.is_off())
+    }
+
     fn has_all_copies(&self) -> Result<(), String> {
         self.has_standbys().and_then(|()| self.has_converged())
     }
 
     fn has_converged(&self) -> Result<(), String> {
-        self.machines.iter().try_for_each(|machine| machine.has_converged())
+        self.members().try_for_each(|machine| machine.has_converged())
     }
 
     fn has_standbys(&self) -> Result<(), String> {
-        let ids: Vec<_> = self.machines.iter().map(|machine| machine.id()).collect();
-        self.machines.iter().try_for_each(|machine| machine.has_standbys(&ids))
+        let ids: Vec<_> = self.members().map(|machine| machine.id()).collect();
+        self.members().try_for_each(|machine| machine.has_standbys(&ids))
     }
 
     fn is_everybody_connected(&self) -> Result<(), String> {
@@ -733,6 +754,6 @@ impl World {
             if sessions == expected { Ok(()) } else { Err(format!("there are {sessions}, not {expected}")) }
         };
         self.wait("one session for each client", is_single)?;
-        self.machines.iter().try_for_each(|machine| machine.is_balanced())
+        self.members().try_for_each(|machine| machine.is_balanced())
     }
 }

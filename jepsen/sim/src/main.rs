@@ -77,7 +77,15 @@ struct Arguments {
         conflicts_with_all = ["devices", "nodes", "copies", "raft", "streams", "long_queues", "partitions", "one_fault"]
     )]
     power_cuts: bool,
-    /// Runs two or three such nodes with one fault, and with only one Will or one flow at QoS 0 for each node.
+    /// Replaces three such nodes four times, by machines with new names and addresses.
+    #[arg(
+        long,
+        conflicts_with_all = [
+            "devices", "nodes", "copies", "raft", "streams", "long_queues", "partitions", "power_cuts", "quiet", "one_fault"
+        ]
+    )]
+    replacements: bool,
+    /// Runs such nodes with only a few clients, and one fault that is aimed at one rule.
     #[arg(
         long,
         conflicts_with_all = [
@@ -174,6 +182,7 @@ fn run(seed: u64, arguments: &Arguments) -> Result<Outcome, String> {
     command.args(arguments.long_queues.then_some("--long-queues"));
     command.args(arguments.partitions.then_some("--partitions"));
     command.args(arguments.power_cuts.then_some("--power-cuts"));
+    command.args(arguments.replacements.then_some("--replacements"));
     command.args(arguments.quiet.then_some("--quiet"));
     command.args(arguments.one_fault.then_some("--one-fault"));
     command.args(arguments.cuts.then_some("--cuts"));
@@ -204,6 +213,7 @@ fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
         long_queues,
         partitions,
         power_cuts,
+        replacements,
         quiet,
         one_fault,
         cuts,
@@ -235,6 +245,7 @@ fn run_here(seed: u64, arguments: &Arguments) -> ExitCode {
         () if copies => copies::run(seed, Mode::Copies, nodes),
         () if partitions => copies::run(seed, Mode::Partitions, nodes),
         () if power_cuts => copies::power_cuts::run(seed),
+        () if replacements => copies::replacements::run(seed),
         () if quiet => copies::quiet::run(seed),
         () if streams => copies::run(seed, Mode::Streams, None),
         () if long_queues => copies::run(seed, Mode::LongQueues, None),

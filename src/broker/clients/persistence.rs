@@ -171,8 +171,10 @@ impl ClientState {
         }
     }
 
-    /// Restates a stored session in the log, without the contents of its queue. Returns its number.
+    /// Restates a stored session in the log, without the contents of its queue, and returns its number. Of any other session
+    /// it restates only the Will.
     pub(crate) fn restate(&self) -> Option<u64> {
+        self.log_last_will();
         let (store, number) = self.stored()?;
         let (mut changes, places) = self.session.restate();
         changes
@@ -329,21 +331,43 @@ impl ClientState {
             return;
         }
         let will = self.session.armed_will().filter(|_| !self.ended);
-        match (kept.holdings.last_will, will) {
+        let write = match (kept.holdings.last_will, will) {
             (None, Some((will, _))) => {
                 let number = kept.store.new_session();
                 kept.holdings.last_will = Some(number);
                 let (client, epoch) = (self.session.client_id().clone(), stored_stamp(self.epoch));
-                let snapshot = Box::new(Snapshot::of_will(will));
-                let armed = LastWill { number, client, epoch, snapshot };
-                kept.store.push(Write::Will(WillWrite::Armed(armed)));
+                WillWrite::Armed(LastWill {
+                    number,
+                    client,
+                    epoch,
+                    snapshot: Box::new(Snapshot::of_will(will)),
+                })
             }
             (Some(number), None) => {
                 kept.holdings.last_will = None;
-                kept.store.push(Write::Will(WillWrite::Over { number }));
+                kept.store.append_will(|| Entry::Ended(number));
+                WillWrite::Over { number }
             }
-            (Some(_), Some(_)) | (None, None) => {}
+            (Some(_), Some(_)) | (None, None) => return,
+        };
+        // The entry comes first, so that the write's ticket covers it, and the CONNACK waits for both.
+        self.log_last_will();
+        if let Some(kept) = &self.kept {
+            kept.store.push(Write::Will(write));
         }
+    }
+
+    /// Gives the standbys the stored Will of a session that ends with its connection, if there is one.
+    fn log_last_will(&self) {
+        let Some(kept) = &self.kept else { return };
+        let Some((number, (will, _))) = kept.holdings.last_will.zip(self.session.armed_will()) else {
+            return;
+        };
+        kept.store.append_will(|| {
+            let (client, epoch) = (self.session.client_id().clone(), stored_stamp(self.epoch));
+            let snapshot = Box::new(Snapshot::of_will(will));
+            Entry::Will(number, Box::new(Head { client, epoch, clean_since: None, away: None, snapshot }))
+        });
     }
 }
 

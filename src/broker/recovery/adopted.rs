@@ -48,7 +48,12 @@ impl Recovery {
         }
         let _transaction = self.context.transaction();
         match self.context.cluster.as_ref().filter(|cluster| 1 < cluster.copies()) {
-            Some(cluster) => store.replicate(cluster.identity().incarnation),
+            Some(cluster) => {
+                store.replicate(cluster.identity().incarnation);
+                if cluster.stores_replicas() {
+                    store.log_wills();
+                }
+            }
             // From now on the disk has things that no replica has, and no record of the last incarnation applies to it.
             None => recovered
                 .coverage

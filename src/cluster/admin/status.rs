@@ -31,6 +31,10 @@ const FORGOTTEN: &str = "forgotten";
 pub(crate) const TWIN_OF_PEER_ADVICE: &str =
     "another process has the identity of this node and is refused: does it use a copy of the data directory?";
 
+/// The end of the alarm for a peer whose link goes through a tunnel.
+#[doc(hidden)]
+pub const TUNNEL_NOTE: &str = "a third node carries the link meanwhile";
+
 /// The cluster as this node sees it.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Status {
@@ -264,7 +268,12 @@ fn peer_status(id: NodeId, peer: &Peer, routes: &Routes) -> NodeStatus {
         unacked: 0,
         alarm: match peer.twin_address(now) {
             Some(address) => format!("{TWIN_OF_PEER_ADVICE} ({address})").into(),
-            None => peer.disagreement.map_or("", Disagreement::advice).into(),
+            None => match peer.disagreement {
+                Some(kind @ Disagreement::NoLink) if peer.link_up && peer.is_tunnelled => {
+                    format!("{}; {TUNNEL_NOTE}", kind.advice()).into()
+                }
+                kind => kind.map_or("", Disagreement::advice).into(),
+            },
         },
         reason: match state {
             PeerState::Live => String::new(),

@@ -27,6 +27,9 @@ pub(super) const FEATURE_SHORTAGE: u64 = 1 << 29;
 /// Feature bit: the node knows [`DiskReport`], and repeats its fill on request.
 pub(super) const FEATURE_REPLICA_FILES: u64 = 1 << 41;
 
+/// Feature bit: the node knows the log's record for the Will of a client without a persistent session.
+pub(super) const FEATURE_WILL_RECORDS: u64 = 1 << 46;
+
 /// Most sessions that one [`Shortage`] asks for.
 pub(super) const WANTED_MAX: usize = 1 << 16;
 
@@ -34,7 +37,7 @@ pub(super) const WANTED_MAX: usize = 1 << 16;
 pub(super) const KINDS: &[Kinds] = &[
     Kinds::control(LOG..=ANSWER, "standby")
         .needing(FEATURE_SESSIONS)
-        .announced_by(FEATURE_STANDBY | FEATURE_ZONE | FEATURE_SEAL),
+        .announced_by(FEATURE_STANDBY | FEATURE_ZONE | FEATURE_SEAL | FEATURE_WILL_RECORDS),
     Kinds::control(SHORTAGE..=SHORTAGE, "standby").needing(FEATURE_SESSIONS).announced_by(FEATURE_SHORTAGE),
     Kinds::control(DISK_REPORT..=DISK_REPORT, "standby")
         .needing(FEATURE_SESSIONS)

@@ -2,6 +2,7 @@
 //! docs/internals/standbys.md describes the steps and their reasons.
 
 pub mod board;
+mod contact;
 pub mod driver;
 mod failover;
 pub mod frame;
@@ -10,6 +11,7 @@ mod inherited;
 mod location;
 mod members;
 mod origins;
+mod redirects;
 mod replica_file;
 mod room;
 mod seal;

@@ -24,6 +24,8 @@ pub(crate) struct AwaitedPeers {
     ticked_at: Option<Instant>,
     /// The last tick at which a peer was absent.
     absence_at: Option<Instant>,
+    /// The last tick at which sessions were being fetched.
+    fetched_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -115,6 +117,15 @@ impl AwaitedPeers {
     /// Whether any peer has been absent within this time.
     pub(crate) fn had_absence(&self, now: Instant, within: Duration) -> bool {
         self.absence_at.is_some_and(|at| now < at + within)
+    }
+
+    pub(crate) fn on_fetching(&mut self, now: Instant) {
+        self.fetched_at = Some(now);
+    }
+
+    /// Whether no peer has been absent and no session has been fetched within this time.
+    pub(crate) fn is_quiet(&self, now: Instant, within: Duration) -> bool {
+        self.fetched_at.is_none_or(|at| at + within <= now) && !self.had_absence(now, within)
     }
 }
 

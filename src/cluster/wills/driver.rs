@@ -17,6 +17,7 @@ use super::frame::{
     PublishVote, ReplicaFrame, WillFrame,
 };
 use super::held::handover::{self, Reach};
+use super::held::stored;
 use super::in_transit::QueueProgress;
 use super::{Action, HeldWill, Purpose, WillId, WillOutcome, WillReplica, Wills};
 use crate::context::Context;
@@ -52,6 +53,8 @@ pub struct WillDriver {
     wills: Mutex<Wills>,
     /// Whether a published Will awaits its revocation. Written under the lock, and read for each acknowledgement.
     has_in_transit: AtomicBool,
+    /// The start of this incarnation. It reads the replicas only of nodes that were not running by then.
+    started_at: Stamp,
     /// Locked after the peers.
     minority: Mutex<MinorityGuard>,
 }
@@ -76,6 +79,7 @@ impl WillDriver {
                 session_registry: Arc::clone(session_registry),
                 publish_order: Arc::clone(publish_order),
                 late_messages: Arc::clone(late_messages),
+                started_at: context.stamp(),
                 minority: Mutex::default(),
                 update_order: Mutex::default(),
                 has_in_transit: AtomicBool::new(false),
@@ -200,6 +204,22 @@ impl WillDriver {
         self.drive(|wills, _| wills.recover_spent(spent));
     }
 
+    /// Takes over the Wills of a node that has failed over from a replica on this node's disk.
+    pub(crate) fn hold_stored(&self, owner: NodeId, replicas: Vec<(ClientId, WillReplica)>) {
+        for (client, replica) in replicas {
+            let is_reconnected = self.is_connected_after(&client, replica.epoch);
+            let key = (client, owner);
+            self.drive(|wills, out| match is_reconnected {
+                true => stored::on_reconnected(wills, &key, replica.epoch, out),
+                false => stored::hold(wills, now(), key, replica, self.started_at, out),
+            });
+        }
+    }
+
+    fn is_connected_after(&self, client: &ClientId, epoch: Stamp) -> bool {
+        self.context.with_sessions(|sessions| sessions.is_connected_after(client, epoch)) == Some(true)
+    }
+
     /// Tells a returning owner to close the connections with these epochs, whose adopted sessions were used or ended.
     #[doc(hidden)]
     pub fn report_outlived(&self, owner: NodeId, sessions: Vec<(ClientId, Stamp)>) {
@@ -257,10 +277,8 @@ impl WillDriver {
 
     fn on_handover(&self, from: NodeId, handover: Handover) {
         // After the client's CONNACK, the Will would take back what the client has announced since.
-        let is_accepted = self
-            .context
-            .with_sessions(|sessions| sessions.is_connected_after(&handover.client, handover.epoch));
-        if handover.owner != self.context.me() && is_accepted != Some(true) {
+        let is_accepted = self.is_connected_after(&handover.client, handover.epoch);
+        if handover.owner != self.context.me() && !is_accepted {
             let is_owner_gone = self.membership.with_peers(|peers| {
                 peers.get(handover.owner).is_none_or(|owner| owner.state() == PeerState::Down)
             });
@@ -405,6 +423,13 @@ impl WillDriver {
                 PublishVote::Ask if *owner == from => sessions.on_will_settled_elsewhere(will, Some(from)),
                 _ => {}
             });
+            let is_vote =
+                *step == PublishVote::Ask && *owner != from && !is_own && self.purpose == Purpose::Will;
+            if is_vote && self.is_connected_after(client, *epoch) {
+                self.drive(|wills, out| {
+                    stored::on_reconnected(wills, &(client.clone(), *owner), *epoch, out)
+                });
+            }
         }
         self.drive(|wills, out| wills.on_frame(now(), from, frame, out));
     }

@@ -17,6 +17,9 @@
 //! A claim cancels only a Will with a delay. One without is due whenever its connection ends, so the holders hand it over to
 //! the claimant: see `held::handover`.
 //!
+//! Holders keep Wills in memory. After a power failure of all nodes, the standby that has the owner's replica on its disk
+//! takes their place: see `held::stored`.
+//!
 //! A second instance replicates *presence records*, which become `disconnected` events. A connection has ended even
 //! if a claim cancels its Will. So a claim publishes the record of a node that is gone or silent, ahead of the
 //! client's next `connected`. Otherwise only the record of a newer connection cancels it, because the client may never

@@ -1,6 +1,7 @@
 //! Will replication in simulated clusters, with the owner dying at every step of the protocol.
 
 mod in_transit;
+mod stored;
 
 use std::collections::VecDeque;
 

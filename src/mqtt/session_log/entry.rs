@@ -40,6 +40,10 @@ pub enum Entry {
     /// A session has taken over a staged queue. The messages at these positions, and those of its
     /// [`Change::Transferred`], must be supplied.
     Awaited(u64, Vec<u64>),
+    /// A client without a persistent session has connected with a Will, which is all that the snapshot has. Its number is from
+    /// the sequence of the sessions, and [`Entry::Ended`] removes it.
+    #[doc(hidden)]
+    Will(u64, Box<Head>),
 }
 
 /// A session as it is now, without the contents of its queue.

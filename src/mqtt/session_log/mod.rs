@@ -13,12 +13,12 @@ mod tests;
 
 pub use entry::{Away, Entry, Head, Later, Restated, Spooled, Stamp};
 pub use record::encode;
-#[doc(hidden)]
-pub use replica::FillMarks;
 pub use replica::{
     Contents, MalformedBatch, QueueSize, Replica, ReplicaClients, STUB_BYTES, SessionCopy, SpoolSegment,
     StagedSpooled, StoredInFlight,
 };
+#[doc(hidden)]
+pub use replica::{FillMarks, WillCopy};
 
 /// The log of this node, for the sender. Batches are numbered in ascending order, with gaps.
 pub trait Log: Send + Sync {

@@ -106,6 +106,14 @@ pub(super) enum Record<'a> {
     Watermark(u128, LogPosition),
     FillBegun,
     FillEnded,
+    /// The Will of a client without a persistent session, until `Ended` with this number.
+    Will {
+        number: u64,
+        client: &'a str,
+        epoch: (u64, u128),
+        #[serde(serialize_with = "as_bytes")]
+        snapshot: &'a [u8],
+    },
 }
 
 impl Record<'_> {
@@ -290,6 +298,12 @@ impl Encoder {
                     self.put(&Record::Supplied { place: *place, copy });
                 }
             }
+            Entry::Will(number, head) => self.put(&Record::Will {
+                number: *number,
+                client: head.client.as_str(),
+                epoch: pair(head.epoch),
+                snapshot: &head.encode_snapshot(self.now),
+            }),
             Entry::FillEnded => self.put(&Record::FillEnded),
             Entry::Awaited(session, places) => {
                 self.begin(SESSION, *session);

@@ -396,3 +396,20 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn will_without_a_session_stays_until_its_number_has_ended() {
+    let (now, mut replica) = (now(), Replica::default());
+    let will = |number| Entry::Will(number, Box::new(head(number, None)));
+    replica.apply(now, &encode(&[will(1)], now)).unwrap();
+    let bytes_of_one = replica.bytes();
+
+    // A fill repeats the first.
+    replica.apply(now, &encode(&[will(2), will(1), Entry::Ended(2)], now)).unwrap();
+    assert_eq!((replica.bytes(), replica.sessions()), (bytes_of_one, 0));
+    let wills: Vec<WillCopy> = replica.take_wills().collect();
+    let [WillCopy { client, epoch, bytes }] = &wills[..] else { panic!("{wills:?}") };
+    let expected = head(1, None);
+    assert_eq!((client, *epoch), (&expected.client, expected.epoch));
+    assert_eq!(**bytes, *expected.encode_snapshot(now));
+}

@@ -25,6 +25,16 @@ struct File {
 }
 
 impl SimulatedClusterDisk {
+    /// Changes one byte of each file, at this percentage of its length.
+    pub fn damage(&self, percent: usize) {
+        for file in self.files.lock().values_mut() {
+            let offset = file.synced.len() * percent / 100;
+            if let Some(byte) = file.synced.get_mut(offset) {
+                *byte ^= 0x10;
+            }
+        }
+    }
+
     /// Loses the writes that are in progress. If they are torn, their first half stays.
     pub fn lose_power(&self, is_torn: bool) {
         for file in self.files.lock().values_mut() {

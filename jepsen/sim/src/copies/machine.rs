@@ -16,7 +16,7 @@ use flockmq_runtime::net::clock;
 use flockmq_runtime::simulated;
 use flockmq_runtime::tasks::Tasks;
 use flockmq_server::{self as server, Acceptor, Listener};
-use flockmq_storage::{self as storage, Moment, Recovered, Store};
+use flockmq_storage::{self as storage, Coverage, Moment, Recovered, Store};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{advance, sleep, timeout};
@@ -104,6 +104,12 @@ struct State {
     replaced: u128,
     /// The incarnation that has last written the disk; 0 if it is new.
     data_of: u64,
+    /// The replicas that had everything when the last incarnation left its damaged store to them.
+    abandoned: Option<Coverage>,
+    /// Its damaged store has failed over, and the next incarnation starts empty.
+    is_repaired: bool,
+    /// The machine is not part of the cluster at present.
+    is_off: bool,
     process: Option<Arc<simulated::Node>>,
     running: Option<Running>,
     backlog: Vec<ServerEnd>,
@@ -133,6 +139,7 @@ enum Order {
 struct Running {
     broker: Arc<Broker>,
     cluster: Arc<Cluster>,
+    store: Arc<Store>,
     metrics: Arc<Metrics>,
 }
 
@@ -248,6 +255,29 @@ impl Machine {
         self.state.lock().order = Some(Order::Recover);
     }
 
+    /// Damages its store. A running node finds that with its next scrub.
+    pub fn damage_store(&self) {
+        self.state.lock().disk.damage();
+    }
+
+    pub fn has_damaged_store(&self) -> bool {
+        self.state.lock().disk.is_damaged()
+    }
+
+    /// Whether its node has stopped as if it were killed.
+    pub fn is_superseded(&self) -> bool {
+        self.running().is_ok_and(|running| running.cluster.standby().is_superseded())
+    }
+
+    pub fn is_off(&self) -> bool {
+        self.state.lock().is_off
+    }
+
+    /// Says whether the checks leave this machine out. Call after [`Self::on_killed`].
+    pub fn set_off(&self, is_off: bool) {
+        self.state.lock().is_off = is_off;
+    }
+
     /// The files of its Raft member.
     pub fn raft_disk(&self) -> Arc<SimulatedDisk> {
         Arc::clone(&self.state.lock().raft_disk)
@@ -314,13 +344,14 @@ impl Machine {
     /// Records the end of the process.
     pub fn on_killed(&self, keeps_disk: bool) {
         let mut state = self.state.lock();
-        let State { disk, raft_disk, cluster_disk, replaced, data_of, streams, .. } =
-            std::mem::take(&mut *state);
+        let State {
+            disk, raft_disk, cluster_disk, replaced, data_of, abandoned, is_repaired, streams, ..
+        } = std::mem::take(&mut *state);
         cluster_disk.lose_power(true);
         // The broker outlives its tasks here, and with it the sockets.
         streams.iter().for_each(|stream| drop(stream.server_end()));
-        *state = match keeps_disk {
-            true => State { disk, raft_disk, cluster_disk, replaced, data_of, ..State::default() },
+        *state = match keeps_disk && !is_repaired {
+            true => State { disk, raft_disk, cluster_disk, replaced, data_of, abandoned, ..State::default() },
             false => State { replaced: replaced + 1, ..State::default() },
         };
     }
@@ -443,13 +474,19 @@ impl Machine {
         if self.setup.has_disks {
             cluster.set_disk(self.cluster_disk());
         }
+        if self.has_damaged_store() {
+            return self.repair(&cluster, data_of).await;
+        }
         let (store, mut recovered) = self.open_store(&tasks, &metrics)?;
+        let watched = Arc::downgrade(&cluster);
+        store
+            .set_damage_handler(move |_| watched.upgrade().is_some_and(|cluster| cluster.standby().resign()));
         let broker = Arc::new(Broker::with_store(
             wiring::broker_settings(),
             Authenticator::with_credentials(true, None),
             Arc::clone(&metrics),
             Some(Arc::clone(&cluster)),
-            Some(store),
+            Some(Arc::clone(&store)),
             session::Settings::default(),
         ));
         if self.setup.mode == Mode::Streams {
@@ -474,7 +511,7 @@ impl Machine {
             session.outbox_bytes_max = super::apps::OUTBOX_BYTES_MAX;
         }
         let acceptor = Acceptor::new(shared, Listener::new(DEVICES_ADDRESS.into()), &Arc::new(session));
-        let running = Running { broker, cluster, metrics };
+        let running = Running { broker, cluster, store, metrics };
         let must_restart = tokio::select! {
             biased;
             _ = running.cluster.membership().renewal() => true,
@@ -483,13 +520,30 @@ impl Machine {
         self.leave();
         self.state.lock().backlog.clear();
         self.shut_down(&running.broker, &running.cluster).await;
+        self.state.lock().abandoned = running.store.coverage().filter(|_| running.store.is_abandoned());
         self.state.lock().must_restart = must_restart;
+        std::future::pending().await
+    }
+
+    /// Follows `DamageNote::repair`. `data_of` is the incarnation that has last written the store.
+    async fn repair(&self, cluster: &Cluster, data_of: u64) -> turmoil::Result {
+        let (batch, alive_at) = match self.state.lock().abandoned {
+            Some(Coverage { from: Some(batch), .. }) => (batch, 0),
+            _ => (1, data_of),
+        };
+        cluster.start_gossip();
+        let failover = cluster.standby().await_own_failover(data_of, batch, alive_at).await;
+        failover
+            .ok_or_else(|| format!("no standby has taken over the damaged store of node{}", self.node))?;
+        cluster.unbind().await;
+        self.state.lock().is_repaired = true;
+        self.state.lock().must_restart = true;
         std::future::pending().await
     }
 
     /// Accepts connections and commands until the node is told to leave.
     async fn serve(&self, running: &Running, acceptor: &Acceptor, tasks: &Tasks) {
-        let Running { broker, cluster, .. } = running;
+        let Running { broker, cluster, store, .. } = running;
         broker.caught_up().await;
         self.state.lock().running = Some(running.clone());
         let mut reports_at = clock::now();
@@ -500,6 +554,9 @@ impl Machine {
             }
             if let Some(order) = self.state.lock().order.take() {
                 tasks.spawn("operator", obey(Arc::clone(cluster), order));
+            }
+            if self.has_damaged_store() {
+                store.scrub(Vec::new(), usize::MAX, drop);
             }
             let backlog = std::mem::take(&mut self.state.lock().backlog);
             backlog.into_iter().for_each(|socket| acceptor.accept(Box::new(socket), DEVICES_ADDRESS.into()));

@@ -85,6 +85,8 @@ pub enum Fault {
     CutOffAndReplaced,
     /// The link between two nodes stays broken until all messages have crossed it by way of a third node.
     BrokenLink,
+    /// A node finds its store damaged, while it runs or when it starts after a crash.
+    Damage,
 }
 
 /// With `--cuts`, seeds take these in turn, and then one of [`FAULTS`].
@@ -178,14 +180,14 @@ fn draw_setup(fault: Fault, is_raft: bool, rng: &mut SmallRng) -> Setup {
         // The only link of two nodes is a partition.
         Fault::Stall | Fault::BrokenLink => nodes.max(3),
         // Two nodes have one voter, whose lost disk needs an operator.
-        Fault::Destroy if is_raft => nodes.max(3),
+        Fault::Destroy | Fault::Damage if is_raft => nodes.max(3),
         _ => nodes,
     };
     let isolated = if rng.random_bool(0.3) { Isolated::Close } else { Isolated::Serve };
     let mut zones = if fault == Fault::DestroyZone { vec!["a", "a", "b", "b"] } else { Vec::new() };
     zones.shuffle(rng);
     Setup {
-        has_disks: rng.random_bool(0.8) || is_raft || fault == Fault::FullStop,
+        has_disks: rng.random_bool(0.8) || is_raft || matches!(fault, Fault::FullStop | Fault::Damage),
         zones,
         raft: is_raft.then(|| RaftSettings { isolated, ..RaftSettings::default() }),
         ..Setup::new(Mode::OneFault, nodes)
@@ -328,6 +330,7 @@ impl World {
             Fault::Starve => self.starve(node),
             Fault::Stall => self.stall(node, nodes[1]),
             Fault::BrokenLink => self.break_link(node, nodes[1]),
+            Fault::Damage => self.damage_store(node),
             Fault::Blip => self.blip(node, &nodes[1..]),
             Fault::FullStop => self.stop_all(nodes),
             Fault::CutOff | Fault::Mute | Fault::Deaf => self.cut(fault, node, &nodes[1..]),
@@ -483,6 +486,24 @@ impl World {
         self.journal.note(self.now(), None, "the link works".to_owned());
         // The nodes go back to the direct link meanwhile.
         self.last()
+    }
+
+    fn damage_store(&mut self, node: NodeAt) -> Result<(), String> {
+        self.machines[node].damage_store();
+        if self.rng.random_bool(0.5) {
+            self.replace(&[node], true)?;
+        } else {
+            self.wait_in_steps(self.tick, "the scrub", |world| match world.machines[node].is_superseded() {
+                true => Ok(()),
+                false => Err(format!("node{node} still serves")),
+            })?;
+            self.note_death(node, true);
+        }
+        self.wait("the repair", |world| match world.machines[node].has_damaged_store() {
+            true => Err(format!("node{node} still has its damaged store")),
+            false => Ok(()),
+        })
+        .map(drop)
     }
 
     fn blip(&mut self, node: NodeAt, others: &[NodeAt]) -> Result<(), String> {

@@ -25,17 +25,20 @@ enum Fault {
     LostDisk,
     /// All nodes lose power. One of them starts with its disk at about the time when the others give up waiting, or later.
     LateNode,
+    /// Like `LateNode`, and the others' replica files are damaged.
+    DamagedReplicas,
     /// A node dies and fails over. The others restart one by one, and then it returns with its disk.
     RestartsMeanwhile,
 }
 
 /// Seeds take these in turn, so that a short range has them all.
-const RUNS: [(Fault, CopyDurability); 5] = [
+const RUNS: [(Fault, CopyDurability); 6] = [
     (Fault::LostDisk, CopyDurability::Sync),
     (Fault::LateNode, CopyDurability::Sync),
     (Fault::LostDisk, CopyDurability::Async),
     (Fault::LateNode, CopyDurability::Async),
     (Fault::RestartsMeanwhile, CopyDurability::Async),
+    (Fault::DamagedReplicas, CopyDurability::Sync),
 ];
 
 /// Runs one seed. The calling thread must be fresh.
@@ -58,6 +61,7 @@ impl World {
         let role = Role::Ring { count: MESSENGERS, hears_all: self.rng.random_bool(0.2) };
         self.messengers = (0..MESSENGERS).map(|number| Messenger::new(number, role)).collect();
         self.wait("the subscriptions", Self::is_everybody_connected)?;
+        self.add_devices()?;
         self.manner = Manner::Roaming;
         self.pass_up_to(2_000)?;
         self.manner = Manner::Staying;
@@ -81,7 +85,9 @@ impl World {
         self.messengers.iter_mut().for_each(|messenger| messenger.set_disturbed(true));
         match fault {
             Fault::LostDisk => self.lose_disk(victim, &nodes[1..], absent)?,
-            Fault::LateNode => self.start_late(victim, &nodes[1..], absent)?,
+            Fault::LateNode | Fault::DamagedReplicas => {
+                self.start_late(fault, victim, &nodes[1..], absent)?
+            }
             Fault::RestartsMeanwhile => self.restart_meanwhile(victim, &nodes[1..], absent)?,
         }
 
@@ -92,6 +98,7 @@ impl World {
         // Long enough for adopted sessions to merge or end, which may bring repetitions.
         self.pass(Duration::from_secs(2))?;
         self.check_sessions()?;
+        self.check_last_presence()?;
         Ok(self.outcome(healed_in))
     }
 
@@ -115,14 +122,26 @@ impl World {
         self.pass(START_WAIT.saturating_sub(time))
     }
 
-    fn start_late(&mut self, victim: NodeAt, others: &[NodeAt], absent: usize) -> Result<(), String> {
+    fn start_late(
+        &mut self,
+        fault: Fault,
+        victim: NodeAt,
+        others: &[NodeAt],
+        absent: usize,
+    ) -> Result<(), String> {
         let is_torn = self.rng.random_bool(0.3);
         // A replica that may be behind is merged with the sessions of its owner. That repeats messages.
-        if is_torn || !self.waits_for_both_disks() {
+        let may_be_behind = fault == Fault::DamagedReplicas || !self.waits_for_both_disks();
+        if is_torn || may_be_behind {
             self.messengers.iter_mut().for_each(Messenger::allow_merges);
         }
-        if !self.waits_for_both_disks() {
+        if may_be_behind {
             self.excuse_qos2_in_flight(victim);
+        }
+        if fault == Fault::DamagedReplicas {
+            // The fill and the sessions come before the damage, so that the replica fails over.
+            let percent = self.rng.random_range(80..100);
+            others.iter().for_each(|node| self.machines[*node].cluster_disk().damage(percent));
         }
         self.crash(victim, true);
         self.cut_power(others, is_torn, absent)?;
@@ -149,6 +168,7 @@ impl World {
             self.machines[*node].cluster_disk().lose_power(is_torn);
             self.crash(*node, true);
         }
+        self.devices.lose_power(self.now());
         self.release(absent);
         for node in nodes {
             self.pass_up_to(1_000)?;

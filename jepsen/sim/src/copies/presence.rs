@@ -34,6 +34,8 @@ struct Device {
     dialer: Dialer,
     topic: String,
     is_on: bool,
+    /// A device without power stays off for the rest of the run.
+    has_power: bool,
     /// The node and the time of its latest CONNACK.
     last_accepted: Option<(NodeAt, Duration)>,
     /// Whether that node has died before it could replicate the Will. This loss is documented.
@@ -59,11 +61,21 @@ impl Devices {
         self.all.iter_mut().for_each(|it| it.has_lost_will |= it.last_accepted.is_some_and(is_recent));
     }
 
+    /// Switches half of the devices off, at a time when no node can notice that.
+    pub fn lose_power(&mut self, now: Duration) {
+        for device in self.all.iter_mut().filter(|device| device.is_on) {
+            if self.rng.random_bool(0.5) {
+                device.dialer.hang_up(now, None, &mut self.rng);
+                (device.is_on, device.has_power) = (false, false);
+            }
+        }
+    }
+
     /// Goes on as far as it can without waiting.
     pub fn step(&mut self, step: Step, machines: &[Arc<Machine>]) -> Result<(), String> {
         let Step { now, length, manner, .. } = step;
         let choices = (manner != Manner::Staying).then_some(machines.len());
-        for Device { dialer, topic, is_on, last_accepted, has_lost_will } in &mut self.all {
+        for Device { dialer, topic, is_on, has_power, last_accepted, has_lost_will } in &mut self.all {
             let mut is_closed_for_will = false;
             let is_over = dialer.receive(now, |dialer, packet| match packet {
                 Packet::ConnAck(_) => {
@@ -81,7 +93,8 @@ impl Devices {
                 return Err(format!("at {now:?}: the cut of another node has closed {}", dialer.name));
             }
             // One that is still connecting could not know whether it has a Will.
-            let may_switch = manner == Manner::Roaming && (dialer.accepted_at.is_some() || !*is_on);
+            let may_switch =
+                *has_power && manner == Manner::Roaming && (dialer.accepted_at.is_some() || !*is_on);
             let chance = if is_over { STAYS_OFF } else { SWITCHES * length.as_millis() as f64 };
             let switches = may_switch && self.rng.random_bool(chance);
             if is_over || switches && *is_on {
@@ -123,6 +136,7 @@ impl World {
             dialer: Dialer::new(format!("device{number}"), number / 2 % self.machines.len(), number % 2 == 1),
             topic: format!("status/{number}"),
             is_on: true,
+            has_power: true,
             last_accepted: None,
             has_lost_will: false,
         };

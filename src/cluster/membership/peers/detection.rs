@@ -122,6 +122,10 @@ impl Peers {
             let is_gone = peer.is_down || peer.has_left || peer.is_silent_for(now, self.dead_after);
             // A tunnel keeps the alarm raised, because the next fault may end it.
             let is_linked = peer.link_up && !peer.is_tunnelled;
+            // A node that waits at its start gossips, but accepts no links. It reports its routes only afterwards.
+            if peer.claim.is_none() && !peer.link_up {
+                peer.witnesses.direct_link_lost_at = now;
+            }
             let found = if is_gone { None } else { peer.witnesses.disagreement(now, is_linked, limit) };
             let before = std::mem::replace(&mut peer.disagreement, found);
             match found {

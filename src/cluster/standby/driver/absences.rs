@@ -1,11 +1,10 @@
 //! Keeps the table of awaited peers: notes which are heard, and finds out when an absent one has nothing left to give.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_runtime::{debug, warn};
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::questions::Questions;
@@ -26,8 +25,6 @@ pub(super) struct Absences {
     pub(super) membership: Arc<MembershipDriver>,
     pub(super) takeover: Arc<TakeoverDriver>,
     pub(super) questions: Arc<Questions>,
-    /// The last tick at which sessions were being fetched.
-    pub(super) fetched_at: Mutex<Option<Instant>>,
     /// Signals that an awaited peer is gone.
     pub(super) gone: Notify,
 }
@@ -35,7 +32,7 @@ pub(super) struct Absences {
 impl Absences {
     pub(super) fn on_tick(&self, now: Instant) {
         if self.takeover.is_fetching_sessions() {
-            *self.fetched_at.lock() = Some(now);
+            self.context.awaited.lock().on_fetching(now);
         }
         if seeded_bugs::has(Bug::AbsentPeerSkipped) {
             return;
@@ -82,12 +79,6 @@ impl Absences {
             );
             self.takeover.on_peer_released(owner.0, is_over);
         }
-    }
-
-    /// Whether no peer has been absent and no session has been fetched within this time.
-    pub(super) fn is_quiet(&self, now: Instant, time: Duration) -> bool {
-        let fetched_at = *self.fetched_at.lock();
-        fetched_at.is_none_or(|at| at + time <= now) && !self.context.awaited.lock().had_absence(now, time)
     }
 
     /// Whether the silent peers may have all remaining copies of a session. One is enough after a node's death,

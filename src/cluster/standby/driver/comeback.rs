@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
 use flockmq_runtime::net::clock::now;
 use flockmq_runtime::warn;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::timeout_at;
 
 use super::questions::Questions;
@@ -16,6 +16,7 @@ use crate::context::Context;
 use crate::link::Link;
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
+use crate::standby::contact::Contact;
 use crate::standby::failover::rejoin::{Rejoin, RejoinAction};
 use crate::standby::failover::timer::FailoverTimer;
 use crate::standby::frame::{FEATURE_STANDBY, Question};
@@ -31,15 +32,9 @@ pub(super) struct Comeback {
     pub(super) running: AtomicUsize,
 }
 
-/// This node's contact with one peer.
-#[derive(Default)]
-struct Contact {
-    /// The peer's last sign of life while it had a link; `None` once it may have taken this node for dead.
-    heard_at: Option<Instant>,
-    /// The last time at which the clock showed that the contact was lost.
-    missed_at: Option<Instant>,
-    /// The last position taken from the peer's spool before the contact was last renewed.
-    watermark: LogPosition,
+/// Locks this node's contact with the peer of a link.
+pub(super) fn contact(link: &Link) -> MutexGuard<'_, Contact> {
+    link.state::<Mutex<Contact>>().lock()
 }
 
 impl Comeback {
@@ -47,40 +42,30 @@ impl Comeback {
         self.running.load(Ordering::Relaxed)
     }
 
-    /// Notes which peers have been out of contact. The check comes first, so that it sees a pause of this node.
+    /// Notes which peers have been out of contact.
     pub(super) fn on_tick(&self, now: Instant) {
         for link in self.context.links.all() {
-            let sign = self
+            let last_sign = self
                 .membership
                 .with_peers(|peers| peers.get(link.peer).filter(|it| it.link_up).map(|it| it.last_sign));
-            let mut contact = link.state::<Mutex<Contact>>().lock();
-            self.expire(now, &mut contact);
-            contact.heard_at = contact.heard_at.map(|at| at.max(sign.unwrap_or(at)));
-        }
-    }
-
-    fn expire(&self, now: Instant, contact: &mut Contact) {
-        if contact.heard_at.take_if(|at| !self.is_recent(now, *at)).is_some() {
-            contact.missed_at = Some(now);
+            contact(&link).on_tick(now, last_sign, self.silence_max());
         }
     }
 
     /// Whether this node has noticed its own pause or the peer's silence, within [`Context::wait_max`].
     pub(super) fn has_missed(&self, now: Instant, peer: NodeId) -> bool {
-        self.context.links.get(peer).is_some_and(|link| {
-            let mut contact = link.state::<Mutex<Contact>>().lock();
-            self.expire(now, &mut contact);
-            contact
-                .missed_at
-                .is_some_and(|at| contact.heard_at.is_none() || now < at + self.context.wait_max())
-        })
+        let recent = self.context.wait_max();
+        self.context
+            .links
+            .get(peer)
+            .is_some_and(|link| contact(&link).was_missed(now, self.silence_max(), recent))
     }
 
     /// Notes that each peer without a link may have taken this node for dead, whatever its own clock says.
     pub(super) fn forget_contacts(&self) {
         for link in self.context.links.all() {
             if !self.membership.peer_is(link.peer, |it| it.link_up) {
-                link.state::<Mutex<Contact>>().lock().heard_at = None;
+                contact(&link).on_lost();
             }
         }
     }
@@ -88,23 +73,21 @@ impl Comeback {
     /// The last position taken from each peer's spool while that peer may have been out of contact.
     fn watermarks(&self) -> Vec<(NodeId, LogPosition)> {
         let watermark = |link: &Arc<Link>| {
-            let contact = link.state::<Mutex<Contact>>().lock();
-            let is_renewed = contact.heard_at.is_some_and(|at| self.is_recent(now(), at));
+            let contact = contact(link);
+            let is_renewed = contact.is_current(now(), self.silence_max());
             (link.peer, if is_renewed { contact.watermark } else { link.queue.incoming.watermarks().0 })
         };
         self.context.links.all().iter().map(watermark).collect()
     }
 
-    fn is_recent(&self, now: Instant, contact: Instant) -> bool {
-        now < contact + FailoverTimer::Contact.duration(&self.context.settings)
+    fn silence_max(&self) -> Duration {
+        FailoverTimer::Contact.duration(&self.context.settings)
     }
 
     /// Holds messages back if the peer has been out of contact. Must precede the link's first message.
     pub(super) fn on_handshake(self: &Arc<Self>, link: &Link) {
-        let (met_at, peer) = (now(), link.peer);
-        let mut contact = link.state::<Mutex<Contact>>().lock();
-        self.expire(met_at, &mut contact);
-        let is_needed = contact.heard_at.replace(met_at).is_none()
+        let (peer, mut contact) = (link.peer, contact(link));
+        let is_needed = contact.renew(now(), self.silence_max())
             && link.has(FEATURE_STANDBY)
             && 1 < self.context.settings.copies;
         // Under the lock, because the handshake of the link's other stream must not pass meanwhile.

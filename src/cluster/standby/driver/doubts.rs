@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use flockmq_mqtt::session_log::Entry;
 use flockmq_runtime::{debug, warn};
-use parking_lot::Mutex;
 use tokio::time::timeout;
 
+use super::comeback::contact;
 use super::questions::Questions;
 use super::relay::{BATCH_BYTES, Relay};
 use super::replicas::Life;
@@ -31,34 +31,21 @@ pub(super) struct Doubts {
     pub(super) relay: Arc<Relay>,
 }
 
-/// The state of one link.
-#[derive(Default)]
-struct Doubt {
-    /// The peer's current incarnation; 0 before the first.
-    life: u64,
-    /// The incarnation before it; 0 if none is known.
-    ended: u64,
-    is_being_settled: bool,
-}
-
 impl Doubts {
     /// Handles a peer's new incarnation. Returns true if the frames in flight must not reach it.
     pub(super) fn on_restarted(&self, link: &Link, life: u64) -> bool {
-        let mut doubt = link.state::<Mutex<Doubt>>().lock();
-        doubt.ended = std::mem::replace(&mut doubt.life, life);
-        doubt.ended != 0 && link.has(FEATURE_COPIED) && link.queue.with(|queue| queue.spool.doubt_sent())
+        let had_incarnation = contact(link).on_restarted(life);
+        had_incarnation && link.has(FEATURE_COPIED) && link.queue.with(|queue| queue.spool.doubt_sent())
     }
 
     /// Starts a task for each peer with messages in doubt that no redirect takes.
     pub(super) fn on_tick(self: &Arc<Self>) {
         for link in self.context.links.all() {
-            if self.is_open(&link)
-                && !std::mem::replace(&mut link.state::<Mutex<Doubt>>().lock().is_being_settled, true)
-            {
+            if self.is_open(&link) && !std::mem::replace(&mut contact(&link).is_resolving_doubts, true) {
                 let this = Arc::clone(self);
                 self.context.tasks.spawn("mesh-doubts", async move {
                     this.context.stop.run_until_cancelled(this.run(&link)).await;
-                    link.state::<Mutex<Doubt>>().lock().is_being_settled = false;
+                    contact(&link).is_resolving_doubts = false;
                 });
             }
         }
@@ -84,13 +71,10 @@ impl Doubts {
     }
 
     async fn settle(&self, link: &Link) {
-        let (life, ended) = {
-            let doubt = link.state::<Mutex<Doubt>>().lock();
-            ((link.peer, doubt.life), (link.peer, doubt.ended))
-        };
-        let adopter = match self.relay.former_adopter(life) {
+        let (current, previous) = contact(link).incarnations();
+        let adopter = match self.relay.former_adopter((link.peer, current)) {
             Some(adopter) => Some(adopter),
-            None => self.find_adopter(ended).await,
+            None => self.find_adopter((link.peer, previous)).await,
         };
         debug!(
             peer = self.context.name_of(link.peer),

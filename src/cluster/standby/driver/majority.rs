@@ -74,7 +74,8 @@ impl Majority {
         let may_wait = self.lease().is_some() || self.wait().is_some();
         self.membership.with_peers(|peers| {
             peers.get(owner).is_none_or(|it| {
-                let is_refusal_trusted = !may_wait && !it.is_down_early;
+                let is_refusal_trusted =
+                    !may_wait && !it.is_down_early || seeded_bugs::has(Bug::RefusalTrusted);
                 incarnation < it.incarnation
                     || it.state() == PeerState::Left
                     || is_refusal_trusted && it.has_ended()

@@ -163,6 +163,7 @@ impl StandbyDriver {
                 membership: Arc::clone(membership),
                 routing: Arc::clone(routing),
                 takeover: Arc::clone(takeover),
+                wills: Arc::clone(wills),
                 questions: Arc::clone(&questions),
                 replicas: Arc::clone(&replicas),
                 relay: Arc::clone(&relay),
@@ -183,7 +184,6 @@ impl StandbyDriver {
                 membership: Arc::clone(membership),
                 takeover: Arc::clone(takeover),
                 questions: Arc::clone(&questions),
-                fetched_at: parking_lot::Mutex::default(),
                 gone: tokio::sync::Notify::new(),
             };
             let resumption = Arc::new(Resumption {
@@ -470,7 +470,8 @@ impl StandbyDriver {
     #[must_use]
     pub fn may_get_tail(&self, now: Instant, since: Instant) -> bool {
         let time = self.context.settings.session_timeout;
-        now < since + self.context.wait_max() && (now < since + time || !self.absences.is_quiet(now, time))
+        let is_quiet = || self.context.awaited.lock().is_quiet(now, time);
+        now < since + self.context.wait_max() && (now < since + time || !is_quiet())
     }
 
     /// Longest time for which a client with Clean Start waits for a session that it will only discard.
@@ -712,7 +713,7 @@ impl Feature for StandbyDriver {
         match StandbyFrame::decode(kind, body)? {
             StandbyFrame::Log { stream, before, piece } => {
                 link.queue.log_stream.store(stream, Ordering::Relaxed);
-                if !self.sealer.admits(link, from.incarnation, &piece) {
+                if !self.sealer.admits(owner, &piece) {
                     return Err(LinkError::Sealed);
                 }
                 if self.replicas.on_piece(link, from, stream, before, piece)? {

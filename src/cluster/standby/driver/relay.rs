@@ -1,7 +1,7 @@
 //! Passes spooled messages on when a node is gone: those that waited for it go to its adopter, and those that waited
 //! at it go from its adopter to their targets. Each keeps its origin's position, by which its receiver knows a repetition.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -16,6 +16,7 @@ use flockmq_runtime::warn;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::comeback::contact;
 use super::questions::{Questions, Reply};
 use super::replicas::Life;
 use super::spooled_entry;
@@ -31,10 +32,10 @@ use crate::node_id::NodeId;
 use crate::retained::Arrival;
 use crate::routing::driver::RoutingDriver;
 use crate::stamp::Stamp;
-use crate::standby::AdopterRank;
 use crate::standby::failover::timer::FailoverTimer;
 use crate::standby::frame::{Answer, Question, Redirect};
 use crate::standby::inherited::Inherited;
+use crate::standby::redirects::{Next, Redirects};
 
 /// Bytes of messages in one question, beside its last message.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
@@ -47,48 +48,7 @@ pub(super) struct Relay {
     forwarding: Arc<ForwardingDriver>,
     questions: Arc<Questions>,
     /// Lock order: before the peers.
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
-    /// The adopter of each adopted node, and its last word.
-    adopters: BTreeMap<NodeId, (NodeId, Redirect)>,
-    /// The absent nodes that have failed over, by the stored facts. Those outlast the restarts of all nodes.
-    failed_over: BTreeSet<NodeId>,
-    /// The adopter of each adopted incarnation whose node has returned, and the time of the return.
-    returned: BTreeMap<Life, (NodeId, Instant)>,
-    /// The messages of adopted nodes, by target and origin.
-    inherited: BTreeMap<(NodeId, NodeId), Inherited>,
-    /// The targets for which a task is sending.
-    sending: BTreeSet<NodeId>,
-    /// The last time at which this node heard of an adoption in progress, or the start of a recent one, by owner and
-    /// adopter.
-    adopted_at: BTreeMap<(NodeId, NodeId), Instant>,
-}
-
-impl State {
-    /// The inherited messages that go to a target next, and their origin.
-    fn next_inherited(&self, target: NodeId) -> Option<(NodeId, &Inherited)> {
-        let ((to, origin), messages) = self.inherited.range((target, NodeId::new(0))..).next()?;
-        (*to == target).then_some((*origin, messages))
-    }
-
-    /// Whether the origin's messages for a node wait for those for the nodes that it has adopted. The former reach the
-    /// adopted sessions too, and would overtake the latter.
-    fn is_held_back(&self, target: NodeId, origin: NodeId) -> bool {
-        let is_adopted_by_target = |node| self.adopters.get(node).is_some_and(|(by, _)| *by == target);
-        !self.adopters.contains_key(&target)
-            && self.inherited.keys().any(|(to, from)| *from == origin && is_adopted_by_target(to))
-    }
-}
-
-/// The last handshake with a peer.
-#[derive(Default)]
-struct Handshake {
-    at: Option<Instant>,
-    /// The last entry of the peer's queue at that time; 0 if nothing was spooled.
-    backlog_through: u64,
+    redirects: Mutex<Redirects>,
 }
 
 impl Relay {
@@ -105,14 +65,13 @@ impl Relay {
             routing: Arc::clone(routing),
             forwarding: Arc::clone(forwarding),
             questions: Arc::clone(questions),
-            state: Mutex::default(),
+            redirects: Mutex::default(),
         })
     }
 
     /// Whether this node has had a handshake with the peer since then.
     pub(super) fn has_met_since(&self, peer: NodeId, since: Instant) -> bool {
-        let met_at = self.context.links.get(peer).and_then(|link| link.state::<Mutex<Handshake>>().lock().at);
-        met_at.is_some_and(|at| since <= at)
+        self.context.links.get(peer).is_some_and(|link| contact(&link).has_met_since(since))
     }
 
     /// Stops spooling for an adopted node, once the adopter's routes stand in for its own.
@@ -120,12 +79,7 @@ impl Relay {
         let (now, Redirect { owner, position, routes, age_ms, is_done }) = (now(), redirect);
         let began = now.checked_sub(Duration::from_millis(age_ms));
         if let Some(at) = if is_done { began.filter(|at| self.is_fresh(now, *at)) } else { Some(now) } {
-            self.state
-                .lock()
-                .adopted_at
-                .entry((owner, adopter))
-                .and_modify(|known| *known = at.max(*known))
-                .or_insert(at);
+            self.redirects.lock().on_adopting(owner, adopter, at);
         }
         let has_returned = match began {
             Some(began) => self.has_met_since(owner, began),
@@ -151,17 +105,12 @@ impl Relay {
             return Answer::Wait;
         }
         {
-            let mut state = self.state.lock();
-            let is_outdone = |(other, known): &(NodeId, Redirect)| {
-                AdopterRank::new(position, adopter) < AdopterRank::new(known.position, *other)
-                    && present.contains(other)
-            };
-            if state.adopters.get(&owner).is_some_and(is_outdone) {
+            let mut redirects = self.redirects.lock();
+            if !redirects.redirect(adopter, redirect, &present) {
                 return Answer::No;
             }
-            state.adopters.insert(owner, (adopter, redirect));
             // Under the lock, so that the owner's return cannot come in between.
-            self.update_queue(&state, owner);
+            self.update_queue(&redirects, owner);
             if is_done {
                 self.membership.note_failover(owner, position);
             }
@@ -189,7 +138,7 @@ impl Relay {
     /// on to the sessions, and these duplicates could overtake older messages.
     pub(super) fn on_handshake(&self, link: &Link) {
         let backlog_through = link.queue.read(|it| if it.spool.is_empty() { 0 } else { it.last() });
-        *link.state::<Mutex<Handshake>>().lock() = Handshake { at: Some(now()), backlog_through };
+        contact(link).on_handshake(now(), backlog_through);
         let life = self.membership.with_peers(|peers| peers.get(link.peer).map(|it| it.incarnation));
         let adopted =
             self.adoption_of(link.peer).filter(|(_, it)| it.is_done).map(|(_, it)| it.position.incarnation);
@@ -202,34 +151,32 @@ impl Relay {
 
     /// Spools for a node again, because it has shown itself.
     pub(super) fn on_returned(&self, peer: NodeId) {
-        let mut state = self.state.lock();
+        let mut redirects = self.redirects.lock();
         self.membership.note_return(peer);
-        state.failed_over.remove(&peer);
-        self.forget_adopter(&mut state, peer);
+        redirects.on_returned(now(), peer);
+        self.update_queue(&redirects, peer);
     }
 
-    fn forget_adopter(&self, state: &mut State, owner: NodeId) {
-        if let Some((adopter, redirect)) = state.adopters.remove(&owner) {
-            state.returned.insert((owner, redirect.position.incarnation), (adopter, now()));
-        }
-        self.update_queue(state, owner);
+    fn forget_adopter(&self, owner: NodeId) {
+        let mut redirects = self.redirects.lock();
+        redirects.forget_adopter(now(), owner);
+        self.update_queue(&redirects, owner);
     }
 
     /// Stops spooling for the nodes that have failed over, also where no adopter says so any more. Their sessions get these
     /// messages by their own routes, and the node would bring them a second time at its return.
     pub(super) fn apply_failovers(&self) {
         // Under the lock, so that a node's return cannot come in between.
-        let mut state = self.state.lock();
-        let before = std::mem::replace(&mut state.failed_over, self.membership.failed_over());
-        for node in before.union(&state.failed_over) {
-            self.update_queue(&state, *node);
+        let mut redirects = self.redirects.lock();
+        for node in redirects.set_failed_over(self.membership.failed_over()) {
+            self.update_queue(&redirects, node);
         }
     }
 
-    fn update_queue(&self, state: &State, node: NodeId) {
+    fn update_queue(&self, redirects: &Redirects, node: NodeId) {
         if let Some(queue) = self.context.queues.get(node) {
-            let is_stored = state.failed_over.contains(&node) && !seeded_bugs::has(Bug::RedirectForgotten);
-            queue.is_adopted.store(is_stored || state.adopters.contains_key(&node), Ordering::Release);
+            let is_stored = redirects.has_stored_failover(node) && !seeded_bugs::has(Bug::RedirectForgotten);
+            queue.is_adopted.store(is_stored || redirects.adoption_of(node).is_some(), Ordering::Release);
         }
     }
 
@@ -250,30 +197,29 @@ impl Relay {
     /// Whether the peer has yet to receive messages from before its return. Its adopter may have only newer ones.
     fn has_backlog(&self, peer: NodeId) -> bool {
         self.context.links.get(peer).is_some_and(|link| {
-            let through = link.state::<Mutex<Handshake>>().lock().backlog_through;
+            let through = contact(&link).backlog_through();
             link.queue.read(|it| it.received() < through)
         })
     }
 
     /// The node that got the messages for an incarnation before its return.
     pub(super) fn former_adopter(&self, owner: Life) -> Option<NodeId> {
-        self.state.lock().returned.get(&owner).map(|(adopter, _)| *adopter)
+        self.redirects.lock().former_adopter(owner)
     }
 
-    /// The node's adopter, and its last word.
+    /// The node's adopter, and its last notice.
     pub(super) fn adoption_of(&self, peer: NodeId) -> Option<(NodeId, Redirect)> {
-        self.state.lock().adopters.get(&peer).copied()
+        self.redirects.lock().adoption_of(peer)
     }
 
     /// Whether the node's sessions can be claimed at its adopter.
     pub(super) fn is_adopted(&self, peer: NodeId) -> bool {
-        let state = self.state.lock();
-        state.adopters.get(&peer).map_or(state.failed_over.contains(&peer), |(_, redirect)| redirect.is_done)
+        self.redirects.lock().is_adopted(peer)
     }
 
     /// The owner and the time of each adoption that a claim may have missed. An owner can have two.
     pub(super) fn fresh_adoptions(&self) -> Vec<(NodeId, Instant)> {
-        self.state.lock().adopted_at.iter().map(|((owner, _), at)| (*owner, *at)).collect()
+        self.redirects.lock().fresh_adoptions()
     }
 
     /// Whether a claim may still have missed the sessions of an adoption at this time.
@@ -284,51 +230,28 @@ impl Relay {
     /// Takes over the messages that waited at an adopted node.
     pub(super) fn inherit(self: &Arc<Self>, origin: NodeId, here: Vec<Spooled>, staged: Vec<StagedSpooled>) {
         let spools = Inherited::by_target(here, staged);
-        {
-            let mut state = self.state.lock();
-            state.inherited.retain(|(_, from), _| *from != origin);
-            state.inherited.extend(spools.into_iter().map(|(target, spool)| ((target, origin), spool)));
-        }
+        self.redirects.lock().inherit(origin, spools);
         self.on_tick(now());
     }
 
     /// Whether messages of this origin, or of any, wait for a node that can take them.
     pub(super) fn is_passing_on(&self, origin: Option<NodeId>) -> bool {
-        let keys: Vec<(NodeId, NodeId)> = self.state.lock().inherited.keys().copied().collect();
-        keys.iter()
-            .any(|(target, from)| origin.is_none_or(|it| it == *from) && self.receiver(*target).is_some())
+        let targets = self.redirects.lock().targets_of(origin);
+        targets.into_iter().any(|target| self.receiver(target).is_some())
     }
 
     /// Drops messages that are too old, and sends those whose way has opened.
     pub(super) fn on_tick(self: &Arc<Self>, now: Instant) {
         self.apply_failovers();
-        let (targets, too_old) = {
-            let State { adopters, returned, inherited, adopted_at, .. } = &mut *self.state.lock();
-            adopted_at.retain(|_, at| self.is_fresh(now, *at));
-            let has_fresh = !adopted_at.is_empty();
-            returned.retain(|_, (_, at)| now < *at + FailoverTimer::Linger.duration(&self.context.settings));
-            // A standby that is still voting needs the record, even of an owner that has been replaced.
-            adopters.retain(|owner, _| {
-                has_fresh || self.context.queues.get(*owner).is_some() || !inherited.is_empty()
-            });
-            let mut too_old = 0;
-            inherited.retain(|_, messages| {
-                too_old += messages.remove_too_old(now);
-                !messages.is_empty()
-            });
-            (
-                inherited
-                    .keys()
-                    .map(|(target, _)| *target)
-                    .chain(adopters.keys().copied())
-                    .collect::<Vec<_>>(),
-                too_old,
-            )
-        };
+        let [fresh, linger] =
+            [FailoverTimer::Fresh, FailoverTimer::Linger].map(|timer| timer.duration(&self.context.settings));
+        let is_peer = |owner| self.context.queues.get(owner).is_some();
+        let too_old = self.redirects.lock().expire(now, fresh, linger, is_peer);
         if 0 < too_old {
             warn!(messages = too_old, "messages from a failed node have waited too long for their target");
             self.context.metrics.dropped(DropReason::SpoolTooOld).inc_by(too_old);
         }
+        let targets = self.redirects.lock().targets();
         for target in targets {
             if self.receiver(target).is_some() && self.has_waiting(target) {
                 self.start_sending(target);
@@ -338,65 +261,62 @@ impl Relay {
 
     /// The node that takes the target's messages now, if it can be reached.
     fn receiver(&self, target: NodeId) -> Option<NodeId> {
-        let receiver = self.state.lock().adopters.get(&target).map_or(target, |(adopter, _)| *adopter);
+        let receiver = self.redirects.lock().receiver(target);
         self.questions.can_ask(receiver).then_some(receiver)
     }
 
     /// Whether [`Self::next_batch`] has messages for a target.
     fn has_waiting(&self, target: NodeId) -> bool {
-        let state = self.state.lock();
-        if let Some((origin, messages)) = state.next_inherited(target) {
-            return !state.is_held_back(target, origin) && !messages.is_empty();
+        match self.redirects.lock().next(target) {
+            Next::Inherited(_, messages) => return !messages.is_empty(),
+            Next::Nothing => return false,
+            Next::OwnSpool => {}
         }
-        let has_adopter = state.adopters.contains_key(&target);
-        drop(state);
-        has_adopter && self.forwarding.has_spooled_for_sessions(target)
+        self.forwarding.has_spooled_for_sessions(target)
     }
 
     /// The next messages for a target: their origin, the last position, and about [`BATCH_BYTES`] of entries.
     fn next_batch(&self, target: NodeId) -> Option<(NodeId, LogPosition, Vec<Entry>)> {
-        let state = self.state.lock();
-        if let Some((origin, messages)) = state.next_inherited(target) {
-            if state.is_held_back(target, origin) {
-                return None;
+        match self.redirects.lock().next(target) {
+            Next::Inherited(origin, messages) => {
+                let batch: Vec<&Spooled> =
+                    first_bytes(messages.in_memory(), BATCH_BYTES, |it| it.message.bytes()).collect();
+                let entries = batch.iter().map(|it| Entry::Spooled(Box::new((*it).clone()))).collect();
+                return Some((origin, batch.last()?.place, entries));
             }
-            let batch: Vec<&Spooled> =
-                first_bytes(messages.in_memory(), BATCH_BYTES, |it| it.message.bytes()).collect();
-            let entries = batch.iter().map(|it| Entry::Spooled(Box::new((*it).clone()))).collect();
-            return Some((origin, batch.last()?.place, entries));
+            Next::Nothing => return None,
+            Next::OwnSpool => {}
         }
-        state.adopters.get(&target)?;
-        drop(state);
         let messages = self.forwarding.spooled_for_sessions(target, BATCH_BYTES);
         let entries = messages.iter().map(|message| spooled_entry(target, message)).collect();
         Some((self.context.me(), messages.last()?.position, entries))
     }
 
     fn start_sending(self: &Arc<Self>, target: NodeId) {
-        if !self.state.lock().sending.insert(target) {
+        if !self.redirects.lock().sending.insert(target) {
             return;
         }
         let this = Arc::clone(self);
         self.context.tasks.spawn("mesh-relay", async move {
             this.context.stop.run_until_cancelled(this.send_all(target)).await;
-            this.state.lock().sending.remove(&target);
+            this.redirects.lock().sending.remove(&target);
         });
     }
 
     /// Reads the target's next inherited messages, if they are on the disk.
     async fn read_next(&self, target: NodeId) {
-        let unread =
-            self.state.lock().next_inherited(target).and_then(|(origin, it)| Some((origin, it.unread()?)));
+        let unread = self
+            .redirects
+            .lock()
+            .first_inherited(target)
+            .and_then(|(origin, it)| Some((origin, it.unread()?)));
         let Some(((origin, segment), host)) = unread.zip(self.context.standby_host()) else { return };
         let ((tell, told), (queue, places)) = (oneshot::channel(), segment.location());
         host.read_staged(queue, places, Box::new(move |copies| _ = tell.send(copies)));
         let Ok(read) = told.await else { return };
         let messages = segment.decode(&read);
-        let inherited = &mut self.state.lock().inherited;
-        if let Some(spool) = inherited.get_mut(&(target, origin)) {
-            self.context.metrics.dropped(DropReason::Unreadable).inc_by(spool.on_read(&segment, messages));
-        }
-        inherited.retain(|_, messages| !messages.is_empty());
+        let missing = self.redirects.lock().change(target, origin, |spool| spool.on_read(&segment, messages));
+        missing.inspect(|missing| _ = self.context.metrics.dropped(DropReason::Unreadable).inc_by(*missing));
     }
 
     async fn send_all(&self, target: NodeId) {
@@ -407,7 +327,7 @@ impl Relay {
             match self.send(receiver, origin, target, &entries).await {
                 Some(Answer::Done) => self.on_stored(target, origin, through),
                 // The adopter has restarted, and no longer knows the subscriptions of the adopted sessions.
-                Some(Answer::No) => return self.forget_adopter(&mut self.state.lock(), target),
+                Some(Answer::No) => return self.forget_adopter(target),
                 _ => waits::timer(&self.context, FailoverTimer::Retry).await,
             }
         }
@@ -430,11 +350,7 @@ impl Relay {
         if origin == self.context.me() {
             return self.forwarding.on_adopter_stored(target, through);
         }
-        let inherited = &mut self.state.lock().inherited;
-        if let Some(messages) = inherited.get_mut(&(target, origin)) {
-            messages.remove_through(through);
-        }
-        inherited.retain(|_, messages| !messages.is_empty());
+        self.redirects.lock().on_stored(target, origin, through);
     }
 
     /// Delivers messages that an adopted node had spooled for this one, as if they came from that node.
@@ -469,25 +385,4 @@ impl Relay {
 
 pub(super) fn id_of(origin: NodeId, spooled: &Spooled) -> MessageId {
     MessageId { node: origin.as_u128(), incarnation: spooled.place.incarnation, seq: spooled.seq }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn inherited_messages_for_an_adopter_wait_for_those_of_its_adopted_sessions() {
-        let [origin, dead, adopter, other] = [1, 2, 3, 4].map(NodeId::new);
-        let (position, routes) = (LogPosition::NONE, LogPosition::NONE);
-        let redirect = |owner| Redirect { owner, position, routes, age_ms: 0, is_done: true };
-        let mut state = State::default();
-        state.inherited.extend([dead, adopter, other].map(|target| ((target, origin), Inherited::default())));
-        let held_back = |state: &State| [dead, adopter, other].map(|it| state.is_held_back(it, origin));
-        assert_eq!(held_back(&state), [false; 3], "nobody is adopted");
-        state.adopters.insert(dead, (adopter, redirect(dead)));
-        assert_eq!(held_back(&state), [false, true, false]);
-        assert!(!state.is_held_back(adopter, other), "cross-origin requests");
-        state.adopters.insert(adopter, (other, redirect(adopter)));
-        assert_eq!(held_back(&state), [false, false, true], "nothing waits for a dead adopter");
-    }
 }

@@ -15,8 +15,8 @@ use super::sender::LogSender;
 use super::settling::Settling;
 use super::waits;
 use crate::context::Context;
+use crate::link::LinkError;
 use crate::link::handshake::ConnectionKind;
-use crate::link::{Link, LinkError};
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
 use crate::standby::failover::fencing::{FenceAction, Fencing};
@@ -33,10 +33,6 @@ pub(super) struct Sealer {
     /// Sealing and the admission of a batch both take this lock. Lock order: before the peers.
     pub(super) fences: Mutex<Fencing>,
 }
-
-/// The last batch of a link's peer that this node may have confirmed. It outlasts the replica.
-#[derive(Default)]
-struct LastBatch(Mutex<LogPosition>);
 
 impl Sealer {
     /// Whether the owner may be running, and its release knows fences.
@@ -93,20 +89,13 @@ impl Sealer {
         if !self.drive(|fences, out| fences.on_seal(now(), seal, hears_owner, out)) {
             return Answer::OwnerAlive;
         }
-        let last = self.context.links.get(owner).map(|link| *link.state::<LastBatch>().0.lock());
-        last.filter(|last| last.incarnation == life && self.replicas.through((owner, life)).is_none())
-            .map_or(Answer::No, |last| Answer::Replica(last.seq))
+        let last = self.fences.lock().last_batch(owner, life);
+        last.filter(|_| self.replicas.through((owner, life)).is_none()).map_or(Answer::No, Answer::Replica)
     }
 
     /// Whether a piece of this incarnation's log may be taken.
-    pub(super) fn admits(&self, link: &Link, life: u64, piece: &Piece) -> bool {
-        let fences = self.fences.lock();
-        let is_open = fences.fenced().get(&link.peer) != Some(&life);
-        if is_open && piece.is_last {
-            let mut last = link.state::<LastBatch>().0.lock();
-            *last = LogPosition { incarnation: life, seq: piece.number }.max(*last);
-        }
-        is_open
+    pub(super) fn admits(&self, (owner, incarnation): Life, piece: &Piece) -> bool {
+        self.fences.lock().admit(owner, LogPosition { incarnation, seq: piece.number }, piece.is_last)
     }
 
     pub(super) fn advance(self: &Arc<Self>, seal: Seal) {
@@ -132,6 +121,7 @@ impl Sealer {
             false => self.context.settings.dead_after,
         };
         self.drive(|fences, out| {
+            fences.retain_owners(|owner| self.context.links.get(owner).is_some());
             fences.on_tick(now, timeout, out);
             if !fences.fenced().is_empty() {
                 self.membership.take_sealed_signs().into_iter().for_each(|owner| fences.on_sign(owner, out));

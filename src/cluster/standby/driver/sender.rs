@@ -22,7 +22,9 @@ use crate::frame::{ControlFrame, FrameError, PIECE_BYTES_MAX};
 use crate::link::Link;
 use crate::membership::driver::MembershipDriver;
 use crate::node_id::NodeId;
-use crate::standby::frame::{DiskReport, FEATURE_SEAL, FEATURE_STANDBY, Progress, Shortage};
+use crate::standby::frame::{
+    DiskReport, FEATURE_SEAL, FEATURE_STANDBY, FEATURE_WILL_RECORDS, Progress, Shortage,
+};
 use crate::standby::location::Location;
 use crate::standby::streams::{CopiesStatus, Patience, Settled, Streams};
 use crate::standby::{FillStep, Filler};
@@ -55,10 +57,6 @@ pub(super) struct LogSender {
     progressed: Notify,
     /// Wakes the supply when one is requested or a standby confirms.
     supply_progressed: Notify,
-    /// The time since which copies are missing, and whether that has been logged.
-    short_since: Mutex<Option<(Instant, bool)>>,
-    /// The latest sign of life from any peer, as of the last tick.
-    last_sign: Mutex<Option<Instant>>,
 }
 
 impl LogSender {
@@ -87,8 +85,6 @@ impl LogSender {
             delayed: Arc::default(),
             progressed: Notify::new(),
             supply_progressed: Notify::new(),
-            short_since: Mutex::default(),
-            last_sign: Mutex::default(),
         }
     }
 
@@ -134,7 +130,11 @@ impl LogSender {
     fn close_batch(&self) {
         let Some(log) = self.log.get() else { return };
         let batching = self.batching.lock();
-        let Some((number, entries)) = log.take_batch() else { return };
+        let Some((number, mut entries)) = log.take_batch() else { return };
+        let is_will = |entry: &Entry| matches!(entry, Entry::Will(..));
+        if entries.iter().any(is_will) && self.has_peer_without_will_records() {
+            entries.retain(|entry| !is_will(entry));
+        }
         let bytes = Bytes::from(session_log::encode(&entries, now()));
         self.context.copies_counters.log_bytes.inc_by(bytes.len() as u64);
         let awaited =
@@ -151,6 +151,12 @@ impl LogSender {
         }
     }
 
+    /// All standbys get the same bytes, and one of an older release would reject the whole batch.
+    fn has_peer_without_will_records(&self) -> bool {
+        let is_older = |link: &Link| link.has(FEATURE_STANDBY) && !link.has(FEATURE_WILL_RECORDS);
+        !self.context.links.peers_where(is_older).is_empty()
+    }
+
     /// No standby is given up or replaced unless `may_decide` agrees, which gets [`Streams::pending_loss`].
     pub(super) fn on_tick(&self, now: Instant, ticks: u32, may_decide: impl FnOnce(Option<Instant>) -> bool) {
         let Some(log) = self.log.get() else { return };
@@ -160,7 +166,7 @@ impl LogSender {
         let reachable = self.reachable(now);
         let locations = self.locations(&reachable);
         let last_sign = self.membership.with_peers(|peers| peers.iter().map(|(_, it)| it.last_sign).max());
-        let has_heard = std::mem::replace(&mut *self.last_sign.lock(), last_sign) != last_sign;
+        let has_heard = self.streams.lock().on_last_sign(last_sign);
         let sealers = self.possible_sealers();
         let pending_loss = self.streams.lock().pending_loss(now, &reachable);
         let may_decide = may_decide(pending_loss);
@@ -277,29 +283,25 @@ impl LogSender {
         metrics.wanted.set(wanted as i64);
         metrics.present.set(present as i64);
         metrics.lag_bytes.set(standbys.iter().map(|it| it.lag_bytes).max().unwrap_or_default() as i64);
-        let mut short_since = self.short_since.lock();
-        if wanted <= present {
-            if short_since.take().is_some_and(|(_, is_told)| is_told) {
+        // A node that knows no peer is a cluster of one, and its operator knows that.
+        let is_single = || self.membership.with_peers(|peers| peers.iter().next().is_none());
+        if wanted <= present || is_single() {
+            let was_reported = self.streams.lock().shortfall.on_complete();
+            if was_reported && wanted <= present {
                 info!(copies = present, "sessions are fully replicated again");
             }
             return;
         }
-        // A node that knows no peer is a cluster of one, and its operator knows that.
-        if self.membership.with_peers(|peers| peers.iter().next().is_none()) {
-            *short_since = None;
-            return;
-        }
-        let (since, is_told) = short_since.get_or_insert((now, false));
-        if !*is_told && *since + 2 * self.context.settings.dead_after <= now && !self.membership.is_leaving()
-        {
-            *is_told = true;
+        let (patience, may_report) = (2 * self.context.settings.dead_after, !self.membership.is_leaving());
+        let is_due = self.streams.lock().shortfall.on_missing(now, patience, may_report);
+        if is_due {
             warn!(wanted, present, "sessions have fewer replicas than sessions.copies requires");
         }
     }
 
     /// Whether copies have been missing for longer than a replacement takes.
     pub(super) fn is_short(&self) -> bool {
-        self.short_since.lock().is_some_and(|(_, is_told)| is_told)
+        self.streams.lock().shortfall.is_reported()
     }
 
     pub(super) fn status(&self) -> CopiesStatus {

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::log_position::LogPosition;
+
 use super::timer::FailoverTimer;
 use crate::node_id::NodeId;
 use crate::settings::Settings;
@@ -18,6 +20,8 @@ pub(crate) struct Fencing {
     jobs: BTreeMap<NodeId, Option<Instant>>,
     /// The owners that take their sessions back, each with the time of its last response.
     returning: BTreeMap<NodeId, Instant>,
+    /// The last batch of each owner that this node may have confirmed. It outlasts the replica.
+    last_batches: BTreeMap<NodeId, LogPosition>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,8 +43,28 @@ type Actions = Vec<FenceAction>;
 
 impl Fencing {
     pub(crate) fn new(me: (NodeId, u64)) -> Self {
-        let (seals, fenced, jobs, returning) = Default::default();
-        Self { me, seals, fenced, jobs, returning }
+        let (seals, fenced, jobs, returning, last_batches) = Default::default();
+        Self { me, seals, fenced, jobs, returning, last_batches }
+    }
+
+    /// Whether a piece of an owner's batch may be taken. With the last piece, the batch may get confirmed.
+    pub(crate) fn admit(&mut self, owner: NodeId, batch: LogPosition, is_last_piece: bool) -> bool {
+        let is_open = self.fenced.get(&owner) != Some(&batch.incarnation);
+        if is_open && is_last_piece {
+            let last = self.last_batches.entry(owner).or_default();
+            *last = batch.max(*last);
+        }
+        is_open
+    }
+
+    /// The number of the last batch of this incarnation that was admitted.
+    pub(crate) fn last_batch(&self, owner: NodeId, incarnation: u64) -> Option<u64> {
+        self.last_batches.get(&owner).filter(|last| last.incarnation == incarnation).map(|last| last.seq)
+    }
+
+    /// Forgets the batches of the nodes that are no peers any more.
+    pub(crate) fn retain_owners(&mut self, is_peer: impl Fn(NodeId) -> bool) {
+        self.last_batches.retain(|owner, _| is_peer(*owner));
     }
 
     /// The latest fenced incarnation of each owner.

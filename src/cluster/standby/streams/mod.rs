@@ -1,6 +1,7 @@
 //! The owner's side: the choice of standbys, the batches on their way to each, and the watermark for
 //! acknowledgements.
 
+mod shortfall;
 mod solitude;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -10,6 +11,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use self::shortfall::Shortfall;
 use self::solitude::Solitude;
 use super::frame::{DiskReport, Piece, Progress, Shortage, StandbyFrame, WANTED_MAX};
 use super::location::Location;
@@ -99,6 +101,9 @@ pub(super) struct Streams {
     /// The last batch that any peer has confirmed.
     confirmed: u64,
     solitude: Solitude,
+    /// The latest sign of life from any peer, as of the last tick.
+    last_sign: Option<Instant>,
+    pub(super) shortfall: Shortfall,
     is_covered: bool,
     /// A standby has been removed or has fallen silent since the last release.
     has_lost: bool,
@@ -182,6 +187,8 @@ impl Streams {
             released: 0,
             confirmed: 0,
             solitude: Solitude::new(patience.lost_ticks.saturating_sub(patience.silent_ticks).max(2)),
+            last_sign: None,
+            shortfall: Shortfall::default(),
             is_covered: false,
             has_lost: false,
             has_gaps: false,
@@ -270,6 +277,11 @@ impl Streams {
             }
             self.remove(peer);
         }
+    }
+
+    /// Takes the latest sign of life from any peer. Returns true if it is new.
+    pub(super) fn on_last_sign(&mut self, last_sign: Option<Instant>) -> bool {
+        std::mem::replace(&mut self.last_sign, last_sign) != last_sign
     }
 
     /// Counts a tick towards going on alone. `running` are the peers that could seal this node, with their incarnations,

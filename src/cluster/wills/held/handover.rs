@@ -76,7 +76,7 @@ pub(in crate::wills) fn receive(
     let Handover { owner, client, epoch, holders, is_orphan, bytes } = handover;
     if bytes.is_empty() {
         let key = (client, owner);
-        if wills.held.get(&key).is_some_and(|held| held.is_handed_over() && held.epoch == epoch) {
+        if wills.held.get(&key).is_some_and(|held| held.is_handed_over && held.epoch == epoch) {
             wills.on_revoked(key);
         }
         return;
@@ -97,7 +97,8 @@ pub(in crate::wills) fn receive(
         false,
         bytes,
     );
-    held.handed_over_at = Some(fresh);
+    held.is_handed_over = true;
+    held.ended_by = Some(fresh);
     held.is_confirmed =
         from != wills.me || own.as_ref().is_some_and(|own| own.is_confirmed && own.epoch == epoch);
     held.is_orphan = is_orphan || own.is_some_and(|own| own.is_orphan && own.epoch == epoch);
@@ -169,7 +170,7 @@ pub(in crate::wills) fn before_connect(
 pub(in crate::wills) fn review(wills: &mut Wills, is_heard_since: impl Fn(NodeId, Instant) -> bool) {
     for (key, at) in std::mem::take(&mut wills.handed_over) {
         let is_outdated = is_heard_since(key.1, at + OWNER_TIME_MAX);
-        match wills.held.get(&key).filter(|held| held.is_handed_over()) {
+        match wills.held.get(&key).filter(|held| held.is_handed_over) {
             Some(held) if !held.is_orphan && is_outdated => _ = wills.drop_held(&key),
             Some(_) => _ = wills.handed_over.insert(key, at),
             None => {}

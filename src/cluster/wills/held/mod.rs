@@ -1,6 +1,7 @@
 //! The holder's side of Will replication: stores other nodes' Wills and votes on who publishes them.
 
 pub(super) mod handover;
+pub(super) mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -48,8 +49,10 @@ pub(super) struct Held {
     retry_at: Option<Instant>,
     /// Another holder, whose replica is from an earlier incarnation of the owner, was told to wait.
     is_awaited: bool,
-    /// The time at which the holders have given it up to this node, which therefore needs no vote.
-    handed_over_at: Option<Stamp>,
+    /// The holders have given it up to this node, which therefore needs no vote.
+    is_handed_over: bool,
+    /// As in [`HeldWill`].
+    ended_by: Option<Stamp>,
     /// Another node has handed it over, so it is not merely a replica whose revocation this node has missed.
     is_confirmed: bool,
     /// The claimant to which this node has given it up.
@@ -82,14 +85,11 @@ impl Held {
             asked: None,
             retry_at: None,
             is_awaited: false,
-            handed_over_at: None,
+            is_handed_over: false,
+            ended_by: None,
             is_confirmed: false,
             handed_to: None,
         }
-    }
-
-    fn is_handed_over(&self) -> bool {
-        self.handed_over_at.is_some()
     }
 
     /// The publication time to keep when a restarted owner replaces this replica with `next`. A restarted
@@ -112,7 +112,7 @@ impl Held {
     /// Whether the owner's sweep of this round removes the replica from the node `me`. The owner does not know of a claimant
     /// that is no holder, and so has not sent the Will there again.
     pub(super) fn is_swept(&self, me: NodeId, round: u64) -> bool {
-        let is_unknown_to_owner = self.is_handed_over() && !self.holders.contains(&me);
+        let is_unknown_to_owner = self.is_handed_over && !self.holders.contains(&me);
         !self.is_orphan && !is_unknown_to_owner && self.number < round
     }
 
@@ -177,7 +177,7 @@ impl Wills {
     /// Handles the owner's revocation of a Will.
     pub(super) fn on_revoked(&mut self, key: (ClientId, NodeId)) {
         // A restarted owner revokes its stored Will when it sees the claim, and leaves the publication to the claimant.
-        if self.held.get(&key).is_some_and(|held| held.is_handed_over() && held.is_orphan) {
+        if self.held.get(&key).is_some_and(|held| held.is_handed_over && held.is_orphan) {
             return;
         }
         let Some(held) = self.drop_held(&key) else { return };
@@ -367,7 +367,7 @@ impl Wills {
         if held.yields_to_owner(now) || !held.is_orphan && self.deferred.contains(&key.1) {
             return;
         }
-        if held.is_handed_over() {
+        if held.is_handed_over {
             return self.publish_will(key, out);
         }
         let epoch = held.epoch;
@@ -413,7 +413,7 @@ impl Wills {
             self.send_vote(to, key, held.epoch, PublishVote::Done, out);
         }
         let id = WillId::new(key.1, &key.0, held.epoch);
-        out.push(Action::Identify(HeldWill { id, ended_by: held.handed_over_at }));
+        out.push(Action::Identify(HeldWill { id, ended_by: held.ended_by }));
         out.push(Action::Publish { client: key.0.clone(), bytes: held.bytes });
         self.note_spent(key, held.epoch, Some(self.me), true, out);
         out.push(Action::Count(WillOutcome::Published));
@@ -554,7 +554,7 @@ impl Wills {
             return if spent.by == Some(from) { PublishVote::Yes } else { PublishVote::No };
         }
         let Some(held) = self.held.get_mut(key) else { return PublishVote::Yes };
-        if held.is_back || held.is_handed_over() || epoch < held.epoch {
+        if held.is_back || held.is_handed_over || epoch < held.epoch {
             return PublishVote::No;
         }
         if held.due.is_none() && !held.is_orphan {

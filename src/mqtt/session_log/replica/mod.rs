@@ -31,6 +31,7 @@ use crate::topic::SubscriptionFilter;
 /// Estimated memory of a session and of a list entry, without their texts and messages.
 const SESSION_BYTES: usize = size_of::<Session>() + 96;
 const FILTER_BYTES: usize = 96;
+const WILL_BYTES: usize = size_of::<WillCopy>() + 64;
 
 /// A batch breaks the format; names the faulty part. The replica is unusable afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -43,6 +44,8 @@ pub struct Replica {
     sessions: BTreeMap<u64, Box<Session>>,
     /// The sessions of each client. A session that has moved away can linger beside a new one.
     numbers: ReplicaClients,
+    /// The Wills of the clients without a persistent session.
+    wills: BTreeMap<u64, WillCopy>,
     delayed: BTreeMap<u64, (Instant, Later)>,
     delayed_through: u64,
     spools: Spools,
@@ -137,6 +140,24 @@ pub struct SessionCopy {
     pub clean_since: Option<Stamp>,
     /// The session. Its deadlines count from now.
     pub snapshot: Snapshot,
+}
+
+/// The Will of a client that was connected to the owner without a persistent session.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct WillCopy {
+    /// The client.
+    pub client: ClientId,
+    /// When and where it connected.
+    pub epoch: Stamp,
+    /// The Will, as from [`Snapshot::encode_will`].
+    pub bytes: Box<[u8]>,
+}
+
+impl WillCopy {
+    fn memory(&self) -> usize {
+        WILL_BYTES + self.client.as_str().len() + self.bytes.len()
+    }
 }
 
 /// The parts of a replica other than its sessions.
@@ -271,6 +292,13 @@ impl Replica {
                 *selected = Some((number, GapCause::Fill));
             }
             Record::Ended(number) => self.end(number),
+            Record::Will { number, client, epoch, snapshot } => {
+                let client = ClientId::parse(client, usize::MAX).map_err(|_| MalformedBatch("client"))?;
+                let will = WillCopy { client, epoch: stamp_of(epoch), bytes: snapshot.into() };
+                self.end(number);
+                self.memory.bytes += will.memory();
+                self.wills.insert(number, will);
+            }
             Record::Delayed { serial, left_ms, message, author } => {
                 let later = Later {
                     message: messages.decoded(message, &mut self.memory)?,
@@ -315,6 +343,7 @@ impl Replica {
     }
 
     fn end(&mut self, number: u64) {
+        self.memory.bytes -= self.wills.remove(&number).map_or(0, |will| will.memory());
         let Some(session) = self.sessions.remove(&number) else { return };
         let Session { head, filters, queue, .. } = *session;
         self.memory.bytes -= SESSION_BYTES;
@@ -327,7 +356,13 @@ impl Replica {
         self.classify(number);
     }
 
-    /// Takes everything but the sessions out.
+    /// Takes the Wills of the clients without a persistent session out.
+    #[doc(hidden)]
+    pub fn take_wills(&mut self) -> impl Iterator<Item = WillCopy> + use<> {
+        std::mem::take(&mut self.wills).into_values()
+    }
+
+    /// Takes everything but the sessions and the Wills out.
     pub fn take_contents(&mut self) -> Contents {
         let (spooled, staged) = self.spools.take();
         Contents {

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
+
 use super::Voting;
 use crate::membership::peers::{MajorityStatus, PeerState, Peers};
 use crate::membership::voters::{Presence, VOTERS_MAX, Voter, VoterRecord};
@@ -89,7 +91,7 @@ impl Tally<'_> {
         };
         let spare = voters.len().saturating_sub(VOTERS_MIN);
         let failed: Vec<NodeId> = voters.keys().copied().filter(|id| has_failed(*id)).take(spare).collect();
-        voters.retain(|id, _| !failed.contains(id));
+        voters.retain(|id, _| !failed.contains(id) || seeded_bugs::has(Bug::FailedVoterKept));
 
         let tie_zone = match voting.is_tie_zone_unanimous(peers, since) {
             true => voting.tie_zone.clone(),

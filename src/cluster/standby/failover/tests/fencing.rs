@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use flockmq_mqtt::log_position::LogPosition;
 use flockmq_runtime::net::clock;
 
 use super::{INCARNATION, OWNER, PEERS, explore, seal};
@@ -99,4 +100,20 @@ fn reservation_expires_but_never_during_a_call() {
         }
         assert!(!is_reserved && !fencing.is_handing_back());
     });
+}
+
+#[test]
+fn fence_keeps_out_the_batches_of_its_incarnation_and_the_last_whole_one_is_remembered() {
+    let mut fencing = Fencing::new((PEERS[1], 1));
+    let batch = |incarnation, seq| LogPosition { incarnation, seq };
+    assert!(fencing.admit(OWNER, batch(INCARNATION, 5), true));
+    assert!(fencing.admit(OWNER, batch(INCARNATION, 6), false));
+    fencing.on_seal(clock::now(), seal(PEERS[0], 5, 1), false, &mut Vec::new());
+    assert!(!fencing.admit(OWNER, batch(INCARNATION, 6), true));
+    assert_eq!(fencing.last_batch(OWNER, INCARNATION), Some(5));
+
+    assert!(fencing.admit(OWNER, batch(INCARNATION + 1, 1), true));
+    assert_eq!(fencing.last_batch(OWNER, INCARNATION), None);
+    fencing.retain_owners(|_| false);
+    assert_eq!(fencing.last_batch(OWNER, INCARNATION + 1), None);
 }

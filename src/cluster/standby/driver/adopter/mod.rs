@@ -1,5 +1,7 @@
 //! Adopts the sessions of an owner that is gone. One task drives its [`AdopterVote`], [`AdoptionFlow`] and [`StandIn`] in turn.
 
+mod install;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,11 +16,12 @@ use flockmq_runtime::{error, info, warn};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
+use self::install::Origin;
 use super::long_queues;
 use super::questions::{Questions, Reply};
 use super::records::Records;
 use super::relay::{Relay, id_of};
-use super::replicas::{Life, Provenance, Replicas, SPILL_STEP_BYTES};
+use super::replicas::{Life, Provenance, Replicas};
 use super::sealer::Sealer;
 use super::spreader::Spreader;
 use super::time_share::TimeShare;
@@ -41,6 +44,7 @@ use crate::standby::origins::Origins;
 use crate::standby::seal::{Seal, SealStage};
 use crate::standby::{AdopterRank, StandbyHost};
 use crate::takeover::driver::TakeoverDriver;
+use crate::wills::driver::WillDriver;
 
 /// Sessions that are installed or asked about in one slice.
 const SESSIONS_PER_SLICE: usize = 256;
@@ -51,6 +55,7 @@ pub(super) struct Adopter {
     pub(super) membership: Arc<MembershipDriver>,
     pub(super) routing: Arc<RoutingDriver>,
     pub(super) takeover: Arc<TakeoverDriver>,
+    pub(super) wills: Arc<WillDriver>,
     pub(super) questions: Arc<Questions>,
     pub(super) replicas: Arc<Replicas>,
     pub(super) relay: Arc<Relay>,
@@ -232,7 +237,8 @@ impl Adopter {
         };
         let install = async {
             long_queues::prepare(&self.context, host, &mut replica).await;
-            let ticket = ticket.max(self.install(host, owner.0, replica, heard_at, has_left).await);
+            let origin = Origin { owner: owner.0, heard_at, has_left, provenance };
+            let ticket = ticket.max(self.install(host, replica, origin).await);
             self.change(owner.0, |it| (it.taken, it.ticket, it.progressed_at) = (Some(taken), ticket, now()));
             self.relay.inherit(owner.0, spooled, staged);
         };
@@ -452,49 +458,6 @@ impl Adopter {
                 .standby_host()
                 .inspect(|host| host.set_redirected(owner, &adoption.origins.redirected()));
         });
-    }
-
-    /// Creates the sessions. Returns the ticket of their writes.
-    async fn install(
-        &self,
-        host: &dyn StandbyHost,
-        owner: NodeId,
-        mut replica: Replica,
-        heard_at: Instant,
-        has_left: bool,
-    ) -> u64 {
-        let (mut ticket, mut share) = (0, TimeShare::new(&self.context.settings));
-        while 0 < replica.sessions() {
-            let (now, mut sessions, mut with_will) = (now(), Vec::new(), Vec::new());
-            let mut bytes = 0;
-            for session in std::iter::from_fn(|| replica.take_session(now, heard_at)).take(SESSIONS_PER_SLICE)
-            {
-                match session {
-                    Ok(mut session) => {
-                        bytes += session.snapshot.message_bytes();
-                        // Other nodes hold the Wills of a node that has died. One that has left has released them.
-                        if !has_left && session.snapshot.will.take().is_some() {
-                            with_will.push(session.client.clone());
-                        }
-                        sessions.push(session);
-                    }
-                    Err(error) => {
-                        error!(owner = self.context.name_of(owner), %error, "a session in a replica is lost");
-                        self.context.count_rejected("mesh_log");
-                    }
-                }
-                if SPILL_STEP_BYTES <= bytes {
-                    break;
-                }
-            }
-            ticket = ticket.max(host.collect(now, owner, sessions));
-            self.change(owner, |adoption| adoption.with_will.extend(with_will));
-            if SPILL_STEP_BYTES <= bytes {
-                self.context.await_disk().await;
-            }
-            share.after_slice().await;
-        }
-        ticket
     }
 
     /// Runs the phases of an adoption. Returns the position of the route log that has the sessions' routes.

@@ -170,10 +170,12 @@ pub enum Bug {
     FailedVoterKept,
     /// A node whose port refuses dials is failed over without a fence.
     RefusalTrusted,
+    /// A node whose sessions have failed over forgets which messages of a crashed peer it has already taken.
+    WatermarksCleared,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 81] = [
+pub const BUGS: [(Bug, &str); 82] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -255,6 +257,7 @@ pub const BUGS: [(Bug, &str); 81] = [
     (Bug::StoredWillsDropped, "stored_wills_dropped"),
     (Bug::FailedVoterKept, "failed_voter_kept"),
     (Bug::RefusalTrusted, "refusal_trusted"),
+    (Bug::WatermarksCleared, "watermarks_cleared"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

@@ -31,8 +31,8 @@ struct State {
     written: Vec<u8>,
     /// Time of the node's first write to a client that had closed. Later writes fail.
     refuses_from: Option<Duration>,
-    /// The node has dropped its end of the connection.
-    is_dropped: bool,
+    /// The node has shut down its direction of the connection, or has dropped its end.
+    is_over: bool,
     /// The most bytes in `written`, if the client is on a slow line.
     capacity: Option<usize>,
     reader: Option<Waker>,
@@ -102,9 +102,9 @@ impl Stream {
         self.0.lock().arrived.is_empty()
     }
 
-    /// Whether the node has dropped its end of the connection.
+    /// Whether the node has closed the connection.
     pub fn is_over(&self) -> bool {
-        self.0.lock().is_dropped
+        self.0.lock().is_over
     }
 }
 
@@ -203,11 +203,13 @@ impl Socket for ServerEnd {
         Ok(len)
     }
 
-    fn finish(&self) {}
+    fn finish(&self) {
+        self.0.0.lock().is_over = true;
+    }
 }
 
 impl Drop for ServerEnd {
     fn drop(&mut self) {
-        self.0.0.lock().is_dropped = true;
+        self.0.0.lock().is_over = true;
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use flockmq_cluster::{NodeId, Stamp, Verdict};
 use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::QueueStore;
 use flockmq_runtime::info;
 use flockmq_storage::{Coverage, Recovered, Store, Write};
@@ -81,8 +82,15 @@ impl Recovery {
             self.late_messages.note_moved(&session.client, epoch, session.snapshot, &peers);
         }
         drop_delayed(store, recovered, u64::MAX);
-        // The adopted copy may lack the unconfirmed messages, so they are taken again and follow their sessions.
-        recovered.taken.clear();
+        // The adopted copy may lack the unconfirmed messages, so they are taken again and follow their sessions. That does not
+        // apply to those that a failover of their sender has passed on. The sender may still have them on its disk, and
+        // repeats them when it returns, however late that is.
+        let cluster = self.context.cluster.as_ref().filter(|_| !seeded_bugs::has(Bug::WatermarksCleared));
+        recovered.taken.retain_mut(|(from, taken)| {
+            let passed_on =
+                cluster.and_then(|cluster| cluster.standby().passed_on_through(NodeId::new(*from)));
+            passed_on.inspect(|through| *taken = (*taken).min(*through)).is_some()
+        });
         for spooled in recovered.spooled.extract_if(.., |spooled| spooled_through < spooled.place) {
             store.push(Write::Unspooled { peer: spooled.peer, place: spooled.place });
         }

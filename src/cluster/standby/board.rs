@@ -45,6 +45,11 @@ impl Adopted {
         (self.position == LogPosition { incarnation: life, seq: 0 }).then_some(self.spooled_through.seq)
     }
 
+    /// The last spooled message that the adopter passes on in the owner's place; `None` if the owner keeps its spools.
+    pub(super) fn passed_on_through(&self) -> Option<LogPosition> {
+        (self.position.seq != 0).then_some(self.spooled_through)
+    }
+
     /// The order of the records of one owner: by incarnation, then by the adopted batch.
     fn revision(&self) -> (u64, u64) {
         let LogPosition { incarnation, seq } = self.position;

@@ -435,6 +435,13 @@ impl StandbyDriver {
         self.records.get(self.context.me())?.delayed_through(life)
     }
 
+    /// The last spooled message of a node that the latest failover of that node has passed on.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn passed_on_through(&self, origin: NodeId) -> Option<LogPosition> {
+        self.records.get(origin)?.passed_on_through()
+    }
+
     /// Makes this node stay after its goodbye until it has learnt of its adoption.
     pub fn stay_for_adoption(&self) {
         self.stays_for_adoption.store(self.context.settings.keeps_sessions, Ordering::Relaxed);

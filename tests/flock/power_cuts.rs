@@ -80,6 +80,36 @@ fn power_cut_and_a_lost_disk_lose_nothing_when_both_disks_are_awaited() {
 }
 
 #[test]
+fn wills_of_a_node_that_does_not_return_are_published_from_its_replica() {
+    let mut flock = start(3, "sync");
+    let watcher = Options::new(Version::V5, "watcher").persistent();
+    let mut client = Client::connect(flock.nodes[0].mqtt(), &watcher);
+    client.subscribe("gone/+", 1);
+    client.disconnect();
+    let device = |name: &str| Options::new(Version::V5, name).will(&format!("gone/{name}"), b"", 1);
+    Client::connect(flock.nodes[2].mqtt(), &device("departed")).disconnect();
+    wait_total(&flock, &[2], "flockmq_sessions", 0.0);
+    // Their CONNACKs wait for the standby's disk, and so does the end of the Will above.
+    let options = [device("clean"), device("persistent").persistent()];
+    let _devices = options.map(|options| Client::connect(flock.nodes[2].mqtt(), &options));
+    cut_power(&mut flock);
+
+    start_without_the_last(&mut flock);
+    let mut client = Client::connect(flock.nodes[0].mqtt(), &watcher);
+    let mut topics: Vec<String> = (0..2).map(|_| client.expect_message().topic).collect();
+    topics.sort();
+    assert_eq!(topics, ["gone/clean", "gone/persistent"]);
+
+    // The node still has these Wills in its store, and would publish them before a later one.
+    flock.nodes[2].restart();
+    flock.nodes[2].wait_ready();
+    flock.wait_converged(3);
+    wait_total(&flock, &[0, 1, 2], "flockmq_held_wills", 0.0);
+    drop(Client::connect(flock.nodes[2].mqtt(), &device("later")));
+    assert_eq!(client.expect_message().topic, "gone/later");
+}
+
+#[test]
 fn damaged_replica_fails_over_with_an_alarm_and_its_late_owner_brings_the_rest() {
     let mut flock = start(2, "async");
     let sleeper = sleeper(&flock, 1);

@@ -179,13 +179,14 @@ Any node accepts the command and informs the others. The forgotten node is refus
   flockmq cluster remove node3
   flockmq cluster remove node3 --force
 
-Any node accepts the command and informs the others. The removed node refuses clients until `flockmq cluster join` or an \
-invitation brings it back. A node without a data directory is a new node at each start, and cannot be kept out.")]
+The node must be down or have left. Any other node accepts the command and informs the rest. The removed node refuses \
+clients until `flockmq cluster join` or an invitation brings it back. A node without a data directory is a new node at each \
+start, and cannot be kept out.")]
     Remove {
         /// The node's id, or its short id or name if unique
         #[arg(value_name = "NODE")]
         whom: String,
-        /// Remove the node even if it is alive; drain it first to hand over its clients
+        /// Remove the node even if the queried one reaches at most half of its cluster
         #[arg(long)]
         force: bool,
     },

@@ -192,6 +192,7 @@ impl Cluster {
             return;
         }
         self.context.start_joining(inbound);
+        self.membership.restore_removal();
         self.context.endpoint.is_starting.send_replace(false);
         self.listen();
         self.spawn("mesh-barriers", |this| async move { this.membership.run_barrier_timer().await });

@@ -215,7 +215,7 @@ pub(super) fn register(routes: &mut Routes) {
 struct Forget {
     /// The node's name, id or short id.
     node: String,
-    /// Whether to forget the node although it is alive.
+    /// Whether to forget the node although it is alive, or to remove it although this node reaches no majority.
     #[serde(default)]
     force: bool,
 }
@@ -257,7 +257,7 @@ struct RemovedNode {
     (status = 200, description = "The node is removed.", body = RemovedNode),
     (status = 404, description = "The node is unknown."),
     (status = 409, description = "The name is ambiguous, the node is alive, is this one or runs an older release, \
-         or this node is standalone or waits for a majority.")))]
+         or this node is standalone or reaches no majority.")))]
 async fn remove(
     Shared(state): Shared<State>,
     headers: HeaderMap,
@@ -267,7 +267,9 @@ async fn remove(
     prepare_to_forget(&state).await?;
     let removed = cluster(&state)?.membership().remove(&node, force).map_err(|error| match &error {
         RemoveError::Forget(error) => refusal_to_forget(error),
-        RemoveError::OlderRelease(_) => Refusal(StatusCode::CONFLICT, error.to_string()),
+        RemoveError::OlderRelease(_) | RemoveError::Running { .. } | RemoveError::NoMajority { .. } => {
+            Refusal(StatusCode::CONFLICT, error.to_string())
+        }
     })?;
     Ok(Json(RemovedNode { removed }).into_response())
 }

@@ -172,10 +172,12 @@ pub enum Bug {
     RefusalTrusted,
     /// A node whose sessions have failed over forgets which messages of a crashed peer it has already taken.
     WatermarksCleared,
+    /// A standby that is stopping deletes the file of its replica, although the owner may have no other.
+    RetiredFileDeleted,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 82] = [
+pub const BUGS: [(Bug, &str); 83] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -258,6 +260,7 @@ pub const BUGS: [(Bug, &str); 82] = [
     (Bug::FailedVoterKept, "failed_voter_kept"),
     (Bug::RefusalTrusted, "refusal_trusted"),
     (Bug::WatermarksCleared, "watermarks_cleared"),
+    (Bug::RetiredFileDeleted, "retired_file_deleted"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

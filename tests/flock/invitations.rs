@@ -305,6 +305,10 @@ fn removed_node_returns_with_an_invitation() {
         node
     };
     drop(start_invited());
+    let status = || terminal.run(&format!("flockmq cluster status --node {}", first.http));
+    wait_until("the node is gone", PATIENCE, status, |status| {
+        status.contains(" down ") || status.contains(" left ")
+    });
     terminal.run(&format!("flockmq cluster remove second --force --node {}", first.http));
     terminal.run("rm -r second/invited");
     drop(start_invited());

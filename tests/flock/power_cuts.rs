@@ -80,6 +80,22 @@ fn power_cut_and_a_lost_disk_lose_nothing_when_both_disks_are_awaited() {
 }
 
 #[test]
+fn shutdown_of_all_nodes_and_a_lost_disk_lose_nothing_from_before_the_shutdown() {
+    let mut flock = start(3, "async");
+    let sleeper = sleeper(&flock, 2);
+    publish(&flock, 0, 0..20);
+    // The last node has no standby left when it stops.
+    for node in &mut flock.nodes {
+        node.terminate();
+        assert!(node.wait_exit().success());
+    }
+    fs::remove_dir_all(flock.directory().join("node3")).expect("the node had a data directory");
+
+    start_without_the_last(&mut flock);
+    assert_eq!(collect(&flock, 0, &sleeper), Vec::from_iter(0..20));
+}
+
+#[test]
 fn wills_of_a_node_that_does_not_return_are_published_from_its_replica() {
     let mut flock = start(3, "sync");
     let watcher = Options::new(Version::V5, "watcher").persistent();

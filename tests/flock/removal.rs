@@ -54,9 +54,48 @@ fn running_node_that_is_removed_gives_up_its_clients_and_sessions() {
     let flock = start();
     let sleeper = sleeper(&flock.nodes[2]);
     let mut device = Client::connect(flock.nodes[2].mqtt(), &Options::new(Version::V5, "device"));
-    cluster_command(&flock.nodes[0], &["remove", "node3", "--force"]).unwrap();
+    let refusal = cluster_command(&flock.nodes[0], &["remove", "node3", "--force"]).unwrap_err();
+    assert!(refusal.contains("stop it first"), "{refusal}");
+    flock.nodes[2].pause();
+    flock.wait_state(0, "node3", &["down"]);
+    cluster_command(&flock.nodes[0], &["remove", "node3"]).unwrap();
+    flock.nodes[2].resume();
     wait_unready(&flock.nodes[2], ADVICE);
     assert!(device.next_packet(PATIENCE).is_ok_and(|packet| packet.body[0] == 0x9c));
     wake(&flock.nodes[1], &sleeper);
     assert!(!flock.nodes[2].log().contains("restarting automatically"));
+}
+
+#[test]
+fn node_that_reaches_no_majority_removes_another_only_by_force() {
+    let mut flock = start();
+    for node in &mut flock.nodes[1..] {
+        node.kill();
+    }
+    flock.wait_state(0, "node2", &["down"]);
+    flock.wait_state(0, "node3", &["down"]);
+    let refusal = cluster_command(&flock.nodes[0], &["remove", "node3"]).unwrap_err();
+    assert!(refusal.contains("reaches only 1 of 3 nodes"), "{refusal}");
+    assert!(
+        cluster_command(&flock.nodes[0], &["remove", "node3", "--force"]).unwrap().contains("is removed")
+    );
+}
+
+#[test]
+fn removed_node_stays_out_when_it_restarts_without_its_peers() {
+    let mut flock = start();
+    flock.nodes[2].kill();
+    flock.wait_state(0, "node3", &["down"]);
+    cluster_command(&flock.nodes[0], &["remove", "node3"]).unwrap();
+    flock.nodes[2].restart();
+    wait_unready(&flock.nodes[2], ADVICE);
+    flock.nodes[2].terminate();
+    assert!(flock.nodes[2].wait_exit().success());
+
+    for node in &mut flock.nodes[..2] {
+        node.kill();
+    }
+    flock.nodes[2].restart();
+    wait_unready(&flock.nodes[2], ADVICE);
+    assert_eq!(Client::refusal(flock.nodes[2].mqtt(), &Options::new(Version::V5, "device")), Some(0x88));
 }

@@ -156,6 +156,16 @@ impl Roster {
         self.members.contains_key(&id)
     }
 
+    /// Adds an entry that the peer table does not have. Returns true if it is new.
+    pub(crate) fn add_forgotten(&mut self, floor: Floor) -> bool {
+        let is_new = !self.forgotten.contains(&floor);
+        if is_new {
+            self.forgotten.retain(|(id, _)| *id != floor.0);
+            self.forgotten.push(floor);
+        }
+        is_new
+    }
+
     pub(crate) fn forgotten(&self) -> &[Floor] {
         &self.forgotten
     }

@@ -14,7 +14,8 @@ const OPEN_TCP: &str = "Start that node, or allow TCP to that port. It needs a `
      can reach.";
 const MATCH_PROOF: &str = "Give both nodes the same secret and `cluster.name`, or certificates that the other trusts, \
                            and check that the address is a cluster port.";
-const OPEN_UDP: &str = "Allow UDP between the cluster ports in both directions.";
+const OPEN_UDP: &str = "Allow UDP between the cluster ports in both directions. A node that was removed sends no \
+     gossip either: stop it, or let it join again.";
 
 pub(super) async fn examine(cluster: Option<&Cluster>) -> Vec<Finding> {
     let Some(cluster) = cluster else { return Vec::new() };

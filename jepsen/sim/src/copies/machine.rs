@@ -269,6 +269,10 @@ impl Machine {
         self.running().is_ok_and(|running| running.cluster.standby().is_superseded())
     }
 
+    pub fn is_running(&self) -> bool {
+        self.running().is_ok()
+    }
+
     pub fn is_off(&self) -> bool {
         self.state.lock().is_off
     }

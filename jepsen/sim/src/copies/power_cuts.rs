@@ -27,18 +27,22 @@ enum Fault {
     LateNode,
     /// Like `LateNode`, and the others' replica files are damaged.
     DamagedReplicas,
+    /// All nodes shut down, together or in turn, as when a UPS runs low. One is replaced by a node with an empty disk.
+    ShutdownAndLostDisk,
     /// A node dies and fails over. The others restart one by one, and then it returns with its disk.
     RestartsMeanwhile,
 }
 
 /// Seeds take these in turn, so that a short range has them all.
-const RUNS: [(Fault, CopyDurability); 6] = [
+const RUNS: [(Fault, CopyDurability); 8] = [
     (Fault::LostDisk, CopyDurability::Sync),
     (Fault::LateNode, CopyDurability::Sync),
     (Fault::LostDisk, CopyDurability::Async),
     (Fault::LateNode, CopyDurability::Async),
     (Fault::RestartsMeanwhile, CopyDurability::Async),
     (Fault::DamagedReplicas, CopyDurability::Sync),
+    (Fault::ShutdownAndLostDisk, CopyDurability::Sync),
+    (Fault::ShutdownAndLostDisk, CopyDurability::Async),
 ];
 
 /// Runs one seed. The calling thread must be fresh.
@@ -88,6 +92,7 @@ impl World {
             Fault::LateNode | Fault::DamagedReplicas => {
                 self.start_late(fault, victim, &nodes[1..], absent)?
             }
+            Fault::ShutdownAndLostDisk => self.shut_down_and_lose_disk(victim, &nodes[1..])?,
             Fault::RestartsMeanwhile => self.restart_meanwhile(victim, &nodes[1..], absent)?,
         }
 
@@ -120,6 +125,51 @@ impl World {
         self.pass(time)?;
         self.start(victim);
         self.pass(START_WAIT.saturating_sub(time))
+    }
+
+    fn shut_down_and_lose_disk(&mut self, victim: NodeAt, others: &[NodeAt]) -> Result<(), String> {
+        // The last node has no standby for what it accepts, so the clients leave before the nodes stop.
+        self.manner = Manner::Settling;
+        self.pass(SYNCED_WITHIN)?;
+        let now = self.now();
+        for messenger in &mut self.messengers {
+            messenger.stay_away(now, Duration::MAX);
+            // The sessions of the node before the last are on its own disk, and may be in the last one's replica too.
+            messenger.allow_merges();
+        }
+        self.devices.lose_power(now, 1.0);
+        self.pass(SYNCED_WITHIN)?;
+
+        let nodes = self.shuffled_nodes();
+        let at_once = if self.rng.random_bool(0.5) { nodes.len() } else { 1 };
+        for group in nodes.chunks(at_once) {
+            group.iter().for_each(|node| self.machines[*node].leave());
+            for node in group {
+                self.wait("a shutdown", |world| world.machines[*node].has_left())?;
+                self.crash(*node, *node != victim);
+            }
+            self.wait_for_standbys_among_the_running(&nodes)?;
+        }
+        others.iter().for_each(|node| self.start(*node));
+        self.pass(START_WAIT + Duration::from_secs(2))?;
+        self.start(victim);
+        (0..MESSENGERS).for_each(|messenger| self.release(messenger));
+        Ok(())
+    }
+
+    fn wait_for_standbys_among_the_running(&mut self, nodes: &[NodeAt]) -> Result<(), String> {
+        let running: Vec<NodeAt> =
+            nodes.iter().copied().filter(|node| self.machines[*node].is_running()).collect();
+        if running.len() < 2 {
+            return self.pass_up_to(1_000);
+        }
+        self.pass(SYNCED_WITHIN)?;
+        self.wait("the copies among the running nodes", |world| world.have_standbys_among(&running)).map(drop)
+    }
+
+    fn have_standbys_among(&self, nodes: &[NodeAt]) -> Result<(), String> {
+        let ids: Vec<_> = nodes.iter().map(|node| self.machines[*node].id()).collect();
+        nodes.iter().try_for_each(|node| self.machines[*node].has_standbys(&ids))
     }
 
     fn start_late(
@@ -168,7 +218,7 @@ impl World {
             self.machines[*node].cluster_disk().lose_power(is_torn);
             self.crash(*node, true);
         }
-        self.devices.lose_power(self.now());
+        self.devices.lose_power(self.now(), 0.5);
         self.release(absent);
         for node in nodes {
             self.pass_up_to(1_000)?;
@@ -184,10 +234,7 @@ impl World {
     }
 
     fn restart_meanwhile(&mut self, victim: NodeAt, others: &[NodeAt], absent: usize) -> Result<(), String> {
-        let have_standbys = |world: &Self| {
-            let ids: Vec<_> = others.iter().map(|node| world.machines[*node].id()).collect();
-            others.iter().try_for_each(|node| world.machines[*node].has_standbys(&ids))
-        };
+        let have_standbys = |world: &Self| world.have_standbys_among(others);
         self.crash(victim, true);
         self.release(absent);
         self.pass(Duration::from_secs(5))?;

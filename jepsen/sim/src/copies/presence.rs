@@ -61,10 +61,10 @@ impl Devices {
         self.all.iter_mut().for_each(|it| it.has_lost_will |= it.last_accepted.is_some_and(is_recent));
     }
 
-    /// Switches half of the devices off, at a time when no node can notice that.
-    pub fn lose_power(&mut self, now: Duration) {
+    /// Switches this share of the devices off for good.
+    pub fn lose_power(&mut self, now: Duration, share: f64) {
         for device in self.all.iter_mut().filter(|device| device.is_on) {
-            if self.rng.random_bool(0.5) {
+            if self.rng.random_bool(share) {
                 device.dialer.hang_up(now, None, &mut self.rng);
                 (device.is_on, device.has_power) = (false, false);
             }

@@ -78,6 +78,27 @@ pub enum RemoveError {
         "{0} runs an older release, which would rejoin by itself: stop it for good, and forget it instead"
     )]
     OlderRelease(String),
+    /// The messages that are on their way to its sessions would be lost.
+    #[error("{name} is {state}, not down: stop it first, for example with `flockmq cluster leave {name}`")]
+    Running {
+        /// The node's name.
+        name: String,
+        /// The state that the asked node sees.
+        state: &'static str,
+    },
+    /// This node may be the one that is cut off, and would shut the others down when it meets them again.
+    #[error(
+        "this node reaches only {reachable} of {members} nodes, so it may be the one that is cut off: use another node, or \
+         --force if {name} is really gone"
+    )]
+    NoMajority {
+        /// The node's name.
+        name: String,
+        /// The number of live nodes, including this one.
+        reachable: usize,
+        /// The number of nodes that have not left.
+        members: usize,
+    },
 }
 
 /// Why this node did not join.
@@ -97,7 +118,8 @@ pub enum JoinError {
     /// TCP works and UDP does not.
     #[error(
         "{name} responds at {address} over TCP, but no gossip arrived from it within {}s: is UDP open in both \
-         directions, and does it reach this node's cluster.advertise?",
+         directions, and does it reach this node's cluster.advertise? A node that was removed sends none: send the command to \
+         that node instead",
         MEET_MAX.as_secs()
     )]
     NoGossip {
@@ -141,12 +163,25 @@ impl MembershipDriver {
         state.roster = roster;
     }
 
+    /// Applies a removal of this node that an earlier run has learnt of. No peer may be in reach to repeat it.
+    pub(crate) fn restore_removal(&self) {
+        let own =
+            self.state.lock().roster.forgotten().iter().copied().find(|(id, _)| *id == self.context.me());
+        if let Some(floor) = own {
+            self.on_forgotten(&[floor]);
+        }
+    }
+
     /// Updates the roster. Returns true if it must be stored again.
     pub(crate) fn review_roster(&self) -> bool {
         let uptime = self.context.age();
         let mut guard = self.state.lock();
         let state = &mut *guard;
-        let is_changed = state.peers.observed(uptime).is_some_and(|observed| state.roster.update(observed));
+        let is_changed = match (state.peers.observed(uptime), self.removal_floor.get()) {
+            (Some(observed), _) => state.roster.update(observed),
+            (None, Some(floor)) => state.roster.add_forgotten((self.context.me(), *floor)),
+            (None, None) => false,
+        };
         let addresses = state.roster.addresses_to_search(uptime);
         drop(guard);
         self.search_members(addresses);
@@ -214,15 +249,25 @@ impl MembershipDriver {
     /// Like [`Self::forget`], and also refuses the node after it has restarted, until it is joined or invited again.
     ///
     /// # Errors
-    /// As for [`Self::forget`], or the node runs a release that would rejoin all the same.
+    /// `word` does not identify exactly one peer, or that peer is running, or has a release that would rejoin all the same.
+    /// Unless `force` is set, this node must also reach most of its cluster.
     #[doc(hidden)]
     pub fn remove(&self, word: &str, force: bool) -> Result<NodeName, RemoveError> {
-        let node = match self.find_to_forget(word, force) {
+        let node = match self.find_to_forget(word, false) {
             Err(ForgetError::Unknown(_)) => self.find_forgotten(word)?,
+            Err(ForgetError::Alive { name, state }) => return Err(RemoveError::Running { name, state }),
             found => found?,
         };
         if self.context.links.get(node.id).is_some_and(|link| !link.may_have(FEATURE_FACTS)) {
             return Err(RemoveError::OlderRelease(node.name));
+        }
+        let (reachable, missing) = self.with_peers(|peers| {
+            let live = peers.iter().filter(|(_, peer)| peer.state() == PeerState::Live);
+            (1 + live.count(), peers.iter().filter(|(_, peer)| peer.is_missing()).count())
+        });
+        let missing = missing + self.unmet_members().len();
+        if reachable <= missing && !force {
+            return Err(RemoveError::NoMajority { name: node.name, reachable, members: reachable + missing });
         }
         info!(peer = node.name, node = %node.id, incarnation = node.incarnation, force, "asked to remove a node");
         self.give_up(node.id, removal_floor(node.incarnation, unix_ms()));

@@ -32,6 +32,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{ClientId, QueueStore};
 use flockmq_mqtt::session_log::Entry;
 use flockmq_runtime::net::clock::now;
@@ -684,6 +685,7 @@ impl StandbyDriver {
                 .owners()
                 .iter()
                 .all(|((owner, _), full)| full.is_none() && !audience.contains(owner))
+                && self.replicas.are_files_written()
                 && self.adopter.running().is_empty()
                 && !self.relay.is_passing_on(None)
                 && self.sender.is_complete()
@@ -739,7 +741,10 @@ impl Feature for StandbyDriver {
             }
             StandbyFrame::Dismiss => {
                 link.queue.log_stream.store(0, Ordering::Relaxed);
-                self.replicas.discard(owner);
+                match self.is_retiring.load(Ordering::Acquire) && !seeded_bugs::has(Bug::RetiredFileDeleted) {
+                    true => self.replicas.dismiss_but_keep_file(owner),
+                    false => self.replicas.discard(owner),
+                }
             }
             StandbyFrame::Question(piece) => self.questions.on_piece(link, piece)?,
             StandbyFrame::Answer(number, answer) => self.questions.on_answer(from.node, number, answer),

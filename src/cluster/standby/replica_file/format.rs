@@ -55,6 +55,9 @@ pub(in crate::standby) struct Batch {
     pub(in crate::standby) bytes: Bytes,
 }
 
+/// The number of the empty batch that ends the file of a dismissed standby. The owner may have gone on without it.
+pub(in crate::standby) const DISMISSAL: u64 = u64::MAX;
+
 /// The header of a stored batch. It has a checksum of its own, so that a damaged length is never allocated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::standby) struct Header {

@@ -12,10 +12,11 @@ mod tests;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session_log::FillMarks;
 
-use self::format::{Batch, HEADER_BYTES, Segment};
+use self::format::{Batch, DISMISSAL, HEADER_BYTES, Segment};
 
 /// Unwritten bytes from which the next write does not wait for its turn.
 const URGENT_BYTES: usize = 1 << 20;
@@ -122,6 +123,14 @@ impl ReplicaFile {
         self.unwritten.push_back(Unwritten { segment: self.current, batch, ends_fill });
     }
 
+    /// Ends the file after this batch, with the mark that its owner no longer waits for it.
+    pub(super) fn on_dismissed(&mut self, through: u64) {
+        self.on_batch(
+            Batch { before: through, number: DISMISSAL, bytes: Bytes::new() },
+            FillMarks::default(),
+        );
+    }
+
     pub(super) fn has_unwritten(&self) -> bool {
         !self.unwritten.is_empty()
     }
@@ -130,8 +139,9 @@ impl ReplicaFile {
     pub(super) fn is_urgent(&self) -> bool {
         // One write goes to one segment, so the batches of the next would otherwise miss their turn.
         let spans_segments = self.unwritten.front().is_some_and(|first| first.segment != self.current);
+        let is_ending = self.unwritten.back().is_some_and(|last| last.batch.number == DISMISSAL);
         self.has_unwritten()
-            && (self.current.is_sync || spans_segments || URGENT_BYTES <= self.unwritten_bytes)
+            && (self.current.is_sync || spans_segments || is_ending || URGENT_BYTES <= self.unwritten_bytes)
     }
 
     /// The next write. Report its outcome before the next call.

@@ -150,3 +150,19 @@ fn only_the_names_of_segments_are_recognised() {
         assert_eq!(Segment::parse(other), None, "{other}");
     }
 }
+
+#[test]
+fn the_mark_of_a_dismissal_is_written_at_once_and_after_the_batch_in_progress() {
+    let mut standby = Standby::filled(false);
+    standby.add(10, FillMarks::default());
+    let in_progress = standby.file.next_append().unwrap();
+    standby.file.on_dismissed(standby.through);
+    standby.file.on_written(in_progress.segment, standby.through);
+    assert!(standby.file.is_urgent());
+
+    let Append { batches, .. } = standby.file.next_append().unwrap();
+    assert_eq!(Vec::from_iter(batches.iter().map(|batch| (batch.before, batch.number))), [(2, DISMISSAL)]);
+    standby.write();
+    assert!(!standby.file.has_unwritten());
+    assert_eq!(standby.first_batches(), [1]);
+}

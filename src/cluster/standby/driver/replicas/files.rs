@@ -174,6 +174,28 @@ impl Replicas {
         all.get(&owner).and_then(report).unwrap_or_default()
     }
 
+    /// Drops a replica, but leaves its file for the next start. All nodes may be stopping, and then the owner has found no
+    /// other standby. If it does not return, this file is all that remains of its sessions.
+    pub(in crate::standby::driver) fn dismiss_but_keep_file(&self, owner: Life) {
+        // Declared before the lock, so that a large replica is freed after it.
+        let mut _dropped = None;
+        let mut all = self.held();
+        let Some(held) = all.get_mut(&owner).filter(|held| !held.is_dismissed) else { return };
+        let mut dismissed = held.refuse();
+        held.is_dismissed = true;
+        held.file = dismissed.file.take().filter(|_| dismissed.replica.is_full());
+        if let Some(file) = &mut held.file {
+            file.on_dismissed(dismissed.through);
+        }
+        _dropped = Some(dismissed);
+        self.files_changed.notify_one();
+    }
+
+    /// Whether all files have everything that this node has received.
+    pub(in crate::standby::driver) fn are_files_written(&self) -> bool {
+        !self.held().values().filter_map(|held| held.file.as_ref()).any(ReplicaFile::has_unwritten)
+    }
+
     /// Deletes the files of a replica whose sessions are in this node's store now.
     pub(in crate::standby::driver) fn release_files(&self, owner: Life) {
         self.state.lock().failing_over.remove(&owner);

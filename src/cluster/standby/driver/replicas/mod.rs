@@ -71,6 +71,8 @@ struct Held {
     /// Set if an earlier incarnation of this node has received the replica.
     restored: Option<Restored>,
     is_refused: bool,
+    /// The owner has dismissed this node while it is stopping. Only the file is left.
+    is_dismissed: bool,
     /// Whether the owner knows [`Shortage`].
     may_cut: bool,
     /// Whether the owner has been told of a cut in this stream, and so must be told of its end.
@@ -292,7 +294,8 @@ impl Replicas {
     /// The owners, each with the last batch if the replica is full.
     pub(super) fn owners(&self) -> Vec<(Life, Option<u64>)> {
         let all = self.held();
-        all.iter().map(|(owner, held)| (*owner, held.replica.is_full().then_some(held.through))).collect()
+        let kept = all.iter().filter(|(_, held)| !held.is_dismissed);
+        kept.map(|(owner, held)| (*owner, held.replica.is_full().then_some(held.through))).collect()
     }
 
     /// The last batch of a full replica.

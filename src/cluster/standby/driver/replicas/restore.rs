@@ -20,7 +20,7 @@ use super::{Held, Life, Replicas};
 use crate::disk::ClusterDisk;
 use crate::node_id::NodeId;
 use crate::standby::failover::timer::FailoverTimer;
-use crate::standby::replica_file::format::{HEADER_BYTES, Header, Segment};
+use crate::standby::replica_file::format::{DISMISSAL, HEADER_BYTES, Header, Segment};
 use crate::standby::room::{Occupant, make_room};
 
 /// The least that one read takes from a file.
@@ -105,19 +105,24 @@ impl Replicas {
             }
             let others: usize = self.held().values().map(Held::bytes).sum();
             let bytes_max = self.context.settings.copy_bytes_max.saturating_sub(others);
-            let mut replay =
-                Replay { held: Held::new(stream, true), error: None, bytes_max, store: store.as_ref() };
+            let mut replay = Replay {
+                held: Held::new(stream, true),
+                error: None,
+                is_dismissed: false,
+                bytes_max,
+                store: store.as_ref(),
+            };
             for (segment, size) in &segments {
                 if let Err(error) = replay.read_segment(&**disk, *segment, *size).await {
                     error!(file = %segment, %error, "a replica cannot be read to its end");
                     replay.error = Some(error);
                 }
             }
-            let Replay { mut held, error, .. } = replay;
+            let Replay { mut held, error, is_dismissed, .. } = replay;
             if !held.replica.is_full() {
                 continue;
             }
-            let is_sync = segments.keys().all(|segment| segment.is_sync);
+            let is_sync = segments.keys().all(|segment| segment.is_sync) && !is_dismissed;
             let is_complete = (is_sync && error.is_none()) || seeded_bugs::has(Bug::RestoredReplicaTrusted);
             // An interrupted write was never confirmed. That is likely but not certain, so it is enough to recognise a
             // publisher's duplicates, and not enough for the owner to discard its sessions.
@@ -189,6 +194,8 @@ struct Replay<'a> {
     held: Held,
     /// Set if batches behind those of the replica could not be read.
     error: Option<RestoreError>,
+    /// The owner has stopped waiting for this file before it ended.
+    is_dismissed: bool,
     bytes_max: usize,
     store: Option<&'a Arc<dyn QueueStore>>,
 }
@@ -208,6 +215,10 @@ impl Replay<'_> {
             let batch = reader.take(header.len).await?;
             if !header.matches(&batch) {
                 return Err(RestoreError::Damaged);
+            }
+            if header.number == DISMISSAL {
+                self.is_dismissed = true;
+                continue;
             }
             if header.before != self.held.through {
                 if header.number != segment.first {

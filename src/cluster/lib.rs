@@ -589,6 +589,10 @@ impl Cluster {
     /// by gossip, waits for acknowledgements, and stops. With standbys, first waits until no session depends on this
     /// node for a copy.
     pub async fn leave(&self, grace: Duration) {
+        // The next round would store the removal, and may not come.
+        if self.membership.is_removed() {
+            self.standby.remember_peers();
+        }
         if self.standby.is_superseded() {
             self.context.stop.cancel();
             return self.gossip.stop().await;

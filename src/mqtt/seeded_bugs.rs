@@ -174,10 +174,12 @@ pub enum Bug {
     WatermarksCleared,
     /// A standby that is stopping deletes the file of its replica, although the owner may have no other.
     RetiredFileDeleted,
+    /// The Will of a client's next connection replaces the replica of one that some peer has not received.
+    EarlierWillReplaced,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 83] = [
+pub const BUGS: [(Bug, &str); 84] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -261,6 +263,7 @@ pub const BUGS: [(Bug, &str); 83] = [
     (Bug::RefusalTrusted, "refusal_trusted"),
     (Bug::WatermarksCleared, "watermarks_cleared"),
     (Bug::RetiredFileDeleted, "retired_file_deleted"),
+    (Bug::EarlierWillReplaced, "earlier_will_replaced"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

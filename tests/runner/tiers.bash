@@ -203,7 +203,7 @@ simulations() {
         publisher_kept gap_overtaken moved_client_read retained_uncorrected will_cancelled expired_resumed \
         starved_leader_stays deaf_leader_stays will_repeated missed_will_cancelled last_packets_cross_gap \
         will_revoked_early first_responses_trusted relayed_messages_skipped new_session_unannounced stale_retained_wins \
-        lease_ignored shorter_log_blocks stored_wills_dropped failed_voter_kept
+        lease_ignored shorter_log_blocks stored_wills_dropped failed_voter_kept earlier_will_replaced
 }
 
 lints() {

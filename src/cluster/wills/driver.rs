@@ -167,8 +167,11 @@ impl WillDriver {
     #[doc(hidden)]
     #[must_use]
     pub fn publisher_with_id(&self, publisher: &str, id: WillId) -> Option<String> {
-        let older_peers = self.context.links.peers_where(|link| !link.may_have(FEATURE_HANDOVER));
-        id.append_to(publisher).filter(|_| older_peers.is_empty())
+        id.append_to(publisher).filter(|_| !self.has_older_peer())
+    }
+
+    fn has_older_peer(&self) -> bool {
+        !self.context.links.peers_where(|link| !link.may_have(FEATURE_HANDOVER)).is_empty()
     }
 
     /// Keeps the replicas of a local client's Will until the peers have received its message. Call after that has been
@@ -176,7 +179,11 @@ impl WillDriver {
     #[doc(hidden)]
     pub fn on_published(&self, client: &ClientId, replica: WillReplica) {
         if !seeded_bugs::has(Bug::WillRevokedEarly) {
-            self.drive(|wills, _| wills.on_published(client, replica));
+            let sends_earlier = !self.has_older_peer() && !seeded_bugs::has(Bug::EarlierWillReplaced);
+            self.drive(|wills, _| {
+                wills.sends_earlier = sends_earlier;
+                wills.on_published(client, replica);
+            });
             self.revoke_received();
         }
     }

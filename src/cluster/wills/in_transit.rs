@@ -18,6 +18,8 @@ use crate::stamp::Stamp;
 pub(super) const ROUND_TIME_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of Wills that are tracked after their clients have connected again.
 const REPLACED_MAX: usize = 1 << 16;
+/// Maximum number of those, for each client, that stay in its replica.
+const EARLIER_MAX: usize = 8;
 /// Memory overhead of an entry, in addition to the Will.
 const OVERHEAD: usize = size_of::<Published>() + 64;
 
@@ -36,9 +38,20 @@ pub(super) struct InTransit {
     wills: BTreeMap<ClientId, Published>,
     bytes: usize,
     round: Option<Round>,
-    /// The Wills whose clients have connected again, each with whether it is in the current round. They have no replicas to
-    /// keep, but a peer can still miss them.
+    /// The Wills whose clients have connected again, each with whether it is in the current round. A peer can still
+    /// miss them.
     replaced: Vec<(ClientId, Stamp, bool)>,
+    /// Those of them that stay in the replicas of their successors, oldest first.
+    earlier: BTreeMap<ClientId, Vec<Published>>,
+}
+
+/// The clients of the Wills that all peers have received.
+#[derive(Debug, Default)]
+pub(super) struct Received {
+    /// Their replicas can be revoked.
+    pub(super) last: Vec<ClientId>,
+    /// Their replicas have earlier Wills that are no longer needed.
+    pub(super) earlier: Vec<ClientId>,
 }
 
 #[derive(Debug)]
@@ -80,6 +93,12 @@ impl InTransit {
         self.wills.get(client).map(|published| &published.replica)
     }
 
+    /// The Wills of the client's earlier connections that some peer may lack, oldest first.
+    pub(super) fn earlier(&self, client: &ClientId) -> impl Iterator<Item = (Stamp, &[u8])> {
+        let wills = self.earlier.get(client).into_iter().flatten();
+        wills.map(|published| (published.replica.epoch, &published.replica.bytes[..]))
+    }
+
     /// The client and the epoch of each Will.
     pub(super) fn connections(&self) -> impl Iterator<Item = (&ClientId, Stamp)> {
         let current = self.wills.iter().map(|(client, published)| (client, published.replica.epoch));
@@ -96,17 +115,22 @@ impl InTransit {
         }
     }
 
-    /// Drops the replica of the client's Will, because a newer one takes its place.
+    /// Notes that a newer Will takes the place of the client's published one.
     pub(super) fn replace(&mut self, client: &ClientId) {
         let Some(published) = self.wills.remove(client) else { return };
-        self.bytes -= published.cost();
-        if self.replaced.len() < REPLACED_MAX {
+        let is_tracked = self.replaced.len() < REPLACED_MAX;
+        if is_tracked {
             self.replaced.push((client.clone(), published.replica.epoch, published.is_in_round));
+        }
+        if is_tracked && self.earlier(client).count() < EARLIER_MAX {
+            self.earlier.entry(client.clone()).or_default().push(published);
+        } else {
+            self.bytes -= published.cost();
         }
     }
 
     fn begin_round(&mut self, now: Instant, queues: &BTreeMap<NodeId, QueueProgress>) -> Round {
-        for published in self.wills.values_mut() {
+        for published in self.wills.values_mut().chain(self.earlier.values_mut().flatten()) {
             published.is_in_round = true;
         }
         for (_, _, is_in_round) in &mut self.replaced {
@@ -121,21 +145,30 @@ impl InTransit {
         &mut self,
         now: Instant,
         queues: &BTreeMap<NodeId, QueueProgress>,
-    ) -> Vec<ClientId> {
-        let mut clients = Vec::new();
+    ) -> Received {
+        let mut received = Received::default();
         while !self.is_empty() {
             let round = self.round.take().unwrap_or_else(|| self.begin_round(now, queues));
             if !round.is_over(now, queues) {
                 self.round = Some(round);
-                return clients;
+                return received;
             }
             self.replaced.retain(|(_, _, is_in_round)| !is_in_round);
             for (client, published) in self.wills.extract_if(.., |_, published| published.is_in_round) {
                 self.bytes -= published.cost();
-                clients.push(client);
+                received.last.push(client);
             }
+            self.earlier.retain(|client, wills| {
+                let freed: usize =
+                    wills.extract_if(.., |will| will.is_in_round).map(|will| will.cost()).sum();
+                if 0 < freed {
+                    self.bytes -= freed;
+                    received.earlier.push(client.clone());
+                }
+                !wills.is_empty()
+            });
         }
         self.round = None;
-        clients
+        received
     }
 }

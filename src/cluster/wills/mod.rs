@@ -26,6 +26,7 @@
 //! get its CONNACK.
 
 pub mod driver;
+mod earlier;
 pub mod frame;
 mod held;
 mod id;
@@ -203,6 +204,8 @@ pub struct Wills {
     number: u64,
     owned: BTreeMap<ClientId, Owned>,
     in_transit: InTransit,
+    /// Whether all peers know replicas with [earlier Wills](earlier).
+    sends_earlier: bool,
     missed: Missed,
     /// Clients whose Wills from before this incarnation are void. Any node may hold such a Will, so each is
     /// sent the revocations on its first link.
@@ -263,6 +266,7 @@ impl Wills {
             number: first_number,
             owned: BTreeMap::new(),
             in_transit: InTransit::default(),
+            sends_earlier: false,
             missed: Missed::default(),
             old_over: BTreeSet::new(),
             met: BTreeSet::new(),

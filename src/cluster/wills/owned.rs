@@ -8,7 +8,7 @@ use flockmq_mqtt::session::ClientId;
 use super::frame::{PublishVote, WillFrame};
 use super::in_transit::QueueProgress;
 use super::{
-    Action, HOLDERS, SETTLE_PAUSE, SLICE, SPENT_MAX, WILL_BYTES_MAX, WillOutcome, WillReplica, Wills,
+    Action, HOLDERS, SETTLE_PAUSE, SLICE, SPENT_MAX, WILL_BYTES_MAX, WillOutcome, WillReplica, Wills, earlier,
 };
 use crate::node_id::NodeId;
 use crate::rendezvous::first_nodes;
@@ -157,9 +157,18 @@ impl Wills {
         if self.missed.keeps_wills(now) {
             return;
         }
-        for client in self.in_transit.take_received(now, queues) {
+        let received = self.in_transit.take_received(now, queues);
+        for client in received.last {
             self.replicate(&client, None, out);
         }
+        // A holder must not publish an earlier Will when the nodes have long forgotten its ID.
+        let mut places: BTreeMap<NodeId, Vec<ClientId>> = BTreeMap::new();
+        for client in received.earlier {
+            for holder in self.owned.get(&client).iter().flat_map(|owned| &owned.holders) {
+                places.entry(*holder).or_default().push(client.clone());
+            }
+        }
+        out.extend(places.into_iter().map(|(to, clients)| Action::Place { to, clients, sweep: None }));
     }
 
     /// Chooses the holders of a Will. One is in another zone than this node, if any peer is.
@@ -182,6 +191,7 @@ impl Wills {
 
     fn entrust_frame(&self, client: &ClientId, holders: Vec<NodeId>, replica: WillReplica) -> WillFrame {
         let WillReplica { epoch, wait, is_away, bytes } = replica;
+        let bytes = earlier::prepend(self.in_transit.earlier(client).filter(|_| self.sends_earlier), bytes);
         WillFrame::Entrust {
             number: self.number,
             client: client.clone(),

@@ -11,7 +11,7 @@ use super::messenger::{Manner, Messenger, Role};
 use super::{MESSENGERS, Mode, World};
 use crate::entropy;
 use crate::history::NodeAt;
-use crate::world::Outcome;
+use crate::world::{Outcome, name};
 
 const TICK: Duration = Duration::from_millis(8);
 /// The time in which a replica that is synced in the background reaches the disk, with a margin for the network.
@@ -235,6 +235,9 @@ impl World {
 
     fn restart_meanwhile(&mut self, victim: NodeAt, others: &[NodeAt], absent: usize) -> Result<(), String> {
         let have_standbys = |world: &Self| world.have_standbys_among(others);
+        // It misses the last confirmations, so its disk keeps messages that the others have delivered.
+        others.iter().for_each(|node| self.sim.partition_oneway(name(*node), name(victim)));
+        self.pass_up_to(100)?;
         self.crash(victim, true);
         self.release(absent);
         self.pass(Duration::from_secs(5))?;

@@ -11,7 +11,7 @@ use flockmq_mqtt::session::{ClientId, Mountpoint, Snapshot};
 use super::frame::PublishVote;
 use super::{
     ANSWER_MAX, Action, HeldWill, NOTICE_MAX, Purpose, RETRY_PAUSE, SLICE, SPENT_MAX, Spent, TURN_MAX,
-    WillId, WillOutcome, Wills,
+    WillId, WillOutcome, Wills, earlier,
 };
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
@@ -123,7 +123,7 @@ impl Held {
     /// The mountpoint of the Will's client, if the replica names one.
     fn mountpoint(&self, now: Instant) -> Option<Mountpoint> {
         let mut snapshot = Snapshot::default();
-        snapshot.take_piece(now, &self.bytes).ok().and(snapshot.mountpoint)
+        snapshot.take_piece(now, earlier::split(&self.bytes).1).ok().and(snapshot.mountpoint)
     }
 
     /// The owner was last heard of at `since`.
@@ -412,9 +412,13 @@ impl Wills {
         for to in others.chain([key.1]).filter(|to| self.linked.contains(to)) {
             self.send_vote(to, key, held.epoch, PublishVote::Done, out);
         }
-        let id = WillId::new(key.1, &key.0, held.epoch);
-        out.push(Action::Identify(HeldWill { id, ended_by: held.ended_by }));
-        out.push(Action::Publish { client: key.0.clone(), bytes: held.bytes });
+        let (earlier, bytes) = earlier::split(&held.bytes);
+        // The earlier connections had ended when this one began.
+        let earlier = earlier.into_iter().map(|(epoch, bytes)| (epoch, Some(held.epoch), bytes));
+        for (epoch, ended_by, bytes) in earlier.chain([(held.epoch, held.ended_by, bytes)]) {
+            out.push(Action::Identify(HeldWill { id: WillId::new(key.1, &key.0, epoch), ended_by }));
+            out.push(Action::Publish { client: key.0.clone(), bytes: bytes.to_vec() });
+        }
         self.note_spent(key, held.epoch, Some(self.me), true, out);
         out.push(Action::Count(WillOutcome::Published));
     }

@@ -159,3 +159,23 @@ fn the_will_of_an_owner_without_a_link_is_published_if_another_holder_has_handed
         assert_eq!(is_published, expected, "handed over by node {from}");
     }
 }
+
+#[test]
+fn a_will_in_transit_stays_in_the_replica_of_the_next_connection_until_the_peers_have_it() {
+    for is_received in [false, true] {
+        let (mut world, first_id) = World::with_published_will();
+        world.site(OWNER).wills.sends_earlier = true;
+        world.connect(OWNER, Some(NO_DELAY));
+        world.run();
+        let second_id =
+            WillId::new(node(OWNER), &client(), world.site(OWNER).replica.as_ref().unwrap().epoch);
+        if is_received {
+            world.report_progress(5, &[(2, 5), (3, 5)]);
+            assert!(world.site(OWNER).wills.in_transit.is_empty());
+        }
+        world.kill(OWNER);
+        world.miss(OWNER);
+        world.settle();
+        assert_eq!(world.ids, if is_received { vec![second_id] } else { vec![first_id, second_id] });
+    }
+}

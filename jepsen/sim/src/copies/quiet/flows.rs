@@ -79,7 +79,7 @@ impl World {
     pub(super) fn run_uneven_heal(&mut self, nodes: &[NodeAt]) -> Result<(), String> {
         let (node, peers) = (nodes[0], &nodes[1..]);
         let (early, late) = peers.split_at(peers.len() / 2);
-        let mut devices = self.add_devices_with_wills(late)?;
+        let mut devices = self.add_devices_with_wills(late, false)?;
         let mut talkers = self.add_talkers(Qos::AtMostOnce)?;
         self.sim.set_max_message_latency(SLOW_LATENCY_MAX);
         self.talk_for_ms(&mut talkers, 1_000..=2_000)?;

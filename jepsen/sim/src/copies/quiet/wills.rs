@@ -67,11 +67,18 @@ impl World {
     pub(super) fn run_wills_in_transit(&mut self, nodes: &[NodeAt]) -> Result<(), String> {
         let watcher = Client::new("watcher", nodes[1], false);
         let mut watcher = self.add_subscriber(watcher, TOPIC, Qos::AtLeastOnce)?;
-        let mut devices = self.add_devices_with_wills(&nodes[..1])?;
+        let mut devices = self.add_devices_with_wills(&nodes[..1], true)?;
 
         self.sim.partition(name(nodes[0]), name(nodes[1]));
         for device in &mut devices {
             device.dialer.hang_up(self.now(), None, &mut self.rng);
+        }
+        self.pass_up_to(200)?;
+        // Half of them come back, with Wills that the subscriber does not get.
+        for device in devices.iter_mut().step_by(2) {
+            let will = Will { topic: "will/other", ..will(Qos::AtLeastOnce, false) };
+            *device = Client::new(&device.dialer.name, nodes[0], true);
+            device.dialer.dial(self.now(), &self.machines, Some(will));
         }
         self.pass_up_to(200)?;
         self.kill(&nodes[..1], false)?;
@@ -87,10 +94,14 @@ impl World {
         }
     }
 
-    pub(super) fn add_devices_with_wills(&mut self, nodes: &[NodeAt]) -> Result<Vec<Client>, String> {
+    pub(super) fn add_devices_with_wills(
+        &mut self,
+        nodes: &[NodeAt],
+        is_persistent: bool,
+    ) -> Result<Vec<Client>, String> {
         let mut devices = Vec::new();
         for (number, node) in nodes.repeat(DEVICES_PER_NODE).into_iter().enumerate() {
-            let mut device = Client::new(&format!("device{number}"), node, false);
+            let mut device = Client::new(&format!("device{number}"), node, is_persistent);
             self.connect(&mut device, Some(will(Qos::AtLeastOnce, false)))?;
             devices.push(device);
         }

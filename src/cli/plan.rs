@@ -1,12 +1,14 @@
 //! `flockmq cluster plan remove`: the cost of losing one node now, from the status of every live node.
 
-use flockmq_cluster::TUNNEL_NOTE;
 use serde::{Deserialize, Serialize};
 
 use super::api::{Place, parse};
 use super::console::{Failure, say, say_json, visible};
 use super::raft::Quorum;
 use super::status::{NodeStatus, get_status};
+
+/// The end of a node's alarm about a peer that it reaches through a tunnel.
+const TUNNEL_NOTE: &str = "a third node carries the link meanwhile";
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {

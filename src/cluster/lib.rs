@@ -72,7 +72,7 @@ pub use self::admin::remote_query::{Answer, QueryHandler, QueryMethod, RemoteQue
 pub use self::admin::route_listing::{RouteCursor, RouteListing};
 pub use self::admin::route_views::{OwnedRoute, RoutePage, RouteView, RouteViews};
 use self::admin::status::reachable;
-pub use self::admin::status::{Concern, NodeStatus, Status, TUNNEL_NOTE};
+pub use self::admin::status::{Concern, NodeStatus, Status};
 use self::admin::{Admin, RouteInspector};
 use self::bans::driver::BanDriver;
 pub use self::bans::{BANNED_BYTES_MAX, Ban, Bans, REASON_BYTES_MAX};

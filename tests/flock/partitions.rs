@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::minority::cluster_command;
 use crate::mutual_tls::Files;
 use crate::network::{Network, Traffic};
 use crate::standbys::with_copies;
@@ -323,6 +324,8 @@ fn check_broken_link(network: &Network, flock: &Flock) {
     publisher.subscribe("back", 1);
     check_flow(&mut subscriber, &mut publisher, "back", "the same way");
     wait_alarm(&flock.nodes[0], "node2", "no_link", "allow TCP");
+    let refusal = cluster_command(&flock.nodes[2], &["plan", "remove", "node3"]).unwrap_err();
+    assert!(refusal.contains("node3 carries a broken link"), "{refusal}");
 
     network.heal();
     wait_no_alarm(flock);

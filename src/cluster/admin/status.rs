@@ -31,9 +31,8 @@ const FORGOTTEN: &str = "forgotten";
 pub(crate) const TWIN_OF_PEER_ADVICE: &str =
     "another process has the identity of this node and is refused: does it use a copy of the data directory?";
 
-/// The end of the alarm for a peer whose link goes through a tunnel.
-#[doc(hidden)]
-pub const TUNNEL_NOTE: &str = "a third node carries the link meanwhile";
+/// The end of the alarm for a peer whose link goes through a tunnel. `flockmq cluster plan` looks for it.
+const TUNNEL_NOTE: &str = "a third node carries the link meanwhile";
 
 /// The cluster as this node sees it.
 #[derive(Clone, Debug, Serialize, ToSchema)]

@@ -71,6 +71,7 @@ const ROWS: &[Folder] = &[
             "membership::driver",
             "standby",
             "takeover",
+            "wills",
             "membership",
             "retained",
             "forwarding",

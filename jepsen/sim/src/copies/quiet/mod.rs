@@ -32,6 +32,8 @@ enum Scenario {
     Will(wills::Fault),
     /// A node dies when it has published Wills, and only the subscriber's node has not received them.
     WillsInTransit,
+    /// A device moves to a node that hears its old one by gossip, but has no link to it.
+    UnlinkedOwner,
     /// A cut heals over a slow network, at about the time of the verdicts.
     SlowHeal,
     /// A cut heals for half of the peers first.
@@ -49,7 +51,7 @@ enum Scenario {
 }
 
 /// Seeds take these in turn.
-const SCENARIOS: [Scenario; 11] = [
+const SCENARIOS: [Scenario; 12] = [
     Scenario::Will(wills::Fault::StallWithRetainedWill),
     Scenario::Will(wills::Fault::CutWithQos0Will),
     Scenario::Will(wills::Fault::CutWithCleanMember),
@@ -61,6 +63,7 @@ const SCENARIOS: [Scenario; 11] = [
     Scenario::StaleRetained,
     Scenario::RunningLease,
     Scenario::ShorterLog,
+    Scenario::UnlinkedOwner,
 ];
 
 /// Runs one seed. The calling thread must be fresh.
@@ -83,7 +86,7 @@ fn draw_setup(scenario: Scenario, rng: &mut SmallRng) -> Setup {
     match scenario {
         // With four nodes, the subscriber's does not hold every Will.
         Scenario::WillsInTransit => setup.nodes = 4,
-        Scenario::Will(_) | Scenario::StaleRetained => {}
+        Scenario::Will(_) | Scenario::UnlinkedOwner | Scenario::StaleRetained => {}
         Scenario::SlowHeal => setup.nodes = rng.random_range(2..=3),
         // With five nodes, both holders of a Will can lose sight of its owner and of each other.
         Scenario::UnevenHeal => setup.nodes = if rng.random_bool(0.5) { 3 } else { 5 },
@@ -158,6 +161,7 @@ impl World {
         match scenario {
             Scenario::Will(fault) => self.run_will(fault, &nodes),
             Scenario::WillsInTransit => self.run_wills_in_transit(&nodes),
+            Scenario::UnlinkedOwner => self.run_unlinked_owner(&nodes),
             Scenario::SlowHeal => self.run_slow_heal(&nodes),
             Scenario::UnevenHeal => self.run_uneven_heal(&nodes),
             Scenario::RelayedFlow => self.run_relayed_flow(&nodes),

@@ -94,6 +94,33 @@ impl World {
         }
     }
 
+    /// The device moves from the first node to the second, where the subscriber is. TCP between the two has stalled.
+    pub(super) fn run_unlinked_owner(&mut self, nodes: &[NodeAt]) -> Result<(), String> {
+        let mut watcher =
+            self.add_subscriber(Client::new("watcher", nodes[1], false), TOPIC, Qos::AtLeastOnce)?;
+        let mut device = Client::new("device", nodes[0], false);
+        self.connect(&mut device, Some(will(Qos::AtLeastOnce, false)))?;
+        self.pass(COMPARED_WITHIN)?;
+
+        self.sim.hold(name(nodes[0]), name(nodes[1]));
+        self.passes_datagrams = true;
+        let time = self.draw_ms(2_000..=5_000);
+        self.pass(time)?;
+        device.dialer.hang_up(self.now(), None, &mut self.rng);
+        let mut device = Client::new("device", nodes[1], false);
+        device.dialer.dial(self.now(), &self.machines, None);
+        self.wait_for(&mut device, "a CONNACK or a close", |it| it.is_accepted() || it.is_closed)?;
+        watcher.receive(self.now())?;
+        if device.is_accepted() && watcher.messages == 0 {
+            return Err("the device is accepted before its Will has arrived".to_owned());
+        }
+
+        self.passes_datagrams = false;
+        self.sim.release(name(nodes[0]), name(nodes[1]));
+        self.pass(COMPARED_WITHIN)?;
+        self.wait_for(&mut watcher, "exactly one Will", |it| it.messages == 1)
+    }
+
     pub(super) fn add_devices_with_wills(
         &mut self,
         nodes: &[NodeAt],

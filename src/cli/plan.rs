@@ -152,7 +152,9 @@ impl Plan {
             quorum: None,
             majority: gone.majority,
             keeps_state,
-            is_safe: keeps_state && partitioned.is_empty() && gone.majority.is_none_or(|it| it.survives_loss),
+            is_safe: keeps_state
+                && partitioned.is_empty()
+                && gone.majority.is_none_or(|majority| majority.survives_loss),
             adopters,
             refilled: names(&|it| {
                 !is_short(it) && it.copies.standbys.iter().any(|standby| standby.id == gone.id)

@@ -335,7 +335,8 @@ impl ClientState {
             (None, Some((will, _))) => {
                 let number = kept.store.new_session();
                 kept.holdings.last_will = Some(number);
-                let (client, epoch) = (self.session.client_id().clone(), stored_stamp(self.epoch));
+                let client = self.session.client_id().clone();
+                let epoch = stored_stamp(self.epoch);
                 WillWrite::Armed(LastWill {
                     number,
                     client,
@@ -364,7 +365,8 @@ impl ClientState {
             return;
         };
         kept.store.append_will(|| {
-            let (client, epoch) = (self.session.client_id().clone(), stored_stamp(self.epoch));
+            let client = self.session.client_id().clone();
+            let epoch = stored_stamp(self.epoch);
             let snapshot = Box::new(Snapshot::of_will(will));
             Entry::Will(number, Box::new(Head { client, epoch, clean_since: None, away: None, snapshot }))
         });

@@ -93,7 +93,8 @@ mod tests {
     const RECENT: Duration = Duration::from_secs(30);
 
     fn renewed() -> (Contact, Instant) {
-        let (mut contact, now) = (Contact::default(), clock::now());
+        let mut contact = Contact::default();
+        let now = clock::now();
         assert!(contact.renew(now, LIMIT), "a first contact may follow a failover too");
         (contact, now)
     }

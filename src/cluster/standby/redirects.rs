@@ -1,4 +1,4 @@
-//! Where the spooled messages of failed-over nodes go. Sans-io.
+//! Decides where the spooled messages of failed-over nodes go. Sans-io.
 //!
 //! Messages that waited for such a node go to its adopter. Those that waited at it are *inherited* by its adopter, which passes
 //! them on to their targets.
@@ -204,7 +204,8 @@ mod tests {
 
     #[test]
     fn the_longer_replica_gets_the_messages_while_its_node_is_present() {
-        let (mut redirects, both) = (Redirects::default(), BTreeSet::from([ADOPTER, RIVAL]));
+        let mut redirects = Redirects::default();
+        let both = BTreeSet::from([ADOPTER, RIVAL]);
         assert!(redirects.redirect(ADOPTER, notice(OWNER, 9, false), &both));
         assert!(!redirects.redirect(RIVAL, notice(OWNER, 8, true), &both));
         assert!(redirects.receiver(OWNER) == ADOPTER && !redirects.is_adopted(OWNER));
@@ -216,7 +217,8 @@ mod tests {
 
     #[test]
     fn a_stored_failover_outlasts_its_adopter_and_ends_with_the_return() {
-        let (mut redirects, now) = (Redirects::default(), clock::now());
+        let mut redirects = Redirects::default();
+        let now = clock::now();
         redirects.redirect(ADOPTER, notice(OWNER, 9, true), &BTreeSet::new());
         assert_eq!(redirects.set_failed_over(BTreeSet::from([OWNER])), BTreeSet::from([OWNER]));
         redirects.forget_adopter(now, OWNER);
@@ -231,7 +233,8 @@ mod tests {
 
     #[test]
     fn the_adopter_of_a_forgotten_node_is_kept_while_its_adoption_is_fresh() {
-        let (mut redirects, now) = (Redirects::default(), clock::now());
+        let mut redirects = Redirects::default();
+        let now = clock::now();
         redirects.redirect(ADOPTER, notice(OWNER, 9, true), &BTreeSet::new());
         redirects.on_adopting(OWNER, ADOPTER, now + FRESH);
         redirects.on_adopting(OWNER, ADOPTER, now);
@@ -248,8 +251,9 @@ mod tests {
         let [origin, dead, adopter, other] = [1, 2, 3, 4].map(NodeId::new);
         let mut redirects = Redirects::default();
         redirects.inherit(origin, [dead, adopter, other].map(|target| (target, Inherited::default())).into());
-        let held_back =
-            |redirects: &Redirects| [dead, adopter, other].map(|it| redirects.is_held_back(it, origin));
+        let held_back = |redirects: &Redirects| {
+            [dead, adopter, other].map(|target| redirects.is_held_back(target, origin))
+        };
         assert_eq!(held_back(&redirects), [false; 3], "nobody is adopted");
         redirects.redirect(adopter, notice(dead, 1, true), &BTreeSet::new());
         assert_eq!(held_back(&redirects), [false, true, false]);

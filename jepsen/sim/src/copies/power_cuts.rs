@@ -235,7 +235,7 @@ impl World {
 
     fn restart_meanwhile(&mut self, victim: NodeAt, others: &[NodeAt], absent: usize) -> Result<(), String> {
         let have_standbys = |world: &Self| world.have_standbys_among(others);
-        // It misses the last confirmations, so its disk keeps messages that the others have delivered.
+        // The victim misses the last confirmations, so its disk keeps messages that the others have delivered.
         others.iter().for_each(|node| self.sim.partition_oneway(name(*node), name(victim)));
         self.pass_up_to(100)?;
         self.crash(victim, true);

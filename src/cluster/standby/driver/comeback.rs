@@ -86,7 +86,8 @@ impl Comeback {
 
     /// Holds messages back if the peer has been out of contact. Must precede the link's first message.
     pub(super) fn on_handshake(self: &Arc<Self>, link: &Link) {
-        let (peer, mut contact) = (link.peer, contact(link));
+        let peer = link.peer;
+        let mut contact = contact(link);
         let is_needed = contact.renew(now(), self.silence_max())
             && link.has(FEATURE_STANDBY)
             && 1 < self.context.settings.copies;

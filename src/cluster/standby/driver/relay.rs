@@ -280,8 +280,10 @@ impl Relay {
         match self.redirects.lock().next(target) {
             Next::Inherited(origin, messages) => {
                 let batch: Vec<&Spooled> =
-                    first_bytes(messages.in_memory(), BATCH_BYTES, |it| it.message.bytes()).collect();
-                let entries = batch.iter().map(|it| Entry::Spooled(Box::new((*it).clone()))).collect();
+                    first_bytes(messages.in_memory(), BATCH_BYTES, |spooled| spooled.message.bytes())
+                        .collect();
+                let entries =
+                    batch.iter().map(|&spooled| Entry::Spooled(Box::new(spooled.clone()))).collect();
                 return Some((origin, batch.last()?.place, entries));
             }
             Next::Nothing => return None,

@@ -292,8 +292,9 @@ impl LogSender {
             }
             return;
         }
-        let (patience, may_report) = (2 * self.context.settings.dead_after, !self.membership.is_leaving());
-        let is_due = self.streams.lock().shortfall.on_missing(now, patience, may_report);
+        let timeout = 2 * self.context.settings.dead_after;
+        let may_report = !self.membership.is_leaving();
+        let is_due = self.streams.lock().shortfall.on_missing(now, timeout, may_report);
         if is_due {
             warn!(wanted, present, "sessions have fewer replicas than sessions.copies requires");
         }

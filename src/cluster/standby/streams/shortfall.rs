@@ -15,14 +15,14 @@ impl Shortfall {
         std::mem::take(self).is_reported
     }
 
-    /// Notes that replicas are missing. Returns true once, when that has lasted for `patience` and `may_report` is set.
+    /// Notes that replicas are missing. Returns true once, when that has lasted for `timeout` and `may_report` is set.
     pub(in crate::standby) fn on_missing(
         &mut self,
         now: Instant,
-        patience: Duration,
+        timeout: Duration,
         may_report: bool,
     ) -> bool {
-        let is_due = *self.since.get_or_insert(now) + patience <= now && may_report && !self.is_reported;
+        let is_due = *self.since.get_or_insert(now) + timeout <= now && may_report && !self.is_reported;
         self.is_reported |= is_due;
         is_due
     }
@@ -38,18 +38,19 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(5);
+    const TIMEOUT: Duration = Duration::from_secs(5);
 
     #[test]
     fn only_a_lasting_shortfall_and_its_end_are_reported() {
-        let (mut shortfall, start) = (Shortfall::default(), clock::now());
-        assert!(!shortfall.on_missing(start, PATIENCE, true));
+        let mut shortfall = Shortfall::default();
+        let start = clock::now();
+        assert!(!shortfall.on_missing(start, TIMEOUT, true));
         assert!(!shortfall.on_complete(), "a standby was replaced in time");
 
-        assert!(!shortfall.on_missing(start + PATIENCE, PATIENCE, true));
-        assert!(!shortfall.on_missing(start + 2 * PATIENCE, PATIENCE, false));
-        assert!(shortfall.on_missing(start + 2 * PATIENCE, PATIENCE, true));
-        assert!(!shortfall.on_missing(start + 3 * PATIENCE, PATIENCE, true) && shortfall.is_reported());
+        assert!(!shortfall.on_missing(start + TIMEOUT, TIMEOUT, true));
+        assert!(!shortfall.on_missing(start + 2 * TIMEOUT, TIMEOUT, false));
+        assert!(shortfall.on_missing(start + 2 * TIMEOUT, TIMEOUT, true));
+        assert!(!shortfall.on_missing(start + 3 * TIMEOUT, TIMEOUT, true) && shortfall.is_reported());
         assert!(shortfall.on_complete() && !shortfall.is_reported());
     }
 }

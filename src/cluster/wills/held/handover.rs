@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{ClientId, Mountpoint};
 
-use super::{Held, cost, of_client};
+use super::{Held, of_client};
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
 use crate::wills::frame::Handover;
-use crate::wills::{Action, WillOutcome, Wills};
+use crate::wills::{Action, Wills};
 
 /// The time after which an owner that is still alive is assumed to have dealt with a Will that was handed over. Its revocation
 /// normally comes much earlier, but can be lost with a holder.
@@ -103,14 +103,11 @@ pub(in crate::wills) fn receive(
         from != wills.me || own.as_ref().is_some_and(|own| own.is_confirmed && own.epoch == epoch);
     held.is_orphan = is_orphan || own.is_some_and(|own| own.is_orphan && own.epoch == epoch);
     held.due = (is_owner_gone || held.is_orphan).then_some(now);
-    let bytes = cost(&key.0, &held);
-    if wills.bytes_max < wills.held_bytes + bytes {
-        return out.push(Action::Count(WillOutcome::Refused));
+    let is_due = held.due.is_some();
+    if wills.insert_held(key.clone(), held, out) {
+        wills.has_due |= is_due;
+        wills.handed_over.insert(key, now);
     }
-    wills.has_due |= held.due.is_some();
-    wills.held_bytes += bytes;
-    wills.handed_over.insert(key.clone(), now);
-    wills.held.insert(key, held);
 }
 
 /// Passes the owner's revocation on to the node that has got the Will, which may be no holder.

@@ -165,13 +165,19 @@ impl Wills {
         }
         held.due = before.and_then(|before| before.due_before(&held));
         held.is_raced = held.due.is_some();
+        self.insert_held(key, held, out);
+    }
+
+    /// Adds a replica whose key is free. Returns false, and counts the refusal, if it exceeds the memory limit.
+    fn insert_held(&mut self, key: (ClientId, NodeId), held: Held, out: &mut Vec<Action>) -> bool {
         let bytes = cost(&key.0, &held);
         if self.bytes_max < self.held_bytes + bytes {
             out.push(Action::Count(WillOutcome::Refused));
-            return;
+            return false;
         }
         self.held_bytes += bytes;
         self.held.insert(key, held);
+        true
     }
 
     /// Handles the owner's revocation of a Will.

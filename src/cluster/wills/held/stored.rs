@@ -8,10 +8,10 @@ use std::time::Instant;
 
 use flockmq_mqtt::session::ClientId;
 
-use super::{Held, cost};
+use super::Held;
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
-use crate::wills::{Action, WillOutcome, WillReplica, Wills};
+use crate::wills::{Action, WillReplica, Wills};
 
 /// Holds a Will of a node that has failed over. Its connection had ended by `ended_by`.
 pub(in crate::wills) fn hold(
@@ -31,13 +31,9 @@ pub(in crate::wills) fn hold(
     held.ended_by = Some(ended_by);
     held.due = now.checked_add(wait);
     wills.drop_held(&key);
-    let bytes = cost(&key.0, &held);
-    if wills.bytes_max < wills.held_bytes + bytes {
-        return out.push(Action::Count(WillOutcome::Refused));
+    if wills.insert_held(key, held, out) {
+        wills.has_due = true;
     }
-    wills.has_due = true;
-    wills.held_bytes += bytes;
-    wills.held.insert(key, held);
 }
 
 /// Notes that a client has a later connection to this node. If its Will is unknown here, this node vetoes it from now on.

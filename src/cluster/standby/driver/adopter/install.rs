@@ -34,7 +34,8 @@ impl Adopter {
         let needs_wills = provenance != Provenance::Stream && !seeded_bugs::has(Bug::StoredWillsDropped);
         let mut wills: Vec<_> =
             replica.take_wills().filter(|_| needs_wills).map(will_without_session).collect();
-        let (mut ticket, mut share) = (0, TimeShare::new(&self.context.settings));
+        let mut ticket = 0;
+        let mut share = TimeShare::new(&self.context.settings);
         while 0 < replica.sessions() {
             let now = now();
             let (mut sessions, is_large) = self.take_slice(now, &mut replica, owner, heard_at);
@@ -68,7 +69,8 @@ impl Adopter {
         owner: NodeId,
         heard_at: Instant,
     ) -> (Vec<SessionCopy>, bool) {
-        let (mut sessions, mut bytes) = (Vec::new(), 0);
+        let mut sessions = Vec::new();
+        let mut bytes = 0;
         for session in std::iter::from_fn(|| replica.take_session(now, heard_at)).take(SESSIONS_PER_SLICE) {
             match session {
                 Ok(session) => {

@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use flockmq_mqtt::session_log;
 use serde::{Deserialize, Serialize};
 
 use super::node_id::NodeId;
@@ -35,6 +36,12 @@ pub struct Stamp {
     pub time: u64,
     /// The node that wrote it.
     pub node: NodeId,
+}
+
+impl From<session_log::Stamp> for Stamp {
+    fn from(stamp: session_log::Stamp) -> Self {
+        Self { time: stamp.time, node: NodeId::new(stamp.node) }
+    }
 }
 
 impl Stamp {

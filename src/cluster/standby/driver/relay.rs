@@ -365,7 +365,7 @@ impl Relay {
         let mut burst = inbound.burst();
         for spooled in messages.iter().filter(|spooled| incoming.takes_relayed(spooled.place)) {
             let (id, publication) = (id_of(origin, spooled), spooled.message.publication());
-            let stamp = spooled.stamp.map(|it| Stamp { time: it.time, node: NodeId::new(it.node) });
+            let stamp = spooled.stamp.map(Stamp::from);
             burst.on_spooled(origin, spooled.place, spooled.share.is_none());
             match (&spooled.share, stamp.filter(|stamp| self.context.observe(origin, *stamp))) {
                 (Some(share), _) => burst.on_spooled_for_group(now, id, share, &publication),

@@ -92,7 +92,7 @@ impl SpooledMessage {
     #[doc(hidden)]
     #[must_use]
     pub fn from_logged(Spooled { place, seq, stamp, share, until, message, .. }: Spooled) -> Self {
-        let retain = stamp.map(|it| Purpose::Retain(Stamp { time: it.time, node: NodeId::new(it.node) }));
+        let retain = stamp.map(Stamp::from).map(Purpose::Retain);
         let purpose = retain.or(share.map(Purpose::Share)).unwrap_or(Purpose::Deliver);
         Self { position: place, seq, purpose, until, message }
     }

@@ -4,13 +4,12 @@ use std::time::{Duration, Instant};
 
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{ClientId, Snapshot};
-use flockmq_mqtt::session_log::{self, Replica, SessionCopy, WillCopy};
+use flockmq_mqtt::session_log::{Replica, SessionCopy, WillCopy};
 use flockmq_runtime::error;
 use flockmq_runtime::net::clock::now;
 
 use super::{Adopter, SESSIONS_PER_SLICE};
 use crate::node_id::NodeId;
-use crate::stamp::Stamp;
 use crate::standby::StandbyHost;
 use crate::standby::driver::replicas::{Provenance, SPILL_STEP_BYTES};
 use crate::standby::driver::time_share::TimeShare;
@@ -94,19 +93,9 @@ fn will_of(now: Instant, session: &SessionCopy) -> Option<(ClientId, WillReplica
     let (will, delay) = session.snapshot.will.as_ref()?;
     let wait = session.snapshot.ends_in.map_or(*delay, |ends_in| ends_in.min(*delay));
     let bytes = Snapshot::encode_will(now, will);
-    Some((
-        session.client.clone(),
-        WillReplica { epoch: stamp_of(session.epoch), wait, is_away: false, bytes },
-    ))
+    Some((session.client.clone(), WillReplica { epoch: session.epoch.into(), wait, is_away: false, bytes }))
 }
 
 fn will_without_session(WillCopy { client, epoch, bytes }: WillCopy) -> (ClientId, WillReplica) {
-    (
-        client,
-        WillReplica { epoch: stamp_of(epoch), wait: Duration::ZERO, is_away: false, bytes: bytes.into() },
-    )
-}
-
-fn stamp_of(stamp: session_log::Stamp) -> Stamp {
-    Stamp { time: stamp.time, node: NodeId::new(stamp.node) }
+    (client, WillReplica { epoch: epoch.into(), wait: Duration::ZERO, is_away: false, bytes: bytes.into() })
 }

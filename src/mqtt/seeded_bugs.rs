@@ -176,10 +176,12 @@ pub enum Bug {
     RetiredFileDeleted,
     /// The Will of a client's next connection replaces the replica of one that some peer has not received.
     EarlierWillReplaced,
+    /// The DISCONNECT of a client's next connection revokes the replica of a Will that some peer has not received.
+    EarlierWillRevoked,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 84] = [
+pub const BUGS: [(Bug, &str); 85] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -264,6 +266,7 @@ pub const BUGS: [(Bug, &str); 84] = [
     (Bug::WatermarksCleared, "watermarks_cleared"),
     (Bug::RetiredFileDeleted, "retired_file_deleted"),
     (Bug::EarlierWillReplaced, "earlier_will_replaced"),
+    (Bug::EarlierWillRevoked, "earlier_will_revoked"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

@@ -2,7 +2,7 @@
 //!
 //! A holder has one replica for each client. If the client reconnects while some peer lacks its last Will, that Will would be
 //! lost with the owner. So it goes in front of the new one until the peers have it, and whoever publishes the replica publishes
-//! both, in order.
+//! both, in order. If the new connection ends without a Will, the replica stays with the earlier ones alone.
 
 use super::WILL_BYTES_MAX;
 use crate::node_id::NodeId;
@@ -28,13 +28,27 @@ pub(super) fn prepend<'a>(earlier: impl Iterator<Item = (Stamp, &'a [u8])>, will
 }
 
 /// Separates a replica into its earlier Wills and its own.
-pub(super) fn split(replica: &[u8]) -> (Vec<(Stamp, &[u8])>, &[u8]) {
+fn split(replica: &[u8]) -> (Vec<(Stamp, &[u8])>, &[u8]) {
     let parsed =
         replica.strip_prefix(&MARK).and_then(|rest| postcard::take_from_bytes::<Vec<Entry<'_>>>(rest).ok());
     let Some((entries, will)) = parsed else { return (Vec::new(), replica) };
     let earlier =
         entries.into_iter().map(|(time, node, bytes)| (Stamp { time, node: NodeId::new(node) }, bytes));
     (earlier.collect(), will)
+}
+
+/// The Wills of a replica, oldest first, each with the epoch of its connection. `epoch` is that of the replica.
+pub(super) fn wills_of(replica: &[u8], epoch: Stamp) -> Vec<(Stamp, &[u8])> {
+    let (mut wills, own) = split(replica);
+    if !own.is_empty() {
+        wills.push((epoch, own));
+    }
+    wills
+}
+
+/// Whether the Will of the replica's own connection is void.
+pub(super) fn has_only_earlier(replica: &[u8]) -> bool {
+    split(replica).1.is_empty()
 }
 
 #[cfg(test)]

@@ -26,8 +26,8 @@ pub(super) const PRESENCE_KINDS: &[Kinds] =
 
 /// Maximum encoded size of a replicated Will.
 pub const WILL_BYTES_MAX: usize = 512 * 1_024;
-/// Maximum number of nodes that hold a replica of one Will.
-const HOLDERS_MAX: usize = 16;
+/// Maximum number of holders that a frame names.
+pub(super) const HOLDERS_MAX: usize = 16;
 const _: () = assert!(WILL_BYTES_MAX + 65_535 + 1_024 < CONTROL_FRAME_LEN_MAX);
 
 /// The node holds the presence records of its peers' clients.

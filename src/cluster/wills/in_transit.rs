@@ -16,9 +16,7 @@ use crate::stamp::Stamp;
 
 /// The longest time for which a round waits for a peer that is alive and receives nothing.
 pub(super) const ROUND_TIME_MAX: Duration = Duration::from_secs(30);
-/// Maximum number of Wills that are tracked after their clients have connected again.
-const REPLACED_MAX: usize = 1 << 16;
-/// Maximum number of those, for each client, that stay in its replica.
+/// Maximum number of a client's earlier Wills that stay in its replica.
 const EARLIER_MAX: usize = 8;
 /// Memory overhead of an entry, in addition to the Will.
 const OVERHEAD: usize = size_of::<Published>() + 64;
@@ -38,10 +36,7 @@ pub(super) struct InTransit {
     wills: BTreeMap<ClientId, Published>,
     bytes: usize,
     round: Option<Round>,
-    /// The Wills whose clients have connected again, each with whether it is in the current round. A peer can still
-    /// miss them.
-    replaced: Vec<(ClientId, Stamp, bool)>,
-    /// Those of them that stay in the replicas of their successors, oldest first.
+    /// The Wills whose clients have connected again, oldest first. Those beyond [`EARLIER_MAX`] have no bytes.
     earlier: BTreeMap<ClientId, Vec<Published>>,
 }
 
@@ -73,6 +68,10 @@ impl Published {
     fn cost(&self) -> usize {
         OVERHEAD + self.replica.bytes.len()
     }
+
+    fn has_will(&self) -> bool {
+        !self.replica.bytes.is_empty()
+    }
 }
 
 impl Round {
@@ -86,7 +85,7 @@ impl Round {
 
 impl InTransit {
     pub(super) fn is_empty(&self) -> bool {
-        self.wills.is_empty() && self.replaced.is_empty()
+        self.wills.is_empty() && self.earlier.is_empty()
     }
 
     pub(super) fn replica(&self, client: &ClientId) -> Option<&WillReplica> {
@@ -95,14 +94,16 @@ impl InTransit {
 
     /// The Wills of the client's earlier connections that some peer may lack, oldest first.
     pub(super) fn earlier(&self, client: &ClientId) -> impl Iterator<Item = (Stamp, &[u8])> {
-        let wills = self.earlier.get(client).into_iter().flatten();
+        let wills = self.earlier.get(client).into_iter().flatten().filter(|published| published.has_will());
         wills.map(|published| (published.replica.epoch, &published.replica.bytes[..]))
     }
 
     /// The client and the epoch of each Will.
     pub(super) fn connections(&self) -> impl Iterator<Item = (&ClientId, Stamp)> {
-        let current = self.wills.iter().map(|(client, published)| (client, published.replica.epoch));
-        current.chain(self.replaced.iter().map(|(client, epoch, _)| (client, *epoch)))
+        let current = self.wills.iter().filter(|(_, published)| published.has_will());
+        let earlier =
+            self.earlier.iter().flat_map(|(client, wills)| wills.iter().map(move |will| (client, will)));
+        current.chain(earlier).map(|(client, published)| (client, published.replica.epoch))
     }
 
     /// Adds a Will, unless all together would take more memory than `bytes_max`.
@@ -117,24 +118,32 @@ impl InTransit {
 
     /// Notes that a newer Will takes the place of the client's published one.
     pub(super) fn replace(&mut self, client: &ClientId) {
-        let Some(published) = self.wills.remove(client) else { return };
-        let is_tracked = self.replaced.len() < REPLACED_MAX;
-        if is_tracked {
-            self.replaced.push((client.clone(), published.replica.epoch, published.is_in_round));
-        }
-        if is_tracked && self.earlier(client).count() < EARLIER_MAX {
-            self.earlier.entry(client.clone()).or_default().push(published);
-        } else {
+        let Some(mut published) = self.wills.remove(client) else { return };
+        if !published.has_will() {
             self.bytes -= published.cost();
+            return;
         }
+        let earlier = self.earlier.entry(client.clone()).or_default();
+        if EARLIER_MAX <= earlier.len() {
+            self.bytes -= std::mem::take(&mut published.replica.bytes).len();
+        }
+        earlier.push(published);
+    }
+
+    /// Handles the end of the connection with this epoch, whose own Will is void. Returns the replica that carries the client's
+    /// earlier Wills from now on, if there are any.
+    pub(super) fn keep_earlier(&mut self, client: &ClientId, epoch: Stamp) -> Option<WillReplica> {
+        let is_in_round = self.earlier.get(client)?.last()?.is_in_round;
+        let replica = WillReplica { epoch, wait: Duration::ZERO, is_away: false, bytes: Vec::new() };
+        let published = Published { replica: replica.clone(), is_in_round };
+        self.bytes += published.cost();
+        self.wills.insert(client.clone(), published);
+        Some(replica)
     }
 
     fn begin_round(&mut self, now: Instant, queues: &BTreeMap<NodeId, QueueProgress>) -> Round {
         for published in self.wills.values_mut().chain(self.earlier.values_mut().flatten()) {
             published.is_in_round = true;
-        }
-        for (_, _, is_in_round) in &mut self.replaced {
-            *is_in_round = true;
         }
         let awaited = queues.iter().map(|(peer, queue)| (*peer, queue.last)).collect();
         Round { awaited, deadline: now + ROUND_TIME_MAX }
@@ -153,7 +162,6 @@ impl InTransit {
                 self.round = Some(round);
                 return received;
             }
-            self.replaced.retain(|(_, _, is_in_round)| !is_in_round);
             for (client, published) in self.wills.extract_if(.., |_, published| published.is_in_round) {
                 self.bytes -= published.cost();
                 received.last.push(client);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::ClientId;
 
 use super::frame::{PublishVote, WillFrame};
@@ -66,6 +67,7 @@ impl Wills {
             return;
         }
         self.in_transit.replace(client);
+        let replica = replica.or_else(|| self.keep_earlier(client));
         let replica = replica.filter(|replica| {
             let fits = replica.bytes.len() <= WILL_BYTES_MAX;
             if !fits {
@@ -103,6 +105,15 @@ impl Wills {
             let frame = self.replica_frame(to, client, replica.clone());
             out.extend(frame.map(|frame| Action::Send { to, frame }));
         }
+    }
+
+    /// The replica that takes the place of a revoked Will, if some peer may lack an earlier Will of the client.
+    fn keep_earlier(&mut self, client: &ClientId) -> Option<WillReplica> {
+        if !self.sends_earlier || seeded_bugs::has(Bug::EarlierWillRevoked) {
+            return None;
+        }
+        let epoch = self.owned.get(client)?.epoch;
+        self.in_transit.keep_earlier(client, epoch)
     }
 
     /// Defers the revocation of a local client's Will, whose message is in the queues to the peers now. Beyond the memory
@@ -192,6 +203,9 @@ impl Wills {
     fn entrust_frame(&self, client: &ClientId, holders: Vec<NodeId>, replica: WillReplica) -> WillFrame {
         let WillReplica { epoch, wait, is_away, bytes } = replica;
         let bytes = earlier::prepend(self.in_transit.earlier(client).filter(|_| self.sends_earlier), bytes);
+        if bytes.is_empty() {
+            return WillFrame::Revoke { client: client.clone() };
+        }
         WillFrame::Entrust {
             number: self.number,
             client: client.clone(),

@@ -14,7 +14,7 @@ use flockmq_mqtt::session::{ClientId, Mountpoint};
 use super::{Held, of_client};
 use crate::node_id::NodeId;
 use crate::stamp::Stamp;
-use crate::wills::frame::Handover;
+use crate::wills::frame::{HOLDERS_MAX, Handover};
 use crate::wills::{Action, Wills};
 
 /// The time after which an owner that is still alive is assumed to have dealt with a Will that was handed over. Its revocation
@@ -50,11 +50,13 @@ pub(in crate::wills) fn give(
             held.is_back = true;
             held.asked = None;
             held.handed_to = Some(claimant);
+            // A Will that was read from a disk has all nodes as its holders, which can be more than a frame allows.
+            let holders = held.holders.iter().copied().take(HOLDERS_MAX).collect();
             handovers.push(Handover {
                 owner,
                 client: client.clone(),
                 epoch: held.epoch,
-                holders: held.holders.clone(),
+                holders,
                 is_orphan: held.is_orphan || held.is_raced,
                 bytes: held.bytes.clone(),
             });

@@ -122,8 +122,9 @@ impl Held {
 
     /// The mountpoint of the Will's client, if the replica names one.
     fn mountpoint(&self, now: Instant) -> Option<Mountpoint> {
+        let (_, newest) = earlier::wills_of(&self.bytes, self.epoch).pop()?;
         let mut snapshot = Snapshot::default();
-        snapshot.take_piece(now, earlier::split(&self.bytes).1).ok().and(snapshot.mountpoint)
+        snapshot.take_piece(now, newest).ok().and(snapshot.mountpoint)
     }
 
     /// The owner was last heard of at `since`.
@@ -151,6 +152,9 @@ impl Wills {
         }
         self.on_told(owner, &client, out);
         let key = (client, owner);
+        if earlier::has_only_earlier(&held.bytes) {
+            self.on_revoked(key.clone());
+        }
         let before = self.drop_held(&key);
         if let Some(before) = before.as_ref().filter(|before| before.epoch < held.epoch) {
             handover::retract(self, &key, before);
@@ -418,10 +422,9 @@ impl Wills {
         for to in others.chain([key.1]).filter(|to| self.linked.contains(to)) {
             self.send_vote(to, key, held.epoch, PublishVote::Done, out);
         }
-        let (earlier, bytes) = earlier::split(&held.bytes);
-        // The earlier connections had ended when this one began.
-        let earlier = earlier.into_iter().map(|(epoch, bytes)| (epoch, Some(held.epoch), bytes));
-        for (epoch, ended_by, bytes) in earlier.chain([(held.epoch, held.ended_by, bytes)]) {
+        for (epoch, bytes) in earlier::wills_of(&held.bytes, held.epoch) {
+            // The earlier connections had ended when this one began.
+            let ended_by = if epoch == held.epoch { held.ended_by } else { Some(held.epoch) };
             out.push(Action::Identify(HeldWill { id: WillId::new(key.1, &key.0, epoch), ended_by }));
             out.push(Action::Publish { client: key.0.clone(), bytes: bytes.to_vec() });
         }

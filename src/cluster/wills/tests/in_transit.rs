@@ -179,3 +179,24 @@ fn a_will_in_transit_stays_in_the_replica_of_the_next_connection_until_the_peers
         assert_eq!(world.ids, if is_received { vec![second_id] } else { vec![first_id, second_id] });
     }
 }
+
+#[test]
+fn a_will_in_transit_outlasts_the_disconnect_of_the_next_connection() {
+    for is_received in [false, true] {
+        let (mut world, first_id) = World::with_published_will();
+        world.site(OWNER).wills.sends_earlier = true;
+        world.connect(OWNER, Some(NO_DELAY));
+        world.run();
+        world.leave_behind(OWNER, None);
+        world.run();
+        if is_received {
+            world.report_progress(5, &[(2, 5), (3, 5)]);
+            assert!(world.site(OWNER).wills.in_transit.is_empty());
+            assert_eq!(world.replicas(), 0);
+        }
+        world.kill(OWNER);
+        world.miss(OWNER);
+        world.settle();
+        assert_eq!(world.ids, if is_received { vec![] } else { vec![first_id] });
+    }
+}

@@ -1,7 +1,8 @@
 //! Wills that a standby has read from its disk.
 
 use super::*;
-use crate::wills::held::stored;
+use crate::wills::frame::HOLDERS_MAX;
+use crate::wills::held::{handover, stored};
 
 const STANDBY: u128 = 2;
 const OTHER: u128 = 3;
@@ -58,4 +59,19 @@ fn a_stored_will_that_a_holder_has_published_is_not_repeated() {
     let standby = (2..=4).find(|id| !World::holders(4).contains(id)).unwrap();
     fail_over(&mut world, standby, epoch);
     assert_eq!(world.published.len(), 1);
+}
+
+#[test]
+fn the_handover_of_a_stored_will_fits_into_a_frame_in_a_large_cluster() {
+    let now = Instant::now();
+    let mut wills = Wills::new(node(STANDBY), usize::MAX, 1);
+    for peer in OTHER..OTHER + 20 {
+        wills.on_open(now, node(peer), &mut Vec::new());
+    }
+    let replica = WillReplica { epoch: epoch(), wait: NO_DELAY, is_away: false, bytes: b"gone".to_vec() };
+    let claim = Stamp { time: 9, node: node(OTHER) };
+    stored::hold(&mut wills, now, key(), replica, claim, &mut Vec::new());
+    let handovers = handover::give(&mut wills, now, &client(), claim, node(OTHER), None);
+    assert_eq!(handovers.len(), 1);
+    assert_eq!(handovers[0].holders.len(), HOLDERS_MAX);
 }

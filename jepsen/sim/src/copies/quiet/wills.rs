@@ -1,6 +1,6 @@
 //! Runs with Wills and no other traffic.
 
-use flockmq_mqtt::codec::{Qos, Will, WillProperties};
+use flockmq_mqtt::codec::{Disconnect, Packet, Qos, ReasonCode, Will, WillProperties};
 
 use super::{COMPARED_WITHIN, Client};
 use crate::copies::World;
@@ -80,7 +80,13 @@ impl World {
             *device = Client::new(&device.dialer.name, nodes[0], true);
             device.dialer.dial(self.now(), &self.machines, Some(will));
         }
-        self.pass_up_to(200)?;
+        self.pass_up_to(100)?;
+        // Half of those leave again, without a Will.
+        for device in devices.iter().step_by(4) {
+            let goodbye = Disconnect::new(ReasonCode::NormalDisconnection);
+            device.dialer.send(self.now(), &Packet::Disconnect(goodbye));
+        }
+        self.pass_up_to(100)?;
         self.kill(&nodes[..1], false)?;
 
         self.wait_for(&mut watcher, "the Wills", |it| devices.len() <= it.messages)?;

@@ -59,8 +59,8 @@ struct Member {
     name: String,
     copies: Copies,
     majority: Option<Majority>,
-    /// The IDs of the peers that it reaches only through a third node.
-    tunnelled: Vec<String>,
+    /// The IDs of the peers to which it has no direct link.
+    unlinked: Vec<String>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -102,9 +102,10 @@ pub(super) async fn run(address: &str, command: &Command, json: bool) -> Result<
         };
         let copies: Option<Copies> = parse(address, report["copies"].clone())?;
         let mut peers: Vec<NodeStatus> = parse(address, report["nodes"].clone())?;
-        peers.retain(|peer| peer.alarm.ends_with(TUNNEL_NOTE));
+        // A broken link is carried only after some seconds. Until then its ends suspect each other.
+        peers.retain(|peer| peer.alarm.ends_with(TUNNEL_NOTE) || peer.state == "suspect");
         members.push(Member {
-            tunnelled: peers.into_iter().map(|peer| peer.id).collect(),
+            unlinked: peers.into_iter().map(|peer| peer.id).collect(),
             id: node.id.clone(),
             name: node.name.clone(),
             copies: copies.unwrap_or_default(),
@@ -208,9 +209,8 @@ impl Plan {
 
 /// The names of the pairs among these members that reach each other neither directly nor through one of the others.
 fn partitioned_pairs(members: &[&Member]) -> Vec<[String; 2]> {
-    let are_linked = |one: &Member, other: &Member| {
-        !one.tunnelled.contains(&other.id) && !other.tunnelled.contains(&one.id)
-    };
+    let are_linked =
+        |one: &Member, other: &Member| !one.unlinked.contains(&other.id) && !other.unlinked.contains(&one.id);
     let mut pairs = Vec::new();
     for (index, one) in members.iter().enumerate() {
         for other in &members[index + 1..] {
@@ -231,7 +231,7 @@ mod tests {
         let standbys = vec![Standby { id: standby.0.to_owned(), state: standby.1.to_owned(), lag_bytes: 0 }];
         let copies =
             Copies { wanted, present: 1, sessions, delayed: sessions.map(|_| 0), adopting: 0, standbys };
-        Member { id: name.to_owned(), name: name.to_owned(), copies, majority: None, tunnelled: Vec::new() }
+        Member { id: name.to_owned(), name: name.to_owned(), copies, majority: None, unlinked: Vec::new() }
     }
 
     #[test]
@@ -251,7 +251,7 @@ mod tests {
     #[test]
     fn the_last_node_that_can_carry_a_broken_link_is_not_safe_to_remove() {
         let mut members = Vec::from(["a", "b", "c"].map(|name| member(name, Some(0), 2, ("", ""))));
-        members[1].tunnelled.push("c".to_owned());
+        members[1].unlinked.push("c".to_owned());
         let plan = Plan::of(&members[0], &members);
         assert!(!plan.is_safe);
         assert_eq!(plan.partitioned, [["b", "c"]]);

@@ -452,6 +452,13 @@ impl Cluster {
         &self.admin
     }
 
+    /// Whether two peers reach each other only through this node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_only_carrier(&self) -> bool {
+        connections::carrier::is_only_carrier(&self.connections)
+    }
+
     /// Listings of the route table.
     #[must_use]
     pub fn route_inspector(&self) -> &RouteInspector {

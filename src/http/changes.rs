@@ -440,13 +440,19 @@ fn check_can_drain(state: &State, cluster: &Cluster) -> Result<(), String> {
     } else if cluster.raft().is_some_and(|raft| raft.vote_handover() == VoteHandover::NoSuccessor) {
         "no other node can take this node's Raft vote: start one with a data_dir, or let the node leave"
     } else {
-        return check_majority_survives_stop(state);
+        return check_cluster_survives_stop(state);
     };
     Err(error.to_owned())
 }
 
-/// Fails if the other nodes would refuse clients for `cluster.minority_wait` once this one has stopped.
-pub(super) fn check_majority_survives_stop(state: &State) -> Result<(), String> {
+/// Fails if the other nodes would be partitioned, or would refuse clients for `cluster.minority_wait`, once this one has
+/// stopped.
+pub(super) fn check_cluster_survives_stop(state: &State) -> Result<(), String> {
+    if state.cluster.as_ref().is_some_and(|cluster| cluster.is_only_carrier()) {
+        let error = "this node carries a broken link, and the other two nodes would be partitioned: repair the link \
+             that `flockmq cluster status` reports at those nodes";
+        return Err(error.to_owned());
+    }
     match state.cluster.as_ref().and_then(|it| it.standby().majority()) {
         Some(majority) if !majority.survives_stop => Err(format!(
             "the other nodes would lose their majority, since only {} of {} members are reachable: start the \

@@ -316,6 +316,9 @@ fn check_broken_link(network: &Network, flock: &Flock) {
     let mut subscriber = client(flock, 1, "subscriber");
     subscriber.subscribe("across", 1);
     network.cut(Traffic::All, &[0], &[1]);
+    flock.wait_state(0, "node2", &["suspect"]);
+    let refusal = cluster_command(&flock.nodes[2], &["plan", "remove", "node3"]).unwrap_err();
+    assert!(refusal.contains("node3"), "before the link is carried: {refusal}");
     for (node, other) in [(0, "node2"), (1, "node1")] {
         wait_alarm(&flock.nodes[node], other, "no_link", "allow TCP");
         flock.wait_state(node, other, &["live"]);
@@ -326,6 +329,8 @@ fn check_broken_link(network: &Network, flock: &Flock) {
     wait_alarm(&flock.nodes[0], "node2", "no_link", "allow TCP");
     let refusal = cluster_command(&flock.nodes[2], &["plan", "remove", "node3"]).unwrap_err();
     assert!(refusal.contains("node3 carries a broken link"), "{refusal}");
+    let refusal = cluster_command(&flock.nodes[2], &["drain", "node3"]).unwrap_err();
+    assert!(refusal.contains("this node carries a broken link"), "{refusal}");
 
     network.heal();
     wait_no_alarm(flock);

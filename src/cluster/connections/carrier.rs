@@ -45,6 +45,14 @@ pub(super) fn choose_carrier(connections: &Connections, peer: NodeId) -> Option<
     carriers.choose(&mut rand::rng()).cloned()
 }
 
+/// Whether this node carries a link, and its two ends are the only live peers.
+pub(crate) fn is_only_carrier(connections: &Connections) -> bool {
+    let live = connections
+        .membership
+        .with_peers(|peers| peers.iter().filter(|(_, peer)| peer.state() == PeerState::Live).count());
+    connections.tunnels.available_permits() < TUNNELS_MAX && live == 2
+}
+
 /// Asks a carrier for a tunnel. Returns a stream whose other end is the peer's cluster port.
 pub(super) async fn open(
     connections: &Connections,

@@ -4,7 +4,7 @@
 //! entry of the list of features.
 
 pub(super) mod accept;
-mod carrier;
+pub(crate) mod carrier;
 mod control;
 mod data;
 mod dial;

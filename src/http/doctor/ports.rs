@@ -11,7 +11,7 @@ use crate::node_labels::NodeLabels;
 /// Most addresses of seeds that are tried besides those of the peers.
 const SEEDS_MAX: usize = 64;
 const OPEN_TCP: &str = "Start that node, or allow TCP to that port. It needs a `cluster.advertise` that its peers \
-     can reach.";
+     can reach. If it is still starting, its `/health/ready` says what it waits for.";
 const MATCH_PROOF: &str = "Give both nodes the same secret and `cluster.name`, or certificates that the other trusts, \
                            and check that the address is a cluster port.";
 const OPEN_UDP: &str = "Allow UDP between the cluster ports in both directions. A node that was removed sends no \

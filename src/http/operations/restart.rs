@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use super::{Members, NodeOutcome, ask, conflict};
-use crate::changes::{Body, Refusal, check_majority_survives_stop, permit};
+use crate::changes::{Body, Refusal, check_cluster_survives_stop, permit};
 use crate::openapi::{Routes, serve};
 use crate::state::State;
 
@@ -106,7 +106,7 @@ pub(super) async fn check(state: &State, meant: Vec<NodeId>) -> Result<(), Strin
             ));
         }
     }
-    check_majority_survives_stop(state)?;
+    check_cluster_survives_stop(state)?;
     process.check().await
 }
 

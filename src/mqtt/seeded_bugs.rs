@@ -178,10 +178,14 @@ pub enum Bug {
     EarlierWillReplaced,
     /// The DISCONNECT of a client's next connection revokes the replica of a Will that some peer has not received.
     EarlierWillRevoked,
+    /// A holder does not learn that the client of a published Will has connected again without one.
+    EarlierWillUndated,
+    /// A holder agrees to the publication of a Will that the owner has revoked.
+    RevocationForgotten,
 }
 
 /// All bugs with their names.
-pub const BUGS: [(Bug, &str); 85] = [
+pub const BUGS: [(Bug, &str); 87] = [
     (Bug::DroppedDelta, "dropped_delta"),
     (Bug::GapIgnored, "gap_ignored"),
     (Bug::NoDeduplication, "no_deduplication"),
@@ -267,6 +271,8 @@ pub const BUGS: [(Bug, &str); 85] = [
     (Bug::RetiredFileDeleted, "retired_file_deleted"),
     (Bug::EarlierWillReplaced, "earlier_will_replaced"),
     (Bug::EarlierWillRevoked, "earlier_will_revoked"),
+    (Bug::EarlierWillUndated, "earlier_will_undated"),
+    (Bug::RevocationForgotten, "revocation_forgotten"),
 ];
 
 /// The environment variable that selects a bug in a separate process.

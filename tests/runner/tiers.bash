@@ -204,7 +204,7 @@ simulations() {
         starved_leader_stays deaf_leader_stays will_repeated missed_will_cancelled last_packets_cross_gap \
         will_revoked_early first_responses_trusted relayed_messages_skipped new_session_unannounced stale_retained_wins \
         lease_ignored shorter_log_blocks stored_wills_dropped failed_voter_kept earlier_will_replaced \
-        earlier_will_revoked unlinked_owner_trusted
+        earlier_will_revoked earlier_will_undated revocation_forgotten unlinked_owner_trusted
 }
 
 lints() {

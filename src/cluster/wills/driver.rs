@@ -158,8 +158,19 @@ impl WillDriver {
     /// Replicates or revokes a local client's Will. Two other nodes hold it in case this one dies. The update
     /// is sent immediately and not awaited.
     pub fn replicate(&self, client: &ClientId, replica: Option<WillReplica>) {
+        let is_reconnected = replica.is_none() && self.has_outlived_will_in_transit(client);
         let _order = self.update_order.lock();
+        if is_reconnected {
+            let began_by = self.context.stamp();
+            self.drive(|wills, out| wills.on_reconnected(client, began_by, out));
+        }
         self.drive(|wills, out| wills.replicate(client, replica, out));
+    }
+
+    /// Whether the client has connected again since the Will that some peer may lack.
+    fn has_outlived_will_in_transit(&self, client: &ClientId) -> bool {
+        let epoch = self.wills.lock().in_transit.replica(client).map(|replica| replica.epoch);
+        epoch.is_some_and(|epoch| self.is_connected_after(client, epoch))
     }
 
     /// The publisher field with which a Will goes to the peers. `None` if the message must go without its ID, because a

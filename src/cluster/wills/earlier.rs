@@ -2,7 +2,8 @@
 //!
 //! A holder has one replica for each client. If the client reconnects while some peer lacks its last Will, that Will would be
 //! lost with the owner. So it goes in front of the new one until the peers have it, and whoever publishes the replica publishes
-//! both, in order. If the new connection ends without a Will, the replica stays with the earlier ones alone.
+//! both, in order. If the new connection has no Will, or ends without one, the replica has only the earlier ones. Its epoch then
+//! dates them, so that a retained Will does not replace what the new connection has retained.
 
 use super::WILL_BYTES_MAX;
 use crate::node_id::NodeId;
@@ -44,11 +45,6 @@ pub(super) fn wills_of(replica: &[u8], epoch: Stamp) -> Vec<(Stamp, &[u8])> {
         wills.push((epoch, own));
     }
     wills
-}
-
-/// Whether the Will of the replica's own connection is void.
-pub(super) fn has_only_earlier(replica: &[u8]) -> bool {
-    split(replica).1.is_empty()
 }
 
 #[cfg(test)]

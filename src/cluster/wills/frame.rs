@@ -97,7 +97,8 @@ pub enum PublishVote {
     Ask,
     /// Granted: the receiver publishes the Will, the sender does not.
     Yes,
-    /// Denied: the Will has been published, or its client was seen on another node.
+    /// Denied: the Will has been published, or its client was seen on another node. From the owner, it says that the Wills
+    /// up to this epoch are void.
     No,
     /// Retry later: the sender still hears from the client's node, or is requesting permission itself.
     Later,

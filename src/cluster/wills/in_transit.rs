@@ -130,8 +130,8 @@ impl InTransit {
         earlier.push(published);
     }
 
-    /// Handles the end of the connection with this epoch, whose own Will is void. Returns the replica that carries the client's
-    /// earlier Wills from now on, if there are any.
+    /// Returns a replica with this epoch and no Will of its own, which carries the client's earlier Wills from now on. `None` if
+    /// there are none.
     pub(super) fn keep_earlier(&mut self, client: &ClientId, epoch: Stamp) -> Option<WillReplica> {
         let is_in_round = self.earlier.get(client)?.last()?.is_in_round;
         let replica = WillReplica { epoch, wait: Duration::ZERO, is_away: false, bytes: Vec::new() };

@@ -44,6 +44,7 @@ use flockmq_mqtt::session::ClientId;
 pub use self::frame::WILL_BYTES_MAX;
 use self::frame::{Handover, PublishVote, WillFrame};
 use self::held::Held;
+use self::held::voided::Voided;
 #[doc(hidden)]
 pub use self::id::WillId;
 use self::in_transit::InTransit;
@@ -215,6 +216,7 @@ pub struct Wills {
     /// The held replicas, by client and owner.
     held: BTreeMap<(ClientId, NodeId), Held>,
     held_bytes: usize,
+    voided: Voided,
     /// The presence records that this node must publish if their owners do not answer a claim, and the time of the claim.
     claimed: BTreeMap<(ClientId, NodeId), Instant>,
     /// The replicas that were handed over to this node, and the time of that.
@@ -272,6 +274,7 @@ impl Wills {
             met: BTreeSet::new(),
             held: BTreeMap::new(),
             held_bytes: 0,
+            voided: Voided::default(),
             claimed: BTreeMap::new(),
             handed_over: BTreeMap::new(),
             retractions: Vec::new(),

@@ -9,7 +9,8 @@ use flockmq_mqtt::session::ClientId;
 use super::frame::{PublishVote, WillFrame};
 use super::in_transit::QueueProgress;
 use super::{
-    Action, HOLDERS, SETTLE_PAUSE, SLICE, SPENT_MAX, WILL_BYTES_MAX, WillOutcome, WillReplica, Wills, earlier,
+    Action, HOLDERS, Purpose, SETTLE_PAUSE, SLICE, SPENT_MAX, WILL_BYTES_MAX, WillOutcome, WillReplica,
+    Wills, earlier,
 };
 use crate::node_id::NodeId;
 use crate::rendezvous::first_nodes;
@@ -68,6 +69,21 @@ impl Wills {
         }
         self.in_transit.replace(client);
         let replica = replica.or_else(|| self.keep_earlier(client));
+        self.send_to_holders(client, replica, out);
+    }
+
+    /// Handles a connection without a Will, which began before `began_by`, while the client's published Will is in transit.
+    pub(super) fn on_reconnected(&mut self, client: &ClientId, began_by: Stamp, out: &mut Vec<Action>) {
+        let has_own_will = self.in_transit.replica(client).is_some_and(|replica| !replica.bytes.is_empty());
+        if has_own_will && self.sends_earlier && !seeded_bugs::has(Bug::EarlierWillUndated) {
+            self.in_transit.replace(client);
+            let replica = self.in_transit.keep_earlier(client, began_by);
+            self.send_to_holders(client, replica, out);
+        }
+    }
+
+    /// Gives a replica to its holders, and revokes the previous one at all other nodes.
+    fn send_to_holders(&mut self, client: &ClientId, replica: Option<WillReplica>, out: &mut Vec<Action>) {
         let replica = replica.filter(|replica| {
             let fits = replica.bytes.len() <= WILL_BYTES_MAX;
             if !fits {
@@ -93,7 +109,12 @@ impl Wills {
             Some(before) => before.holders.clone(),
             None => Vec::new(),
         };
+        // A revocation alone does not say that the Will is void, because a change of holders sends one too.
+        let void = before.as_ref().filter(|_| replica.is_none() && self.purpose == Purpose::Will);
         for to in informed.into_iter().filter(|holder| !holders.contains(holder)) {
+            if let Some(void) = void {
+                self.send_vote(to, &(client.clone(), self.me), void.epoch, PublishVote::No, out);
+            }
             out.push(Action::Send { to, frame: WillFrame::Revoke { client: client.clone() } });
         }
         let Some(replica) = replica else { return };
@@ -112,8 +133,9 @@ impl Wills {
         if !self.sends_earlier || seeded_bugs::has(Bug::EarlierWillRevoked) {
             return None;
         }
-        let epoch = self.owned.get(client)?.epoch;
-        self.in_transit.keep_earlier(client, epoch)
+        // A later epoch makes the revoked Will outdated, also at a holder that this replica does not reach.
+        let revoked = self.owned.get(client)?.epoch;
+        self.in_transit.keep_earlier(client, Stamp { time: revoked.time.saturating_add(1), ..revoked })
     }
 
     /// Defers the revocation of a local client's Will, whose message is in the queues to the peers now. Beyond the memory
@@ -148,7 +170,8 @@ impl Wills {
         // After a near miss no holder may be asked at all, so the peer becomes one.
         let sends_replicas = self.missed.is_near_miss(members);
         for (client, epoch) in self.missed.on_open(now, peer) {
-            let replica = self.in_transit.replica(&client).filter(|replica| replica.epoch == epoch);
+            let carries_will = |replica: &&WillReplica| replica.epoch == epoch || replica.bytes.is_empty();
+            let replica = self.in_transit.replica(&client).filter(carries_will);
             if let Some(replica) = replica.filter(|_| sends_replicas) {
                 let frame = self.entrust_frame(&client, vec![peer], replica.clone());
                 out.push(Action::Send { to: peer, frame });

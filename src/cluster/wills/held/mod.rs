@@ -2,10 +2,12 @@
 
 pub(super) mod handover;
 pub(super) mod stored;
+pub(super) mod voided;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{ClientId, Mountpoint, Snapshot};
 
 use super::frame::PublishVote;
@@ -152,9 +154,7 @@ impl Wills {
         }
         self.on_told(owner, &client, out);
         let key = (client, owner);
-        if earlier::has_only_earlier(&held.bytes) {
-            self.on_revoked(key.clone());
-        }
+        self.voided.on_replica(&key, held.epoch);
         let before = self.drop_held(&key);
         if let Some(before) = before.as_ref().filter(|before| before.epoch < held.epoch) {
             handover::retract(self, &key, before);
@@ -525,6 +525,7 @@ impl Wills {
                     self.publish_will(&key, out);
                 }
             }
+            PublishVote::No if from == key.1 => self.voided.add(key, epoch),
             PublishVote::No => {
                 if self.held.get(&key).is_some_and(|held| held.asked.is_some() && held.epoch == epoch) {
                     self.give_up(&key, out);
@@ -547,7 +548,11 @@ impl Wills {
     /// Publishes a Will that its owner has published while it was cut off. No vote is needed, because the connection has
     /// certainly ended. A holder that has given the Will up leaves it to the claimant, which the owner asks as well.
     fn publish_missed(&mut self, key: &(ClientId, NodeId), epoch: Stamp, out: &mut Vec<Action>) {
-        if self.held.get(key).is_some_and(|held| held.epoch == epoch && !held.is_back) {
+        let is_meant = |held: &Held| {
+            let newest = earlier::wills_of(&held.bytes, held.epoch).pop();
+            !held.is_back && newest.is_some_and(|(newest, _)| newest == epoch)
+        };
+        if self.held.get(key).is_some_and(is_meant) {
             self.publish_will(key, out);
         }
     }
@@ -566,7 +571,10 @@ impl Wills {
             // Repeat the earlier vote, which may have been lost.
             return if spent.by == Some(from) { PublishVote::Yes } else { PublishVote::No };
         }
-        let Some(held) = self.held.get_mut(key) else { return PublishVote::Yes };
+        let Some(held) = self.held.get_mut(key) else {
+            let is_void = self.voided.contains(key, epoch) && !seeded_bugs::has(Bug::RevocationForgotten);
+            return if is_void { PublishVote::No } else { PublishVote::Yes };
+        };
         if held.is_back || held.is_handed_over || epoch < held.epoch {
             return PublishVote::No;
         }

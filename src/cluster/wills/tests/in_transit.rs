@@ -200,3 +200,23 @@ fn a_will_in_transit_outlasts_the_disconnect_of_the_next_connection() {
         assert_eq!(world.ids, if is_received { vec![] } else { vec![first_id] });
     }
 }
+
+#[test]
+fn a_holder_that_has_missed_the_revocation_is_vetoed() {
+    let mut world = World::armed(3, NO_DELAY, 99);
+    let mut actions = Vec::new();
+    world.site(OWNER).wills.replicate(&client(), None, &mut actions);
+    for action in actions {
+        if let Action::Send { to, frame } = action
+            && to == node(2)
+        {
+            world.act(to, |wills, now, out| wills.on_frame(now, node(OWNER), frame, out));
+        }
+    }
+    assert_eq!(world.replicas(), 1);
+    world.kill(OWNER);
+    world.miss(OWNER);
+    world.settle();
+    assert_eq!(world.published, []);
+    assert_eq!(world.replicas(), 0);
+}

@@ -19,11 +19,11 @@ impl World {
 
         self.set_paused(nodes[0], true);
         self.pass_up_to(300)?;
-        self.write_retained(&early, b"0");
+        self.write_retained(&early, TOPIC, b"0");
         early.dialer.hang_up(self.now(), None, &mut self.rng);
         let time = self.draw_ms(500..=800);
         self.pass(time)?;
-        self.write_retained(&late, b"1");
+        self.write_retained(&late, TOPIC, b"1");
         let time = self.draw_ms(1_000..=4_000);
         self.pass(time)?;
         self.set_paused(nodes[0], false);
@@ -36,9 +36,9 @@ impl World {
         })
     }
 
-    fn write_retained(&self, writer: &Client, payload: &[u8]) {
+    pub(super) fn write_retained(&self, writer: &Client, topic: &str, payload: &[u8]) {
         let (qos, packet_id) = (Qos::AtLeastOnce, PacketId::new(1));
-        let publish = Publish { qos, packet_id, retain: true, ..Publish::new(TOPIC, payload) };
+        let publish = Publish { qos, packet_id, retain: true, ..Publish::new(topic, payload) };
         writer.dialer.send(self.now(), &Packet::Publish(publish));
     }
 }

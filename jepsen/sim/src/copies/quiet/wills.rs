@@ -8,6 +8,8 @@ use crate::history::NodeAt;
 use crate::world::name;
 
 const TOPIC: &str = "will/device";
+/// The topic of a retained Will.
+const STATE_TOPIC: &str = "state/lamp";
 /// The devices with a Will on each node. They are enough for almost every pair of holders to have one.
 const DEVICES_PER_NODE: usize = 8;
 
@@ -67,37 +69,55 @@ impl World {
     pub(super) fn run_wills_in_transit(&mut self, nodes: &[NodeAt]) -> Result<(), String> {
         let watcher = Client::new("watcher", nodes[1], false);
         let mut watcher = self.add_subscriber(watcher, TOPIC, Qos::AtLeastOnce)?;
+        let mut lamp = Client::new("lamp", nodes[0], true);
+        self.connect(&mut lamp, Some(Will { topic: STATE_TOPIC, ..will(Qos::AtLeastOnce, true) }))?;
         let mut devices = self.add_devices_with_wills(&nodes[..1], true)?;
+        let leaving = devices.split_off(DEVICES_PER_NODE - 3);
 
         self.sim.partition(name(nodes[0]), name(nodes[1]));
-        for device in &mut devices {
+        for device in &leaving {
+            self.disconnect(device);
+        }
+        for device in devices.iter_mut().chain([&mut lamp]) {
             device.dialer.hang_up(self.now(), None, &mut self.rng);
         }
         self.pass_up_to(200)?;
-        // Half of them come back, with Wills that the subscriber does not get.
-        for device in devices.iter_mut().step_by(2) {
+        // Some come back, with Wills that the subscriber does not get.
+        for device in &mut devices[1..] {
             let will = Will { topic: "will/other", ..will(Qos::AtLeastOnce, false) };
             *device = Client::new(&device.dialer.name, nodes[0], true);
-            device.dialer.dial(self.now(), &self.machines, Some(will));
+            self.connect(device, Some(will))?;
         }
-        self.pass_up_to(100)?;
-        // Half of those leave again, without a Will.
-        for device in devices.iter().step_by(4) {
-            let goodbye = Disconnect::new(ReasonCode::NormalDisconnection);
-            device.dialer.send(self.now(), &Packet::Disconnect(goodbye));
+        // Some of those leave again.
+        for device in &devices[3..] {
+            self.disconnect(device);
         }
-        self.pass_up_to(100)?;
+        let mut lamp = Client::new("lamp", nodes[0], true);
+        self.connect(&mut lamp, None)?;
+        self.write_retained(&lamp, STATE_TOPIC, b"1");
+        let time = self.draw_ms(100..=200);
+        self.pass(time)?;
         self.kill(&nodes[..1], false)?;
 
         self.wait_for(&mut watcher, "the Wills", |it| devices.len() <= it.messages)?;
         self.pass(COMPARED_WITHIN)?;
         watcher.receive(self.now())?;
-        match watcher.messages == devices.len() {
-            true => Ok(()),
-            false => {
-                Err(format!("the watcher has got {} Wills of {} devices", watcher.messages, devices.len()))
-            }
+        if watcher.messages != devices.len() {
+            return Err(format!(
+                "the watcher has got {} Wills, and {} are due",
+                watcher.messages,
+                devices.len()
+            ));
         }
+        self.wait_retained(STATE_TOPIC, |_, node, retained| match retained.get(STATE_TOPIC) {
+            Some(1) => Ok(()),
+            other => Err(format!("node{node} retains {other:?}, and not the message that followed the Will")),
+        })
+    }
+
+    fn disconnect(&self, client: &Client) {
+        let goodbye = Disconnect::new(ReasonCode::NormalDisconnection);
+        client.dialer.send(self.now(), &Packet::Disconnect(goodbye));
     }
 
     /// The device moves from the first node to the second, where the subscriber is. TCP between the two has stalled.

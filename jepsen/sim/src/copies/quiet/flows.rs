@@ -71,7 +71,7 @@ impl World {
         self.set_cut(nodes[0], true);
         self.talk_for_ms(&mut talkers, 2_000..=3_200)?;
         self.set_cut(nodes[0], false);
-        self.finish_talk(&mut talkers, nodes[0])
+        self.finish_talk(&mut talkers, &nodes[..1])
     }
 
     /// Holds a node's traffic. Its connections to half of its peers resume just before the verdicts, but no gossip about the
@@ -92,7 +92,7 @@ impl World {
             self.talk(&mut talkers, PUBLISH_PAUSE)?;
         }
         peers.iter().for_each(|peer| self.sim.release(name(node), name(*peer)));
-        self.finish_talk(&mut talkers, node)?;
+        self.finish_talk(&mut talkers, &[node])?;
         self.check_still_connected(&mut devices)
     }
 
@@ -104,12 +104,15 @@ impl World {
         archive.dialer.hang_up(self.now(), None, &mut self.rng);
         let mut talkers = self.add_talkers(Qos::AtLeastOnce)?;
         self.talk_for_ms(&mut talkers, 200..=500)?;
+        // A node that loses its link to the Raft leader has a fault of its own, and its lease may end before the election.
+        let leader = self.machines[nodes[1]].raft_status().ok().and_then(|status| status.leader);
+        let affected = if leader == Some(self.machines[nodes[0]].id()) { &nodes[..2] } else { &nodes[..1] };
         self.sim.partition(name(nodes[0]), name(nodes[1]));
         self.talk_for_ms(&mut talkers, 500..=2_000)?;
         self.set_cut(nodes[0], true);
         self.talk_for_ms(&mut talkers, 2_500..=6_000)?;
         self.set_cut(nodes[0], false);
-        self.finish_talk(&mut talkers, nodes[0])
+        self.finish_talk(&mut talkers, affected)
     }
 
     fn deliver_held_segments(&mut self, node: NodeAt, peer: NodeAt) {
@@ -135,12 +138,12 @@ impl World {
         Ok(talkers)
     }
 
-    fn finish_talk(&mut self, talkers: &mut [Talker], cut_off: NodeAt) -> Result<(), String> {
+    fn finish_talk(&mut self, talkers: &mut [Talker], affected: &[NodeAt]) -> Result<(), String> {
         self.talk(talkers, CLOSED_WITHIN)?;
         // With two nodes, both sides close their clients.
         let has_majority = 2 < self.machines.len();
-        match talkers.iter().find(|talker| talker.is_closed && talker.dialer.node != cut_off && has_majority)
-        {
+        let is_bystander = |talker: &Talker| has_majority && !affected.contains(&talker.dialer.node);
+        match talkers.iter().find(|talker| talker.is_closed && is_bystander(talker)) {
             Some(talker) => Err(format!("the cut of another node has closed {}", talker.dialer.name)),
             None => Ok(()),
         }

@@ -63,7 +63,7 @@ fn a_stored_will_that_a_holder_has_published_is_not_repeated() {
 
 #[test]
 fn the_handover_of_a_stored_will_fits_into_a_frame_in_a_large_cluster() {
-    let now = Instant::now();
+    let now = without_owner().now;
     let mut wills = Wills::new(node(STANDBY), usize::MAX, 1);
     for peer in OTHER..OTHER + 20 {
         wills.on_open(now, node(peer), &mut Vec::new());

@@ -339,7 +339,12 @@ fn check_broken_link(network: &Network, flock: &Flock) {
 
 #[test]
 pub(crate) fn third_node_carries_a_link_that_stays_broken() {
-    let Some((network, flock)) = three_nodes() else { return };
+    let Some(network) = Network::new(3) else { return };
+    let flock = Flock::start_with(3, |node, spec| {
+        network.place(node, spec);
+        with_copies(spec, 2);
+        spec.http_lines.push_str("allow_changes = true\n");
+    });
     check_broken_link(&network, &flock);
 }
 
@@ -350,6 +355,7 @@ fn third_node_carries_a_broken_link_with_certificates() {
     let flock = Flock::start_with(3, |node, spec| {
         network.place(node, spec);
         files.equip(spec, &["ours"]);
+        spec.http_lines.push_str("allow_changes = true\n");
         // The test needs the default timeouts.
         let tls_at = spec.cluster_lines.find("[cluster.tls]").expect("the section");
         spec.cluster_lines.drain(..tls_at);

@@ -738,7 +738,7 @@ fn many_wills_are_placed_and_published_in_slices() {
         epoch: Stamp { time: 1, node: node(1) },
         wait: NO_DELAY,
         is_away: false,
-        bytes: Vec::new(),
+        bytes: b"will".to_vec(),
     };
     for n in 0..=SLICE {
         owner.replicate(&ClientId::parse(&format!("c{n}"), 64).unwrap(), Some(replica.clone()), &mut out);
@@ -772,7 +772,7 @@ fn will_gets_a_holder_in_another_zone() {
         let (now, mut wills, mut out) = (clock::now(), Wills::new(node(OWNER), 0, 0), Vec::new());
         (2..10).for_each(|peer| wills.on_open(now, node(peer), &mut out));
         let epoch = Stamp { time: 1, node: node(OWNER) };
-        let replica = WillReplica { epoch, wait: Duration::ZERO, is_away: false, bytes: Vec::new() };
+        let replica = WillReplica { epoch, wait: Duration::ZERO, is_away: false, bytes: b"will".to_vec() };
         wills.replicate(&client(), Some(replica.clone()), &mut out);
         let settled = now + SETTLE_PAUSE;
         wills.place(settled, &mut out);

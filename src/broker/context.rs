@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use flockmq_cluster::{self as cluster, Cluster, NodeId, RaftDriver, Stamp};
+use flockmq_cluster::{self as cluster, Cluster, RaftDriver, Stamp};
 use flockmq_mqtt::codec::PublishProperties;
 use flockmq_mqtt::message::{MessageId, Publication, Step, Tag};
 use flockmq_mqtt::session::ClientId;
@@ -276,8 +276,4 @@ impl Context {
 
 pub(super) fn stored_stamp(stamp: cluster::Stamp) -> storage::Stamp {
     storage::Stamp { time: stamp.time, node: stamp.node.as_u128() }
-}
-
-pub(super) fn cluster_stamp(stamp: storage::Stamp) -> Stamp {
-    Stamp { time: stamp.time, node: NodeId::new(stamp.node) }
 }

@@ -186,7 +186,7 @@ impl Bans {
         let mut respelled = Vec::new();
         for ban in bans {
             let storage::Ban { who: text, stamp, until, reason, is_lifted } = ban;
-            let mut stamp = Stamp { time: stamp.time, node: NodeId::new(stamp.node) };
+            let mut stamp = Stamp::from(stamp);
             if let Some(cluster) = &self.context.cluster {
                 if stamp == ALONE {
                     // Keep the timestamps of two formerly standalone nodes distinct.

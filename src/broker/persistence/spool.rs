@@ -8,7 +8,7 @@ use flockmq_mqtt::session::ClientId;
 use flockmq_mqtt::topic::SubscriptionFilter;
 use flockmq_storage::{SpentWill, Spooled, WillWrite, Write};
 
-use crate::context::{Context, cluster_stamp, stored_stamp};
+use crate::context::{Context, stored_stamp};
 
 /// Writes the cluster's spooled messages and their positions to the store.
 pub(crate) struct DiskSpool {
@@ -99,9 +99,11 @@ impl DiskSpool {
     /// Restores the cluster's record of the Wills that an earlier incarnation published for other nodes.
     pub(crate) fn recover_spent_wills(&self, spent: Vec<SpentWill>) {
         if let Some(cluster) = &self.context.cluster {
-            cluster.wills().recover_spent_wills(spent.into_iter().map(
-                |SpentWill { owner, client, epoch }| (NodeId::new(owner), client, cluster_stamp(epoch)),
-            ));
+            cluster.wills().recover_spent_wills(
+                spent.into_iter().map(|SpentWill { owner, client, epoch }| {
+                    (NodeId::new(owner), client, Stamp::from(epoch))
+                }),
+            );
         }
     }
 

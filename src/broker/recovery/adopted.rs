@@ -11,7 +11,6 @@ use flockmq_runtime::info;
 use flockmq_storage::{Coverage, Recovered, Store, Write};
 
 use super::Recovery;
-use crate::context::cluster_stamp;
 
 impl Recovery {
     /// Asks the cluster whether the sessions in `recovered` are still this node's, and drops them if not. Starts the
@@ -77,7 +76,7 @@ impl Recovery {
         for session in recovered.sessions.drain(..) {
             store.push(Write::Ended { session: session.number });
             // Below the adopter's epoch, so that its session fetches the late messages.
-            let epoch = cluster_stamp(session.epoch);
+            let epoch = Stamp::from(session.epoch);
             let epoch = Stamp { node: NodeId::new(0), ..epoch };
             self.late_messages.note_moved(&session.client, epoch, session.snapshot, &peers);
         }

@@ -15,7 +15,7 @@ use flockmq_storage::{Recovered, RecoveredSession, Store};
 
 use super::bans::Bans;
 use super::clients::{Client, Clients, Due, Kept, end_of};
-use super::context::{Context, cluster_stamp};
+use super::context::Context;
 use super::persistence::{DiskSpool, WallClock};
 use super::publish::DelayedMessages;
 use super::retained::Retained;
@@ -98,7 +98,7 @@ impl Recovery {
         for (topic, stamp, message) in retained {
             let stamp = self.context.cluster.as_ref().map(|cluster| {
                 // A message written by a standalone node counts as older than any other.
-                let stamp = stamp.map_or(Stamp { time: 1, node: cluster.identity().id }, cluster_stamp);
+                let stamp = stamp.map_or(Stamp { time: 1, node: cluster.identity().id }, Stamp::from);
                 cluster.context().recover_stamp(stamp)
             });
             self.retained.recover(now, &topic, stamp, message);
@@ -129,7 +129,7 @@ impl Recovery {
         let recover = |stamp| {
             self.context.cluster.as_ref().map_or(stamp, |cluster| cluster.context().recover_stamp(stamp))
         };
-        let epoch = recover(cluster_stamp(epoch));
+        let epoch = recover(Stamp::from(epoch));
         let will = snapshot.will.take();
         // Delay the Will: the client may reconnect, or a peer may have published it. On a standalone node,
         // the Will of a client that was already offline keeps its due time.
@@ -157,7 +157,7 @@ impl Recovery {
         }
         let generation = client.with_state(|state| {
             state.epoch = epoch;
-            state.set_clean_since(clean_since.map(cluster_stamp).map(recover));
+            state.set_clean_since(clean_since.map(Stamp::from).map(recover));
             state.rare.ends_at = ends_at;
             state.queue_metrics.account().add(Arrival::Recovered, state.session.pending());
             if let Some((will, left)) = will {

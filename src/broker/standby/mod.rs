@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 use self::fill::{Fill, Unvisited};
 use super::clients::{Client, Clients, Holds, Moving};
-use super::context::{Context, cluster_stamp};
+use super::context::Context;
 use super::publish::{DelayedMessages, DueKey};
 use super::shared::Dispatcher;
 use super::takeover::{LateQueues, MovedSessions, Takeover};
@@ -190,13 +190,13 @@ impl StandbyHost for Standby {
             if collecting.contains_key(&id) {
                 continue;
             }
-            let original = cluster.context().recover_stamp(cluster_stamp(epoch));
+            let original = cluster.context().recover_stamp(Stamp::from(epoch));
             let epoch = adopted_epoch(original, owner, adoption.through, cluster.identity().id);
             let (user, subscriptions) = (snapshot.user.clone(), snapshot.subscriptions.clone());
             let room = self.clients.limits_of(&id).queue_ceiling().0;
             adoption.subscribers.note(&id, (epoch, user), subscriptions, BTreeSet::from([owner]), room);
             self.takeover.inheritance().note(owner, &id, epoch, snapshot.message_ids().collect());
-            let client = self.takeover.adopt(now, &id, epoch, clean_since.map(cluster_stamp), snapshot);
+            let client = self.takeover.adopt(now, &id, epoch, clean_since.map(Stamp::from), snapshot);
             adoption.epochs.lock().iter_mut().for_each(|it| it.push((id.clone(), original, epoch)));
             collecting.insert(id, client);
         }

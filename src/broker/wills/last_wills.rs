@@ -16,7 +16,6 @@ use parking_lot::Mutex;
 
 use super::{WillDate, Wills};
 use crate::clients::{Burst, Client};
-use crate::context::cluster_stamp;
 
 /// Minimum delay between catching up with the cluster and publishing the Wills of an earlier incarnation:
 /// peers may be about to publish them.
@@ -66,7 +65,7 @@ impl Wills {
         let at = now + self.clients.settings().will_after_restart;
         // If a client has two Wills, the newer one wins.
         for LastWill { number, client, epoch, snapshot } in wills.into_iter().rev() {
-            let (mut epoch, Some((will, _))) = (cluster_stamp(epoch), snapshot.will) else { continue };
+            let (mut epoch, Some((will, _))) = (Stamp::from(epoch), snapshot.will) else { continue };
             match waiting.entry(client) {
                 Entry::Occupied(_) => _ = store.push(Write::Will(WillWrite::Over { number })),
                 Entry::Vacant(place) => {

@@ -181,7 +181,10 @@ Any node accepts the command and informs the others. The forgotten node is refus
 
 The node must be down or have left. Any other node accepts the command and informs the rest. The removed node refuses \
 clients until `flockmq cluster join` or an invitation brings it back. A node without a data directory is a new node at each \
-start, and cannot be kept out.")]
+start, and cannot be kept out.
+
+A node that waits for a majority (cluster.minority_wait) refuses the command even with --force. If the missing nodes are lost, \
+run `flockmq cluster serve-alone` first.")]
     Remove {
         /// The node's id, or its short id or name if unique
         #[arg(value_name = "NODE")]

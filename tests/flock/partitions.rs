@@ -331,6 +331,8 @@ fn check_broken_link(network: &Network, flock: &Flock) {
     assert!(refusal.contains("node3 carries a broken link"), "{refusal}");
     let refusal = cluster_command(&flock.nodes[2], &["drain", "node3"]).unwrap_err();
     assert!(refusal.contains("this node carries a broken link"), "{refusal}");
+    let refusal = cluster_command(&flock.nodes[2], &["restart", "--dry-run"]).unwrap_err();
+    assert!(refusal.contains("this node carries a broken link"), "{refusal}");
 
     network.heal();
     wait_no_alarm(flock);

@@ -5,7 +5,7 @@ use crate::raft::{sleeper, wait_unready, wake};
 use crate::standbys::wait_copies;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
-use crate::support::node::Node;
+use crate::support::node::{Node, flockmq};
 use crate::support::{PATIENCE, wait_for};
 
 const ADVICE: &str = "this node was removed from its cluster";
@@ -38,6 +38,10 @@ fn removed_node_stays_out_through_all_restarts_until_it_is_joined() {
     wait_unready(&flock.nodes[2], ADVICE);
     assert_eq!(Client::refusal(flock.nodes[2].mqtt(), &sleeper), Some(0x88));
     assert!(flock.nodes[0].status().node("node3").is_none());
+    let doctor = flockmq(&["doctor", "--node", &flock.nodes[2].http().to_string()]);
+    let diagnosis = String::from_utf8(doctor.stdout).unwrap();
+    assert!(diagnosis.contains(ADVICE) && !diagnosis.contains("Allow UDP"), "{diagnosis}");
+    assert!(!flock.nodes[2].log().contains("cannot reach a majority"));
 
     cluster_command(&flock.nodes[2], &["join", &flock.nodes[0].spec.mesh_address()]).unwrap();
     flock.wait_converged(3);

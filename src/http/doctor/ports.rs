@@ -19,6 +19,10 @@ const OPEN_UDP: &str = "Allow UDP between the cluster ports in both directions. 
 
 pub(super) async fn examine(cluster: Option<&Cluster>) -> Vec<Finding> {
     let Some(cluster) = cluster else { return Vec::new() };
+    // The peers refuse a removed node on purpose, and its alarm says so.
+    if cluster.membership().is_removed() {
+        return Vec::new();
+    }
     let nodes = cluster.admin().status().nodes;
     let peers: Vec<&NodeStatus> = nodes.iter().filter(|it| !it.is_self && it.state != "left").collect();
     let mut seeds: BTreeSet<String> = cluster.seeds().into_iter().flat_map(|seed| seed.addresses).collect();

@@ -192,9 +192,11 @@ impl Resumption {
             OwnerAction::Probe => fencing.on_probe_sent(self.sender.probe()),
             OwnerAction::Redial => self.redial(),
             OwnerAction::CloseClients => {
-                warn!(
-                    "this node cannot reach a majority of its cluster: disconnecting its clients and waiting"
-                );
+                let reason = match self.membership.is_removed() {
+                    true => "this node was removed from its cluster",
+                    false => "this node cannot reach a majority of its cluster",
+                };
+                warn!("{reason}: disconnecting its clients and waiting");
                 self.context.counters.cluster_fencings.inc();
                 self.context.pauses.fence();
                 host.inspect(|host| host.close_clients());

@@ -29,6 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_PATIENCE: Duration = Duration::from_secs(1);
 /// Time allowed for a node to leave: the shutdown timeouts of its links, gossip and tasks, plus a margin.
 const LEAVE_MAX: Duration = Duration::from_secs(20);
+/// Longest wait for a removed node that restarts in order to join. Its start may wait 30 s for the peers of its last run.
+const REJOIN_MAX: Duration = Duration::from_secs(90);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -267,7 +269,7 @@ async fn change(
 async fn join(address: &str, by: &str, json: bool) -> Result<(), Failure> {
     // A node that had been removed restarts before it can join.
     let body = serde_json::json!({ "address": by });
-    let answer = post_across_restart(address, "/api/v1/cluster/join", &body, LEAVE_MAX).await?;
+    let answer = post_across_restart(address, "/api/v1/cluster/join", &body, REJOIN_MAX).await?;
     if json {
         return say_json(&answer);
     }

@@ -60,6 +60,7 @@ impl PeerObserver for Cluster {
                 if !self.context.links.get_or_create(peer).keeps_sessions() {
                     self.routing.forget_wanted(peer, LogPosition::MAX);
                 }
+                self.standby.on_peer_live();
             }
             PeerEvent::Back { peer } => {
                 info!(peer = name(peer), peer_id = peer.short(), "peer reconnected");

@@ -410,6 +410,13 @@ impl Cluster {
         self.context.settings.copy_durability != CopyDurability::Memory
     }
 
+    /// Whether acknowledgements wait for the disks of the standbys.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn syncs_replicas(&self) -> bool {
+        self.context.settings.copy_durability == CopyDurability::Sync
+    }
+
     /// The registry of which node has which session.
     #[must_use]
     pub fn session_registry(&self) -> &RegistryDriver {

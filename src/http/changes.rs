@@ -265,6 +265,10 @@ async fn remove(
 ) -> Result<Response, Refusal> {
     let Forget { node, force } = permit(&state, &headers, body)?;
     prepare_to_forget(&state).await?;
+    // A node without a quorum may keep serving its clients, so it need not be fenced.
+    if cluster(&state)?.raft().is_some_and(|raft| raft.operator().obstacle().is_some()) {
+        return Err(Refusal::new(StatusCode::CONFLICT, NO_MAJORITY));
+    }
     let removed = cluster(&state)?.membership().remove(&node, force).map_err(|error| match &error {
         RemoveError::Forget(error) => refusal_to_forget(error),
         RemoveError::OlderRelease(_) | RemoveError::Running { .. } | RemoveError::NoMajority { .. } => {
@@ -274,14 +278,15 @@ async fn remove(
     Ok(Json(RemovedNode { removed }).into_response())
 }
 
+const NO_MAJORITY: &str = "this node cannot reach a majority, so it cannot remove a member: use another node, or run \
+     `flockmq cluster serve-alone` first (in Raft mode `flockmq cluster raft recover`)";
+
 /// Waits for the failovers that forgetting a node would cut short, and checks that this node may decide on members.
 async fn prepare_to_forget(state: &State) -> Result<(), Refusal> {
     cluster(state)?.standby().await_adoptions().await;
     super::recheck::credentials().await?;
     if state.broker.is_fenced() {
-        let error = "this node cannot reach a majority, so it cannot remove a member: use another node, or run \
-             `flockmq cluster serve-alone` first (in Raft mode `flockmq cluster raft recover`)";
-        return Err(Refusal::new(StatusCode::CONFLICT, error));
+        return Err(Refusal::new(StatusCode::CONFLICT, NO_MAJORITY));
     }
     Ok(())
 }

@@ -5,6 +5,7 @@
 //! a known node lacks, for example that its retained messages were deleted.
 
 use std::fs;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +17,7 @@ use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::tasks::Tasks;
 use flockmq_runtime::{error, warn};
 use flockmq_storage::{Coverage, DataDir, StorageMetrics, Store};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -23,6 +25,8 @@ use tokio::time::sleep;
 use super::start_notes::LOG_TARGET;
 
 const NOTE_FILE: &str = "damage.json";
+/// Holds a [`Repaired`] until the former IDs are forgotten.
+const REPAIRED_FILE: &str = "repaired.json";
 const NOTE_BYTES_MAX: u64 = 1 << 20;
 /// The scrub reads this much, and then pauses.
 const SCRUB_BYTES: usize = 256 << 10;
@@ -49,10 +53,11 @@ pub(super) struct DamageNote {
     peers: Vec<String>,
 }
 
-/// The outcome of a repair, for the start that follows it.
+/// The outcome of a repair, for the starts that follow it.
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Repaired {
-    predecessor: NodeId,
-    incarnation: u64,
+    /// The former IDs of this node that are not forgotten yet, each with its last incarnation.
+    predecessors: Vec<(NodeId, u64)>,
     peers: Vec<String>,
 }
 
@@ -76,14 +81,11 @@ impl DamageNote {
 
     /// An unreadable note counts as none, so the store is opened as usual.
     pub(super) fn read(data_dir: &Path) -> Option<Self> {
-        serde_json::from_slice(&read_at_most(&data_dir.join(NOTE_FILE), NOTE_BYTES_MAX).ok()??).ok()
+        read_json(&data_dir.join(NOTE_FILE))
     }
 
     pub(super) fn write(&self, data_dir: &Path) {
-        let text = serde_json::to_vec(self).map_err(std::io::Error::other);
-        if let Err(error) =
-            text.and_then(|text| replace_file(&data_dir.join(NOTE_FILE), &[&text], FileMode::Umask))
-        {
+        if let Err(error) = write_json(&data_dir.join(NOTE_FILE), self) {
             HAS_LOST_NOTE.store(true, Ordering::Relaxed);
             warn!(target: LOG_TARGET, %error, "cannot record the damage of the store for the next start");
         }
@@ -114,7 +116,11 @@ impl DamageNote {
         let batch = self.covered_from.unwrap_or(1);
         let Some(peers) = cluster.standby().await_own_failover(self.incarnation, batch, self.alive_at).await
         else {
-            warn!(target: LOG_TARGET, "the store is damaged, and no standby has taken over all of its data: it is not replaced");
+            warn!(
+                target: LOG_TARGET,
+                "the store is damaged, and no standby has taken over all of its data: it is not replaced. If other nodes \
+                 are down, start them first, and then this one again"
+            );
             return None;
         };
         let aside = lock.set_damaged_store_aside();
@@ -132,21 +138,56 @@ impl DamageNote {
              new ID. Check the disk"
         );
         let identity = cluster.identity();
-        Some(Repaired { predecessor: identity.id, incarnation: identity.incarnation, peers })
+        let mut repaired = Repaired { peers, ..Repaired::read(data_dir).unwrap_or_default() };
+        repaired.predecessors.push((identity.id, identity.incarnation));
+        if let Err(error) = write_json(&data_dir.join(REPAIRED_FILE), &repaired) {
+            warn!(target: LOG_TARGET, %error, "cannot record the former node ID for later starts");
+        }
+        Some(repaired)
     }
 }
 
 impl Repaired {
-    /// Finds the peers again, counts the repair, and has the former ID forgotten.
-    pub(super) async fn rejoin(self, cluster: &Arc<Cluster>, metrics: &Metrics, tasks: &Tasks) {
+    /// The repair of an earlier run that has stopped before the former ID was forgotten.
+    pub(super) fn read(data_dir: &Path) -> Option<Self> {
+        read_json(&data_dir.join(REPAIRED_FILE))
+    }
+
+    /// Finds the peers again, counts the repair, and has the former IDs forgotten.
+    pub(super) async fn rejoin(
+        mut self,
+        data_dir: &Path,
+        cluster: &Arc<Cluster>,
+        metrics: &Metrics,
+        tasks: &Tasks,
+    ) {
         StorageMetrics::new(metrics).storage_repairs.inc();
         add_seeds(cluster, &self.peers).await;
+        // A node that has crashed right after its repair still has its ID.
+        self.predecessors.retain(|(id, _)| *id != cluster.identity().id);
         let cluster = Arc::clone(cluster);
-        let forget =
-            async move { cluster.membership().forget_predecessor(self.predecessor, self.incarnation).await };
+        let path = data_dir.join(REPAIRED_FILE);
+        let forget = async move {
+            cluster.membership().forget_predecessors(&self.predecessors).await;
+            if let Err(error) = fs::remove_file(path) {
+                warn!(target: LOG_TARGET, %error, "cannot remove {REPAIRED_FILE} from the data directory");
+            }
+        };
         let stopping = tasks.stopping().clone();
         tasks.spawn("repair", async move { _ = stopping.run_until_cancelled(forget).await });
     }
+}
+
+fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
+    // Opening a pipe would block the start.
+    if !path.is_file() {
+        return None;
+    }
+    serde_json::from_slice(&read_at_most(path, NOTE_BYTES_MAX).ok()??).ok()
+}
+
+fn write_json(path: &Path, value: &impl Serialize) -> io::Result<()> {
+    replace_file(path, &[&serde_json::to_vec(value)?], FileMode::Umask)
 }
 
 async fn add_seeds(cluster: &Cluster, addresses: &[String]) {

@@ -111,8 +111,10 @@ impl Node {
         {
             cluster.membership().set_invited();
         }
-        if let Some((repaired, cluster)) = repaired.zip(cluster.as_ref()) {
-            repaired.rejoin(cluster, metrics, tasks).await;
+        if let Some((data_dir, cluster)) = config.data_dir.as_deref().zip(cluster.as_ref())
+            && let Some(repaired) = repaired.or_else(|| Repaired::read(data_dir))
+        {
+            repaired.rejoin(data_dir, cluster, metrics, tasks).await;
         }
 
         base.chain.replace(sources, metrics, &mut authenticator);
@@ -372,7 +374,7 @@ impl Base {
         {
             return Ok(repaired);
         }
-        let (store, recovered) = match self.open_store(Some(cluster)) {
+        let (store, mut recovered) = match self.open_store(Some(cluster)) {
             Ok(opened) => opened,
             Err(error) if has_resigned || !flockmq_storage::is_damaged(lock, moment()) => return Err(error),
             Err(error) => {
@@ -382,6 +384,10 @@ impl Base {
             }
         };
         if note.is_some() {
+            if !has_resigned {
+                // The operator has salvaged or replaced the store, so the standbys may have more than it has.
+                recovered.coverage = None;
+            }
             DamageNote::remove(path);
         }
         if let Some(store) = &store {

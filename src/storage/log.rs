@@ -38,6 +38,8 @@ pub(super) struct Uncopied {
     closed: VecDeque<(u64, u64)>,
     /// The commit that ends the coverage, and the last ticket that may be released before it.
     barrier: Option<(u64, u64)>,
+    /// The last confirmed batch, until the stored coverage has it.
+    unrecorded: Option<u64>,
 }
 
 impl Uncopied {
@@ -82,6 +84,24 @@ impl Store {
     #[doc(hidden)]
     pub fn log_wills(&self) {
         self.logs_wills.store(true, Ordering::Relaxed);
+    }
+
+    /// Declares that acknowledgements wait for the disks of the standbys. A failover from such a disk makes this node drop its
+    /// sessions, so the coverage must exclude a disk that has lost its last writes or was restored from a copy.
+    #[doc(hidden)]
+    pub fn record_confirmations(&self) {
+        self.records_confirmations.store(true, Ordering::Relaxed);
+    }
+
+    /// Moves the stored coverage up to the last confirmed batch. That is not worth a commit of its own.
+    pub(super) fn add_confirmation(&self, open: &mut Open) {
+        if self.records_confirmations.load(Ordering::Relaxed)
+            && !open.writes.is_empty()
+            && let Some(confirmed) = open.uncopied.unrecorded.take()
+            && open.covered_from.is_some_and(|from| from < confirmed)
+        {
+            self.set_coverage(open, Some(confirmed));
+        }
     }
 
     /// Adds the beginning or the end of a Will to the log, if the standbys need it.
@@ -201,11 +221,12 @@ impl Log for Store {
     }
 
     fn on_copied(&self, through: u64) {
-        self.advance(
-            |open| {
-                while open.uncopied.closed.pop_front_if(|(_, number)| *number <= through).is_some() {}
-            },
-        );
+        self.advance(|open| {
+            while let Some((_, number)) = open.uncopied.closed.pop_front_if(|(_, number)| *number <= through)
+            {
+                open.uncopied.unrecorded = Some(number);
+            }
+        });
     }
 
     fn on_uncovered(&self) {

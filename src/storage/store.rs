@@ -85,6 +85,8 @@ pub struct Store {
     pub(super) is_logging: AtomicBool,
     /// Whether the log has the Wills of clients without a persistent session.
     pub(super) logs_wills: AtomicBool,
+    /// Whether the stored coverage follows the confirmations of the standbys.
+    pub(super) records_confirmations: AtomicBool,
     /// Called when entries begin to wait for the standbys.
     pub(super) on_entries: OnceLock<Box<dyn Fn() + Send + Sync>>,
     pub(super) on_damage: OnceLock<DamageHandler>,
@@ -221,6 +223,7 @@ impl Store {
             life: OnceLock::new(),
             is_logging: AtomicBool::new(false),
             logs_wills: AtomicBool::new(false),
+            records_confirmations: AtomicBool::new(false),
             on_entries: OnceLock::new(),
             on_damage: OnceLock::new(),
             is_abandoned: Mutex::new(false),
@@ -540,6 +543,7 @@ impl Store {
     pub(super) fn cut(&self) -> Cut {
         let _alone = self.turns.write();
         let mut open = self.open.lock();
+        self.add_confirmation(&mut open);
         let ticket = open.ticket;
         open.ticket += 1;
         let readings = open.readings.len().min(READINGS_MAX);

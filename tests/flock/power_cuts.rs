@@ -154,6 +154,66 @@ fn damaged_replica_fails_over_with_an_alarm_and_its_late_owner_brings_the_rest()
 }
 
 #[test]
+fn late_owner_keeps_its_sessions_if_the_standby_has_lost_the_end_of_its_file() {
+    let mut flock = start(2, "sync");
+    let sleeper = sleeper(&flock, 1);
+    publish(&flock, 1, 0..10);
+    let earlier: Vec<_> = files(&flock, 0)
+        .into_iter()
+        .map(|path| (fs::read(&path).expect("the file can be read"), path))
+        .collect();
+    publish(&flock, 1, 10..20);
+    cut_power(&mut flock);
+    for (bytes, path) in earlier {
+        fs::write(path, bytes).expect("the file can be written");
+    }
+
+    start_without_the_last(&mut flock);
+    wait_total(&flock, &[0], "flockmq_adoptions_total", 1.0);
+    flock.nodes[1].restart();
+    flock.nodes[1].wait_ready();
+    flock.wait_converged(2);
+    wait_total(&flock, &[0, 1], "flockmq_sessions", 1.0);
+    assert!(collect(&flock, 0, &sleeper).contains(&19));
+}
+
+#[test]
+fn store_that_a_power_cut_has_damaged_is_replaced_from_the_replica_file() {
+    let mut flock = start(2, "sync");
+    let sleeper = sleeper(&flock, 1);
+    publish(&flock, 1, 0..10);
+    cut_power(&mut flock);
+    let mark = flock.directory().join("node2/last-commit");
+    fs::write(mark, u64::MAX.to_be_bytes()).expect("the file can be written");
+
+    flock.nodes[1].restart();
+    start_without_the_last(&mut flock);
+    let node = &mut flock.nodes[1];
+    wait_until("the repair", PATIENCE, || node.log(), |log| log.contains("it is moved aside"));
+    node.wait_ready();
+    assert_eq!(collect(&flock, 1, &sleeper), Vec::from_iter(0..10));
+}
+
+#[test]
+fn node_whose_store_was_removed_does_not_make_its_standby_delete_the_replica() {
+    let mut flock = start(2, "sync");
+    let sleeper = sleeper(&flock, 1);
+    publish(&flock, 1, 0..10);
+    cut_power(&mut flock);
+    fs::remove_dir_all(flock.directory().join("node2/store")).expect("the node had a store");
+    fs::remove_file(flock.directory().join("node2/last-commit")).expect("the node had a mark");
+
+    // It starts first, and so has no standby to wait for.
+    flock.nodes[1].restart();
+    flock.nodes[1].wait_ready();
+    flock.nodes[0].restart();
+    flock.nodes[0].wait_ready();
+    let failovers = || flock.nodes[0].metric("flockmq_adoptions_total");
+    wait_until("the failover", START_WAIT + PATIENCE, failovers, |count| *count == 1.0);
+    assert_eq!(collect(&flock, 0, &sleeper), Vec::from_iter(0..10));
+}
+
+#[test]
 fn empty_session_in_place_of_a_lost_one_raises_an_alarm() {
     let mut flock = start(2, "memory");
     let sleeper = sleeper(&flock, 1);

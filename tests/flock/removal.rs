@@ -1,7 +1,7 @@
 //! `flockmq cluster remove` keeps a node out until it is joined again.
 
 use crate::minority::cluster_command;
-use crate::raft::{sleeper, wait_unready, wake};
+use crate::raft::{self, sleeper, wait_unready, wake};
 use crate::standbys::wait_copies;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
@@ -83,6 +83,18 @@ fn node_that_reaches_no_majority_removes_another_only_by_force() {
     assert!(
         cluster_command(&flock.nodes[0], &["remove", "node3", "--force"]).unwrap().contains("is removed")
     );
+}
+
+#[test]
+fn node_without_a_raft_quorum_removes_nobody() {
+    let mut flock = raft::start(3, |_, _| {});
+    for node in &mut flock.nodes[1..] {
+        node.kill();
+    }
+    flock.wait_state(0, "node3", &["down"]);
+    wait_unready(&flock.nodes[0], "");
+    let refusal = cluster_command(&flock.nodes[0], &["remove", "node3", "--force"]).unwrap_err();
+    assert!(refusal.contains("cluster raft recover"), "{refusal}");
 }
 
 #[test]

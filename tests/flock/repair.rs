@@ -114,6 +114,11 @@ fn damaged_table_loses_no_message_that_the_standby_has() {
     assert_eq!(received, (0..MESSAGES).collect());
     assert!(!flock.nodes[0].log().contains("it is lost"), "{}", flock.nodes[0].log());
     assert_eq!(heir.expect_message().payload, b"gone", "the stop for a repair is like a crash");
+
+    // The former ID is forgotten even if the node restarts first.
+    flock.nodes[0].kill();
+    flock.nodes[0].restart();
+    flock.nodes[0].wait_ready();
     wait_until(
         "the former ID is forgotten",
         2 * PATIENCE,
@@ -175,6 +180,21 @@ fn store_that_does_not_open_is_replaced_after_its_failover() {
         reader.subscribe("state", 1);
         assert_eq!(reader.expect_message().payload, b"on");
     }
+}
+
+#[test]
+fn node_whose_store_was_removed_lets_its_standby_take_over_first() {
+    let mut flock = start(2, |_| {});
+    let sleeper = sleeper(&flock, 0);
+    publish(&flock, 0, 0..10);
+    flock.nodes[0].kill();
+    fs::remove_dir_all(data_dir(&flock).join("store")).expect("the node had a store");
+    fs::remove_file(data_dir(&flock).join("last-commit")).expect("the node had a mark");
+    flock.nodes[0].restart();
+    flock.nodes[0].wait_ready();
+    assert_eq!(flock.nodes[1].metric("flockmq_adoptions_total"), 1.0);
+    publish(&flock, 0, 10..20);
+    assert_eq!(collect(&flock, 0, &sleeper), Vec::from_iter(0..20));
 }
 
 #[test]

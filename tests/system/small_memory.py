@@ -5,6 +5,7 @@ Needs root, for the control groups, and an optimised binary, because a debug bui
 
 import os
 import shlex
+import signal
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
@@ -34,6 +35,7 @@ IMAGE = b"x" * 16_000_000
 CLIENT_COUNT = 20
 PATIENCE_S = 90
 REFUSALS = 'protocol_errors_total{reason="QuotaExceeded"}'
+REPLICA_FILE_BYTES = "replica_file_bytes"
 COPIER = """
 [[bridge]]
 name = "NAME"
@@ -256,6 +258,41 @@ def check_failover_of_downloads(program: str) -> None:
         expect("killed nodes", [node.name for node in others if not node.is_running()], [])
 
 
+def check_failover_from_a_replica_file(program: str) -> None:
+    """After a power failure, a standby reads a replica that is twice as large as its memory."""
+    count = 32
+    with ExitStack() as stack:
+        nodes = start_cluster(stack, program, COPIER.replace("NAME", "copies")).nodes
+        lost, *others = nodes
+        with closing(patient_client(lost)) as publisher:
+            for number in range(count):
+                with closing(connect(lost.mqtt, f"device{number}", clean=False)) as device:
+                    device.subscribe(f"download/{number}", 1)
+                publisher.publish(Message(f"download/{number}", IMAGE, 1))
+
+        def has_stored_all() -> bool:
+            return any(node.metric(REPLICA_FILE_BYTES) >= count * len(IMAGE) for node in others)
+
+        wait(has_stored_all, PATIENCE_S, goal="the replica file has all images")
+        for node in nodes:
+            node.send_signal(signal.SIGSTOP)
+        for node in nodes:
+            node.kill()
+        for node in others:
+            node.start()
+
+        def has_failed_over() -> bool:
+            expect("killed nodes", [node.name for node in others if not node.is_running()], [])
+            return any("failover complete" in node.output() for node in others)
+
+        wait(has_failed_over, 2 * PATIENCE_S, goal="the failover")
+        # The last image may not have been synced.
+        for number in range(count - 1):
+            with closing(Client(dial(others[0].mqtt, timeout_s=PATIENCE_S))) as device:
+                expect("CONNACK", device.connect(f"device{number}", clean=False), 0)
+                expect("the image is whole", device.receive(1)[0].payload == IMAGE, True)
+
+
 def check_drain_of_large_queues(program: str) -> None:
     count = 36
     with ExitStack() as stack:
@@ -303,6 +340,7 @@ def main() -> int:
         check_stalled_readers_beside_a_link,
         check_interrupted_downloads,
         check_failover_of_downloads,
+        check_failover_from_a_replica_file,
         check_drain_of_large_queues,
     ]
     for check in checks + [check_expensive_template] * ROUNDS:

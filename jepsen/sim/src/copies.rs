@@ -266,7 +266,7 @@ impl World {
             }
             self.pass_up_to(1_000)?;
             self.disturb()?;
-            healed_in = healed_in.max(self.wait("the copies after a fault", Self::has_all_copies)?);
+            healed_in = healed_in.max(self.wait_for_copies("the copies after a fault")?);
             self.visits.vanish(self.now());
             self.check_presence()?;
             self.devices.cut_off = None;
@@ -384,7 +384,7 @@ impl World {
             Mode::Streams => Some(self.stream_victim(fault)?),
             Mode::LongQueues => Some(self.grow_queue()?),
         };
-        self.wait("the copies before a fault", Self::has_all_copies)?;
+        self.wait_for_copies("the copies before a fault")?;
         let mut nodes: Vec<NodeAt> = (0..self.machines.len()).collect();
         nodes.shuffle(&mut self.rng);
         if self.is_large() {

@@ -22,6 +22,9 @@ impl Recovery {
         if let Some(cluster) = &self.context.cluster {
             cluster.standby().recover(&recovered.adoptions);
             cluster.start_gossip();
+            if recovered.coverage.is_none() {
+                cluster.standby().await_standbys().await;
+            }
             let knows_sessions = !recovered.sessions.is_empty() || !recovered.wanted.is_empty();
             if let Some(Coverage { life, .. }) =
                 recovered.coverage.filter(|_| knows_sessions && 1 < cluster.copies())
@@ -52,6 +55,9 @@ impl Recovery {
                 store.replicate(cluster.identity().incarnation);
                 if cluster.stores_replicas() {
                     store.log_wills();
+                }
+                if cluster.syncs_replicas() {
+                    store.record_confirmations();
                 }
             }
             // From now on the disk has things that no replica has, and no record of the last incarnation applies to it.

@@ -72,7 +72,15 @@ impl Redirects {
     }
 
     /// Takes the stored failovers. Returns the nodes that are or were among them.
-    pub(super) fn set_failed_over(&mut self, nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    ///
+    /// Any peer may report a failover, even before this node has the routes of the new owner. Until then only the spool
+    /// reaches those sessions, so a new failover is ignored unless this node `has_all_routes`.
+    pub(super) fn set_failed_over(
+        &mut self,
+        mut nodes: BTreeSet<NodeId>,
+        has_all_routes: bool,
+    ) -> BTreeSet<NodeId> {
+        nodes.retain(|node| has_all_routes || self.has_stored_failover(*node) || self.is_adopted(*node));
         let mut affected = std::mem::replace(&mut self.failed_over, nodes);
         affected.extend(&self.failed_over);
         affected
@@ -220,7 +228,7 @@ mod tests {
         let mut redirects = Redirects::default();
         let now = clock::now();
         redirects.redirect(ADOPTER, notice(OWNER, 9, true), &BTreeSet::new());
-        assert_eq!(redirects.set_failed_over(BTreeSet::from([OWNER])), BTreeSet::from([OWNER]));
+        assert_eq!(redirects.set_failed_over(BTreeSet::from([OWNER]), false), BTreeSet::from([OWNER]));
         redirects.forget_adopter(now, OWNER);
         assert!(redirects.is_adopted(OWNER) && matches!(redirects.next(OWNER), Next::Nothing));
 
@@ -229,6 +237,18 @@ mod tests {
         assert_eq!(redirects.former_adopter((OWNER, 7)), Some(ADOPTER));
         redirects.expire(now + LINGER, FRESH, LINGER, |_| true);
         assert_eq!(redirects.former_adopter((OWNER, 7)), None);
+    }
+
+    #[test]
+    fn a_failover_that_another_node_reports_waits_for_the_routes() {
+        let mut redirects = Redirects::default();
+        let reported = BTreeSet::from([OWNER]);
+        redirects.set_failed_over(reported.clone(), false);
+        assert!(!redirects.is_adopted(OWNER));
+        redirects.set_failed_over(reported.clone(), true);
+        assert!(redirects.is_adopted(OWNER));
+        redirects.set_failed_over(reported, false);
+        assert!(redirects.is_adopted(OWNER), "a later fault does not resume the spool");
     }
 
     #[test]

@@ -89,7 +89,7 @@ pub enum RemoveError {
     /// This node may be the one that is cut off, and would shut the others down when it meets them again.
     #[error(
         "this node reaches only {reachable} of {members} nodes, so it may be the one that is cut off: use another node, or \
-         --force if {name} is really gone"
+         --force if {name} is really gone. If it is still running, it stops serving as soon as it meets this node again"
     )]
     NoMajority {
         /// The node's name.
@@ -309,12 +309,12 @@ impl MembershipDriver {
         Ok(node)
     }
 
-    /// Makes the cluster forget the ID that this node had before. That drops the messages which peers have for it. So it first
+    /// Makes the cluster forget the IDs that this node had before. That drops the messages which peers have for them. So it first
     /// waits until all peers have been in reach for long enough to pass them on to the sessions.
     #[doc(hidden)]
-    pub async fn forget_predecessor(&self, predecessor: NodeId, incarnation: u64) {
+    pub async fn forget_predecessors(&self, predecessors: &[(NodeId, u64)]) {
         let is_as_expected = |id: NodeId, state: PeerState| {
-            if id == predecessor {
+            if predecessors.iter().any(|(predecessor, _)| *predecessor == id) {
                 state.is_gone()
             } else {
                 matches!(state, PeerState::Live | PeerState::Left)
@@ -327,7 +327,7 @@ impl MembershipDriver {
                 && self.with_peers(|peers| peers.iter().all(|(id, peer)| is_as_expected(id, peer.state())));
             waited = if is_calm { waited + REACH_PAUSE } else { Duration::ZERO };
         }
-        self.on_forgotten(&[(predecessor, incarnation)]);
+        self.on_forgotten(predecessors);
     }
 
     /// Finds a member that this run has not met. Its incarnation is 0 if the store has only its ID.

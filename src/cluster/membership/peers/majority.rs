@@ -151,14 +151,16 @@ impl Peers {
     }
 
     /// Whether this node and the peers that have responded after `since` are less than half of the members. Members that
-    /// were gone before the peer `lost` fell silent do not count.
+    /// were gone before the peer `lost` fell silent do not count. Nor do new ones before their first response: this node has
+    /// learnt of them since, so they are not on the other side.
     pub(crate) fn is_minority_without(&self, lost: NodeId, since: Instant) -> bool {
         let lost_at = self.get(lost).map(|peer| peer.last_sign);
         let mut members = 1;
         let mut heard = 1;
         for (id, peer) in self.members() {
             let was_gone = id != lost && peer.gone_since.is_some() && peer.gone_since < lost_at;
-            members += usize::from(!was_gone);
+            let is_new = id != lost && peer.responded_at.is_none() && lost_at < Some(peer.known_since);
+            members += usize::from(!was_gone && !is_new);
             heard += usize::from(id != lost && peer.has_responded_after(since));
         }
         2 * heard < members

@@ -548,8 +548,10 @@ impl Peers {
             .chain([self.address.clone()])
             .collect();
         for peer in self.peers.values_mut() {
-            peer.is_address_taken =
-                peer.state().is_gone() && !peer.address.is_empty() && in_use.contains(&peer.address);
+            // The failure of its successor must not make it a member again. Two nodes would then be missing instead of one.
+            let is_taken =
+                peer.is_address_taken || !peer.address.is_empty() && in_use.contains(&peer.address);
+            peer.is_address_taken = peer.state().is_gone() && is_taken;
         }
         let replaced: Vec<NodeId> = self
             .peers

@@ -460,6 +460,10 @@ fn a_peer_whose_sessions_return_is_not_replaced_by_a_new_node_at_its_address() {
     case.peers.on_tick(case.now, &mut case.events);
     assert_eq!(case.state(), Some(PeerState::Down), "{:?}", case.events);
     assert!(!case.peers.is_partition_suspected(), "its address answers");
+
+    case.rounds(40, false);
+    assert!(case.peers.get(anew.id).is_none_or(|peer| peer.state().is_gone()));
+    assert!(case.peers.members().all(|(id, _)| id != PEER), "not even when its successor has failed");
 }
 
 #[test]

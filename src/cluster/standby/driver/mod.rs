@@ -1,9 +1,10 @@
-//! Drives standbys: composes the owner's, the standby's and the adopter's drivers, and hands each frame to one of them.
+//! Drives standbys: composes the owner's, the standby's and the adopter's drivers.
 
 mod absences;
 mod adopter;
 mod comeback;
 mod doubts;
+mod frames;
 mod inquiry;
 mod long_queues;
 mod majority;
@@ -32,7 +33,6 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use flockmq_mqtt::log_position::LogPosition;
-use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{ClientId, QueueStore};
 use flockmq_mqtt::session_log::Entry;
 use flockmq_runtime::net::clock::now;
@@ -298,8 +298,8 @@ impl StandbyDriver {
             self.membership.has_been_ready() && !self.membership.is_leaving() && !self.context.is_frozen();
         let is_replicated =
             1 < self.context.settings.copies && !self.status().is_below() && self.sender.is_complete();
-        let keeps_quorum =
-            self.adopter.raft.as_ref().is_none_or(|raft| raft.operator().has_quorum_without_me());
+        let keeps_quorum = self.majority().is_none_or(|majority| majority.survives_loss)
+            && self.adopter.raft.as_ref().is_none_or(|raft| raft.operator().has_quorum_without_me());
         let may_resign = has_settled_peers
             && keeps_quorum
             && is_serving
@@ -372,6 +372,7 @@ impl StandbyDriver {
         }
         self.membership.expect_members(self.records.stored_peers());
         if !self.membership.failed_over().is_empty() {
+            self.relay.recover_failovers();
             self.is_used.store(true, Ordering::Relaxed);
         }
     }
@@ -381,12 +382,22 @@ impl StandbyDriver {
     #[doc(hidden)]
     pub async fn restore_replicas(&self, store: Option<Arc<dyn QueueStore>>) {
         let streams = self.replicas.list_files().await;
-        let (missing, awaited_until) = self.startup.find_missing(streams.owners()).await;
-        if !missing.is_empty() {
+        let missing = self.startup.find_missing(streams.owners()).await;
+        if !missing.nodes.is_empty() {
             self.is_used.store(true, Ordering::Relaxed);
             // Large files take longer than a health check waits.
             self.startup.delayed.cancel();
-            self.replicas.restore(streams, missing, store, awaited_until).await;
+            self.replicas.restore(streams, missing, store).await;
+        }
+    }
+
+    /// Lets the standbys take over first, if this node has run before. Call before [`Self::restore_replicas`], if the store does not
+    /// say which replicas have its data. The operator may have removed or salvaged it.
+    #[doc(hidden)]
+    pub async fn await_standbys(&self) {
+        let settings = &self.context.settings;
+        if 1 < settings.copies && settings.keeps_sessions && settings.data_of != 0 {
+            self.startup.await_standbys().await;
         }
     }
 
@@ -651,9 +662,11 @@ impl StandbyDriver {
     /// The record of adoptions for gossip.
     pub(crate) fn advertised(&self) -> Option<Vec<u8>> {
         let full = self.replicas.owners().into_iter().filter_map(|(owner, through)| through.map(|_| owner));
-        // An owner that starts has a disk that is at least as new as a restored replica, and need not wait for its adoption.
-        let current = full.filter(|owner| self.replicas.provenance(*owner) == Provenance::Stream);
-        let mut pending: Vec<_> = current.chain(self.adopter.running()).collect();
+        let replicas = full.map(|owner| match self.replicas.provenance(owner) {
+            Provenance::Stream => owner,
+            Provenance::File { .. } => (owner.0, startup::RESTORED),
+        });
+        let mut pending: Vec<_> = replicas.chain(self.adopter.running()).collect();
         pending.retain(|(owner, _)| {
             self.context.links.get(*owner).is_none_or(|link| link.may_have(FEATURE_DISK))
         });
@@ -664,6 +677,11 @@ impl StandbyDriver {
     pub(crate) fn on_peer_restarted(&self, link: &Link, life: u64) -> bool {
         self.relay.apply_failovers();
         self.doubts.on_restarted(link, life)
+    }
+
+    /// Handles a peer whose routes have arrived.
+    pub(crate) fn on_peer_live(&self) {
+        self.relay.apply_failovers();
     }
 
     /// Handles a peer that was down and shows signs of life.
@@ -718,40 +736,7 @@ impl Feature for StandbyDriver {
     }
 
     fn on_control(&self, link: &Link, from: &Hello, kind: u8, body: &[u8]) -> Result<(), LinkError> {
-        let owner = (from.node, from.incarnation);
-        match StandbyFrame::decode(kind, body)? {
-            StandbyFrame::Log { stream, before, piece } => {
-                link.queue.log_stream.store(stream, Ordering::Relaxed);
-                if !self.sealer.admits(owner, &piece) {
-                    return Err(LinkError::Sealed);
-                }
-                if self.replicas.on_piece(link, from, stream, before, piece)? {
-                    link.wake_control();
-                }
-            }
-            StandbyFrame::Progress(progress) => {
-                self.sender.on_progress(from.node, from.incarnation, progress)
-            }
-            StandbyFrame::Shortage(shortage) => {
-                self.sender.on_shortage(from.node, from.incarnation, shortage)
-            }
-            StandbyFrame::DiskReport(report) => {
-                missing::on_reported(link, report.misses_sessions);
-                self.sender.on_disk_report(from.node, from.incarnation, report);
-            }
-            StandbyFrame::Dismiss => {
-                link.queue.log_stream.store(0, Ordering::Relaxed);
-                match self.is_retiring.load(Ordering::Acquire) && !seeded_bugs::has(Bug::RetiredFileDeleted) {
-                    true => self.replicas.dismiss_but_keep_file(owner),
-                    false => self.replicas.discard(owner),
-                }
-            }
-            StandbyFrame::Question(piece) => self.questions.on_piece(link, piece)?,
-            StandbyFrame::Answer(number, answer) => self.questions.on_answer(from.node, number, answer),
-        }
-        self.context.ticker.on_activity();
-        self.heard.wake();
-        Ok(())
+        frames::receive(self, link, from, StandbyFrame::decode(kind, body)?)
     }
 
     fn control_writer<'a>(&'a self, link: &'a Link, peer: &Hello) -> Option<Box<dyn ControlWriter + 'a>> {

@@ -168,9 +168,22 @@ impl Relay {
     pub(super) fn apply_failovers(&self) {
         // Under the lock, so that a node's return cannot come in between.
         let mut redirects = self.redirects.lock();
-        for node in redirects.set_failed_over(self.membership.failed_over()) {
+        let failed_over = self.membership.failed_over();
+        let has_all_routes = !failed_over.is_empty() && self.are_all_live_except(&failed_over);
+        for node in redirects.set_failed_over(failed_over, has_all_routes) {
             self.update_queue(&redirects, node);
         }
+    }
+
+    /// Restores the failovers that this node's last run has stored.
+    pub(super) fn recover_failovers(&self) {
+        self.redirects.lock().set_failed_over(self.membership.failed_over(), true);
+    }
+
+    fn are_all_live_except(&self, absent: &BTreeSet<NodeId>) -> bool {
+        self.membership.with_peers(|peers| {
+            peers.members().all(|(id, peer)| absent.contains(&id) || peer.state() == PeerState::Live)
+        })
     }
 
     fn update_queue(&self, redirects: &Redirects, node: NodeId) {

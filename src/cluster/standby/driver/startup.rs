@@ -23,6 +23,20 @@ use crate::takeover::awaited::WAIT_MAX;
 /// Fewest rounds of gossip after which a starting node assumes that it has heard of every running node.
 const ROUNDS_MIN: u32 = 8;
 
+/// The incarnation under which a standby advertises a replica that it has read from its disk. No owner has it, so only an
+/// owner without a usable store waits for that failover. Any other has a disk that is at least as new.
+pub(super) const RESTORED: u64 = 0;
+
+/// The owners whose replicas a starting node must read from its disk.
+pub(super) struct MissingOwners {
+    /// Those that are not running with their stores.
+    pub(super) nodes: BTreeSet<NodeId>,
+    /// Those of them that run without the store which the replica belongs to.
+    pub(super) without_store: BTreeSet<NodeId>,
+    /// The end of the wait for the others.
+    pub(super) awaited_until: Instant,
+}
+
 /// The news that this node's previous incarnation was adopted with everything that it had acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
@@ -163,18 +177,27 @@ impl Startup {
         matches!(state.last_peers, LastPeers::Awaited { .. })
     }
 
-    /// Returns those of these nodes that are not running with their stores, and the time until which they are awaited.
-    pub(super) async fn find_missing(&self, mut nodes: BTreeSet<NodeId>) -> (BTreeSet<NodeId>, Instant) {
+    /// Finds the missing ones among the owners of these replicas.
+    pub(super) async fn find_missing(&self, replicas: BTreeSet<Life>) -> MissingOwners {
+        let mut nodes: BTreeSet<NodeId> = replicas.iter().map(|(owner, _)| *owner).collect();
+        let mut without_store = BTreeSet::new();
         loop {
             let members = self.gossip.members().await;
-            for Member { id, advertised, .. } in self.running(now(), &members) {
-                if !advertised.leaving && (advertised.adoptions.is_some() || advertised.digest.is_some()) {
+            for Member { id, incarnation, advertised, .. } in self.running(now(), &members) {
+                if advertised.leaving || !nodes.contains(id) {
+                    continue;
+                }
+                // A node that has restarted with its store says what it has settled.
+                let settled = advertised.adoptions.as_deref().and_then(Board::decode_settled);
+                if settled.is_some() || replicas.contains(&(*id, *incarnation)) {
                     nodes.remove(id);
+                } else if advertised.digest.is_some() {
+                    without_store.insert(*id);
                 }
             }
             let began = self.state.lock().began.unwrap_or_else(now);
-            if nodes.is_empty() || began + self.discovery_time() <= now() {
-                return (nodes, began + WAIT_MAX);
+            if nodes.is_subset(&without_store) || began + self.discovery_time() <= now() {
+                return MissingOwners { nodes, without_store, awaited_until: began + WAIT_MAX };
             }
             self.pause().await;
         }
@@ -237,15 +260,48 @@ impl Startup {
         self.await_record(covered_from).await
     }
 
-    /// Like [`Self::await_verdict`], and returns the addresses of the peers. Advertises nothing: peers that are starting would
-    /// take that for this node's return with its store, and delete their files of its replica.
+    /// Waits while a running peer may still take over the sessions of this node, whose store is unusable. Advertises nothing:
+    /// peers that are starting would take that for this node's return with its store, and delete their files of its replica.
+    pub(super) async fn await_standbys(&self) {
+        let me = self.context.me();
+        let may_take_over = |member: &&Member| {
+            let Advertised { adoptions, digest, leaving, .. } = &member.advertised;
+            // A peer that is starting with a store has not read its replica files yet.
+            let is_starting = adoptions.is_some() && digest.is_none() && !leaving;
+            member.id != me && (is_starting || board_of(member).pending.iter().any(|(owner, _)| *owner == me))
+        };
+        let began = now();
+        loop {
+            let members = self.gossip.members().await;
+            self.records.on_members(&members);
+            let is_expected = self.running(now(), &members).iter().any(may_take_over);
+            // After a power failure, the standbys first wait for this node.
+            if began + WAIT_MAX + self.context.wait_max() <= now() {
+                return;
+            }
+            if began + self.discovery_time() <= now() {
+                if !is_expected {
+                    return;
+                }
+                if !self.delayed.is_cancelled() {
+                    info!(
+                        "this node has no usable store: waiting for its standbys to take over its sessions"
+                    );
+                    self.delayed.cancel();
+                }
+            }
+            self.pause().await;
+        }
+    }
+
+    /// Like [`Self::await_standbys`]. Returns the addresses of the peers if a complete failover has this position.
     pub(super) async fn await_own_failover(
         &self,
         covered_from: LogPosition,
         since_unix_ms: u64,
     ) -> Option<Vec<String>> {
         // An incarnation may have failed over in a pause, and then run on. So the first record that gossip shows proves nothing.
-        self.learn_adoptions(covered_from.incarnation).await;
+        self.await_standbys().await;
         let me = self.context.me();
         let members = self.gossip.members().await;
         let running = self.running(now(), &members);

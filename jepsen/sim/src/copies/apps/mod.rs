@@ -36,6 +36,8 @@ const WITH_SLOW_LINE: f64 = 0.25;
 pub const OUTBOX_BYTES_MAX: usize = 128 << 10;
 const ARCHIVE_MESSAGES: usize = 48;
 const ARCHIVE_MESSAGE_BYTES: usize = 4 << 10;
+/// The time after which a wait for convergence pauses the requests.
+const REQUESTS_PAUSE_AFTER: Duration = Duration::from_secs(10);
 
 /// All applications of a run.
 pub struct Apps {
@@ -43,6 +45,8 @@ pub struct Apps {
     sources: Vec<Source>,
     dashboards: Vec<Dashboard>,
     requests: Option<Requests>,
+    /// The time from which no request is sent.
+    requests_until: Duration,
     pub demands: Demands,
     /// The start of the first fault.
     disturbed_at: Option<Duration>,
@@ -55,6 +59,7 @@ impl Apps {
             sources: Vec::new(),
             dashboards: Vec::new(),
             requests: None,
+            requests_until: Duration::MAX,
             demands: Demands::default(),
             disturbed_at: None,
         }
@@ -107,7 +112,10 @@ impl Apps {
         for dashboard in &mut self.dashboards {
             dashboard.step(step, machines, &mut self.rng)?;
         }
-        self.requests.iter_mut().try_for_each(|requests| requests.step(step, machines, &mut self.rng))
+        let may_request = step.now < self.requests_until;
+        self.requests
+            .iter_mut()
+            .try_for_each(|requests| requests.step(step, may_request, machines, &mut self.rng))
     }
 
     fn are_served(&self) -> Result<(), String> {
@@ -135,6 +143,15 @@ impl World {
             self.add_slow_dashboard()?;
         }
         Ok(())
+    }
+
+    /// Waits until replication is complete and all nodes have converged. Each request adds a route, and in a large cluster
+    /// gossip rarely confirms one everywhere before the next comes. So the requests pause if the wait is long.
+    pub(super) fn wait_for_copies(&mut self, what: &str) -> Result<Duration, String> {
+        self.apps.requests_until = self.now() + REQUESTS_PAUSE_AFTER;
+        let waited = self.wait(what, Self::has_all_copies);
+        self.apps.requests_until = Duration::MAX;
+        waited
     }
 
     fn add_slow_dashboard(&mut self) -> Result<(), String> {

@@ -53,7 +53,13 @@ impl Requests {
         })
     }
 
-    pub fn step(&mut self, step: Step, machines: &[Arc<Machine>], rng: &mut SmallRng) -> Result<(), String> {
+    pub fn step(
+        &mut self,
+        step: Step,
+        may_request: bool,
+        machines: &[Arc<Machine>],
+        rng: &mut SmallRng,
+    ) -> Result<(), String> {
         let now = step.now;
         let has_service_ended = self.service.receive(now, |service, packet| match packet {
             Packet::ConnAck(_) => subscribe(service, now, &["request"], Qos::AtMostOnce),
@@ -89,7 +95,8 @@ impl Requests {
             }
             dialer.dial(now, machines, None);
         }
-        if self.client.accepted_at.is_some() && step.manner != Manner::Settling && self.sends_at <= now {
+        let is_active = may_request && step.manner != Manner::Settling;
+        if is_active && self.client.accepted_at.is_some() && self.sends_at <= now {
             self.sends_at = now + Duration::from_millis(rng.random_range(1..=PAUSE_MS_MAX));
             self.client.journal.note(now, Some(label("response", self.next)), "is requested".to_owned());
             subscribe(&self.client, now, &[&format!("response/{}", self.next)], Qos::AtMostOnce);

@@ -1,7 +1,7 @@
 //! Reads replicas back from their files when a node starts and their owners are missing.
 //!
 //! A restored replica may be behind its owner's disk. So it waits for that owner as long as a start waits for its last
-//! peers, and is dropped as soon as the owner has a link.
+//! peers, and is dropped as soon as the owner has a link. Neither applies to an owner that runs without its store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,21 +13,23 @@ use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{DiskState, QueueStore};
 use flockmq_mqtt::session_log::Replica;
+use flockmq_runtime::headroom::{Copies, Headroom, SMALL_BYTES_MAX};
 use flockmq_runtime::net::clock;
 use flockmq_runtime::{error, info};
 
 use super::{Held, Life, Replicas};
 use crate::disk::ClusterDisk;
 use crate::node_id::NodeId;
+use crate::standby::driver::startup::MissingOwners;
 use crate::standby::failover::timer::FailoverTimer;
 use crate::standby::replica_file::format::{DISMISSAL, HEADER_BYTES, Header, Segment};
-use crate::standby::room::{Occupant, make_room};
+use crate::standby::room::{Occupant, make_room, spill_longest};
 
 /// The least that one read takes from a file.
 const READ_BYTES: usize = 1 << 20;
 /// The pause of a restore while the store catches up with the queues that it has spilled, and the most such pauses in a row.
 const STORE_PAUSE: Duration = Duration::from_millis(5);
-const STORE_PAUSES_MAX: usize = 200;
+const STORE_PAUSES_MAX: usize = 600;
 
 /// The origin of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +44,8 @@ pub(in crate::standby::driver) enum Provenance {
 pub(super) struct Restored {
     pub(super) segments: Vec<Segment>,
     is_complete: bool,
-    /// The end of the wait for its owner.
-    awaited_until: Instant,
+    /// The end of the wait for its owner; `None` if that has lost its store.
+    awaited_until: Option<Instant>,
     announced_at: Option<Instant>,
 }
 
@@ -52,8 +54,8 @@ pub(super) struct Restored {
 pub(in crate::standby::driver) struct StoredStreams(BTreeMap<(Life, u64), BTreeMap<Segment, u64>>);
 
 impl StoredStreams {
-    pub(in crate::standby::driver) fn owners(&self) -> BTreeSet<NodeId> {
-        self.0.keys().map(|((owner, _), _)| *owner).collect()
+    pub(in crate::standby::driver) fn owners(&self) -> BTreeSet<Life> {
+        self.0.keys().map(|(owner, _)| *owner).collect()
     }
 }
 
@@ -91,16 +93,15 @@ impl Replicas {
     pub(in crate::standby::driver) async fn restore(
         &self,
         streams: StoredStreams,
-        mut missing: BTreeSet<NodeId>,
+        mut missing: MissingOwners,
         store: Option<Arc<dyn QueueStore>>,
-        awaited_until: Instant,
     ) {
         let Some(disk) = self.context.disk.get().filter(|_| !seeded_bugs::has(Bug::ReplicaNotRestored))
         else {
             return;
         };
         for ((owner, stream), segments) in streams.0.into_iter().rev() {
-            if !missing.contains(&owner.0) {
+            if !missing.nodes.contains(&owner.0) {
                 continue;
             }
             let others: usize = self.held().values().map(Held::bytes).sum();
@@ -136,9 +137,10 @@ impl Replicas {
                 "restored the replica of a missing node"
             );
             let segments = segments.into_keys().collect();
+            let awaited_until = (!missing.without_store.contains(&owner.0)).then_some(missing.awaited_until);
             held.restored = Some(Restored { segments, is_complete, awaited_until, announced_at: None });
             self.held().insert(owner, held);
-            missing.remove(&owner.0);
+            missing.nodes.remove(&owner.0);
         }
     }
 
@@ -153,7 +155,7 @@ impl Replicas {
         let all = self.held();
         all.get(&owner)
             .and_then(|held| held.restored.as_ref())
-            .is_some_and(|restored| now < restored.awaited_until)
+            .is_some_and(|restored| Some(now) < restored.awaited_until)
     }
 
     /// The restored replicas, each with its position.
@@ -179,8 +181,12 @@ impl Replicas {
 
     /// Drops the restored replica of a node that is back with its own disk.
     pub(in crate::standby::driver) fn discard_restored(&self, node: NodeId) {
-        for (owner, position) in self.restored().into_iter().filter(|(owner, _)| *owner == node) {
-            self.discard((owner, position.incarnation));
+        let is_obsolete = |(owner, held): &(&Life, &Held)| {
+            owner.0 == node && held.restored.as_ref().is_some_and(|restored| restored.awaited_until.is_some())
+        };
+        let obsolete: Vec<Life> = self.held().iter().filter(is_obsolete).map(|(owner, _)| *owner).collect();
+        for owner in obsolete {
+            self.discard(owner);
         }
     }
 }
@@ -228,34 +234,50 @@ impl Replay<'_> {
                 self.held.replica = Replica::default();
                 self.error = None;
             }
-            self.apply(header, &batch).await.inspect_err(|_| self.held = Held::new(segment.stream, true))?;
+            self.apply(header, batch).await.inspect_err(|_| self.held = Held::new(segment.stream, true))?;
         }
         Ok(())
     }
 
     /// After an error the replica is unusable.
-    async fn apply(&mut self, header: Header, batch: &[u8]) -> Result<(), RestoreError> {
+    async fn apply(&mut self, header: Header, batch: Bytes) -> Result<(), RestoreError> {
         let (now, unix_ms) = clock::both();
         let age = Duration::from_millis(unix_ms.saturating_sub(header.unix_ms));
+        let batch_bytes = batch.len();
         let replica = &mut self.held.replica;
-        replica.apply(now.checked_sub(age).unwrap_or(now), batch).map_err(|_| RestoreError::Malformed)?;
+        let bytes_before = replica.bytes();
+        replica.apply(now.checked_sub(age).unwrap_or(now), &batch).map_err(|_| RestoreError::Malformed)?;
+        drop(batch);
         self.held.through = header.number;
-        if replica.bytes() <= self.bytes_max {
+
+        let is_memory_short = SMALL_BYTES_MAX < batch_bytes
+            && !Headroom::shared().has(batch_bytes.saturating_mul(Copies::AMPLE));
+        if replica.bytes() <= self.bytes_max && !is_memory_short {
             return Ok(());
         }
         let store = self.store.filter(|store| store.disk_state().has_room());
-        if !make_room(now, &mut [Occupant { replica, may_cut: true, has_grown: true }], self.bytes_max, store)
-            .fits
-        {
+        let mut occupants = [Occupant { replica, may_cut: true, has_grown: true }];
+        if let Some(store) = store.filter(|_| is_memory_short) {
+            // The store needs several copies of a large message, so the replica must not grow into that memory.
+            let store_bytes = batch_bytes.saturating_mul(Copies::STORED.most);
+            pause_until(|| Headroom::shared().claim(store_bytes, store_bytes)).await;
+            spill_longest(&mut occupants, bytes_before, store);
+        }
+        if !make_room(now, &mut occupants, self.bytes_max, store).fits {
             return Err(RestoreError::TooLarge);
         }
-        for _ in 0..STORE_PAUSES_MAX {
-            if store.is_none_or(|store| store.disk_state() != DiskState::Behind) {
-                break;
-            }
-            tokio::time::sleep(STORE_PAUSE).await;
-        }
+        pause_until(|| store.is_none_or(|store| store.disk_state() != DiskState::Behind)).await;
         Ok(())
+    }
+}
+
+/// Gives the store a limited time to catch up.
+async fn pause_until(is_ready: impl Fn() -> bool) {
+    for _ in 0..STORE_PAUSES_MAX {
+        if is_ready() {
+            return;
+        }
+        tokio::time::sleep(STORE_PAUSE).await;
     }
 }
 

@@ -738,6 +738,15 @@ fn new_node_counts_from_its_first_response_and_supersedes_its_predecessor() {
 }
 
 #[test]
+fn new_nodes_that_have_not_responded_yet_do_not_make_a_minority() {
+    let mut case = Case::live();
+    let new = [8, 9].map(|id| member(NodeId::new(id), 1, &format!("n{id}:1")));
+    case.peers.on_members(case.now + ROUND, &[&case.member, &new[0], &new[1]], &mut case.events);
+    assert_eq!(case.peers.members().count(), 3);
+    assert!(!case.peers.is_minority_without(PEER, case.now));
+}
+
+#[test]
 fn minority_declares_nobody_down_while_it_waits_and_never_cleans_up() {
     let (mut peers, mut now) = established();
     peers.autoclean = Some(DEAD_AFTER);

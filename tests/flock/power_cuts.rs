@@ -8,7 +8,7 @@ use crate::alarms::wait_alarm;
 use crate::standbys::{collect, destroy, publish, sleeper, wait_copies, wait_total};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
-use crate::support::node::flockmq;
+use crate::support::node::{Node, flockmq};
 use crate::support::{PATIENCE, wait_until};
 
 /// The time for which starting nodes wait for a missing one.
@@ -38,13 +38,14 @@ fn start_without_the_last(flock: &mut Flock) {
     for node in &mut flock.nodes[..others] {
         node.restart();
     }
+    // The first node that gives up ends the wait of the others.
+    wait_until(
+        "the wait ends",
+        START_WAIT + PATIENCE,
+        || flock.nodes[..others].iter().map(Node::log).collect::<String>(),
+        |logs| logs.contains("have not returned"),
+    );
     for node in &mut flock.nodes[..others] {
-        wait_until(
-            "the wait ends",
-            START_WAIT + PATIENCE,
-            || node.log(),
-            |log| log.contains("have not returned"),
-        );
         node.wait_ready();
     }
 }

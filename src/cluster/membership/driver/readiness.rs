@@ -104,6 +104,15 @@ impl MembershipDriver {
         !self.has_been_ready() && (is_owed_routes() || self.awaits_failover())
     }
 
+    /// Whether this starting node lacks the routes of one running peer, and waits for no other peer.
+    pub(crate) fn awaits_only(&self, peer: NodeId) -> bool {
+        self.context.is_grace_over()
+            && self.with_peers(|peers| {
+                let mut awaited = peers.iter().filter(|(_, other)| other.is_awaited(now()));
+                peers.get(peer).is_some_and(|peer| peer.owes_routes()) && awaited.all(|(id, _)| id == peer)
+            })
+    }
+
     /// Keeps a starting node from becoming ready until this time, unless it gets to know the owner.
     pub(crate) fn await_failover(&self, owner: NodeId, until: Instant) {
         if !self.has_been_ready() {

@@ -158,7 +158,9 @@ impl Adopter {
         }
         // A restored replica needs no fence, because its owner is unknown. So nothing else checks that this node has met the
         // other standbys, and is not in a minority.
-        let has_joined = self.membership.has_been_ready() && !self.context.is_frozen();
+        // An owner without a usable store sends no routes before this failover, and so keeps this node from becoming ready.
+        let has_met_peers = self.membership.has_been_ready() || self.membership.awaits_only(owner.0);
+        let has_joined = has_met_peers && !self.context.is_frozen();
         let is_starting = self.records.is_needed(owner).is_some()
             && self.membership.peer_is(owner.0, |peer| !peer.state().is_gone());
         let is_awaited = self.replicas.awaits_owner(now, owner) && !self.membership.refuses(owner.0, owner.1);

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::Change;
@@ -16,6 +17,8 @@ use super::write::Write;
 /// The keys of [`Coverage`] and of the cluster's record of adopted nodes.
 pub(super) const COVERAGE: u8 = b'c';
 pub(super) const ADOPTIONS: u8 = b'a';
+/// The time for which a confirmation waits for a commit that is needed anyway.
+const CONFIRMATION_DELAY: Duration = Duration::from_millis(500);
 
 /// The replicas that have everything that a store has acknowledged. If such a replica was adopted, the node must not
 /// bring its own sessions back.
@@ -39,7 +42,14 @@ pub(super) struct Uncopied {
     /// The commit that ends the coverage, and the last ticket that may be released before it.
     barrier: Option<(u64, u64)>,
     /// The last confirmed batch, until the stored coverage has it.
-    unrecorded: Option<u64>,
+    unrecorded: Option<Confirmation>,
+}
+
+/// A batch that all standbys have confirmed.
+struct Confirmation {
+    batch: u64,
+    /// The first tick after that.
+    seen_at: Option<Instant>,
 }
 
 impl Uncopied {
@@ -93,14 +103,22 @@ impl Store {
         self.records_confirmations.store(true, Ordering::Relaxed);
     }
 
-    /// Moves the stored coverage up to the last confirmed batch. That is not worth a commit of its own.
+    /// Moves the stored coverage up to the last confirmed batch.
     pub(super) fn add_confirmation(&self, open: &mut Open) {
         if self.records_confirmations.load(Ordering::Relaxed)
-            && !open.writes.is_empty()
-            && let Some(confirmed) = open.uncopied.unrecorded.take()
-            && open.covered_from.is_some_and(|from| from < confirmed)
+            && let Some(Confirmation { batch, .. }) = open.uncopied.unrecorded.take()
+            && open.covered_from.is_some_and(|from| from < batch)
         {
-            self.set_coverage(open, Some(confirmed));
+            self.set_coverage(open, Some(batch));
+        }
+    }
+
+    /// Gives the last confirmation a commit of its own, if no other commit has taken it along. Call periodically.
+    pub(super) fn flush_confirmation(&self, open: &mut Open, now: Instant) {
+        if let Some(confirmation) = &mut open.uncopied.unrecorded
+            && *confirmation.seen_at.get_or_insert(now) + CONFIRMATION_DELAY <= now
+        {
+            self.add_confirmation(open);
         }
     }
 
@@ -224,7 +242,7 @@ impl Log for Store {
         self.advance(|open| {
             while let Some((_, number)) = open.uncopied.closed.pop_front_if(|(_, number)| *number <= through)
             {
-                open.uncopied.unrecorded = Some(number);
+                open.uncopied.unrecorded = Some(Confirmation { batch: number, seen_at: None });
             }
         });
     }
@@ -340,6 +358,22 @@ mod tests {
         assert!(store.has_written(first.0) && !store.has_written(second.0));
         store.on_copied(second.1);
         assert!(store.has_written(second.0));
+    }
+
+    #[test]
+    fn coverage_follows_the_last_confirmation_after_a_pause() {
+        let store = logging_store();
+        store.record_confirmations();
+        store.on_covered();
+        let (first, _) = store.take_batch().unwrap();
+        store.push(Write::Ended { session: 1 });
+        let (second, _) = store.take_batch().unwrap();
+        store.on_copied(second + 5);
+        let now = clock::now();
+        store.on_tick(now);
+        assert_eq!(store.coverage().unwrap().from, Some(first));
+        store.on_tick(now + CONFIRMATION_DELAY);
+        assert_eq!(store.coverage().unwrap().from, Some(second));
     }
 
     #[test]

@@ -444,6 +444,7 @@ impl Store {
         let has_changed = {
             // Under the lock, so that nobody sees the hang with the ticket of an earlier one.
             let mut open = self.open.lock();
+            self.flush_confirmation(&mut open, now);
             let has_changed = self.backlog.look(now);
             if has_changed && self.is_stuck() && !self.is_failing() {
                 open.failed_at = open.ticket;
@@ -543,7 +544,9 @@ impl Store {
     pub(super) fn cut(&self) -> Cut {
         let _alone = self.turns.write();
         let mut open = self.open.lock();
-        self.add_confirmation(&mut open);
+        if !open.writes.is_empty() {
+            self.add_confirmation(&mut open);
+        }
         let ticket = open.ticket;
         open.ticket += 1;
         let readings = open.readings.len().min(READINGS_MAX);

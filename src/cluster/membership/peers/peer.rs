@@ -216,6 +216,11 @@ impl Peer {
         self.disagreement == Some(Disagreement::NoLink)
     }
 
+    /// Whether this incarnation has shown signs of life for at least this long.
+    pub(crate) fn has_run_for(&self, time: Duration) -> bool {
+        self.known_since + time <= self.last_sign
+    }
+
     /// Whether the peer is running and this node lacks its routes.
     pub(crate) fn owes_routes(&self) -> bool {
         // A firewall that rejects dials looks like an ended process, but the heartbeat goes on.

@@ -29,7 +29,7 @@ use super::waits;
 use crate::context::Context;
 use crate::frame::feature_bits::FEATURE_DISK;
 use crate::membership::driver::MembershipDriver;
-use crate::membership::peers::PeerState;
+use crate::membership::peers::{Peer, PeerState};
 use crate::node_id::NodeId;
 use crate::raft::driver::RaftDriver;
 use crate::routing::driver::RoutingDriver;
@@ -164,7 +164,12 @@ impl Adopter {
         let is_starting = self.records.is_needed(owner).is_some()
             && self.membership.peer_is(owner.0, |peer| !peer.state().is_gone());
         let is_awaited = self.replicas.awaits_owner(now, owner) && !self.membership.refuses(owner.0, owner.1);
-        has_joined && !is_starting && !is_awaited
+        // An owner with a store says what it has settled as soon as it gossips. One without waits for this failover.
+        let has_returned =
+            |peer: &Peer| owner.1 < peer.incarnation && peer.has_run_for(self.context.settings.dead_after);
+        let has_lost_store =
+            self.records.is_needed(owner).is_none() && self.membership.peer_is(owner.0, has_returned);
+        has_joined && !is_starting && (!is_awaited || has_lost_store)
     }
 
     fn may_adopt(&self) -> bool {

@@ -298,8 +298,10 @@ impl StandbyDriver {
             self.membership.has_been_ready() && !self.membership.is_leaving() && !self.context.is_frozen();
         let is_replicated =
             1 < self.context.settings.copies && !self.status().is_below() && self.sender.is_complete();
-        let keeps_quorum = self.majority().is_none_or(|majority| majority.survives_loss)
-            && self.adopter.raft.as_ref().is_none_or(|raft| raft.operator().has_quorum_without_me());
+        // The majority of `cluster.minority_wait` is no condition. The others regain it when this node is back, whereas
+        // going on with the damage would lose messages.
+        let keeps_quorum =
+            self.adopter.raft.as_ref().is_none_or(|raft| raft.operator().has_quorum_without_me());
         let may_resign = has_settled_peers
             && keeps_quorum
             && is_serving

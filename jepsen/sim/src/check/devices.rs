@@ -43,9 +43,7 @@ pub fn in_order(history: &History) -> Result<(), String> {
         let let_in = history.connections[later].accepted.filter(|_| later != place).unwrap_or(delivery.at);
         // No node had a link to a subscriber's node that was dead. The peers buffered for it, each on its own.
         let was_dead = history.starts.get(&delivery.life).is_some_and(|start| let_in < *start);
-        // As in `wills`, a holder misses the revocation as soon as the link is silent, which the history shows only later.
-        let noticed_by = if delivery.message == connection.will { let_in + LINK_TIMEOUT } else { let_in };
-        let is_excused = was_apart(history, connection, noticed_by.min(delivery.at).max(let_in))
+        let is_excused = was_apart(history, connection, let_in)
             || was_dead
             || history.connections[place..=later].iter().any(was_slow)
             || was_split(history, connection, let_in)

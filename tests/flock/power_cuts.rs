@@ -204,7 +204,7 @@ fn node_whose_store_was_removed_does_not_make_its_standby_delete_the_replica() {
     fs::remove_dir_all(flock.directory().join("node2/store")).expect("the node had a store");
     fs::remove_file(flock.directory().join("node2/last-commit")).expect("the node had a mark");
 
-    // It starts first, and so has no standby to wait for.
+    // The owner starts before its standby, and so has nobody to wait for.
     flock.nodes[1].restart();
     flock.nodes[1].wait_ready();
     flock.nodes[0].restart();

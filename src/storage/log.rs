@@ -105,8 +105,7 @@ impl Store {
 
     /// Moves the stored coverage up to the last confirmed batch.
     pub(super) fn add_confirmation(&self, open: &mut Open) {
-        if self.records_confirmations.load(Ordering::Relaxed)
-            && let Some(Confirmation { batch, .. }) = open.uncopied.unrecorded.take()
+        if let Some(Confirmation { batch, .. }) = open.uncopied.unrecorded.take()
             && open.covered_from.is_some_and(|from| from < batch)
         {
             self.set_coverage(open, Some(batch));
@@ -242,7 +241,9 @@ impl Log for Store {
         self.advance(|open| {
             while let Some((_, number)) = open.uncopied.closed.pop_front_if(|(_, number)| *number <= through)
             {
-                open.uncopied.unrecorded = Some(Confirmation { batch: number, seen_at: None });
+                if self.records_confirmations.load(Ordering::Relaxed) {
+                    open.uncopied.unrecorded = Some(Confirmation { batch: number, seen_at: None });
+                }
             }
         });
     }

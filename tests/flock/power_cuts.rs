@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::alarms::wait_alarm;
+use crate::repair::remove_store;
 use crate::standbys::{collect, destroy, publish, sleeper, wait_copies, wait_total};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
@@ -201,8 +202,7 @@ fn node_whose_store_was_removed_does_not_make_its_standby_delete_the_replica() {
     let sleeper = sleeper(&flock, 1);
     publish(&flock, 1, 0..10);
     cut_power(&mut flock);
-    fs::remove_dir_all(flock.directory().join("node2/store")).expect("the node had a store");
-    fs::remove_file(flock.directory().join("node2/last-commit")).expect("the node had a mark");
+    remove_store(&flock.directory().join("node2"));
 
     // The owner starts before its standby, and so has nobody to wait for.
     flock.nodes[1].restart();

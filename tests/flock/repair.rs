@@ -36,6 +36,12 @@ fn data_dir(flock: &Flock) -> PathBuf {
     flock.directory().join("node1")
 }
 
+/// Deletes a node's store, and keeps its identity and its replica files.
+pub(crate) fn remove_store(data_dir: &Path) {
+    fs::remove_dir_all(data_dir.join("store")).expect("the node had a store");
+    fs::remove_file(data_dir.join("last-commit")).expect("the node had a mark");
+}
+
 /// Gives the first node a queue that is mostly in one of its tables. Returns the session and that table.
 fn fill_table(flock: &Flock) -> (Options, PathBuf) {
     let sleeper = sleeper(flock, 0);
@@ -188,8 +194,7 @@ fn node_whose_store_was_removed_lets_its_standby_take_over_first() {
     let sleeper = sleeper(&flock, 0);
     publish(&flock, 0, 0..10);
     flock.nodes[0].kill();
-    fs::remove_dir_all(data_dir(&flock).join("store")).expect("the node had a store");
-    fs::remove_file(data_dir(&flock).join("last-commit")).expect("the node had a mark");
+    remove_store(&data_dir(&flock));
     flock.nodes[0].restart();
     flock.nodes[0].wait_ready();
     assert_eq!(flock.nodes[1].metric("flockmq_adoptions_total"), 1.0);

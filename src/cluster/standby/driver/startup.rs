@@ -277,6 +277,7 @@ impl Startup {
             let is_expected = self.running(now(), &members).iter().any(may_take_over);
             // After a power failure, the standbys first wait for this node.
             if began + WAIT_MAX + self.context.wait_max() <= now() {
+                warn!("no standby has taken over this node's sessions in time: no longer waiting for that");
                 return;
             }
             if began + self.discovery_time() <= now() {

@@ -43,6 +43,11 @@ const GAUGE_PAUSE: Duration = Duration::from_millis(250);
 /// A node and its incarnation.
 pub(super) type Life = (NodeId, u64);
 
+/// Whether a batch of this size must go to the disk, because the node needs its free memory for large messages.
+fn is_memory_short(batch_bytes: usize) -> bool {
+    SMALL_BYTES_MAX < batch_bytes && !Headroom::shared().has(batch_bytes.saturating_mul(Copies::AMPLE))
+}
+
 /// The standby's driver.
 pub(super) struct Replicas {
     context: Arc<Context>,
@@ -121,8 +126,7 @@ impl Replicas {
         let number = piece.number;
         let bytes_before = others + held.replica.bytes();
         let batch_bytes = piece.offset + piece.bytes.len();
-        let is_memory_short = SMALL_BYTES_MAX < batch_bytes
-            && !Headroom::shared().has(batch_bytes.saturating_mul(Copies::AMPLE));
+        let is_memory_short = is_memory_short(batch_bytes);
         // Fills and supplies come as fast as they are confirmed. Other batches come at the pace at which their owner admits
         // messages, and slowing them down would only make them larger.
         if is_memory_short && !(held.replica.is_full() && held.replica.is_whole()) {

@@ -13,11 +13,11 @@ use flockmq_mqtt::log_position::LogPosition;
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::session::{DiskState, QueueStore};
 use flockmq_mqtt::session_log::Replica;
-use flockmq_runtime::headroom::{Copies, Headroom, SMALL_BYTES_MAX};
+use flockmq_runtime::headroom::{Copies, Headroom};
 use flockmq_runtime::net::clock;
 use flockmq_runtime::{error, info};
 
-use super::{Held, Life, Replicas};
+use super::{Held, Life, Replicas, is_memory_short};
 use crate::disk::ClusterDisk;
 use crate::node_id::NodeId;
 use crate::standby::driver::startup::MissingOwners;
@@ -250,8 +250,7 @@ impl Replay<'_> {
         drop(batch);
         self.held.through = header.number;
 
-        let is_memory_short = SMALL_BYTES_MAX < batch_bytes
-            && !Headroom::shared().has(batch_bytes.saturating_mul(Copies::AMPLE));
+        let is_memory_short = is_memory_short(batch_bytes);
         if replica.bytes() <= self.bytes_max && !is_memory_short {
             return Ok(());
         }

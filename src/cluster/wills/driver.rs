@@ -278,10 +278,12 @@ impl WillDriver {
         let is_understood =
             || is_own || self.context.links.get(claimant).is_some_and(|link| link.has(FEATURE_HANDOVER));
         let is_held = handover::has_will_of(&mut self.wills.lock(), client);
-        let mut handovers = Vec::new();
+        let mut handovers = handover::retractions_for(&self.wills.lock(), client, claimant);
+        handovers.retain(|_| !is_own && is_understood() && !seeded_bugs::has(Bug::RevocationForgotten));
         let is_withheld = seeded_bugs::has(Bug::WillCancelled) || seeded_bugs::has(Bug::WillNotHandedOver);
         if is_held && is_understood() && !is_withheld {
-            handovers = handover::give(&mut self.wills.lock(), now(), client, epoch, claimant, mountpoint);
+            let mut wills = self.wills.lock();
+            handovers.extend(handover::give(&mut wills, now(), client, epoch, claimant, mountpoint));
         }
         self.on_claim(client, epoch, claimant, mountpoint);
         for handover in handovers {

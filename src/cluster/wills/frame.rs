@@ -130,6 +130,13 @@ pub(crate) struct Handover {
     pub(crate) bytes: Vec<u8>,
 }
 
+impl Handover {
+    /// The frame that passes on the owner's revocation of the client's Wills up to this epoch.
+    pub(super) fn retraction(owner: NodeId, client: ClientId, epoch: Stamp) -> Self {
+        Self { owner, client, epoch, holders: Vec::new(), is_orphan: false, bytes: Vec::new() }
+    }
+}
+
 impl ControlFrame for Handover {
     fn encode(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
         let Self { owner, client, epoch, holders, is_orphan, bytes } = self;

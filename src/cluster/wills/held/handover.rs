@@ -5,6 +5,9 @@
 //! the claim, also from a claimant whose client gives up and tries another node. An owner that answers publishes the Will
 //! itself, and the claimant drops the replica. A mere sign of life is no such answer: a starved owner sends heartbeats long
 //! before it gets to the claim.
+//!
+//! The claimant may be a holder itself, and have missed a revocation because its link to the owner has stalled. So a holder that
+//! has seen the revocation passes it on before it answers the claim.
 
 use std::time::{Duration, Instant};
 
@@ -30,6 +33,13 @@ impl Held {
         let is_due =
             self.wait.is_zero() && !self.is_away || self.is_raced && self.due.is_some_and(|due| due <= now);
         is_due && !self.is_back && !is_anothers()
+    }
+
+    /// Whether a revocation that the node `from` passes on applies to this replica.
+    fn is_retracted_by(&self, from: NodeId, epoch: Stamp) -> bool {
+        // Only a holder would know if the owner had replicated the Will again. A restarted owner revokes a Will that is still due.
+        let is_reliable = self.holders.contains(&from) && !self.is_orphan && !self.is_raced;
+        (self.is_handed_over && self.epoch == epoch) || (is_reliable && self.epoch <= epoch)
     }
 }
 
@@ -65,6 +75,12 @@ pub(in crate::wills) fn give(
     handovers
 }
 
+/// The revocations that a claimant needs, in case it holds the client's Wills and has missed their end.
+pub(in crate::wills) fn retractions_for(wills: &Wills, client: &ClientId, claimant: NodeId) -> Vec<Handover> {
+    let voided = wills.voided.of_client(client).filter(|(owner, _)| *owner != claimant);
+    voided.map(|(owner, epoch)| Handover::retraction(owner, client.clone(), epoch)).collect()
+}
+
 /// Takes a Will from the holder `from`, for a client that this node claims. `fresh` is a new stamp.
 pub(in crate::wills) fn receive(
     wills: &mut Wills,
@@ -78,7 +94,7 @@ pub(in crate::wills) fn receive(
     let Handover { owner, client, epoch, holders, is_orphan, bytes } = handover;
     if bytes.is_empty() {
         let key = (client, owner);
-        if wills.held.get(&key).is_some_and(|held| held.is_handed_over && held.epoch == epoch) {
+        if wills.held.get(&key).is_some_and(|held| held.is_retracted_by(from, epoch)) {
             wills.on_revoked(key);
         }
         return;
@@ -115,15 +131,7 @@ pub(in crate::wills) fn receive(
 /// Passes the owner's revocation on to the node that has got the Will, which may be no holder.
 pub(super) fn retract(wills: &mut Wills, (client, owner): &(ClientId, NodeId), held: &Held) {
     if let Some(claimant) = held.handed_to.filter(|_| !held.is_orphan && !held.is_raced) {
-        let retraction = Handover {
-            owner: *owner,
-            client: client.clone(),
-            epoch: held.epoch,
-            holders: Vec::new(),
-            is_orphan: false,
-            bytes: Vec::new(),
-        };
-        wills.retractions.push((claimant, retraction));
+        wills.retractions.push((claimant, Handover::retraction(*owner, client.clone(), held.epoch)));
     }
 }
 

@@ -43,6 +43,13 @@ impl Voided {
         }
     }
 
+    /// The owners that have declared Wills of the client void, each with the last such epoch.
+    pub(super) fn of_client(&self, client: &ClientId) -> impl Iterator<Item = (NodeId, Stamp)> {
+        let from_client = self.epochs.range((client.clone(), NodeId::new(0))..);
+        let entries = from_client.take_while(move |((id, _), _)| id == client);
+        entries.filter_map(|((_, owner), epoch)| Some((*owner, (*epoch)?)))
+    }
+
     pub(super) fn contains(&self, key: &Key, epoch: Stamp) -> bool {
         self.epochs.get(key).is_some_and(|voided| Some(epoch) <= *voided)
     }

@@ -201,8 +201,8 @@ fn a_will_in_transit_outlasts_the_disconnect_of_the_next_connection() {
     }
 }
 
-#[test]
-fn a_holder_that_has_missed_the_revocation_is_vetoed() {
+/// A cluster in which the client has disconnected, and node 3 has missed the revocation of its Will.
+fn with_missed_revocation() -> World {
     let mut world = World::armed(3, NO_DELAY, 99);
     let mut actions = Vec::new();
     world.site(OWNER).wills.replicate(&client(), None, &mut actions);
@@ -214,9 +214,31 @@ fn a_holder_that_has_missed_the_revocation_is_vetoed() {
         }
     }
     assert_eq!(world.replicas(), 1);
+    world
+}
+
+#[test]
+fn a_holder_that_has_missed_the_revocation_is_vetoed() {
+    let mut world = with_missed_revocation();
     world.kill(OWNER);
     world.miss(OWNER);
     world.settle();
     assert_eq!(world.published, []);
     assert_eq!(world.replicas(), 0);
+}
+
+#[test]
+fn a_claimant_that_has_missed_the_revocation_learns_of_it_from_the_other_holder() {
+    for (from, expected) in [(2, vec![]), (4, vec![3])] {
+        let mut world = with_missed_revocation();
+        let retractions = handover::retractions_for(&world.site(2).wills, &client(), node(3));
+        let fresh = Stamp { time: 99, node: node(3) };
+        world.act(node(3), |wills, now, out| {
+            for retraction in retractions {
+                handover::receive(wills, now, fresh, node(from), retraction, false, out);
+            }
+            handover::before_connect(wills, now, &client(), None, |_| Reach::Lost, out);
+        });
+        assert_eq!(world.published, expected, "passed on by node {from}");
+    }
 }

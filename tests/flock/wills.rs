@@ -192,6 +192,28 @@ fn a_will_that_its_owner_has_sent_to_only_one_node_arrives_once_on_both() {
     }
 }
 
+/// The client's new node is a holder that has missed the revocation, and gets no response from the old node.
+#[test]
+fn a_cancelled_will_is_not_published_when_its_client_moves_across_a_stalled_link() {
+    let Some(network) = Network::new(3) else { return };
+    let flock = Flock::start_with(3, |node, spec| {
+        network.place(node, spec);
+        spec.cluster_lines += "dead_after = \"60s\"\n";
+        spec.auth_lines += "[sessions]\ncopies = 1\n";
+    });
+    let mut watcher = watcher(&flock.nodes[1]);
+    let client = at(&flock.nodes[2], &mortal("mover"));
+    wait_until("its Will is held", PATIENCE, || held(&flock, &[0, 1]), |held| *held == 2.0);
+    network.cut(Traffic::All, &[0], &[2]);
+    client.disconnect();
+    wait_until("one holder has the revocation", PATIENCE, || held(&flock, &[1]), |held| *held == 0.0);
+
+    let mut moved = at(&flock.nodes[0], &Options::new(Version::V5, "mover"));
+    moved.publish("will/marker", b"back", 1);
+    assert_eq!(watcher.expect_message().topic, "will/marker");
+    assert_eq!(held(&flock, &[0]), 0.0);
+}
+
 /// While a link stalls, a retained Will is backdated. The peers once took it for a message that had been deleted since.
 #[test]
 fn a_retained_will_on_a_new_topic_survives_a_stalled_link() {

@@ -177,6 +177,7 @@ simulations() {
     measured "the work for a paced message" "$FLOCKMQ_SIM" --paced benches/paced.json
     measured "simulation" "$FLOCKMQ_SIM" --seeds 0..300
     measured "simulation with a stranger's Clean Start beside late messages" "$FLOCKMQ_SIM" --seeds 411
+    measured "simulation with a link that reopens during a claim" "$FLOCKMQ_SIM" --seeds 806
     measured "simulation with copies" "$FLOCKMQ_SIM" --copies --seeds 0..60
     measured "simulation in Raft mode" "$FLOCKMQ_SIM" --raft --seeds 0..40
     measured "simulation with a stream" "$FLOCKMQ_SIM" --streams --seeds 0..20

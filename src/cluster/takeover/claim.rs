@@ -62,7 +62,9 @@ pub(super) struct Claim {
     detours: u8,
     arrivals: BTreeMap<NodeId, Arrival>,
     pub(super) deadline: Instant,
-    /// The time by which the deadline has been postponed for awaited peers.
+    /// The peers whose links have opened since the claim began.
+    relinked: BTreeSet<NodeId>,
+    /// The time by which the deadline has been postponed.
     prolonged: Duration,
     /// The current waiter, which is told the outcome and then calls [`Takeover::finish`].
     waiter: Option<u64>,
@@ -141,6 +143,7 @@ impl Claim {
             detours: 0,
             arrivals: BTreeMap::new(),
             deadline,
+            relinked: BTreeSet::new(),
             prolonged: Duration::ZERO,
             waiter: None,
             waiters: 0,
@@ -172,6 +175,7 @@ impl Claim {
 
     /// Handles a new link to a peer by resending frames that may have been lost.
     pub(super) fn on_link(&mut self, request: u64, peer: NodeId, out: &mut Vec<Action>) {
+        self.relinked.insert(peer);
         if !self.asked.contains(&peer) && self.waiter.is_some() {
             // The peer was unreachable so far, and the session comparison on the new link does not include
             // this pending session.

@@ -469,7 +469,7 @@ impl Takeover {
 
     /// Postpones the timeouts of the claims that wait for these peers. Call before [`Takeover::on_timeout`].
     pub(crate) fn prolong_claims(&mut self, now: Instant, awaited: &AwaitedPeers) {
-        self.claims.values_mut().for_each(|claim| claim.prolong(now, awaited));
+        self.claims.values_mut().for_each(|claim| claim.prolong(now, awaited, self.timeout));
     }
 
     /// The clients for which one of these peers still has to send a tail.

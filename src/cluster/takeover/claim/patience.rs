@@ -12,12 +12,18 @@ const STEP: Duration = Duration::from_millis(100);
 impl Claim {
     /// Postpones a timeout that would let the client in without its session or its tail. A silent peer's answer is
     /// not awaited, because its standby can say whether it has the session.
-    pub(in crate::takeover) fn prolong(&mut self, now: Instant, awaited: &AwaitedPeers) {
+    ///
+    /// A peer whose link has reopened gets one more `timeout`. The request may only just have reached it, and it then closes
+    /// the old connection and publishes the Will, which this node would otherwise do too.
+    pub(in crate::takeover) fn prolong(&mut self, now: Instant, awaited: &AwaitedPeers, timeout: Duration) {
         if now < self.deadline || awaited.wait_max() <= self.prolonged {
             return;
         }
+        let may_answer = |peer: &NodeId| {
+            awaited.is_heard(*peer) || (self.relinked.contains(peer) && self.prolonged < timeout)
+        };
         let is_waiting = match self.phase {
-            Phase::Asking => self.waiter.is_some() && self.waiting.iter().any(|peer| awaited.is_heard(*peer)),
+            Phase::Asking => self.waiter.is_some() && self.waiting.iter().any(may_answer),
             Phase::Installing | Phase::AwaitingTail => self.awaits_tail(awaited),
             Phase::Settled => false,
         };
@@ -48,6 +54,7 @@ mod tests {
     use crate::takeover::claim::Arrival;
 
     const PEER: NodeId = NodeId::new(1);
+    const TIMEOUT: Duration = Duration::from_secs(2);
 
     /// The time by which a claim that waits for the peer is prolonged.
     fn prolongation(phase: Phase, has_client: bool, awaited: &AwaitedPeers) -> Duration {
@@ -57,8 +64,21 @@ mod tests {
         claim.waiting.insert(PEER);
         let arrival = Arrival { epoch, snapshot: Snapshot::default(), bytes: 0, stage: Stage::AwaitingTail };
         claim.arrivals.insert(PEER, arrival);
-        (0..1_000).for_each(|_| claim.prolong(claim.deadline, awaited));
+        (0..1_000).for_each(|_| claim.prolong(claim.deadline, awaited, TIMEOUT));
         claim.deadline - began
+    }
+
+    #[test]
+    fn a_peer_gets_one_more_timeout_however_often_its_link_reopens() {
+        let began = clock::now();
+        let epoch = Stamp { time: 1, node: PEER };
+        let mut claim = Claim::new(ClientId::parse("device", 64).unwrap(), epoch, began);
+        claim.waiter = Some(1);
+        for _ in 0..1_000 {
+            claim.on_link(1, PEER, &mut Vec::new());
+            claim.prolong(claim.deadline, &AwaitedPeers::default(), TIMEOUT);
+        }
+        assert_eq!(claim.deadline - began, TIMEOUT);
     }
 
     #[test]

@@ -585,6 +585,13 @@ impl Cluster {
         self.rounds.seeds_are_known()
     }
 
+    /// Lets the standbys take over first. Call before the replicas are restored, if the store does not say which replicas have
+    /// its data. The operator may have removed or salvaged it.
+    #[doc(hidden)]
+    pub async fn await_standbys(&self) {
+        self.standby.await_standbys(|running| self.rounds.missing_seeds(running).is_empty()).await;
+    }
+
     /// The freshness of a user, rule or API key, by the key of its entry.
     #[must_use]
     pub fn access_freshness(&self, key: &str) -> Freshness {

@@ -88,7 +88,7 @@ impl Findings {
 pub(super) type Entry<'a> = (&'a [u8], &'a [u8], Value);
 
 /// Inspects the whole store of an unused data directory without modifying it. Calls `show` for each intact
-/// entry, in key order.
+/// entry, in key order except for the coverage.
 ///
 /// # Errors
 /// The store is missing or in use, not even its oldest part can be read, or `show` fails.
@@ -154,7 +154,7 @@ fn examine_locked(
              the commits in between are lost"
         ));
     }
-    let mut reading = Reading { moment, bodies: HashSet::new(), findings, show, failed: None };
+    let mut reading = Reading::new(moment, findings, show);
     for first in 0..=u8::MAX {
         // Damage in a table can make fjall panic.
         if catch_unwind(AssertUnwindSafe(|| reading.read_below(&opened, first))).is_err() {
@@ -179,7 +179,7 @@ pub(super) fn examine_remote(
         access: Some(store.access()?).filter(|body| !body.is_empty()),
         ..Findings::default()
     };
-    let mut reading = Reading { moment, bodies: HashSet::new(), findings, show, failed: None };
+    let mut reading = Reading::new(moment, findings, show);
     store.engine().scan(&[], &mut |key, value| reading.take(key, value))?;
     if reading.findings.entries == 0 && reading.findings.is_sound() {
         return Err(EngineError(format!("there is no store {store}")));
@@ -195,10 +195,24 @@ struct Reading<'a> {
     findings: Findings,
     show: &'a mut dyn FnMut(Entry<'_>) -> io::Result<()>,
     failed: Option<io::Error>,
+    /// The value and the description of the coverage, which waits until the whole store is read.
+    coverage: Option<(Vec<u8>, Value)>,
 }
 
-impl Reading<'_> {
-    fn finish(self) -> Result<Findings, EngineError> {
+impl<'a> Reading<'a> {
+    fn new(moment: Moment, findings: Findings, show: &'a mut dyn FnMut(Entry<'_>) -> io::Result<()>) -> Self {
+        Self { moment, bodies: HashSet::new(), findings, show, failed: None, coverage: None }
+    }
+
+    fn finish(mut self) -> Result<Findings, EngineError> {
+        // A node that starts with a coverage tells its standbys to discard its replicas. They may have what the damage has
+        // destroyed, so a salvaged store gets none.
+        if let Some((value, what)) = self.coverage.take()
+            && self.findings.is_sound()
+            && self.failed.is_none()
+        {
+            self.show_entry((&[COVERAGE], &value, what));
+        }
         match self.failed {
             Some(error) => Err(EngineError(format!("cannot write the output: {error}"))),
             None => Ok(self.findings),
@@ -237,16 +251,19 @@ impl Reading<'_> {
             return; // These keys are internal to the store.
         }
         match self.look_at(key, value) {
-            Ok(what) => {
-                self.findings.entries += 1;
-                self.failed = (self.show)((key, value, what)).err();
-            }
+            Ok(what) if key == [COVERAGE] => self.coverage = Some((value.to_vec(), what)),
+            Ok(what) => self.show_entry((key, value, what)),
             Err(Malformed(what)) => {
                 let name = String::from_utf8_lossy(key.get(..1).unwrap_or_default()).into_owned();
                 self.findings
                     .report(format!("a {what} is damaged (entry {name:?} of {} bytes)", value.len()));
             }
         }
+    }
+
+    fn show_entry(&mut self, entry: Entry<'_>) {
+        self.findings.entries += 1;
+        self.failed = (self.show)(entry).err();
     }
 
     /// Describes an entry, if this version knows its kind.

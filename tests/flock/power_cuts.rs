@@ -204,14 +204,34 @@ fn node_whose_store_was_removed_does_not_make_its_standby_delete_the_replica() {
     cut_power(&mut flock);
     remove_store(&flock.directory().join("node2"));
 
-    // The owner starts before its standby, and so has nobody to wait for.
+    // The owner starts long before its standby, and waits for it in vain.
     flock.nodes[1].restart();
+    let log = || flock.nodes[1].log();
+    wait_until("the wait ends", START_WAIT + PATIENCE, log, |log| log.contains("have not returned"));
     flock.nodes[1].wait_ready();
     flock.nodes[0].restart();
     flock.nodes[0].wait_ready();
     let failovers = || flock.nodes[0].metric("flockmq_adoptions_total");
     wait_until("the failover", START_WAIT + PATIENCE, failovers, |count| *count == 1.0);
     assert_eq!(collect(&flock, 0, &sleeper), Vec::from_iter(0..10));
+}
+
+#[test]
+fn node_whose_store_was_removed_waits_for_its_seeds() {
+    let mut flock = start(2, "sync");
+    let sleeper = sleeper(&flock, 0);
+    publish(&flock, 1, 0..10);
+    cut_power(&mut flock);
+    remove_store(&flock.directory().join("node2"));
+
+    flock.nodes[1].restart();
+    let log = || flock.nodes[1].log();
+    wait_until("the wait begins", PATIENCE, log, |log| log.contains("waiting up to 30 s for its seeds"));
+    flock.nodes[0].restart();
+    let log = || flock.nodes[0].log();
+    wait_until("the failover", START_WAIT + PATIENCE, log, |log| log.contains("failover complete"));
+    flock.nodes[1].wait_ready();
+    assert_eq!(collect(&flock, 1, &sleeper), Vec::from_iter(0..10));
 }
 
 #[test]

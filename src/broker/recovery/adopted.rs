@@ -23,7 +23,7 @@ impl Recovery {
             cluster.standby().recover(&recovered.adoptions);
             cluster.start_gossip();
             if recovered.coverage.is_none() {
-                cluster.standby().await_standbys().await;
+                cluster.await_standbys().await;
             }
             let knows_sessions = !recovered.sessions.is_empty() || !recovered.wanted.is_empty();
             if let Some(Coverage { life, .. }) =

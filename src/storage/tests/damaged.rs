@@ -16,7 +16,8 @@ use super::super::engine::Engine;
 use super::super::identity::CLOCK_SET_BACK_MS;
 use super::super::journals::all_certain;
 use super::super::keys::TABLE_BYTES_MAX;
-use super::super::record::{FORMAT, FORMAT_KEY};
+use super::super::log::{COVERAGE, Coverage};
+use super::super::record::{FORMAT, FORMAT_KEY, encode};
 use super::super::recovery;
 use super::super::scribe::{Scribe, read_copy};
 use super::super::{Away, DataDir, Findings, Head, Later, Moment, Stamp, Write, check, export, import};
@@ -190,6 +191,18 @@ fn flipped_bit_in_the_journal_loses_only_later_commits() {
     let saved = saved(directory.path());
     assert_eq!((saved.sessions.len(), saved.delayed.len()), (1, 1));
     assert_eq!(saved.retained.len(), 21, "{told}");
+}
+
+#[test]
+fn only_a_sound_store_keeps_its_coverage_in_an_export() {
+    let directory = filled(0);
+    let mut batch = Batch::default();
+    batch.put(vec![COVERAGE], encode(&Coverage { life: 5, from: Some(1) }));
+    Disk::open(directory.path()).unwrap().commit(&batch, true).unwrap();
+    assert!(saved(directory.path()).coverage.is_some());
+
+    fs::write(directory.path().join("last-commit"), 1_000_u64.to_be_bytes()).unwrap();
+    assert!(saved(directory.path()).coverage.is_none());
 }
 
 #[test]

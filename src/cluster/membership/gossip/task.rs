@@ -279,6 +279,14 @@ impl Rounds {
         None
     }
 
+    /// The seeds that stand for other nodes than these members and this node.
+    pub(crate) fn missing_seeds(&self, members: &[&Member]) -> Vec<&str> {
+        let peers = members.iter().map(|member| &member.mesh_address);
+        let known: Vec<&str> = self.own_addresses.iter().chain(peers).map(String::as_str).collect();
+        let missing = self.seeds.listings().filter(|(seed, listing)| !is_met(seed, listing, &known));
+        missing.map(|(seed, _)| seed).collect()
+    }
+
     fn look_for_seeds(&self, members: &[Member]) {
         let live: Vec<&Member> = self.membership.with_peers(|peers| {
             let is_live = |member: &&Member| {
@@ -290,10 +298,7 @@ impl Rounds {
         if !live.is_empty() {
             self.context.begin_grace();
         }
-        let peers = live.iter().map(|member| &member.mesh_address);
-        let known: Vec<&str> = self.own_addresses.iter().chain(peers).map(String::as_str).collect();
-        let missing = self.seeds.listings().filter(|(seed, listing)| !is_met(seed, listing, &known));
-        let missing: Vec<&str> = missing.map(|(seed, _)| seed).collect();
+        let missing = self.missing_seeds(&live);
         if missing.is_empty() {
             self.seeds_are_known.store(true, Ordering::Release);
             return;

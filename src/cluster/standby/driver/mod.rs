@@ -393,12 +393,12 @@ impl StandbyDriver {
         }
     }
 
-    /// Lets the standbys take over first, if this node has run before. Call before [`Self::restore_replicas`], if the store does not
-    /// say which replicas have its data. The operator may have removed or salvaged it.
-    #[doc(hidden)]
-    pub async fn await_standbys(&self) {
+    /// Lets the standbys take over first, if this node has run before. `has_all_seeds` says whether these members are all
+    /// that the seeds stand for.
+    pub(crate) async fn await_standbys(&self, has_all_seeds: impl Fn(&[&Member]) -> bool) {
         let settings = &self.context.settings;
         if 1 < settings.copies && settings.keeps_sessions && settings.data_of != 0 {
+            self.startup.await_seeds(has_all_seeds).await;
             self.startup.await_standbys().await;
         }
     }

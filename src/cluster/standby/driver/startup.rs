@@ -260,6 +260,35 @@ impl Startup {
         self.await_record(covered_from).await
     }
 
+    /// Waits until all seeds are running, or one node serves. The seeds stand in for the peers of the last run, which a lost
+    /// store no longer names.
+    ///
+    /// A node that served before its standby had started would confirm to its peers that it has nothing more for them.
+    /// Their sessions could then move away from the messages that are still in its replica.
+    pub(super) async fn await_seeds(&self, has_all_seeds: impl Fn(&[&Member]) -> bool) {
+        let began = now();
+        loop {
+            let members = self.gossip.members().await;
+            let running = self.running(now(), &members);
+            if has_all_seeds(&running) || running.iter().any(|member| member.advertised.digest.is_some()) {
+                return;
+            }
+            if began + WAIT_MAX <= now() {
+                warn!(
+                    "this node has no usable store, and its seeds have not returned: no longer waiting for its standbys"
+                );
+                return;
+            }
+            if began + self.discovery_time() <= now() && !self.delayed.is_cancelled() {
+                info!(
+                    "this node has no usable store: waiting up to 30 s for its seeds, which may have its sessions"
+                );
+                self.delayed.cancel();
+            }
+            self.pause().await;
+        }
+    }
+
     /// Waits while a running peer may still take over the sessions of this node, whose store is unusable. Advertises nothing:
     /// peers that are starting would take that for this node's return with its store, and delete their files of its replica.
     pub(super) async fn await_standbys(&self) {

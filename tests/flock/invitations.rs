@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::mutual_tls::Files;
 use crate::network::{Network, Traffic, host};
+use crate::power_cuts::START_WAIT;
 use crate::process::Process;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{SECRET, Spec};
@@ -39,10 +40,15 @@ impl Ports {
     /// Starts a command that serves at these ports, and waits until it is ready.
     #[track_caller]
     pub(crate) fn start(&self, terminal: &Terminal, command: &str) -> Process {
+        self.start_within(terminal, command, PATIENCE)
+    }
+
+    #[track_caller]
+    fn start_within(&self, terminal: &Terminal, command: &str, timeout: Duration) -> Process {
         let process = terminal.start(command, &self.log());
         let status = || http::get(self.http, "/health/ready").ok().map(|answer| answer.status);
         let look = || (status(), std::fs::read_to_string(terminal.path(&self.log())));
-        _ = wait_until(command, PATIENCE, look, |(status, _)| *status == Some(200));
+        _ = wait_until(command, timeout, look, |(status, _)| *status == Some(200));
         process
     }
 
@@ -279,19 +285,21 @@ fn invited_nodes_find_each_other_again_without_their_only_seed() {
     Client::connect(second.mqtt, &Options::new(Version::V5, "writer")).retain("stored", b"yes");
     drop((inviter, nodes));
 
-    let restart = || {
-        let nodes = invited.map(|(ports, data)| ports.start(&terminal, &format!("flockmq serve -d {data}")));
+    let restart = |timeout| {
+        let nodes = invited
+            .map(|(ports, data)| ports.start_within(&terminal, &format!("flockmq serve -d {data}"), timeout));
         terminal.run(&format!("flockmq cluster wait --converged --nodes 2 --node {}", second.http));
         let seeds = terminal.run(&format!("flockmq cluster seeds --node {}", second.http));
         assert!(!seeds.contains(&third.cluster.to_string()), "{seeds}");
         drop(nodes);
     };
-    restart();
+    restart(PATIENCE);
 
     // Release 0.4.0 kept the addresses in a file, and not in the store.
     terminal.run("rm -r second/store second/last-commit third/store third/last-commit");
     terminal.save("second/invited/members", &format!("{}\n{}\n", first.cluster, third.cluster));
-    restart();
+    // A node without a store first waits for its seeds.
+    restart(START_WAIT + PATIENCE);
 }
 
 #[test]

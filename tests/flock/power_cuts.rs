@@ -13,7 +13,7 @@ use crate::support::node::{Node, flockmq};
 use crate::support::{PATIENCE, wait_until};
 
 /// The time for which starting nodes wait for a missing one.
-const START_WAIT: Duration = Duration::from_secs(30);
+pub(crate) const START_WAIT: Duration = Duration::from_secs(30);
 
 fn start(nodes: usize, copy_durability: &str) -> Flock {
     let flock = Flock::start_with(nodes, |_, spec| {

@@ -38,6 +38,8 @@ pub struct Source {
     sends_at: Duration,
     /// The time at which it gives up unless a PINGRESP comes.
     gives_up_at: Option<Duration>,
+    /// The last CONNECT whose node has died. Its CONNACK may still be read after that.
+    attempt_at_dead_node: Option<usize>,
 }
 
 /// The record of one connection.
@@ -67,6 +69,7 @@ impl Source {
             last_id: 0,
             sends_at: Duration::ZERO,
             gives_up_at: None,
+            attempt_at_dead_node: None,
         }
     }
 
@@ -84,6 +87,9 @@ impl Source {
     }
 
     pub fn on_died(&mut self, node: NodeAt, silent_since: Duration) {
+        if self.dialer.node == node {
+            self.attempt_at_dead_node = Some(self.dialer.attempts);
+        }
         let is_recent = |time: Duration| silent_since <= time + WILL_SPREADS_WITHIN;
         for connection in self.connections.iter_mut().filter(|connection| connection.node == node) {
             connection.may_lose_will |=
@@ -120,7 +126,7 @@ impl Source {
                 accepted_at: now,
                 ended_at: None,
                 sent_at: Vec::new(),
-                may_lose_will: false,
+                may_lose_will: self.attempt_at_dead_node == Some(dialer.attempts),
                 is_stored: false,
             }),
             Packet::PubAck(_) => self.unacknowledged = self.unacknowledged.saturating_sub(1),

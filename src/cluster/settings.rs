@@ -111,6 +111,9 @@ pub struct Settings {
     pub data_of: u64,
     /// That incarnation's last liveness timestamp, in Unix milliseconds; 0 if unknown.
     pub data_until_ms: u64,
+    /// Whether the data directory has served in a cluster that stores replicas. A standby that is down may then have its data.
+    #[doc(hidden)]
+    pub has_stored_replicas_before: bool,
     /// Time that a starting node waits for silent seeds before it reports ready.
     pub join_grace: Duration,
     /// Whether a starting node waits without a limit until it has met a peer, unless its seeds list only itself.
@@ -204,6 +207,7 @@ impl Default for Settings {
             copy_durability: CopyDurability::default(),
             data_of: 0,
             data_until_ms: 0,
+            has_stored_replicas_before: false,
             join_grace: Duration::from_secs(2),
             join_required: false,
             consistency: Consistency::Gossip,

@@ -16,7 +16,7 @@ use flockmq_storage::{
 };
 
 use super::access_log::AccessLog;
-use super::cluster_directory::ClusterDirectory;
+use super::cluster_directory::{self, ClusterDirectory};
 use super::moment;
 #[cfg(feature = "redis")]
 pub(super) use super::redis::open as open_remote;
@@ -130,6 +130,18 @@ impl Backing {
         match cluster.raft() {
             Some(raft) => raft.set_disk(Arc::new(RaftDirectory::new(path, tasks.clone()))),
             None => remove_raft_log(path),
+        }
+    }
+
+    /// Creates the folder of the replicas, also on a node that is nobody's standby. If the store is lost, the folder shows the
+    /// next start that its standbys may have files.
+    pub(super) fn prepare_replicas(&self, cluster: &Cluster) {
+        if let Self::Directory { path, .. } = self
+            && 1 < cluster.copies()
+            && cluster.stores_replicas()
+            && let Err(error) = cluster_directory::create(path)
+        {
+            warn!(target: LOG_TARGET, %error, "cannot create the folder of the replicas");
         }
     }
 

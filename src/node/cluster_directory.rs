@@ -30,7 +30,6 @@ struct Folder {
 }
 
 impl ClusterDirectory {
-    /// The folder is created at the first write.
     pub(super) fn new(data_dir: &Path, disk_reserve: Option<u64>, tasks: Tasks) -> Self {
         let folder = Folder { data_dir: data_dir.to_owned(), path: data_dir.join(FOLDER), disk_reserve };
         Self { folder: Arc::new(folder), tasks }
@@ -48,18 +47,23 @@ impl ClusterDirectory {
     }
 }
 
-impl Folder {
-    /// Replicas have clients' messages, so only the owner may enter.
-    fn create(&self) -> io::Result<()> {
-        let mut builder = fs::DirBuilder::new();
-        #[cfg(unix)]
-        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-        match builder.create(&self.path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            outcome => outcome.and_then(|()| sync_directory(&self.data_dir)),
-        }
-    }
+/// Whether the data directory has the folder.
+pub(super) fn exists(data_dir: &Path) -> bool {
+    data_dir.join(FOLDER).is_dir()
+}
 
+/// Creates the folder if it is missing. Replicas have clients' messages, so only the owner may enter.
+pub(super) fn create(data_dir: &Path) -> io::Result<()> {
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    match builder.create(data_dir.join(FOLDER)) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        outcome => outcome.and_then(|()| sync_directory(data_dir)),
+    }
+}
+
+impl Folder {
     fn append(&self, path: &Path, pieces: &[Bytes]) -> io::Result<()> {
         let bytes: usize = pieces.iter().map(Bytes::len).sum();
         // A disk that cannot be measured has no reserve either.
@@ -68,7 +72,7 @@ impl Folder {
         }
         let (file, is_new) = match File::options().append(true).open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.create()?;
+                create(&self.data_dir)?;
                 (File::create_new(path)?, true)
             }
             opened => (opened?, false),

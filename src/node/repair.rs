@@ -179,13 +179,18 @@ impl Repaired {
 }
 
 fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
-    // Opening a pipe would block the start.
-    let bytes = path.is_file().then(|| read_at_most(path, NOTE_BYTES_MAX).ok()?).flatten();
-    let value = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-    if value.is_none() && path.exists() {
-        warn!(target: LOG_TARGET, file = %path.display(), "this file cannot be read, and is ignored: remove it");
+    if !path.exists() {
+        return None;
     }
-    value
+    // Opening a pipe would block the start.
+    if path.is_file()
+        && let Ok(Some(bytes)) = read_at_most(path, NOTE_BYTES_MAX)
+        && let Ok(value) = serde_json::from_slice(&bytes)
+    {
+        return Some(value);
+    }
+    warn!(target: LOG_TARGET, file = %path.display(), "this file cannot be read, and is ignored: remove it");
+    None
 }
 
 fn write_json(path: &Path, value: &impl Serialize) -> io::Result<()> {

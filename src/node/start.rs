@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::backing::Backing;
 use super::cluster_config::{self, Follower, Started};
+use super::cluster_directory;
 use super::doctor::NodeExaminer;
 use super::http_files::{self, HttpFiles};
 use super::identity_api::IdentityApi;
@@ -132,6 +133,9 @@ impl Node {
             () = base.attend_delayed_start(cluster.as_deref(), &http) => {}
         }
         broker.recovery().recover(clock::now(), recovered);
+        if let Some((backing, cluster)) = base.backing.as_ref().zip(cluster.as_ref()) {
+            backing.prepare_replicas(cluster);
+        }
         broker.start_workers(&identity.name, tasks);
         if let Some(exporter) = exporter {
             exporter.start((identity.id.as_u128(), &identity.name), metrics, tasks);
@@ -343,6 +347,8 @@ impl Base {
         settings.data_of = self.data_of;
         settings.certificates = certificates;
         settings.data_until_ms = self.alive_at;
+        settings.has_stored_replicas_before =
+            self.config.data_dir.as_deref().is_some_and(cluster_directory::exists);
         Some(settings)
     }
 

@@ -9,7 +9,6 @@ use serde_json::Value;
 
 use crate::mutual_tls::Files;
 use crate::network::{Network, Traffic, host};
-use crate::power_cuts::START_WAIT;
 use crate::process::Process;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{SECRET, Spec};
@@ -40,15 +39,10 @@ impl Ports {
     /// Starts a command that serves at these ports, and waits until it is ready.
     #[track_caller]
     pub(crate) fn start(&self, terminal: &Terminal, command: &str) -> Process {
-        self.start_within(terminal, command, PATIENCE)
-    }
-
-    #[track_caller]
-    fn start_within(&self, terminal: &Terminal, command: &str, timeout: Duration) -> Process {
         let process = terminal.start(command, &self.log());
         let status = || http::get(self.http, "/health/ready").ok().map(|answer| answer.status);
         let look = || (status(), std::fs::read_to_string(terminal.path(&self.log())));
-        _ = wait_until(command, timeout, look, |(status, _)| *status == Some(200));
+        _ = wait_until(command, PATIENCE, look, |(status, _)| *status == Some(200));
         process
     }
 
@@ -285,21 +279,21 @@ fn invited_nodes_find_each_other_again_without_their_only_seed() {
     Client::connect(second.mqtt, &Options::new(Version::V5, "writer")).retain("stored", b"yes");
     drop((inviter, nodes));
 
-    let restart = |timeout| {
-        let nodes = invited
-            .map(|(ports, data)| ports.start_within(&terminal, &format!("flockmq serve -d {data}"), timeout));
+    let restart = || {
+        let nodes = invited.map(|(ports, data)| ports.start(&terminal, &format!("flockmq serve -d {data}")));
         terminal.run(&format!("flockmq cluster wait --converged --nodes 2 --node {}", second.http));
         let seeds = terminal.run(&format!("flockmq cluster seeds --node {}", second.http));
         assert!(!seeds.contains(&third.cluster.to_string()), "{seeds}");
         drop(nodes);
     };
-    restart(PATIENCE);
+    restart();
 
     // Release 0.4.0 kept the addresses in a file, and not in the store.
     terminal.run("rm -r second/store second/last-commit third/store third/last-commit");
+    // It had no folder of replicas either.
+    terminal.run("rm -r second/cluster third/cluster");
     terminal.save("second/invited/members", &format!("{}\n{}\n", first.cluster, third.cluster));
-    // A node without a store first waits for its seeds.
-    restart(START_WAIT + PATIENCE);
+    restart();
 }
 
 #[test]

@@ -9,11 +9,12 @@ use crate::repair::remove_store;
 use crate::standbys::{collect, destroy, publish, sleeper, wait_copies, wait_total};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
-use crate::support::node::{Node, flockmq};
+use crate::support::node::{Node, Spec, flockmq};
+use crate::support::ports::free_port;
 use crate::support::{PATIENCE, wait_until};
 
 /// The time for which starting nodes wait for a missing one.
-pub(crate) const START_WAIT: Duration = Duration::from_secs(30);
+const START_WAIT: Duration = Duration::from_secs(30);
 
 fn start(nodes: usize, copy_durability: &str) -> Flock {
     let flock = Flock::start_with(nodes, |_, spec| {
@@ -232,6 +233,35 @@ fn node_whose_store_was_removed_waits_for_its_seeds() {
     wait_until("the failover", START_WAIT + PATIENCE, log, |log| log.contains("failover complete"));
     flock.nodes[1].wait_ready();
     assert_eq!(collect(&flock, 1, &sleeper), Vec::from_iter(0..10));
+}
+
+#[test]
+fn standalone_node_that_becomes_a_cluster_does_not_wait_for_its_seeds() {
+    let mut flock = Flock::empty();
+    flock.spawn(Spec { in_cluster: false, ..Spec::new("node1") });
+    flock.nodes[0].wait_ready();
+    let standalone = flock.nodes.remove(0).spec.clone();
+
+    let seeds = vec![format!("127.0.0.1:{}", free_port())];
+    flock.spawn(Spec { in_cluster: true, seeds, ..standalone });
+    let log = || flock.nodes[0].log();
+    let log = wait_until("the start", START_WAIT + PATIENCE, log, |log| log.contains("cluster started"));
+    assert!(!log.contains("no usable store"), "{log}");
+}
+
+#[test]
+fn replica_without_sessions_keeps_no_node_from_serving() {
+    let mut flock = start(3, "sync");
+    cut_power(&mut flock);
+    for node in &mut flock.nodes[..2] {
+        node.restart();
+    }
+    for node in &mut flock.nodes[..2] {
+        node.wait_ready();
+    }
+    // One of the two has the replica, and still waits for its owner.
+    let logs: String = flock.nodes[..2].iter().map(Node::log).collect();
+    assert!(logs.contains("restored the replica") && !logs.contains("failover started"), "{logs}");
 }
 
 #[test]

@@ -294,8 +294,10 @@ fn events_are_subject_to_the_rules_and_cannot_be_forged() {
         1,
         "no_match = \"allow\"\n[[auth.rule]]\npermission = \"deny\"\nclient_id = [\"spy\"]\naction = \"subscribe\"\ntopic = [\"$SYS/#\"]",
     );
-    let mut spy = connect(&flock, 0, &Options::new(Version::V5, "spy"));
+    // An event may be published after its CONNACK, so only a watcher that subscribes first knows which events it gets.
     let mut watcher = watch(&flock, 0, "watcher", ALL);
+    let mut spy = connect(&flock, 0, &Options::new(Version::V5, "spy"));
+    assert_eq!(next(&mut watcher).0, "$SYS/brokers/node1/clients/spy/connected");
     assert!(!may_subscribe(&mut spy, ALL) && !may_subscribe(&mut spy, &format!("$share/g/{ALL}")));
     spy.try_publish("$SYS/brokers/node1/clients/other/connected", b"{}");
     spy.die();

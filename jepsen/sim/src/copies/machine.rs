@@ -460,6 +460,7 @@ impl Machine {
             data_of,
             // A node notes that it is alive at its start, and most runs end before the next note.
             data_until_ms: data_of,
+            has_stored_replicas_before: true,
             zone: self.setup.zones.get(self.node).map(|zone| (*zone).to_owned()),
             consistency: if self.setup.raft.is_some() { Consistency::Raft } else { Consistency::Gossip },
             raft: self.setup.raft.clone().unwrap_or_default(),

@@ -398,7 +398,10 @@ impl StandbyDriver {
     pub(crate) async fn await_standbys(&self, has_all_seeds: impl Fn(&[&Member]) -> bool) {
         let settings = &self.context.settings;
         if 1 < settings.copies && settings.keeps_sessions && settings.data_of != 0 {
-            self.startup.await_seeds(has_all_seeds).await;
+            // The store of a standalone node has no coverage either. Its first start in a cluster must not wait for the seeds.
+            if settings.has_stored_replicas_before {
+                self.startup.await_seeds(has_all_seeds).await;
+            }
             self.startup.await_standbys().await;
         }
     }

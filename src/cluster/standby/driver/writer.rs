@@ -43,9 +43,9 @@ impl<'a> StandbyWriter<'a> {
         if peer.features & FEATURE_SEAL != 0 {
             driver.sealer.on_connection(link.peer);
         }
-        let restored = driver.replicas.restored();
-        let has_notices = !restored.is_empty();
-        driver.adopter.announce_restored(&[link.peer], restored);
+        let announced = driver.replicas.announced();
+        let has_notices = !announced.is_empty();
+        driver.adopter.announce_restored(&[link.peer], announced);
         Self {
             driver,
             link,

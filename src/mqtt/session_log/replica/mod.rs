@@ -210,6 +210,13 @@ impl Replica {
         self.sessions.len()
     }
 
+    /// Whether the owner has messages for other nodes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_spooled(&self) -> bool {
+        !self.spools.is_empty()
+    }
+
     /// Whether the owner has a session of this client.
     #[must_use]
     pub fn has(&self, client: &ClientId) -> bool {

@@ -83,6 +83,10 @@ impl SpoolSegment {
 }
 
 impl Spools {
+    pub(super) fn is_empty(&self) -> bool {
+        self.here.is_empty() && self.staged.values().all(BTreeMap::is_empty)
+    }
+
     pub(super) fn add(&mut self, spooled: Spooled, memory: &mut Memory) {
         let key = (spooled.peer, spooled.place);
         if self.here.contains_key(&key) || self.staged.get(&key.0).is_some_and(|it| it.contains_key(&key.1)) {

@@ -46,6 +46,8 @@ pub(super) struct Restored {
     is_complete: bool,
     /// The end of the wait for its owner; `None` if that has lost its store.
     awaited_until: Option<Instant>,
+    /// False if it has neither sessions nor spooled messages. An announcement would then keep peers from serving for nothing.
+    is_announced: bool,
     announced_at: Option<Instant>,
 }
 
@@ -138,7 +140,9 @@ impl Replicas {
             );
             let segments = segments.into_keys().collect();
             let awaited_until = (!missing.without_store.contains(&owner.0)).then_some(missing.awaited_until);
-            held.restored = Some(Restored { segments, is_complete, awaited_until, announced_at: None });
+            let is_announced = 0 < held.replica.sessions() || held.replica.has_spooled();
+            held.restored =
+                Some(Restored { segments, is_complete, awaited_until, is_announced, announced_at: None });
             self.held().insert(owner, held);
             missing.nodes.remove(&owner.0);
         }
@@ -164,12 +168,20 @@ impl Replicas {
         all.iter().filter(|(_, held)| held.restored.is_some()).map(position_of).collect()
     }
 
-    /// Those of [`Self::restored`] that are due to be announced again.
+    /// Those of [`Self::restored`] whose failovers the peers must wait for.
+    pub(in crate::standby::driver) fn announced(&self) -> Vec<(NodeId, LogPosition)> {
+        let all = self.held();
+        let is_announced = |held: &Held| held.restored.as_ref().is_some_and(|restored| restored.is_announced);
+        all.iter().filter(|(_, held)| is_announced(held)).map(position_of).collect()
+    }
+
+    /// Those of [`Self::announced`] that are due to be announced again.
     pub(in crate::standby::driver) fn take_unannounced(&self, now: Instant) -> Vec<(NodeId, LogPosition)> {
         let period = FailoverTimer::Notice.duration(&self.context.settings);
         let mut due = Vec::new();
         for (owner, held) in self.held().iter_mut() {
             if let Some(restored) = &mut held.restored
+                && restored.is_announced
                 && restored.announced_at.is_none_or(|at| at + period <= now)
             {
                 restored.announced_at = Some(now);

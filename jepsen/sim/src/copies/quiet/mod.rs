@@ -44,6 +44,8 @@ enum Scenario {
     DiscardedConnack,
     /// A retained message waits in the socket of a paused node while a newer one is written elsewhere.
     StaleRetained,
+    /// A repair through a third node overtakes the retained messages of a node that is then declared down for a moment.
+    OvertakingRepair,
     /// Clients connect and subscribe elsewhere while a cut-off node still has its lease.
     RunningLease,
     /// The Raft leader pauses while one voter lacks its last entries.
@@ -51,7 +53,7 @@ enum Scenario {
 }
 
 /// Seeds take these in turn.
-const SCENARIOS: [Scenario; 12] = [
+const SCENARIOS: [Scenario; 13] = [
     Scenario::Will(wills::Fault::StallWithRetainedWill),
     Scenario::Will(wills::Fault::CutWithQos0Will),
     Scenario::Will(wills::Fault::CutWithCleanMember),
@@ -64,6 +66,7 @@ const SCENARIOS: [Scenario; 12] = [
     Scenario::RunningLease,
     Scenario::ShorterLog,
     Scenario::UnlinkedOwner,
+    Scenario::OvertakingRepair,
 ];
 
 /// Runs one seed. The calling thread must be fresh.
@@ -86,7 +89,10 @@ fn draw_setup(scenario: Scenario, rng: &mut SmallRng) -> Setup {
     match scenario {
         // With four nodes, the subscriber's does not hold every Will.
         Scenario::WillsInTransit => setup.nodes = 4,
-        Scenario::Will(_) | Scenario::UnlinkedOwner | Scenario::StaleRetained => {}
+        Scenario::Will(_)
+        | Scenario::UnlinkedOwner
+        | Scenario::StaleRetained
+        | Scenario::OvertakingRepair => {}
         Scenario::SlowHeal => setup.nodes = rng.random_range(2..=3),
         // With five nodes, both holders of a Will can lose sight of its owner and of each other.
         Scenario::UnevenHeal => setup.nodes = if rng.random_bool(0.5) { 3 } else { 5 },
@@ -111,7 +117,7 @@ struct Client {
     is_closed: bool,
     /// The flag of its last CONNACK.
     is_session_present: bool,
-    messages: usize,
+    payloads: Vec<Vec<u8>>,
     ping_responses: usize,
 }
 
@@ -122,7 +128,7 @@ impl Client {
             is_subscribed: false,
             is_closed: false,
             is_session_present: false,
-            messages: 0,
+            payloads: Vec::new(),
             ping_responses: 0,
         }
     }
@@ -140,7 +146,7 @@ impl Client {
         self.is_closed |= self.dialer.receive(now, |_, packet| match packet {
             Packet::ConnAck(answer) => self.is_session_present = answer.session_present,
             Packet::SubAck(_) => self.is_subscribed = true,
-            Packet::Publish(_) => self.messages += 1,
+            Packet::Publish(publish) => self.payloads.push(publish.payload.to_vec()),
             Packet::PingResp => self.ping_responses += 1,
             _ => {}
         })?;
@@ -167,6 +173,7 @@ impl World {
             Scenario::RelayedFlow => self.run_relayed_flow(&nodes),
             Scenario::DiscardedConnack => self.run_discarded_connack(nodes[0]),
             Scenario::StaleRetained => self.run_stale_retained(&nodes),
+            Scenario::OvertakingRepair => self.run_overtaking_repair(&nodes),
             Scenario::RunningLease => self.run_running_lease(&nodes),
             Scenario::ShorterLog => self.run_shorter_log(&nodes),
         }?;

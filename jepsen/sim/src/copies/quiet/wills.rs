@@ -57,7 +57,7 @@ impl World {
         }
 
         self.wait_until_whole("the copies after the fault")?;
-        self.wait_for(&mut watcher, "the Will", |it| 0 < it.messages || it.is_closed)?;
+        self.wait_for(&mut watcher, "the Will", |client| !client.payloads.is_empty() || client.is_closed)?;
         self.pass(COMPARED_WITHIN)?;
         self.wait_retained(TOPIC, |_, node, retained| match retained.contains_key(TOPIC) == is_retained {
             true => Ok(()),
@@ -99,13 +99,13 @@ impl World {
         self.pass(time)?;
         self.kill(&nodes[..1], false)?;
 
-        self.wait_for(&mut watcher, "the Wills", |it| devices.len() <= it.messages)?;
+        self.wait_for(&mut watcher, "the Wills", |client| devices.len() <= client.payloads.len())?;
         self.pass(COMPARED_WITHIN)?;
         watcher.receive(self.now())?;
-        if watcher.messages != devices.len() {
+        if watcher.payloads.len() != devices.len() {
             return Err(format!(
                 "the watcher has got {} Wills, and {} are due",
-                watcher.messages,
+                watcher.payloads.len(),
                 devices.len()
             ));
         }
@@ -137,14 +137,14 @@ impl World {
         device.dialer.dial(self.now(), &self.machines, None);
         self.wait_for(&mut device, "a CONNACK or a close", |it| it.is_accepted() || it.is_closed)?;
         watcher.receive(self.now())?;
-        if device.is_accepted() && watcher.messages == 0 {
+        if device.is_accepted() && watcher.payloads.is_empty() {
             return Err("the device is accepted before its Will has arrived".to_owned());
         }
 
         self.passes_datagrams = false;
         self.sim.release(name(nodes[0]), name(nodes[1]));
         self.pass(COMPARED_WITHIN)?;
-        self.wait_for(&mut watcher, "exactly one Will", |it| it.messages == 1)
+        self.wait_for(&mut watcher, "exactly one Will", |client| client.payloads.len() == 1)
     }
 
     pub(super) fn add_devices_with_wills(

@@ -186,7 +186,7 @@ simulations() {
     measured "simulation with power cuts" "$FLOCKMQ_SIM" --power-cuts --seeds 0..12
     measured "simulation with replaced machines" "$FLOCKMQ_SIM" --replacements --seeds 0..3
     measured "simulation with a damaged store" "$FLOCKMQ_SIM" --one-fault --fault damage --seeds 0..6
-    measured "quiet simulation" "$FLOCKMQ_SIM" --quiet --seeds 0..36
+    measured "quiet simulation" "$FLOCKMQ_SIM" --quiet --seeds 0..39
     measured "simulation with one fault" "$FLOCKMQ_SIM" --one-fault --seeds 0..51
     measured "simulation with one fault in Raft mode" "$FLOCKMQ_SIM" --one-fault --raft --seeds 0..17 --twice
     measured "simulation with a cut-off node" "$FLOCKMQ_SIM" --one-fault --cuts --seeds 0..10
@@ -205,7 +205,7 @@ simulations() {
         starved_leader_stays deaf_leader_stays will_repeated missed_will_cancelled last_packets_cross_gap \
         will_revoked_early first_responses_trusted relayed_messages_skipped new_session_unannounced stale_retained_wins \
         lease_ignored shorter_log_blocks stored_wills_dropped failed_voter_kept earlier_will_replaced \
-        earlier_will_revoked earlier_will_undated revocation_forgotten unlinked_owner_trusted
+        earlier_will_revoked earlier_will_undated revocation_forgotten unlinked_owner_trusted correction_overtakes
 }
 
 lints() {

@@ -90,12 +90,14 @@ pub fn wills(history: &History) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a connection began and ended so soon after a pause of its node that its writes may count as stale.
+/// Whether a connection began and ended so soon after a fault of its node that its writes may count as stale.
 fn may_be_backdated(history: &History, connection: &Connection) -> bool {
     let Some(over) = connection.over else { return false };
     let is_recent = |at: &Duration| (over.saturating_sub(SUSPICION)..=connection.began).contains(at);
+    let mut apart = history.apart.iter().filter(|(node, _)| *node == connection.life.node);
+    // A pause can be too short to close a link.
     let mut pauses = history.pauses.iter().filter(|(life, _)| *life == connection.life);
-    pauses.any(|(_, end)| end.as_ref().is_some_and(is_recent))
+    apart.any(|(_, at)| is_recent(at)) || pauses.any(|(_, end)| end.as_ref().is_some_and(is_recent))
 }
 
 /// Whether several nodes had a session of the device between the start of the connection and `until`. Each of

@@ -129,6 +129,30 @@ fn wills_of_a_node_that_does_not_return_are_published_from_its_replica() {
 }
 
 #[test]
+fn stored_will_does_not_replace_what_its_client_has_retained_since() {
+    let mut flock = start(2, "sync");
+    let device =
+        |name: &str| Options::new(Version::V5, name).retained_will(&format!("state/{name}"), b"offline", 1);
+    let _devices = ["returning", "lost"].map(|name| Client::connect(flock.nodes[1].mqtt(), &device(name)));
+    cut_power(&mut flock);
+
+    flock.nodes[0].restart();
+    flock.nodes[0].wait_ready();
+    let mut returning = Client::connect(flock.nodes[0].mqtt(), &device("returning"));
+    returning.retain("state/returning", b"sleeping");
+    returning.disconnect();
+
+    let log = || flock.nodes[0].log();
+    let has_tried_both = |log: &String| log.matches("publishing the Will").count() == 2;
+    wait_until("both Wills", START_WAIT + PATIENCE, log, has_tried_both);
+    let mut reader = Client::connect(flock.nodes[0].mqtt(), &Options::new(Version::V5, "reader"));
+    for (topic, value) in [("state/lost", "offline"), ("state/returning", "sleeping")] {
+        reader.subscribe(topic, 1);
+        assert_eq!(reader.expect_message().payload, value.as_bytes());
+    }
+}
+
+#[test]
 fn damaged_replica_fails_over_with_an_alarm_and_its_late_owner_brings_the_rest() {
     let mut flock = start(2, "async");
     let sleeper = sleeper(&flock, 1);

@@ -31,7 +31,7 @@ use flockmq_storage as storage;
 use outdated::Outdated;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use readings::Readings;
-pub(super) use stamped::{LateWill, LiveDelivery, Outcome, alias_of};
+pub(super) use stamped::{Backdate, LateWill, LiveDelivery, Outcome, alias_of};
 
 use super::clock_jump::Jump;
 use super::context::{Context, stored_stamp};

@@ -28,6 +28,15 @@ pub(crate) enum Outcome {
     Refused,
 }
 
+/// The time to which a late Will is dated. It is void if its client has retained a message since then on another connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Backdate {
+    pub(crate) stamp: Stamp,
+    /// Whether the client's later writes at this node count as those of another connection, like its writes at other nodes.
+    /// That is false for this node's own Wills, which are dated to their CONNECT.
+    pub(crate) is_voided_locally: bool,
+}
+
 /// The outcome of retaining a recovered Will.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LateWill {
@@ -149,14 +158,14 @@ impl Retained {
         }
     }
 
-    /// Retains the Will of a client that connected to this node at `epoch`. The timestamp is just above the
-    /// topic's current one, so writes made since the crash that this node has not seen yet still win.
+    /// Retains a backdated Will. The timestamp is just above the topic's current one, so writes made since the crash that this
+    /// node has not seen yet still win.
     pub(crate) fn set_late(
         &self,
         now: Instant,
         publication: &Publication<'_>,
         me: NodeId,
-        epoch: Stamp,
+        date: Backdate,
     ) -> LateWill {
         let has_message;
         let known = {
@@ -166,10 +175,11 @@ impl Retained {
             let is_own = entry.is_some_and(|entry| entry.message.publisher() == publication.publisher);
             store.stamp(&publication.topic.into()).map(|written| (written, is_own))
         };
+        let voids = |written: Stamp| date.stamp < written && (written.node != me || date.is_voided_locally);
         let newest = match known {
-            Some((written, true)) if written.node != me && epoch < written => return LateWill::Void,
-            Some((written, _)) => epoch.max(written),
-            None => epoch,
+            Some((written, true)) if voids(written) => return LateWill::Void,
+            Some((written, _)) => date.stamp.max(written),
+            None => date.stamp,
         };
         // The peers know all that this node had written by its last digest. If they lack the topic, they would take an older
         // stamp of this node for a message that has been deleted since. So the stamp names a node that sends no digests.

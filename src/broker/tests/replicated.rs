@@ -15,8 +15,7 @@ use parking_lot::Mutex;
 use super::secs;
 use crate::RetainedSettings;
 use crate::context::Context;
-use crate::retained::LateWill;
-use crate::retained::{Outcome, Retained};
+use crate::retained::{Backdate, LateWill, Outcome, Retained};
 
 const HERE: NodeId = NodeId::new(1);
 const THERE: NodeId = NodeId::new(2);
@@ -185,8 +184,8 @@ fn recovered_will_never_replaces_its_clients_newer_retained_message() {
             bench.retained.apply(bench.now, &online, Stamp { time, node }, Arrival::Repair, false);
         }
         let offline = Publication { publisher: Some("device"), ..bench.publication("t", "offline", None) };
-        let epoch = Stamp { time: 5, node: HERE };
-        assert_eq!(bench.retained.set_late(bench.now, &offline, HERE, epoch), expected, "{known:?}");
+        let date = Backdate { stamp: Stamp { time: 5, node: HERE }, is_voided_locally: false };
+        assert_eq!(bench.retained.set_late(bench.now, &offline, HERE, date), expected, "{known:?}");
         bench
     };
     let set = |time| LateWill::Set(Stamp { time, node: HERE });

@@ -25,7 +25,7 @@ use super::capture::Publisher;
 use super::clients::{Burst, Client, ClientState, Clients, Generation, PendingWill};
 use super::context::Context;
 use super::publish::{FanOut, Origin, PublishHandler, Retention, WillMessages};
-use super::retained::{CatchUp, LateWill, Retained};
+use super::retained::{Backdate, CatchUp, LateWill, Retained};
 
 /// The time for which a retained Will counts against other writes to its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +93,7 @@ impl Wills {
         let cluster = self.replicating_cluster();
         let id = cluster.map(|cluster| WillId::new(cluster.identity().id, client, epoch));
         let backdated_to = (date == WillDate::Connect).then_some(epoch);
+        let backdated_to = backdated_to.map(|stamp| Backdate { stamp, is_voided_locally: false });
         let is_sent = self.send(now, client, will, id, backdated_to, burst);
         if let Some(cluster) = cluster.filter(|_| is_sent) {
             // The replicas stay until the peers have received the message.
@@ -120,14 +121,14 @@ impl Wills {
     }
 
     /// Sends the Will of any node's client to its subscribers. A retained Will with `backdated_to` is void if its client has
-    /// retained a message on another node since then. Returns false if the Will is void, refused or delayed.
+    /// retained a message on another connection since then. Returns false if the Will is void, refused or delayed.
     fn send(
         &self,
         now: Instant,
         client: &ClientId,
         will: &Will,
         id: Option<WillId>,
-        backdated_to: Option<Stamp>,
+        backdated_to: Option<Backdate>,
         burst: &mut Burst,
     ) -> bool {
         let mut rewritten = None;
@@ -168,7 +169,7 @@ impl Wills {
         &self,
         now: Instant,
         publication: &Publication<'_>,
-        backdated_to: Option<Stamp>,
+        backdated_to: Option<Backdate>,
     ) -> Option<Retention> {
         let (Some(cluster), Some(date), true) = (&self.context.cluster, backdated_to, publication.retain)
         else {

@@ -9,6 +9,7 @@ use flockmq_runtime::{debug, warn};
 
 use super::Wills;
 use crate::clients::Burst;
+use crate::retained::Backdate;
 
 impl Wills {
     /// Replicates the client's Will after a possible change. Must not be called with the client's lock held.
@@ -48,7 +49,8 @@ impl Wills {
         // something that the client has retained since.
         let date = origin.and_then(|origin| origin.ended_by).map(|ended_by| {
             let repaired = self.retained.stamp_if_stored(&will.publication(now, client.as_str()));
-            repaired.map_or(ended_by, |repaired| ended_by.max(repaired))
+            let stamp = repaired.map_or(ended_by, |repaired| ended_by.max(repaired));
+            Backdate { stamp, is_voided_locally: origin.is_some_and(|origin| origin.is_stored) }
         });
         self.send(now, client, &will, id, date, &mut burst);
         burst.flush(&self.context);

@@ -102,6 +102,8 @@ pub struct HeldWill {
     /// A time by which its connection had ended, if the client has tried to connect since. The client may have been accepted
     /// somewhere, so a retained Will must not count as newer than this.
     pub ended_by: Option<Stamp>,
+    /// It was read from a replica file. Its client may have connected to this node since, and left again.
+    pub is_stored: bool,
 }
 
 /// An action for the driver. Actions must be executed in order.

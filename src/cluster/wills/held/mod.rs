@@ -55,6 +55,8 @@ pub(super) struct Held {
     is_handed_over: bool,
     /// As in [`HeldWill`].
     ended_by: Option<Stamp>,
+    /// As in [`HeldWill`].
+    is_stored: bool,
     /// Another node has handed it over, so it is not merely a replica whose revocation this node has missed.
     is_confirmed: bool,
     /// The claimant to which this node has given it up.
@@ -89,6 +91,7 @@ impl Held {
             is_awaited: false,
             is_handed_over: false,
             ended_by: None,
+            is_stored: false,
             is_confirmed: false,
             handed_to: None,
         }
@@ -425,7 +428,8 @@ impl Wills {
         for (epoch, bytes) in earlier::wills_of(&held.bytes, held.epoch) {
             // The earlier connections had ended when this one began.
             let ended_by = if epoch == held.epoch { held.ended_by } else { Some(held.epoch) };
-            out.push(Action::Identify(HeldWill { id: WillId::new(key.1, &key.0, epoch), ended_by }));
+            let id = WillId::new(key.1, &key.0, epoch);
+            out.push(Action::Identify(HeldWill { id, ended_by, is_stored: held.is_stored }));
             out.push(Action::Publish { client: key.0.clone(), bytes: bytes.to_vec() });
         }
         self.note_spent(key, held.epoch, Some(self.me), true, out);

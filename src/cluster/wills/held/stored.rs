@@ -29,6 +29,7 @@ pub(in crate::wills) fn hold(
     let mut held = Held::new(now, epoch, 0, holders, wait, is_away, bytes);
     held.is_orphan = true;
     held.ended_by = Some(ended_by);
+    held.is_stored = true;
     held.due = now.checked_add(wait);
     wills.drop_held(&key);
     if wills.insert_held(key, held, out) {

@@ -290,7 +290,7 @@ fn invited_nodes_find_each_other_again_without_their_only_seed() {
 
     // Release 0.4.0 kept the addresses in a file, and not in the store.
     terminal.run("rm -r second/store second/last-commit third/store third/last-commit");
-    // It had no folder of replicas either.
+    // Release 0.4.0 did not store replicas, so its data directories have no folder `cluster`.
     terminal.run("rm -r second/cluster third/cluster");
     terminal.save("second/invited/members", &format!("{}\n{}\n", first.cluster, third.cluster));
     restart();

@@ -102,7 +102,7 @@ pub struct HeldWill {
     /// A time by which its connection had ended, if the client has tried to connect since. The client may have been accepted
     /// somewhere, so a retained Will must not count as newer than this.
     pub ended_by: Option<Stamp>,
-    /// It was read from a replica file. Its client may have connected to this node since, and left again.
+    /// Whether the Will comes from a replica file. Its client may then have connected to this node meanwhile, and left again.
     pub is_stored: bool,
 }
 

@@ -46,7 +46,7 @@ pub(super) struct Restored {
     is_complete: bool,
     /// The end of the wait for its owner; `None` if that has lost its store.
     awaited_until: Option<Instant>,
-    /// False if it has neither sessions nor spooled messages. An announcement would then keep peers from serving for nothing.
+    /// Whether the replica has sessions or spooled messages. Announcing an empty one would keep peers from serving for nothing.
     is_announced: bool,
     announced_at: Option<Instant>,
 }

@@ -136,6 +136,7 @@ use self::standby::driver::StandbyDriver;
 pub use self::standby::driver::{ServeAloneError, Verdict};
 pub use self::standby::{
     CopiesStatus, FillStep, Filler, LocalMessages, RestartReason, StandbyHost, StandbyStatus, adopted_epoch,
+    was_connected_at,
 };
 pub use self::start::StartError;
 pub use self::takeover::awaited::WAIT_MAX;

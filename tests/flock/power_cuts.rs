@@ -130,6 +130,19 @@ fn wills_of_a_node_that_does_not_return_are_published_from_its_replica() {
 
 #[test]
 fn stored_will_does_not_replace_what_its_client_has_retained_since() {
+    check_stored_will_against_a_newer_value(|_| {});
+}
+
+#[test]
+fn stored_will_does_not_replace_a_value_from_before_the_standbys_last_start() {
+    check_stored_will_against_a_newer_value(|standby| {
+        standby.terminate();
+        assert!(standby.wait_exit().success());
+        standby.restart();
+    });
+}
+
+fn check_stored_will_against_a_newer_value(before_the_failover: impl FnOnce(&mut Node)) {
     let mut flock = start(2, "sync");
     let device =
         |name: &str| Options::new(Version::V5, name).retained_will(&format!("state/{name}"), b"offline", 1);
@@ -141,6 +154,7 @@ fn stored_will_does_not_replace_what_its_client_has_retained_since() {
     let mut returning = Client::connect(flock.nodes[0].mqtt(), &device("returning"));
     returning.retain("state/returning", b"sleeping");
     returning.disconnect();
+    before_the_failover(&mut flock.nodes[0]);
 
     let log = || flock.nodes[0].log();
     let has_tried_both = |log: &String| log.matches("publishing the Will").count() == 2;
@@ -150,6 +164,49 @@ fn stored_will_does_not_replace_what_its_client_has_retained_since() {
         reader.subscribe(topic, 1);
         assert_eq!(reader.expect_message().payload, value.as_bytes());
     }
+}
+
+/// Connects a device whose retained Will has this delay, and retains "online" on the Will's topic.
+fn device_with_a_delayed_will(node: &Node, seconds: u32) -> Client {
+    let options = Options::new(Version::V5, "device").persistent().will_delay(seconds);
+    let mut device = Client::connect(node.mqtt(), &options.retained_will("state/device", b"offline", 1));
+    device.retain("state/device", b"online");
+    device
+}
+
+fn wait_offline(node: &Node, timeout: Duration) {
+    let retained_value = || {
+        let mut reader = Client::connect(node.mqtt(), &Options::new(Version::V5, "reader"));
+        reader.subscribe("state/device", 1);
+        reader.expect_message().payload.to_vec()
+    };
+    wait_until("the Will is retained", timeout, retained_value, |value| value == b"offline");
+}
+
+#[test]
+fn delayed_will_from_a_replica_file_survives_a_restart_of_the_new_owner() {
+    const DELAY: u32 = 45;
+    let mut flock = start(2, "sync");
+    let _device = device_with_a_delayed_will(&flock.nodes[1], DELAY);
+    cut_power(&mut flock);
+
+    flock.nodes[0].restart();
+    let log = || flock.nodes[0].log();
+    wait_until("the failover", START_WAIT + PATIENCE, log, |log| log.contains("failover complete"));
+    flock.nodes[0].terminate();
+    assert!(flock.nodes[0].wait_exit().success());
+    flock.nodes[0].restart();
+    flock.nodes[0].wait_ready();
+    wait_offline(&flock.nodes[0], Duration::from_secs(DELAY.into()) + PATIENCE);
+}
+
+#[test]
+fn delayed_will_that_has_moved_replaces_what_its_connection_had_retained() {
+    let mut flock = start(2, "async");
+    drop(device_with_a_delayed_will(&flock.nodes[1], 10));
+    flock.nodes[1].terminate();
+    assert!(flock.nodes[1].wait_exit().success());
+    wait_offline(&flock.nodes[0], Duration::from_secs(10) + PATIENCE);
 }
 
 #[test]

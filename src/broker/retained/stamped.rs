@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use flockmq_cluster::retained::News;
-use flockmq_cluster::{Arrival, NodeId, Stamp};
+use flockmq_cluster::{Arrival, NodeId, Stamp, was_connected_at};
 use flockmq_mqtt::message::{Publication, StoredMessage};
 use flockmq_mqtt::seeded_bugs::{self, Bug};
 use flockmq_mqtt::topic::{TopicName, TopicRef};
@@ -32,9 +32,21 @@ pub(crate) enum Outcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Backdate {
     pub(crate) stamp: Stamp,
-    /// Whether the client's later writes at this node count as those of another connection, like its writes at other nodes.
-    /// That is false for this node's own Wills, which are dated to their CONNECT.
-    pub(crate) is_voided_locally: bool,
+    /// The epoch of the Will's connection, if the Will comes from a replica file. `stamp` is then this node's start, by which
+    /// that connection had ended.
+    pub(crate) stored_epoch: Option<Stamp>,
+}
+
+impl Backdate {
+    /// Whether a write of the Will's client was made on a later connection than the Will's.
+    fn is_voided_by(self, written: Stamp, me: NodeId) -> bool {
+        // A session can move with a delayed Will, so the Will's connection need not have been to this node.
+        let is_elsewhere_after = |epoch: Stamp| epoch < written && !was_connected_at(epoch, written.node);
+        match self.stored_epoch {
+            Some(epoch) => self.stamp < written || is_elsewhere_after(epoch),
+            None => written.node != me && is_elsewhere_after(self.stamp),
+        }
+    }
 }
 
 /// The outcome of retaining a recovered Will.
@@ -175,9 +187,8 @@ impl Retained {
             let is_own = entry.is_some_and(|entry| entry.message.publisher() == publication.publisher);
             store.stamp(&publication.topic.into()).map(|written| (written, is_own))
         };
-        let voids = |written: Stamp| date.stamp < written && (written.node != me || date.is_voided_locally);
         let newest = match known {
-            Some((written, true)) if voids(written) => return LateWill::Void,
+            Some((written, true)) if date.is_voided_by(written, me) => return LateWill::Void,
             Some((written, _)) => date.stamp.max(written),
             None => date.stamp,
         };

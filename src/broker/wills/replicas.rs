@@ -49,8 +49,12 @@ impl Wills {
         // something that the client has retained since.
         let date = origin.and_then(|origin| origin.ended_by).map(|ended_by| {
             let repaired = self.retained.stamp_if_stored(&will.publication(now, client.as_str()));
-            let stamp = repaired.map_or(ended_by, |repaired| ended_by.max(repaired));
-            Backdate { stamp, is_voided_locally: origin.is_some_and(|origin| origin.is_stored) }
+            match repaired {
+                Some(repaired) => Backdate { stamp: ended_by.max(repaired), stored_epoch: None },
+                None => {
+                    Backdate { stamp: ended_by, stored_epoch: origin.and_then(|origin| origin.stored_epoch) }
+                }
+            }
         });
         self.send(now, client, &will, id, date, &mut burst);
         burst.flush(&self.context);

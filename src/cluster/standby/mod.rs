@@ -63,6 +63,16 @@ pub fn adopted_epoch(epoch: Stamp, owner: NodeId, through: u64, adopter: NodeId)
     Stamp { node: NodeId::new(epoch.node.as_u128().saturating_sub(step)), ..epoch }
 }
 
+/// Whether the connection with this epoch was made at `node`, although [`adopted_epoch`] may have lowered the epoch since.
+///
+/// Each failover subtracts less than 2^93 from the node's ID. IDs are 128 random bits, so no other node has one that close.
+#[must_use]
+pub fn was_connected_at(epoch: Stamp, node: NodeId) -> bool {
+    const LOWERED_BY: std::ops::Range<u128> = 1 << 32..1 << 94;
+    let distance = node.as_u128().checked_sub(epoch.node.as_u128());
+    distance.is_some_and(|distance| distance == 0 || LOWERED_BY.contains(&distance))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -79,6 +89,14 @@ mod tests {
         let again = adopted_epoch(first, ONE, 0, OTHER);
         for adopted in [first, second, again, adopted_epoch(EPOCH, OWNER, u64::MAX, ONE)] {
             assert!(Stamp { time: 6, node: OTHER } < adopted && adopted < EPOCH, "{adopted:?}");
+        }
+    }
+
+    #[test]
+    fn adopted_epoch_still_names_the_node_of_its_connection() {
+        let once = adopted_epoch(EPOCH, OWNER, 5, ONE);
+        for epoch in [EPOCH, once, adopted_epoch(once, ONE, 0, OTHER)] {
+            assert_eq!([OWNER, ONE, OTHER].map(|node| was_connected_at(epoch, node)), [true, false, false]);
         }
     }
 

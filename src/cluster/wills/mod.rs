@@ -102,8 +102,9 @@ pub struct HeldWill {
     /// A time by which its connection had ended, if the client has tried to connect since. The client may have been accepted
     /// somewhere, so a retained Will must not count as newer than this.
     pub ended_by: Option<Stamp>,
-    /// Whether the Will comes from a replica file. Its client may then have connected to this node meanwhile, and left again.
-    pub is_stored: bool,
+    /// The epoch of its connection, if the Will comes from a replica file. Nobody knows when that connection ended, and the
+    /// client may have connected to any node meanwhile, and left again.
+    pub stored_epoch: Option<Stamp>,
 }
 
 /// An action for the driver. Actions must be executed in order.

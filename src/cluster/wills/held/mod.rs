@@ -55,7 +55,7 @@ pub(super) struct Held {
     is_handed_over: bool,
     /// As in [`HeldWill`].
     ended_by: Option<Stamp>,
-    /// As in [`HeldWill`].
+    /// The Will comes from a replica file.
     is_stored: bool,
     /// Another node has handed it over, so it is not merely a replica whose revocation this node has missed.
     is_confirmed: bool,
@@ -429,7 +429,11 @@ impl Wills {
             // The earlier connections had ended when this one began.
             let ended_by = if epoch == held.epoch { held.ended_by } else { Some(held.epoch) };
             let id = WillId::new(key.1, &key.0, epoch);
-            out.push(Action::Identify(HeldWill { id, ended_by, is_stored: held.is_stored }));
+            out.push(Action::Identify(HeldWill {
+                id,
+                ended_by,
+                stored_epoch: held.is_stored.then_some(epoch),
+            }));
             out.push(Action::Publish { client: key.0.clone(), bytes: bytes.to_vec() });
         }
         self.note_spent(key, held.epoch, Some(self.me), true, out);

@@ -42,7 +42,12 @@ impl Adopter {
             for session in sessions.iter_mut().filter(|session| !has_left && session.snapshot.will.is_some())
             {
                 with_will.push(session.client.clone());
-                wills.extend(needs_wills.then(|| will_of(now, session)).flatten());
+                // This node may be the only one that knows the Will, and may restart before the delay has passed. As a part
+                // of the session, the Will is stored and replicated like those of this node's own clients.
+                if needs_wills && has_delayed_will(session) {
+                    continue;
+                }
+                wills.extend(needs_wills.then(|| due_will_of(now, session)).flatten());
                 session.snapshot.will = None;
             }
             ticket = ticket.max(host.collect(now, owner, sessions));
@@ -89,11 +94,17 @@ impl Adopter {
     }
 }
 
-fn will_of(now: Instant, session: &SessionCopy) -> Option<(ClientId, WillReplica)> {
-    let (will, delay) = session.snapshot.will.as_ref()?;
-    let wait = session.snapshot.ends_in.map_or(*delay, |ends_in| ends_in.min(*delay));
+/// Whether the session has a Will that is not due yet. A Will is due after its delay, or at the end of its session.
+fn has_delayed_will(session: &SessionCopy) -> bool {
+    let has_ended = session.snapshot.ends_in.is_some_and(|ends_in| ends_in.is_zero());
+    !has_ended && session.snapshot.will.as_ref().is_some_and(|(_, delay)| !delay.is_zero())
+}
+
+fn due_will_of(now: Instant, session: &SessionCopy) -> Option<(ClientId, WillReplica)> {
+    let (will, _) = session.snapshot.will.as_ref()?;
     let bytes = Snapshot::encode_will(now, will);
-    Some((session.client.clone(), WillReplica { epoch: session.epoch.into(), wait, is_away: false, bytes }))
+    let replica = WillReplica { epoch: session.epoch.into(), wait: Duration::ZERO, is_away: false, bytes };
+    Some((session.client.clone(), replica))
 }
 
 fn will_without_session(WillCopy { client, epoch, bytes }: WillCopy) -> (ClientId, WillReplica) {

@@ -116,6 +116,8 @@ short_tests() {
     mapfile -t libraries < <(binaries_except 'test:.*' 'bin:.*')
     noted measured "unit tests with servers" run_tests "${libraries[@]}" -- "${unit_tests_with_servers[@]}"
     measured "tests of the Python harness" env FLOCKMQ="$target/debug/flockmq" tests/system/run harness
+    noted measured "the recorded API and CLI, and the replies to viewers" env FLOCKMQ="$target/debug/flockmq" \
+        python3 -m unittest tests.api.test_recordings tests.api.test_viewers
     measured "tests of the test runners" python3 -m unittest tests.runner.test_runner tests.runner.test_binaries
 }
 

@@ -2,7 +2,7 @@
 
 /// jemalloc returns freed memory to the system after a connection storm, unlike the system allocator. Debug
 /// builds keep the system allocator, which memory debugging tools understand.
-#[cfg(all(feature = "jemalloc", not(debug_assertions), not(target_env = "msvc")))]
+#[cfg(all(feature = "jemalloc", not(debug_assertions)))]
 mod allocator {
     use tikv_jemalloc_ctl::{Access, AsName, Mib, arenas};
 
@@ -30,7 +30,7 @@ mod allocator {
 }
 
 fn main() -> std::process::ExitCode {
-    #[cfg(all(feature = "jemalloc", not(debug_assertions), not(target_env = "msvc")))]
+    #[cfg(all(feature = "jemalloc", not(debug_assertions)))]
     if let Err(error) = allocator::adapt_to_memory_limit() {
         eprintln!("warning: the allocator keeps freed memory for some seconds: {error}");
     }

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use flockmq_runtime::{files, memory, secret};
@@ -18,10 +19,8 @@ const USER_BYTES: u64 = 400;
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// Write permission of the group and of all others.
-#[cfg(unix)]
 const OTHERS_WRITE: u32 = 0o022;
 /// Read and write permission for the owner only.
-#[cfg(unix)]
 const OWNER_ONLY: u32 = 0o600;
 
 /// Why a password file cannot be used.
@@ -140,7 +139,6 @@ fn tidy(text: &str) -> String {
     tidy
 }
 
-#[cfg(unix)]
 fn check_mode(path: &Path, metadata: &Metadata) -> Result<(), PasswordFileError> {
     use std::os::unix::fs::PermissionsExt as _;
     let mode = metadata.permissions().mode() & 0o7777;
@@ -148,11 +146,6 @@ fn check_mode(path: &Path, metadata: &Metadata) -> Result<(), PasswordFileError>
         return Err(PasswordFileError::Writable { path: path.to_owned(), mode });
     }
     Ok(())
-}
-
-#[cfg(not(unix))]
-fn check_mode(_: &Path, _: &Metadata) -> Result<(), PasswordFileError> {
-    Ok(()) // On this platform the administrator manages access lists.
 }
 
 /// A password file that is being changed. Comments and the order of lines stay. Nothing is changed until
@@ -242,8 +235,7 @@ impl NewFile {
         let path = replaces.with_file_name(name);
         let mut options = File::options();
         options.write(true).create_new(true);
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, OWNER_ONLY);
+        options.mode(OWNER_ONLY);
         match options.open(&path) {
             Ok(file) => Ok(Self { file, path, is_renamed: false }),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -266,18 +258,12 @@ impl NewFile {
     }
 
     /// Copies the old file's owner, group and mode, so that access rights are unchanged.
-    #[cfg(unix)]
     fn resemble(&self, old: &Metadata) -> io::Result<()> {
         use std::os::unix::fs::{MetadataExt as _, fchown};
         let own = self.file.metadata()?;
         if (own.uid(), own.gid()) != (old.uid(), old.gid()) {
             fchown(&self.file, Some(old.uid()), Some(old.gid()))?;
         }
-        self.file.set_permissions(old.permissions())
-    }
-
-    #[cfg(not(unix))]
-    fn resemble(&self, old: &Metadata) -> io::Result<()> {
         self.file.set_permissions(old.permissions())
     }
 }
@@ -295,7 +281,7 @@ pub(super) fn io_error(verb: &'static str, path: &Path, error: io::Error) -> Pas
     PasswordFileError::Io { verb, path: path.to_owned(), error }
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 

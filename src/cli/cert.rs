@@ -3,6 +3,7 @@
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::net::IpAddr;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use flockmq_runtime::net::clock;
@@ -80,8 +81,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
 
 fn write(path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
     let mut options = OpenOptions::new();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
+    options.mode(mode);
     options.write(true).create_new(true).open(path)?.write_all(text.as_bytes())
 }
 

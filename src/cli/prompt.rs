@@ -75,10 +75,8 @@ fn unreadable(error: io::Error) -> Failure {
 
 /// A guard that disables terminal echo and line buffering. Also disables signal keys, which would end the
 /// process without restoring the terminal.
-#[cfg(unix)]
 struct Unseen(rustix::termios::Termios);
 
-#[cfg(unix)]
 impl Unseen {
     fn begin() -> Result<Self, Failure> {
         use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
@@ -92,21 +90,10 @@ impl Unseen {
     }
 }
 
-#[cfg(unix)]
 impl Drop for Unseen {
     fn drop(&mut self) {
         let now = rustix::termios::OptionalActions::Now;
         _ = rustix::termios::tcsetattr(io::stdin(), now, &self.0);
-    }
-}
-
-#[cfg(not(unix))]
-struct Unseen;
-
-#[cfg(not(unix))]
-impl Unseen {
-    fn begin() -> Result<Self, Failure> {
-        Err(Failure::new("this terminal cannot hide the password: pass it as one line on stdin"))
     }
 }
 

@@ -77,7 +77,6 @@ impl ServiceManager {
         if !self.has_started.get() {
             return reload.await;
         }
-        #[cfg(unix)]
         if let Ok(now) = sd_notify::NotifyState::monotonic_usec_now() {
             self.send(&format!("RELOADING=1\n{now}"));
         }
@@ -100,12 +99,6 @@ impl ServiceManager {
     }
 }
 
-#[cfg(unix)]
 fn notify(lines: &str) -> io::Result<()> {
     sd_notify::notify(&[sd_notify::NotifyState::Custom(lines)])
-}
-
-#[cfg(not(unix))]
-fn notify(_lines: &str) -> io::Result<()> {
-    Err(io::ErrorKind::Unsupported.into())
 }

@@ -1,6 +1,5 @@
 //! Waiting for the signal that ends the process.
 
-#[cfg(unix)]
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Completes at Ctrl-C or SIGTERM.
@@ -10,10 +9,8 @@ pub(super) async fn stop_requested() {
 
 /// Receives SIGHUP from the moment it is created.
 pub(super) struct HangUps {
-    #[cfg(unix)]
     signals: Option<Signal>,
     /// Whether stdout was a terminal at startup.
-    #[cfg(unix)]
     has_terminal: bool,
 }
 
@@ -28,20 +25,13 @@ pub(super) enum HangUp {
 
 impl HangUps {
     /// Has to be called within a runtime.
-    #[cfg(unix)]
     pub(super) fn listen() -> Self {
         let has_terminal = std::io::IsTerminal::is_terminal(&std::io::stdout());
         Self { signals: signal(SignalKind::hangup()).ok(), has_terminal }
     }
 
-    #[cfg(not(unix))]
-    pub(super) fn listen() -> Self {
-        Self {}
-    }
-
     /// Completes at the next signal.
     pub(super) async fn next(&mut self) -> HangUp {
-        #[cfg(unix)]
         if let Some(signals) = &mut self.signals
             && signals.recv().await.is_some()
         {
@@ -57,36 +47,23 @@ impl HangUps {
 /// container gets only the signals for which it has handlers.
 pub(super) struct StopSignals {
     /// `None` if the handlers cannot be installed; a signal then terminates the process by default.
-    #[cfg(unix)]
     signals: Option<[Signal; 2]>,
 }
 
 impl StopSignals {
     /// Has to be called within a runtime.
-    #[cfg(unix)]
     pub(super) fn listen() -> Self {
         let interrupt = signal(SignalKind::interrupt()).ok();
         let terminate = signal(SignalKind::terminate()).ok();
         Self { signals: interrupt.zip(terminate).map(|(interrupt, terminate)| [interrupt, terminate]) }
     }
 
-    #[cfg(not(unix))]
-    pub(super) fn listen() -> Self {
-        Self {}
-    }
-
     /// Completes at the first signal since the last call.
-    #[cfg(unix)]
     pub(super) async fn requested(&mut self) {
         let Some([interrupt, terminate]) = &mut self.signals else { return std::future::pending().await };
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
-    }
-
-    #[cfg(not(unix))]
-    pub(super) async fn requested(&mut self) {
-        let _ = tokio::signal::ctrl_c().await;
     }
 }

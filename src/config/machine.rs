@@ -39,11 +39,8 @@ impl Machine {
 
     /// The machine's memory, or less under a resource limit of this process, as by `ulimit`.
     pub(crate) fn usable_memory(&self) -> Option<u64> {
-        #[cfg(unix)]
         let limits = [rustix::process::Resource::Data, rustix::process::Resource::As]
             .map(|resource| rustix::process::getrlimit(resource).current);
-        #[cfg(not(unix))]
-        let limits = [None];
         limits.into_iter().chain([self.memory]).flatten().min()
     }
 
@@ -61,15 +58,9 @@ fn disk_of(data_dir: &Path) -> Option<u64> {
     Some(free.saturating_add(size_of_files(data_dir)))
 }
 
-#[cfg(unix)]
 fn free_of(path: &Path) -> Option<u64> {
     let system = rustix::fs::statvfs(path).ok()?;
     system.f_bavail.checked_mul(system.f_frsize)
-}
-
-#[cfg(not(unix))]
-fn free_of(_path: &Path) -> Option<u64> {
-    None
 }
 
 fn size_of_files(directory: &Path) -> u64 {

@@ -76,15 +76,9 @@ fn read_whole(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     read_at_most(path, bytes_max)?.ok_or_else(too_large)
 }
 
-#[cfg(unix)]
 fn is_pipe(path: &Path) -> io::Result<bool> {
     use std::os::unix::fs::FileTypeExt as _;
     Ok(fs::metadata(path)?.file_type().is_fifo())
-}
-
-#[cfg(not(unix))]
-fn is_pipe(path: &Path) -> io::Result<bool> {
-    fs::metadata(path).map(|_| false)
 }
 
 /// Returns the secret that is set as text or as a file. If both are set, a variable overrides the configuration file.
@@ -156,17 +150,10 @@ pub(super) fn trim_token(text: &str) -> &str {
 }
 
 /// The permissions of a file, not a pipe, if others than its owner may write it.
-#[cfg(unix)]
 pub(super) fn mode_for_others_to_write(metadata: &fs::Metadata) -> Option<u32> {
     use std::os::unix::fs::PermissionsExt as _;
     let mode = metadata.permissions().mode() & 0o7777;
     (metadata.is_file() && mode & 0o022 != 0).then_some(mode)
-}
-
-/// Without Unix permissions, access control lists are the administrator's responsibility.
-#[cfg(not(unix))]
-pub(super) fn mode_for_others_to_write(_: &fs::Metadata) -> Option<u32> {
-    None
 }
 
 #[cfg(test)]

@@ -156,7 +156,6 @@ fn check_log_file(path: &Path) -> Result<(), String> {
     if !directory.exists() {
         return Err(format!("the directory {} does not exist", directory.display()));
     }
-    #[cfg(unix)]
     if path.exists() {
         let access = rustix::fs::access(path, rustix::fs::Access::WRITE_OK);
         return access
@@ -171,7 +170,6 @@ fn check_data_dir(path: &Path) -> Result<(), String> {
     if !existing.is_dir() {
         return Err(format!("{} is not a directory", existing.display()));
     }
-    #[cfg(unix)]
     if let Err(error) =
         rustix::fs::access(existing, rustix::fs::Access::WRITE_OK | rustix::fs::Access::EXEC_OK)
     {

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, Read as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use crate::memory;
@@ -33,12 +34,12 @@ pub fn replace_file(path: &Path, pieces: &[&[u8]], mode: FileMode) -> io::Result
     sync_directory(path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new(".")))
 }
 
-/// Makes the names in a directory durable, on systems that can open one.
+/// Makes the names in a directory durable.
 ///
 /// # Errors
 /// The directory cannot be opened or synced.
 pub fn sync_directory(path: &Path) -> io::Result<()> {
-    if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
+    File::open(path)?.sync_all()
 }
 
 /// Reads a file or a pipe to its end. Returns `None` if it has more than `bytes_max` bytes. The size is checked before
@@ -109,8 +110,7 @@ fn write_draft(draft: &Path, pieces: &[&[u8]], mode: FileMode) -> io::Result<()>
             // A crash may have left a draft, and opening it would keep its permissions.
             _ = fs::remove_file(draft);
             let mut options = File::options();
-            #[cfg(unix)]
-            std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+            options.mode(0o600);
             options.write(true).create_new(true).open(draft)?
         }
     };
@@ -149,7 +149,6 @@ mod tests {
             replace_file(&path, &[b"ne", b"w"], mode).unwrap();
             assert_eq!(fs::read(&path).unwrap(), b"new");
             assert!(!draft.exists());
-            #[cfg(unix)]
             if mode == FileMode::OwnerOnly {
                 use std::os::unix::fs::PermissionsExt as _;
                 assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o077, 0);

@@ -16,7 +16,6 @@ const INHERITS_NODELAY: bool = cfg!(target_os = "linux");
 /// A port that accepts connections until it is dropped.
 pub(super) enum Port {
     Tcp(TcpListener),
-    #[cfg(unix)]
     Unix(unix::Port),
     #[cfg(feature = "quic")]
     Quic(super::transport::quic::Port),
@@ -46,7 +45,6 @@ impl Port {
                 net::limit_unsent_of_accepted(&socket, UNSENT_BYTES_MAX);
                 Ok(Self::Tcp(socket))
             }
-            #[cfg(unix)]
             (Carrier::Unix { path, mode }, _) => unix::Port::bind(path, *mode).map(Self::Unix),
             #[cfg(feature = "quic")]
             (Carrier::Quic, Some(certificates)) => {
@@ -60,7 +58,6 @@ impl Port {
     pub(super) fn address(&self) -> Option<SocketAddr> {
         match self {
             Self::Tcp(socket) => socket.local_addr().ok(),
-            #[cfg(unix)]
             Self::Unix(_) => None,
             #[cfg(feature = "quic")]
             Self::Quic(port) => port.address().ok(),
@@ -70,7 +67,6 @@ impl Port {
     /// Gives a Unix socket the permissions of new settings.
     pub(super) fn renew(listener: &Listener) -> io::Result<()> {
         match &listener.carrier {
-            #[cfg(unix)]
             Carrier::Unix { path, mode } => {
                 std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(*mode))
             }
@@ -85,7 +81,6 @@ impl Port {
                 let accepted = accept(socket).await?;
                 Ok(accepted.map(|(stream, address)| (Box::new(stream) as Box<dyn Socket>, address)))
             }
-            #[cfg(unix)]
             Self::Unix(port) => Ok(Some((Box::new(port.socket.accept().await?.0), Listener::UNIX_ADDRESS))),
             #[cfg(feature = "quic")]
             Self::Quic(port) => port.accept().await.map(Some),
@@ -99,7 +94,6 @@ async fn accept(socket: &TcpListener) -> io::Result<Option<(TcpStream, SocketAdd
     Ok((INHERITS_NODELAY || stream.set_nodelay(true).is_ok()).then_some((stream, address)))
 }
 
-#[cfg(unix)]
 mod unix {
     use std::fs::{self, Permissions};
     use std::io;

@@ -174,14 +174,8 @@ macro_rules! impl_socket {
                 self.try_io(tokio::io::Interest::READABLE, || Ok(())).is_ok()
             }
 
-            #[cfg(unix)]
             fn look_at_bytes(&self, into: &mut [u8]) -> usize {
                 rustix::net::recv(self, into, rustix::net::RecvFlags::PEEK).map_or(0, |(arrived, _)| arrived)
-            }
-
-            #[cfg(not(unix))]
-            fn look_at_bytes(&self, _into: &mut [u8]) -> usize {
-                0
             }
 
             /// Bypasses the runtime, whose `try_read` misses bytes that arrived since it last polled for events.
@@ -212,5 +206,4 @@ macro_rules! impl_socket {
 }
 
 impl_socket!(TcpStream);
-#[cfg(unix)]
 impl_socket!(tokio::net::UnixStream);

@@ -40,7 +40,6 @@ mod store;
 mod sweep;
 #[cfg(test)]
 mod tests;
-#[cfg(unix)]
 #[doc(hidden)]
 pub mod torn;
 mod upgrade;

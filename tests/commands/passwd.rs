@@ -1,5 +1,4 @@
 //! `flockmq passwd` as a process: the resulting file, rejected input and terminal behaviour.
-#![cfg(unix)]
 
 use std::fs::{self, File, Permissions};
 use std::io::{Read, Write};

@@ -1,5 +1,4 @@
 //! A node as a service: `flockmq health`, and the notifications for systemd.
-#![cfg(unix)]
 
 use std::os::unix::net::UnixDatagram;
 use std::process::{Child, Command, Stdio};

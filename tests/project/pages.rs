@@ -1,7 +1,6 @@
 //! The README works as printed on a fresh machine, from top to bottom in one shell.
 //!
 //! Its first TOML block is the file that the reader saves; its indented lines are the commands.
-#![cfg(unix)]
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

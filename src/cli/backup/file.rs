@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use flockmq_broker::backup::{BackupRecord, RecordError, RecordStream};
@@ -58,8 +59,7 @@ impl BackupWriter {
         check_replaceable(path).map_err(|error| unwritable(path, &error))?;
         let draft = path.with_added_extension(format!("{:08x}.partial", rand::random::<u32>()));
         let mut options = File::options();
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        options.mode(0o600);
         let file =
             options.write(true).create_new(true).open(&draft).map_err(|error| unwritable(path, &error))?;
         let (cursor, mark) = (Cursor::default(), Mark::Pending(0));

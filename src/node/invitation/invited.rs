@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::{TcpListener, UdpSocket};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -109,8 +110,7 @@ impl Invited {
         let temporary = || std::env::temp_dir().join(format!("flockmq-{:016x}", rand::random::<u64>()));
         let directory = data_dir.map_or_else(temporary, |it| it.join(FOLDER));
         let mut builder = fs::DirBuilder::new();
-        #[cfg(unix)]
-        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+        builder.mode(0o700);
         let made = builder.recursive(data_dir.is_some()).create(&directory);
         let absolute = made.and_then(|()| std::path::absolute(&directory));
         Ok(Self::at(

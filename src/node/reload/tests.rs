@@ -94,7 +94,6 @@ impl Choices {
         text += &line(self.rewrite + u8::from(is_wrong), rule);
         fs::write(directory.join("node.toml"), text).unwrap();
         fs::write(&users, users_text).unwrap();
-        #[cfg(unix)]
         fs::set_permissions(&users, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
     }
 }

@@ -5,6 +5,7 @@
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
@@ -144,8 +145,7 @@ impl Files {
     fn open(&self, unix_ms: u64) -> io::Result<Current> {
         let mut options = OpenOptions::new();
         // The log names clients, users and addresses.
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o640);
+        options.mode(0o640);
         let file = options.create(true).append(true).open(&self.path)?;
         let opened = file.metadata()?;
         let modified = opened.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
@@ -168,15 +168,9 @@ impl Files {
     }
 }
 
-#[cfg(unix)]
 fn is_same_file(a: &Metadata, b: &Metadata) -> bool {
     use std::os::unix::fs::MetadataExt;
     (a.dev(), a.ino()) == (b.dev(), b.ino())
-}
-
-#[cfg(not(unix))]
-fn is_same_file(a: &Metadata, b: &Metadata) -> bool {
-    a.created().ok() == b.created().ok()
 }
 
 #[cfg(test)]

@@ -1,14 +1,13 @@
 //! The process's limit on open file descriptors.
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
 /// Descriptors reserved for peer links, files and the HTTP server.
 const RESERVED: usize = 512;
 
 /// Raises the soft limit to the hard limit, and returns the number of client connections that allows.
-#[cfg(unix)]
 #[must_use]
 pub fn for_clients() -> usize {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
     let limit = getrlimit(Resource::Nofile);
     // If this is not permitted, the limit stays unchanged.
     _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
@@ -16,20 +15,12 @@ pub fn for_clients() -> usize {
     left_of(current.map_or(usize::MAX, |current| usize::try_from(current).unwrap_or(usize::MAX)))
 }
 
-/// There is no such limit.
-#[cfg(not(unix))]
-#[must_use]
-pub fn for_clients() -> usize {
-    usize::MAX
-}
-
 /// Descriptors left for clients. Under a low limit they get three quarters.
-#[cfg(unix)]
 fn left_of(limit: usize) -> usize {
     limit - RESERVED.min(limit / 4)
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
 mod tests {
     use super::*;
 

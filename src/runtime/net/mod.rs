@@ -68,9 +68,7 @@ pub fn listen_over(own: &[&TcpListener], address: SocketAddr, is_split: bool) ->
 
 fn open_listener(address: SocketAddr, is_split: bool, is_shared: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // Lets a restarted node rebind its port at once. On non-Unix systems this would let two processes share a
-    // port.
-    #[cfg(unix)]
+    // Lets a restarted node rebind its port at once.
     socket.set_reuseaddr(true)?;
     if is_shared {
         SockRef::from(&socket).set_reuse_port(true)?;

@@ -350,14 +350,16 @@ pub(crate) const TABLE: &[Row] = &[
     row("log_position", &[], false),
     row("topic", &[all("hashing")], false),
     row("codec", &[], false),
-    row("tasks", &[only("net", &["clock"]), all("logs"), all("simulated")], false),
-    row("net", &[all("budget"), all("simulated")], false),
+    row("tasks", &[only("net", &["clock"]), all("logs"), all("os"), all("simulated")], false),
+    row("net", &[all("budget"), all("os"), all("simulated")], false),
     row("incidents", &[all("logs")], false),
     row("secret", &[only("files", &["decode_utf16"])], false),
     row("files", &[all("memory")], false),
     row("budget", &[all("headroom"), all("memory")], false),
-    row("headroom", &[all("memory"), all("logs")], false),
-    row("memory", &[], false),
+    row("headroom", &[all("memory"), all("os"), all("logs")], false),
+    row("memory", &[all("os")], false),
+    // It imports nothing, so that it can be compiled for another system by itself.
+    row("os", &[], false),
     row("json", &[], false),
     row("plural", &[], false),
     row("visible", &[], false),
@@ -385,6 +387,7 @@ pub(crate) const LEAVES: &[&str] = &[
     "logs",
     "memory",
     "metrics",
+    "os",
     "plural",
     "secret",
     "sorting",
@@ -444,7 +447,7 @@ pub(crate) const SANS_IO_WORDS: &[(&str, &str)] = &[
 ];
 
 /// Modules that a sans-io file inside a driver's module does not import, though its neighbours may.
-pub(crate) const NOT_FOR_SANS_IO: &[&str] = &["files", "net", "metrics", "tasks"];
+pub(crate) const NOT_FOR_SANS_IO: &[&str] = &["files", "net", "metrics", "os", "tasks"];
 
 /// A file should have 150 to 400 lines. Tables and tests may make a file longer, but above this limit it
 /// covers more than one subject.

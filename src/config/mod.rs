@@ -621,7 +621,7 @@ impl Draft {
 }
 
 fn system_host_name() -> Option<String> {
-    std::fs::read_to_string("/proc/sys/kernel/hostname").ok().map(|name| name.trim().to_owned())
+    flockmq_runtime::os::host_name()
 }
 
 /// The host name if it is a valid node name, otherwise "node".

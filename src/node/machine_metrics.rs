@@ -1,15 +1,13 @@
 //! The metrics of the process, its build and its disk, which are measured at each scrape.
 
-use std::fs;
 use std::path::Path;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use flockmq_runtime::metrics::{Counter, Family, Gauge, Metrics};
 use flockmq_runtime::net::clock;
+use flockmq_runtime::os::process::{self, Process};
 use rustix::process::{Resource, getrlimit};
-use rustix::time::{ClockId, clock_gettime};
 
 use crate::config::Machine;
 
@@ -42,16 +40,13 @@ impl MachineMetrics {
 
     /// Blocks on the disk. A figure that the system does not give stays as it was.
     pub(super) fn measure(&self, data_dir: Option<&Path>) {
-        let cpu = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
+        let cpu = process::cpu_time();
         self.cpu.inner().store(cpu.as_secs_f64().to_bits(), Ordering::Relaxed);
-        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let field = |name| {
-            status.lines().find_map(|it| it.strip_prefix(name)?.split_whitespace().next()?.parse().ok())
-        };
+        let this_process = Process::current();
         set(&self.resident, Machine::resident_bytes());
-        set(&self.virtual_memory, field("VmSize:").map(|kib: u64| kib << 10));
-        set(&self.threads, field("Threads:"));
-        set(&self.open_files, open_files());
+        set(&self.virtual_memory, this_process.virtual_bytes());
+        set(&self.threads, this_process.threads());
+        set(&self.open_files, process::open_files());
         set(&self.open_files_max, getrlimit(Resource::Nofile).current);
         let disk = data_dir.and_then(|path| rustix::fs::statvfs(path).ok());
         set(&self.disk_free, disk.as_ref().map(|it| it.f_bavail.saturating_mul(it.f_frsize)));
@@ -61,13 +56,4 @@ impl MachineMetrics {
 
 fn set(gauge: &Gauge, value: Option<u64>) {
     value.inspect(|value| _ = gauge.set(i64::try_from(*value).unwrap_or(i64::MAX)));
-}
-
-fn open_files() -> Option<u64> {
-    const FOLDER: &str = "/proc/self/fd";
-    // From Linux 6.2 on, the folder's size is the count, which spares reading an entry for each connection.
-    match fs::metadata(FOLDER).ok()?.len() {
-        0 => Some(fs::read_dir(FOLDER).ok()?.count() as u64),
-        count => Some(count),
-    }
 }

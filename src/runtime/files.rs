@@ -164,7 +164,6 @@ mod tests {
         assert_eq!(read_at_most(file.path(), 2).unwrap(), None);
     }
 
-    #[cfg(target_os = "linux")]
     #[test]
     fn file_above_the_limit_or_the_memory_is_not_read() {
         let file = tempfile::NamedTempFile::new().unwrap();

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 pub use self::copies::Copies;
-use crate::memory;
+use crate::os::memory;
 use crate::warn;
 
 /// Messages up to this size need no check. The limits of the queues bound their memory.

@@ -13,6 +13,7 @@ pub mod logs;
 pub mod memory;
 pub mod metrics;
 pub mod net;
+pub mod os;
 pub mod plural;
 pub mod secret;
 #[cfg(feature = "simulation")]

@@ -147,7 +147,7 @@ pub fn name_thread(name: &'static str) -> &'static str {
     let former = NAME.replace(name);
     // Threads of an embedding program keep their names.
     if former != name && std::thread::current().name() == Some(BLOCKING_THREAD) {
-        _ = std::fs::write("/proc/thread-self/comm", name);
+        crate::os::set_thread_name(name);
     }
     former
 }

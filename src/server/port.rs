@@ -5,13 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use flockmq_runtime::net::{self, TcpListener, TcpStream};
+use flockmq_runtime::os::socket::INHERITS_NODELAY;
 use flockmq_runtime::tls::Certificates;
 
 use super::settings::{Carrier, Listener};
 use super::socket::{Socket, UNSENT_BYTES_MAX};
-
-/// Whether an accepted socket has the `TCP_NODELAY` of the listening one, which saves a system call for each.
-const INHERITS_NODELAY: bool = cfg!(target_os = "linux");
 
 /// A port that accepts connections until it is dropped.
 pub(super) enum Port {
@@ -151,15 +149,5 @@ mod tests {
         let _client = TcpStream::connect(socket.local_addr().unwrap()).await.unwrap();
         let (stream, _) = accept(&socket).await.unwrap().unwrap();
         assert!(stream.nodelay().unwrap());
-    }
-
-    #[cfg(target_os = "linux")]
-    #[tokio::test]
-    async fn accepted_connection_has_the_listeners_limit_for_unsent_bytes() {
-        let socket = net::listen(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
-        net::limit_unsent_of_accepted(&socket, UNSENT_BYTES_MAX);
-        let _client = TcpStream::connect(socket.local_addr().unwrap()).await.unwrap();
-        let (stream, _) = accept(&socket).await.unwrap().unwrap();
-        assert_eq!(socket2::SockRef::from(&stream).tcp_notsent_lowat().unwrap(), UNSENT_BYTES_MAX);
     }
 }

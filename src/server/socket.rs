@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use flockmq_runtime::net::TcpStream;
+use flockmq_runtime::os::socket::{HANG_UP, SHORT_READ_DRAINS};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::Interest;
 
@@ -118,14 +119,6 @@ pub trait Socket: Send + Sync + 'static {
     }
 }
 
-/// An interest that fires on EOF but not on data. Priority readiness serves for this, since urgent data is
-/// never requested.
-#[cfg(any(target_os = "linux", target_os = "android"))]
-const END: Interest = Interest::PRIORITY.add(Interest::ERROR);
-/// On other systems only errors can be distinguished from data.
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
-const END: Interest = Interest::ERROR;
-
 /// The runtime's streams have the same methods and no common trait.
 macro_rules! impl_socket {
     ($stream:ty) => {
@@ -137,7 +130,7 @@ macro_rules! impl_socket {
             fn hung_up(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
                 Box::pin(async {
                     // A failed wait shows at the next read.
-                    _ = self.ready(END).await;
+                    _ = self.ready(HANG_UP).await;
                 })
             }
 
@@ -145,10 +138,12 @@ macro_rules! impl_socket {
                 Self::poll_write_ready(self, context)
             }
 
-            /// A short read has drained the socket. Clearing the runtime's readiness then saves a system call that
-            /// would find nothing.
-            #[cfg(any(target_os = "linux", target_os = "android"))]
             fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
+                if !SHORT_READ_DRAINS {
+                    return Self::try_read(self, into);
+                }
+                // A short read has drained the socket. Clearing the runtime's readiness then saves a system call
+                // that would find nothing.
                 let mut read = 0;
                 let outcome = self.try_io(Interest::READABLE, || {
                     read = (&*SockRef::from(self)).read(into)?;
@@ -159,11 +154,6 @@ macro_rules! impl_socket {
                     }
                 });
                 if read == 0 { outcome.map(|()| 0) } else { Ok(read) }
-            }
-
-            #[cfg(not(any(target_os = "linux", target_os = "android")))]
-            fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
-                Self::try_read(self, into)
             }
 
             fn has_bytes(&self) -> bool {

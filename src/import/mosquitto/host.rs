@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv6Addr, TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
 use flockmq_runtime::files::read_at_most;
-use flockmq_runtime::memory;
+use flockmq_runtime::{memory, os};
 
 /// Size limit of a configuration, password or ACL file. A million users fit.
 const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -56,7 +56,7 @@ pub trait Host {
 
     /// The machine's name, with which the Client Identifier of a bridge begins.
     fn name(&self) -> String {
-        let name = self.read(Path::new("/proc/sys/kernel/hostname"));
+        let name = self.read(Path::new(os::HOST_NAME_FILE));
         name.map_or_else(|_| "localhost".to_owned(), |name| String::from_utf8_lossy(&name).trim().to_owned())
     }
 }
@@ -111,6 +111,10 @@ impl Host for ThisHost {
     fn interface(&self, name: &str) -> Vec<IpAddr> {
         let all = if_addrs::get_if_addrs().into_iter().flatten();
         all.filter(|it| it.name.eq_ignore_ascii_case(name)).map(|it| it.ip()).collect()
+    }
+
+    fn name(&self) -> String {
+        os::host_name().unwrap_or_else(|| "localhost".to_owned())
     }
 }
 

@@ -1,7 +1,6 @@
 //! Finds, saves, stops and restarts the mosquitto that runs with a given configuration file. Needs the `/proc` of Linux.
 
 use std::fs;
-use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -9,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use flockmq_runtime::net::clock;
+use flockmq_runtime::os::process::{self, Process};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::launch::{Launch, Version};
@@ -17,13 +17,14 @@ use super::lines::ImportError;
 /// Longest wait for a save or a stop. A large database on a memory card takes a while.
 const PATIENCE: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(10);
+/// The user id and group id of `nobody`.
+const NOBODY: (u32, u32) = (65_534, 65_534);
 
 /// A running mosquitto.
 #[derive(Debug)]
 pub struct Running {
     pid: Pid,
-    /// The process's directory in `/proc`.
-    entry: PathBuf,
+    process: Process,
 }
 
 impl Running {
@@ -31,17 +32,19 @@ impl Running {
     /// since the same path is another file there.
     ///
     /// # Errors
-    /// There is no such process, or more than one.
+    /// There is no such process or more than one, or the system does not list its processes.
     pub fn find(config_file: &Path) -> Result<Self, ImportError> {
         let name = config_file.display();
         let wanted = fs::canonicalize(config_file)
             .map_err(|error| ImportError(format!("cannot read {name}: {error}")))?;
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        let all = entries.filter_map(|entry| {
-            let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-            Some(Self { pid, entry: entry.path() })
-        });
-        let mut found: Vec<Self> = all.filter(|it| it.config_file().as_ref() == Some(&wanted)).collect();
+        let Some(processes) = process::all() else {
+            let problem = "this system does not list its processes as Linux does: stop mosquitto yourself, and import \
+                           without --take-over";
+            return Err(ImportError(problem.to_owned()));
+        };
+        let all = processes.into_iter().map(|(pid, process)| Self { pid, process });
+        let mut found: Vec<Self> =
+            all.filter(|running| running.config_file().as_ref() == Some(&wanted)).collect();
         match (found.pop(), found.len()) {
             (Some(running), 0) => Ok(running),
             (Some(_), _) => Err(ImportError(format!(
@@ -63,24 +66,25 @@ impl Running {
     /// The process's working directory, if this user may see it.
     #[must_use]
     pub fn working_directory(&self) -> Option<PathBuf> {
-        fs::read_link(self.entry.join("cwd")).ok()
+        self.process.working_directory()
     }
 
     /// Whether a socket that listens on this TCP port can be the process's.
     #[must_use]
     pub fn may_listen_on(&self, port: u16) -> bool {
-        self.sockets().0.iter().any(|address| address.port() == port)
+        self.process.listening_sockets().addresses.iter().any(|address| address.port() == port)
     }
 
     /// The version, flags and open ports of the process.
     #[must_use]
     pub fn launch(&self) -> Launch {
-        let (program, (sockets, has_foreign_sockets)) = (self.program(), self.sockets());
+        let program = self.program();
+        let sockets = self.process.listening_sockets();
         Launch {
             version: program.version(),
             arguments: program.arguments,
-            sockets,
-            has_foreign_sockets,
+            sockets: sockets.addresses,
+            has_foreign_sockets: sockets.may_include_others,
             ..Launch::default()
         }
     }
@@ -88,44 +92,18 @@ impl Running {
     /// The command that starts the same process again, as far as this user may see it.
     #[must_use]
     pub fn program(&self) -> Program {
-        let (command, variables, status) = (self.read("cmdline"), self.read("environ"), self.read("status"));
-        let mut words = command.split_terminator('\0').map(str::to_owned);
-        let paths = [fs::read_link(self.entry.join("exe")).ok(), words.next().map(PathBuf::from)];
+        let command_line = self.process.command_line();
+        let mut words = command_line.iter().map(|word| word.to_string_lossy().into_owned());
+        let paths = [self.process.executable(), words.next().map(PathBuf::from)];
         let path = paths.into_iter().flatten().find(|path| path.is_absolute() && path.is_file());
-        let variables = variables.split('\0').filter_map(|it| it.split_once('='));
-        // A process that has just ended shows no ids, and counts as one of the user `nobody`.
-        let id = |name| effective_id(&status, name).and_then(|id| id.parse().ok()).unwrap_or(65_534);
         Program {
             path: path.unwrap_or_else(|| Program::installed().path),
             arguments: words.collect(),
-            environment: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            environment: self.process.environment(),
             directory: self.working_directory(),
-            owner: Some((id("Uid:"), id("Gid:"))),
+            // A process that has just ended shows no ids, and counts as one of the user `nobody`.
+            owner: Some(self.process.owner().unwrap_or(NOBODY)),
         }
-    }
-
-    fn read(&self, name: &str) -> String {
-        String::from_utf8_lossy(&fs::read(self.entry.join(name)).unwrap_or_default()).into_owned()
-    }
-
-    /// The listening TCP sockets that can be the process's, and whether only their user tells that. The descriptors of
-    /// a process are hidden once it has dropped its rights.
-    fn sockets(&self) -> (Vec<SocketAddr>, bool) {
-        const LISTEN: &str = "0A";
-        let (status, sockets) = (self.read("status"), self.read("net/tcp") + &self.read("net/tcp6"));
-        let user = effective_id(&status, "Uid:");
-        let descriptors = fs::read_dir(self.entry.join("fd")).into_iter().flatten().flatten();
-        let files: Vec<PathBuf> = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok()).collect();
-        let own = sockets.lines().filter_map(|line| {
-            let fields: Vec<&str> = line.split_whitespace().collect();
-            let [_, address, _, LISTEN, _, _, _, owner, _, inode, ..] = fields[..] else { return None };
-            let is_its = match files.is_empty() {
-                true => user == Some(owner) || owner == "0",
-                false => files.contains(&format!("socket:[{inode}]").into()),
-            };
-            socket_address(address).filter(|_| is_its)
-        });
-        (own.collect(), files.is_empty())
     }
 
     /// Has mosquitto write its persistence file, and waits for the new file.
@@ -172,18 +150,18 @@ impl Running {
 
     /// Whether the process is a mosquitto that has not ended, and shares this one's process ids.
     fn is_alive(&self) -> bool {
-        let status = fs::read_to_string(self.entry.join("status")).unwrap_or_default();
-        let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim();
-        field("Name:") == "mosquitto"
-            && !field("State:").starts_with(['Z', 'X'])
-            && field("NSpid:").split_whitespace().count() <= 1
+        self.process.is_running_as("mosquitto")
     }
 
     fn config_file(&self) -> Option<PathBuf> {
-        let command = fs::read_to_string(self.is_alive().then(|| self.entry.join("cmdline"))?).ok()?;
-        let file = Path::new(
-            command.split('\0').skip_while(|word| !matches!(*word, "-c" | "--config-file")).nth(1)?,
-        );
+        if !self.is_alive() {
+            return None;
+        }
+        let command_line = self.process.command_line();
+        // A command that is not UTF-8 could not be repeated exactly, so such a process is passed over.
+        let words: Vec<&str> = command_line.iter().map(|word| word.to_str()).collect::<Option<_>>()?;
+        let file =
+            Path::new(words.into_iter().skip_while(|word| !matches!(*word, "-c" | "--config-file")).nth(1)?);
         fs::canonicalize(if file.is_absolute() {
             file.to_owned()
         } else {
@@ -251,24 +229,6 @@ impl Program {
         }
         command
     }
-}
-
-fn effective_id<'a>(status: &'a str, name: &str) -> Option<&'a str> {
-    status.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().nth(1))
-}
-
-/// Reads an address of `/proc/net/tcp`, which has words of 32 bits in the machine's byte order.
-fn socket_address(text: &str) -> Option<SocketAddr> {
-    let (words, port) = text.split_once(':')?;
-    let mut bytes = Vec::new();
-    for start in (0..words.len()).step_by(8) {
-        bytes.extend(u32::from_str_radix(words.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
-    }
-    let ip = match <[u8; 4]>::try_from(bytes) {
-        Ok(v4) => IpAddr::from(v4),
-        Err(bytes) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?),
-    };
-    Some(SocketAddr::new(ip.to_canonical(), u16::from_str_radix(port, 16).ok()?))
 }
 
 /// Waits for a condition. Returns false if it does not come in time.

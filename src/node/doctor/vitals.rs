@@ -4,13 +4,13 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use flockmq_http::{ListenerVitals, Vitals};
+use flockmq_runtime::os;
 use flockmq_server::Listeners;
-use rustix::time::{ClockId, clock_gettime};
 
 use crate::config::{Config, Machine};
 
 pub(super) fn measure(config: &Config, listeners: &Listeners, uptime: Duration) -> Vitals {
-    let cpu = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
+    let cpu = os::process::cpu_time();
     let disk = config.data_dir.as_ref().and_then(|path| rustix::fs::statvfs(path).ok());
     let listeners = config.server.listeners.iter().zip(listeners.connections());
     let listeners = listeners.map(|(listener, connections)| ListenerVitals {

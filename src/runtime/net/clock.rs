@@ -1,6 +1,9 @@
 //! The one place that reads a clock.
 
+use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use crate::os;
 
 /// When simulations begin, in milliseconds since 1970.
 #[cfg(feature = "simulation")]
@@ -25,22 +28,18 @@ pub fn now() -> Instant {
 }
 
 /// The time since the machine started. Unlike [`now`], it also passes while the machine is suspended.
+///
+/// On a system without such a clock, it is the time by [`now`] since the first call.
 #[must_use]
 pub fn since_boot() -> Duration {
     #[cfg(feature = "simulation")]
     if let Some(elapsed) = turmoil::sim_elapsed() {
         return elapsed;
     }
-    #[cfg(target_os = "linux")]
-    {
-        let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-        Duration::try_from(time).unwrap_or(Duration::MAX)
-    }
-    #[cfg(not(target_os = "linux"))]
-    {
-        static FIRST: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
+    os::since_boot().unwrap_or_else(|| {
+        static FIRST: OnceLock<Instant> = OnceLock::new();
         now().saturating_duration_since(*FIRST.get_or_init(now))
-    }
+    })
 }
 
 /// The time until the next multiple of `period`. Periodic tasks that sleep for it share their wake-ups.

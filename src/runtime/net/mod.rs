@@ -28,6 +28,8 @@ pub use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio_rustls::TlsConnector;
 pub use tokio_rustls::client::TlsStream;
 
+use crate::os;
+
 /// The listen backlog. When all clients of a failed node reconnect at once, any beyond it wait a second or
 /// more for a SYN retransmission. `net.core.somaxconn` may cap it.
 pub const BACKLOG: u32 = 4_096;
@@ -84,20 +86,12 @@ fn open_listener(address: SocketAddr, is_split: bool, is_shared: bool) -> io::Re
 
 /// Has writes wait while a socket has this many unsent bytes. Only Linux does so.
 pub fn limit_unsent(socket: &TcpStream, bytes_max: u32) {
-    set_unsent_limit(&SockRef::from(socket), bytes_max);
+    os::socket::limit_unsent(&SockRef::from(socket), bytes_max);
 }
 
 /// Like [`limit_unsent`], for each connection that the listener accepts from now on.
 pub fn limit_unsent_of_accepted(listener: &TcpListener, bytes_max: u32) {
-    set_unsent_limit(&SockRef::from(listener), bytes_max);
-}
-
-fn set_unsent_limit(socket: &SockRef<'_>, bytes_max: u32) {
-    // On a kernel without the option, more bytes wait in the socket, as on other systems.
-    #[cfg(target_os = "linux")]
-    drop(socket.set_tcp_notsent_lowat(bytes_max));
-    #[cfg(not(target_os = "linux"))]
-    let _ = (socket, bytes_max);
+    os::socket::limit_unsent(&SockRef::from(listener), bytes_max);
 }
 
 /// Runs a client's TLS handshake on a connection to `address`, which is `host:port`.

@@ -356,7 +356,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("secret", &[only("files", &["decode_utf16"])], false),
     row("files", &[all("memory")], false),
     row("budget", &[all("headroom"), all("memory")], false),
-    row("headroom", &[all("memory"), all("os"), all("logs")], false),
+    row("headroom", &[all("os"), all("logs")], false),
     row("memory", &[all("os")], false),
     // It imports nothing, so that it can be compiled for another system by itself.
     row("os", &[], false),

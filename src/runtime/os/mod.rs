@@ -1,8 +1,8 @@
 //! Everything that differs between Unix systems. No other module of the product is compiled for one system only, or
 //! reads `/proc` or `/sys`. Calls that all Unix systems have are made where they are needed.
 //!
-//! A fact that the system does not provide is `None`, never an estimate. [`limitations`] lists what is missing, and the
-//! node logs that list when it starts.
+//! A fact that the system does not provide is `None`, never an estimate. [`limitations()`] lists what is missing, and
+//! the node logs that list when it starts.
 //!
 //! `scripts/check-macos` compiles this module by itself. So it must import nothing from the rest of the crate, and no
 //! libraries but rustix, socket2 and tokio.

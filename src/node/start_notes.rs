@@ -2,8 +2,10 @@
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::sync::Once;
 
 use flockmq_http::{BindError, Settings};
+use flockmq_runtime::os::{self, Limitation};
 use flockmq_runtime::{info, warn};
 
 use crate::config::{Config, ConfigError};
@@ -11,8 +13,9 @@ use crate::config::{Config, ConfigError};
 /// The lines of a start and of a stop have one target, by which users select them.
 pub(super) const LOG_TARGET: &str = "flockmq::node";
 
-/// Logs where the node can be reached, and whether it keeps its data.
+/// Logs what the system lacks, where the node can be reached, and whether it keeps its data.
 pub(super) fn log(config: &Config, mqtt_addresses: &[SocketAddr], http_address: SocketAddr) {
+    log_limitations();
     if mqtt_addresses.iter().all(|address| address.ip().is_loopback()) {
         info!(
             target: LOG_TARGET,
@@ -34,6 +37,16 @@ pub(super) fn log(config: &Config, mqtt_addresses: &[SocketAddr], http_address: 
     } else {
         info!(target: LOG_TARGET, url, "the dashboard is reachable from the network");
     }
+}
+
+/// Logs once for each process, because a node that restarts to rejoin its cluster is still on the same system.
+fn log_limitations() {
+    static LOGGED: Once = Once::new();
+    LOGGED.call_once(|| {
+        for Limitation { missing, consequence } in os::limitations() {
+            warn!(target: LOG_TARGET, consequence, "this system does not provide {missing}");
+        }
+    });
 }
 
 /// The address for a browser. A port on all interfaces gets a host name that the server accepts.

@@ -10,6 +10,7 @@ mod exports;
 mod folders;
 mod impls;
 mod imports;
+mod os;
 mod table;
 mod tokens;
 

@@ -215,6 +215,7 @@ lints() {
     measured "lints" cargo clippy --all-targets "${features[@]}" -- -D warnings
     measured "documentation" check_documentation
     measured "lints of the simulation" cargo clippy --package flockmq-sim --all-targets --locked -- -D warnings
+    noted measured "the module os for macOS" scripts/check-macos
     measured "licences" check_licences
     measured "the manual" scripts/manual --check
 }

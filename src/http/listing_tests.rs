@@ -1,4 +1,4 @@
-//! Tests of listings and related changes on a standalone node; `tests/flock/listings.rs` covers clusters.
+//! Tests of listings and related changes on a standalone node; `tests/flock/http_api/listings.rs` covers clusters.
 
 use serde_json::{Value, json};
 

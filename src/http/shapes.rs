@@ -1,7 +1,7 @@
 //! The schemas of responses that are merged from several nodes.
 //!
 //! A peer may run a later release, so its rows are passed on as untyped JSON and these types are never built.
-//! `tests/flock/openapi.rs` compares them with real responses.
+//! `tests/flock/http_api/openapi.rs` compares them with real responses.
 
 #![allow(dead_code, reason = "the types only describe JSON")]
 

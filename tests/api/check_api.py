@@ -1,4 +1,4 @@
-"""Compares the OpenAPI document of running nodes with their answers. tests/flock/openapi.rs starts them.
+"""Compares the OpenAPI document of running nodes with their answers. tests/flock/http_api/openapi.rs starts them.
 
 Written requests come first and last; every operation must answer one of them with success. Between them,
 schemathesis sends generated requests, valid and invalid. A field that the document lacks is a failure in both.

@@ -1,4 +1,4 @@
-// Drives the dashboard in Chromium against real nodes. tests/flock/dashboard.rs runs the small size, and
+// Drives the dashboard in Chromium against real nodes. tests/flock/http_api/dashboard.rs runs the small size, and
 // scripts/dashboard the large one.
 
 import assert from "node:assert/strict";

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # The commands for the lines `#> COMMAND => OUTPUT` of the configurations beside this file.
-# tests/flock/from_mosquitto.rs runs them, first against mosquitto and then against a node.
+# tests/flock/migration/from_mosquitto.rs runs them, first against mosquitto and then against a node.
 
 outcome() {
     if ! "$@" 2>errors; then

@@ -6,11 +6,11 @@ use std::path::Path;
 
 /// The alarms whose tests call neither `wait_alarm` nor `assert_alarm`, each with its file in `tests/flock`.
 const CHECKED_OTHERWISE: [(&str, &str); 5] = [
-    ("auth_source_down", "identity/commands.rs"),
-    ("messages_dropped", "history.rs"),
-    ("restart_needed", "history.rs"),
-    ("seed_source_down", "discovery/kubernetes.rs"),
-    ("slow_subscribers", "history.rs"),
+    ("auth_source_down", "access_control/external_auth/commands.rs"),
+    ("messages_dropped", "http_api/history/mod.rs"),
+    ("restart_needed", "http_api/history/mod.rs"),
+    ("seed_source_down", "membership/discovery/kubernetes.rs"),
+    ("slow_subscribers", "http_api/history/mod.rs"),
 ];
 
 #[test]
@@ -30,7 +30,10 @@ fn every_alarm_fires_in_a_test() {
         fired.insert(name.to_owned());
     }
     let untested = &built_in() - &fired;
-    assert!(untested.is_empty(), "no test calls wait_alarm for {untested:?}: see tests/flock/alarms.rs");
+    assert!(
+        untested.is_empty(),
+        "no test calls wait_alarm for {untested:?}: see tests/flock/monitoring/alarms.rs"
+    );
 }
 
 fn built_in() -> BTreeSet<String> {

@@ -1,4 +1,5 @@
-//! The parsers and the translation, on files in memory. `tests/flock/emqx` runs the results on real nodes.
+//! The parsers and the translation, on files in memory.
+//! `tests/flock/migration/from_emqx` runs the results on real nodes.
 
 use std::io::{self, Write as _};
 use std::net::IpAddr;

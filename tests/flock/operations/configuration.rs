@@ -1,13 +1,13 @@
 //! Changes of the cluster configuration, and reloads of all nodes.
 
 use super::{append, assert_has, effective, refusal, write};
-use crate::alarms::wait_alarm;
+use crate::bridges::workers::{alone, client, command, json};
+use crate::monitoring::alarms::wait_alarm;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::Spec;
 use crate::support::service::{Reply, Service};
 use crate::support::{PATIENCE, http, wait_for};
-use crate::workers::{alone, client, command, json};
 
 fn hook(service: &Service, lines: &str) -> String {
     format!("[[webhook]]\nname = 'app'\nurl = 'http://{}/'\nsource = 't/#'\n{lines}\n", service.address)

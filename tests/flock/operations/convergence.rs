@@ -3,13 +3,13 @@
 use serde_json::{Value, json};
 
 use super::effective;
-use crate::alarms::wait_alarm;
-use crate::network::{Network, Traffic, on_loopback};
+use crate::bridges::workers::{client, command, json};
+use crate::fixtures::network::{Network, Traffic, on_loopback};
+use crate::monitoring::alarms::wait_alarm;
 use crate::support::chance::Chance;
 use crate::support::flock::Flock;
 use crate::support::ports::free_port;
 use crate::support::{PATIENCE, http, wait_for, wait_until};
-use crate::workers::{client, command, json};
 
 const KEYS: [&str; 3] = ["mqtt.max_inflight", "mqtt.max_message_rate", "mqtt.max_subscriptions"];
 

@@ -3,10 +3,10 @@
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use super::{assert_has, refusal, write};
+use crate::bridges::workers::{alone, client, reconfigure};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::ports::free_port;
 use crate::support::{PATIENCE, wait_for};
-use crate::workers::{alone, client, reconfigure};
 
 #[test]
 fn a_reload_adds_moves_and_removes_a_listener_and_leaves_the_others_alone() {

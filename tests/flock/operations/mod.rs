@@ -1,19 +1,28 @@
-//! The cluster as one broker: its configuration, listeners, rebalancing, restarts and monitoring.
+//! Operating a cluster: its commands, cluster-wide changes, drains, restarts and use of resources.
 
+mod bench;
+mod command_arguments;
 mod configuration;
 mod convergence;
+pub(crate) mod drain;
+mod footprint;
 mod listeners;
 mod monitoring;
 mod rebalance;
 mod restart;
+mod rolling_restart;
+pub(crate) mod status_output;
+mod stop_during_startup;
+mod tables;
+mod threads;
 
 use std::process::Command;
 
 use serde_json::Value;
 
+use crate::bridges::workers::json;
 use crate::support::flock::Flock;
 use crate::support::node::{Node, PROGRAM, flockmq};
-use crate::workers::json;
 
 /// Runs a command that must fail, and returns its error.
 #[track_caller]

@@ -1,10 +1,10 @@
 //! The metrics of alarms, deliveries and the process, and stopped nodes.
 
 use super::assert_has;
-use crate::alarms::wait_alarm;
+use crate::bridges::workers::{client, command};
+use crate::monitoring::alarms::wait_alarm;
 use crate::support::flock::Flock;
 use crate::support::{PATIENCE, http, wait_for};
-use crate::workers::{client, command};
 
 #[test]
 fn a_stopped_node_is_missing_in_alarms_and_metrics_until_it_is_forgotten() {

@@ -1,12 +1,12 @@
 //! Rebalancing without a load balancer, and the spread of workers. `tests/system/operations.py` has HAProxy.
 
 use super::{assert_has, refusal};
+use crate::bridges::workers::{client, command, json};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec};
 use crate::support::service::{Reply, Service};
 use crate::support::{PATIENCE, http, wait_for, wait_until};
-use crate::workers::{client, command, json};
 
 fn options(number: usize) -> Options {
     Options::new(Version::V5, &format!("device{number}"))

@@ -3,12 +3,12 @@
 use std::process::{Command, Stdio};
 
 use super::{append, assert_has, effective, refusal, write};
-use crate::process::Process;
+use crate::bridges::workers::{client, command, json};
+use crate::fixtures::process::Process;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, PROGRAM, Spec, flockmq};
 use crate::support::{PATIENCE, wait_for};
-use crate::workers::{client, command, json};
 
 fn incarnations(node: &Node) -> Vec<u64> {
     node.status().nodes.iter().filter(|it| it.state == "live").map(|it| it.incarnation).collect()
@@ -22,7 +22,7 @@ fn nodes_without_disks_restart_in_their_processes_and_keep_sessions_and_charts()
     device.subscribe("t", 1);
     device.disconnect();
     client(&flock.nodes[1], "publisher").publish("t", b"kept", 1);
-    crate::standbys::wait_copies(&flock, 0..2, 2);
+    crate::failover::standbys::wait_copies(&flock, 0..2, 2);
     let received = |node: &Node| {
         let history = json(node, "/api/v1/history");
         let columns =
@@ -49,7 +49,7 @@ fn nodes_without_disks_restart_in_their_processes_and_keep_sessions_and_charts()
 #[test]
 fn nothing_is_restarted_if_a_configuration_is_broken_or_data_would_be_lost() {
     let flock = Flock::start(2);
-    crate::standbys::wait_copies(&flock, 0..2, 2);
+    crate::failover::standbys::wait_copies(&flock, 0..2, 2);
     let before = incarnations(&flock.nodes[0]);
     append(&flock.nodes[0], "[mqtt]\nmax_qos = 7");
     assert_has(
@@ -62,7 +62,7 @@ fn nothing_is_restarted_if_a_configuration_is_broken_or_data_would_be_lost() {
     assert_has(&refusal(&single.nodes[0], &["cluster", "restart"]), &["only replica"]);
 
     let raft = Flock::start_with(2, |_, spec| spec.cluster_lines = "consistency = 'raft'".to_owned());
-    crate::standbys::wait_copies(&raft, 0..2, 2);
+    crate::failover::standbys::wait_copies(&raft, 0..2, 2);
     assert_has(&refusal(&raft.nodes[0], &["cluster", "restart"]), &["would lose its quorum"]);
 }
 
@@ -110,7 +110,7 @@ fn a_file_with_an_invitation_lets_a_service_join_and_restart() {
     flock.wait_converged(2);
     let path = flock.nodes[1].config_path().display().to_string();
     assert!(flockmq(&["check-config", &path]).status.success());
-    crate::standbys::wait_copies(&flock, 0..2, 2);
+    crate::failover::standbys::wait_copies(&flock, 0..2, 2);
     command(&flock.nodes[0], &["cluster", "restart", "--no-rebalance"]);
 
     append(&flock.nodes[1], "mqtt.max_qos = 1");

@@ -4,12 +4,12 @@ use super::{
     CLIMATE, WHOLE, expect, from_owner, persistent, publish, publish_padded, reader, start, start_on_disk,
     wait_stream,
 };
-use crate::alarms::wait_alarm;
-use crate::standbys::{destroy, wait_copies};
+use crate::bridges::workers::{alone, client, command, json, reconfigure};
+use crate::failover::standbys::{destroy, wait_copies};
+use crate::monitoring::alarms::wait_alarm;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::{PATIENCE, wait_until};
-use crate::workers::{alone, client, command, json, reconfigure};
 
 const LARGE: &str = "[sessions]\nmax_queue_memory = '8MiB'\n";
 const SMALL: &str = "[sessions]\nmax_queue_memory = '1MiB'\n";

@@ -4,13 +4,13 @@ use super::{
     HALL, WHOLE, expect, from_owner, persistent, publish, publish_padded, reader, stamps, start,
     start_on_disk, start_with, subscribe_from,
 };
+use crate::bridges::workers::{client, command, json};
+use crate::failover::standbys::{destroy, wait_copies};
 use crate::raft::{in_raft_mode, wait_group};
-use crate::standbys::{destroy, wait_copies};
 use crate::support::flock::Flock;
 use crate::support::mqtt::Client;
 use crate::support::node::Node;
 use crate::support::{PATIENCE, wait_until};
-use crate::workers::{client, command, json};
 
 /// Keeps most of the backlog out of the reader's session.
 const SMALL_WINDOW: &str = "[mqtt]\nmax_inflight = 4\n";

@@ -5,9 +5,9 @@ use super::{
     CLIMATE, END, HALL, expect, numbers, publish, publish_padded, reader, start, start_on_disk, topics,
     wait_stream,
 };
+use crate::bridges::workers::{client, reconfigure};
 use crate::support::inbox::Properties;
 use crate::support::{PATIENCE, wait_until};
-use crate::workers::{client, reconfigure};
 
 #[test]
 fn the_oldest_messages_go_first_and_those_ahead_of_a_slow_reader_are_counted() {

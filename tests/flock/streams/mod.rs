@@ -12,12 +12,12 @@ use std::ops::Range;
 
 use serde_json::Value;
 
+use crate::bridges::workers::{client, json};
 use crate::support::flock::Flock;
 use crate::support::inbox::Message;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec};
 use crate::support::{PATIENCE, wait_until};
-use crate::workers::{client, json};
 
 /// The stream of all these tests. Further keys may follow.
 const CLIMATE: &str = "[[stream]]\nname = 'climate'\nsource = 'sensors/#'\n";

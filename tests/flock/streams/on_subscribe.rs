@@ -3,8 +3,8 @@
 use std::thread;
 
 use super::{END, HALL, expect, from_owner, numbers, publish, start, topics, wait_stream};
+use crate::bridges::workers::{client, command};
 use crate::support::mqtt::{Client, Options, Version};
-use crate::workers::{client, command};
 
 const ON: &str = "on_subscribe = true\n";
 

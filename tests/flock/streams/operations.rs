@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 
 use super::{CLIMATE, HALL, WHOLE, expect, from_owner, publish, reader, stamp, start, wait_stream};
-use crate::managed_access::{ask, ask_as};
+use crate::access_control::managed_access::{ask, ask_as};
+use crate::bridges::workers::{alone, client, command, json, reconfigure};
 use crate::support::node::flockmq;
 use crate::support::{PATIENCE, wait_until};
-use crate::workers::{alone, client, command, json, reconfigure};
 
 #[track_caller]
 fn check_failure(arguments: &[&str], cause: &str) {

@@ -7,13 +7,13 @@ use super::{
     END, HALL, WHOLE, expect, from_owner, number, numbers, publish, reader, stamp, stamps, start,
     start_on_disk, subscribe_from, topics, wait_stream,
 };
+use crate::bridges::workers::{alone, client};
 use crate::support::PATIENCE;
 use crate::support::clients::Family;
 use crate::support::driver::Driver;
 use crate::support::inbox::Properties;
 use crate::support::mosquitto::Mosquitto;
 use crate::support::mqtt::{Client, Options, Version};
-use crate::workers::{alone, client};
 
 #[test]
 fn real_clients_read_at_another_node_while_the_stream_is_written() {

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use super::{CLIMATE, END, HALL, WHOLE, from_owner, numbers, start, start_with, subscribe_from, topics};
+use crate::bridges::workers::{client, reconfigure};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::ports::free_port;
-use crate::workers::{client, reconfigure};
 
 const SECRET: &str = "sensors/secret";
 const DENY_SECRET: &str = "[[auth.rule]]\npermission = 'deny'\naction = 'subscribe'\nclient_id = ['guest*']\n\

@@ -1,4 +1,4 @@
-//! Persistence files as other machines and versions write them. tests/flock/from_mosquitto.rs has real ones.
+//! Persistence files as other machines and versions write them. tests/flock/migration/from_mosquitto.rs has real ones.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,6 +12,7 @@ pub(crate) mod log;
 pub(crate) mod mosquitto;
 pub(crate) mod mqtt;
 pub(crate) mod node;
+pub(crate) mod peer;
 pub(crate) mod ports;
 pub(crate) mod relay;
 pub(crate) mod servers;

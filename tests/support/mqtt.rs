@@ -7,13 +7,10 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use super::inbox::{Message, Properties};
-use super::wire::{self, Fields, Packet};
+use super::wire::{self, Fields, Packet, Publish};
 
 /// Timeout for a response from the broker.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// The RETAIN flag of a PUBLISH.
-const RETAIN: u8 = 0x01;
 
 /// MQTT protocol version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -243,10 +240,7 @@ impl Client {
     #[track_caller]
     pub(crate) fn unsubscribe(&mut self, filter: &str) {
         let packet_id = self.next_packet_id();
-        let mut body = packet_id.to_be_bytes().to_vec();
-        wire::properties(&mut body, self.version, &[]);
-        wire::string(&mut body, filter);
-        self.send(&wire::packet(wire::UNSUBSCRIBE, &body));
+        self.send(&wire::unsubscribe(self.version, packet_id, filter));
         let answer = self.answer(wire::UNSUBACK, packet_id);
         if self.version == Version::V5 {
             assert_eq!(answer.body.last(), Some(&0), "the code for {filter} in {answer:?}");
@@ -262,18 +256,14 @@ impl Client {
     /// As `publish`, with properties (left out before version 5).
     #[track_caller]
     pub(crate) fn publish_with(&mut self, topic: &str, payload: &[u8], qos: u8, properties: &Properties) {
-        self.publish_flagged(topic, payload, qos, 0, properties);
+        self.publish_flagged(topic, payload, qos, false, properties);
     }
 
     /// Publishes at QoS 1, and returns the reason code of the PUBACK; `None` if the connection is closed instead.
     #[track_caller]
     pub(crate) fn try_publish(&mut self, topic: &str, payload: &[u8]) -> Option<u8> {
-        let mut body = Vec::new();
-        wire::string(&mut body, topic);
-        body.extend_from_slice(&self.next_packet_id().to_be_bytes());
-        wire::properties(&mut body, self.version, &[]);
-        body.extend_from_slice(payload);
-        self.send(&wire::packet(wire::PUBLISH | 1 << 1, &body));
+        let packet_id = self.next_packet_id();
+        self.send(&Publish::new(self.version, topic, payload).qos(1, packet_id).encode());
         match self.next_packet(ANSWER_TIMEOUT) {
             Ok(packet) if packet.first_byte == wire::PUBACK => Some(packet.body.get(2).copied().unwrap_or(0)),
             Err(Silence::Closed) => None,
@@ -301,20 +291,21 @@ impl Client {
     /// As `retain`, with properties.
     #[track_caller]
     pub(crate) fn retain_with(&mut self, topic: &str, payload: &[u8], properties: &Properties) {
-        self.publish_flagged(topic, payload, 1, RETAIN, properties);
+        self.publish_flagged(topic, payload, 1, true, properties);
     }
 
     #[track_caller]
-    fn publish_flagged(&mut self, topic: &str, payload: &[u8], qos: u8, flags: u8, properties: &Properties) {
-        let mut body = Vec::new();
-        wire::string(&mut body, topic);
+    fn publish_flagged(
+        &mut self,
+        topic: &str,
+        payload: &[u8],
+        qos: u8,
+        retain: bool,
+        properties: &Properties,
+    ) {
         let packet_id = if qos > 0 { self.next_packet_id() } else { 0 };
-        if qos > 0 {
-            body.extend_from_slice(&packet_id.to_be_bytes());
-        }
-        wire::properties(&mut body, self.version, &wire::publish_properties(properties));
-        body.extend_from_slice(payload);
-        self.send(&wire::packet(wire::PUBLISH | qos << 1 | flags, &body));
+        let publish = Publish::new(self.version, topic, payload).qos(qos, packet_id);
+        self.send(&publish.retain(retain).properties(properties).encode());
         match qos {
             0 => {}
             1 => self.check_acknowledged(wire::PUBACK, packet_id),
@@ -333,13 +324,11 @@ impl Client {
         for chunk in numbers.chunks(100) {
             let (mut packets, mut ids) = (Vec::new(), Vec::new());
             for number in chunk {
-                let mut body = Vec::new();
-                wire::string(&mut body, topic);
-                ids.push(self.next_packet_id());
-                body.extend_from_slice(&self.packet_id.to_be_bytes());
-                wire::properties(&mut body, self.version, &[]);
-                body.extend_from_slice(number.to_string().as_bytes());
-                packets.extend(wire::packet(wire::PUBLISH | 1 << 1, &body));
+                let packet_id = self.next_packet_id();
+                ids.push(packet_id);
+                let payload = number.to_string();
+                packets
+                    .extend(Publish::new(self.version, topic, payload.as_bytes()).qos(1, packet_id).encode());
             }
             self.send(&packets);
             for id in ids {

@@ -1,7 +1,10 @@
 //! A tiny MQTT codec of the tests' own, so that a mistake of the broker's codec cannot hide itself.
 
+use std::io::{self, Read};
+
 use super::inbox::Properties;
 use super::mqtt::Version;
+use super::signals::uninterrupted;
 
 pub(crate) const CONNECT: u8 = 0x10;
 pub(crate) const CONNACK: u8 = 0x20;
@@ -57,6 +60,93 @@ impl Packet {
         bytes.drain(..header + length);
         Some(Self { first_byte, body })
     }
+
+    /// Reads the next packet of a stream. `received` keeps the bytes behind it for the next call.
+    pub(crate) fn read(stream: &mut impl Read, received: &mut Vec<u8>) -> io::Result<Self> {
+        loop {
+            if let Some(packet) = Self::take(received) {
+                return Ok(packet);
+            }
+            let mut chunk = [0; 16 * 1024];
+            match uninterrupted(|| stream.read(&mut chunk))? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                count => received.extend_from_slice(&chunk[..count]),
+            }
+        }
+    }
+}
+
+/// A PUBLISH to encode. It starts at QoS 0, without flags or properties.
+pub(crate) struct Publish<'a> {
+    version: Version,
+    topic: &'a str,
+    payload: &'a [u8],
+    qos: u8,
+    packet_id: u16,
+    retain: bool,
+    dup: bool,
+    properties: Vec<u8>,
+}
+
+impl<'a> Publish<'a> {
+    pub(crate) fn new(version: Version, topic: &'a str, payload: &'a [u8]) -> Self {
+        Self {
+            version,
+            topic,
+            payload,
+            qos: 0,
+            packet_id: 0,
+            retain: false,
+            dup: false,
+            properties: Vec::new(),
+        }
+    }
+
+    /// The Packet Identifier is left out at QoS 0.
+    pub(crate) fn qos(self, qos: u8, packet_id: u16) -> Self {
+        Self { qos, packet_id, ..self }
+    }
+
+    pub(crate) fn retain(self, retain: bool) -> Self {
+        Self { retain, ..self }
+    }
+
+    pub(crate) fn dup(self, dup: bool) -> Self {
+        Self { dup, ..self }
+    }
+
+    /// The properties are left out before version 5.
+    pub(crate) fn properties(self, properties: &Properties) -> Self {
+        Self { properties: publish_properties(properties), ..self }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut body = Vec::new();
+        string(&mut body, self.topic);
+        if self.qos > 0 {
+            body.extend_from_slice(&self.packet_id.to_be_bytes());
+        }
+        properties(&mut body, self.version, &self.properties);
+        body.extend_from_slice(self.payload);
+        packet(PUBLISH | u8::from(self.dup) << 3 | self.qos << 1 | u8::from(self.retain), &body)
+    }
+}
+
+/// A SUBSCRIBE with one filter. `options` is the byte of Subscription Options, whose lowest bits are the QoS.
+pub(crate) fn subscribe(version: Version, packet_id: u16, filter: &str, options: u8) -> Vec<u8> {
+    let mut body = packet_id.to_be_bytes().to_vec();
+    properties(&mut body, version, &[]);
+    string(&mut body, filter);
+    body.push(options);
+    packet(SUBSCRIBE, &body)
+}
+
+/// An UNSUBSCRIBE with one filter.
+pub(crate) fn unsubscribe(version: Version, packet_id: u16, filter: &str) -> Vec<u8> {
+    let mut body = packet_id.to_be_bytes().to_vec();
+    properties(&mut body, version, &[]);
+    string(&mut body, filter);
+    packet(UNSUBSCRIBE, &body)
 }
 
 /// A whole packet from its parts.

@@ -75,10 +75,7 @@ fn refusal(node: &Node, name: &str, password: &str) -> Option<u8> {
 /// Whether a new anonymous client gets a subscription.
 pub(crate) fn may_subscribe(node: &Node, filter: &str) -> bool {
     let mut client = Client::connect(node.mqtt(), &Options::new(Version::V5, ""));
-    let mut body = vec![0, 1, 0];
-    wire::string(&mut body, filter);
-    body.push(0);
-    client.send(&wire::packet(wire::SUBSCRIBE, &body));
+    client.send(&wire::subscribe(Version::V5, 1, filter, 0));
     client.next_packet(PATIENCE).expect("a SUBACK").body.last() != Some(&NOT_AUTHORIZED)
 }
 

@@ -92,11 +92,12 @@ impl Device<'_> {
     }
 
     fn next_publish(&self) -> Vec<u8> {
-        let (number, mut body) = (self.all[self.number].acknowledged.load(SeqCst), Vec::new());
-        wire::string(&mut body, &format!("to/{}", (self.number + 1) % self.all.len()));
-        body.extend((1 + (number % 60_000) as u16).to_be_bytes());
-        body.extend(number.to_be_bytes());
-        wire::packet(wire::PUBLISH | qos_of(self.number) << 1, &body)
+        let number = self.all[self.number].acknowledged.load(SeqCst);
+        let topic = format!("to/{}", (self.number + 1) % self.all.len());
+        let packet_id = 1 + (number % 60_000) as u16;
+        wire::Publish::new(Version::V311, &topic, &number.to_be_bytes())
+            .qos(qos_of(self.number), packet_id)
+            .encode()
     }
 
     fn answer(&mut self, packet: &Packet) -> Vec<u8> {

@@ -10,10 +10,11 @@ use serde_json::Value;
 
 use crate::access_control::managed_access::{ask_as, may_subscribe};
 use crate::fixtures::terminal::{PASSWORD, Terminal, assert_has, repository_file};
-use crate::fixtures::tls_node::{Door, Peer, TLS};
+use crate::fixtures::tls_node::{Door, TLS};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::Node;
+use crate::support::peer::Peer;
 use crate::support::{PATIENCE, wait_for, wait_until};
 
 /// An operator who follows the page, with the first node of a flock as the default.

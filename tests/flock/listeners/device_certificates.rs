@@ -13,8 +13,9 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore, SignatureAlgorithm, SignatureScheme};
 
 use crate::fixtures::process::Process;
-use crate::fixtures::tls_node::{Door, Peer, tls};
+use crate::fixtures::tls_node::{Door, tls};
 use crate::support::mqtt::is_timeout;
+use crate::support::peer::Peer;
 use crate::support::{PATIENCE, wait_for};
 
 /// Admitted with and without `legacy_certificates`. OpenSSL lets a trusted root of version 1 issue, too.

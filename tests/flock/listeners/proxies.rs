@@ -7,9 +7,10 @@ use std::process::{Command, Stdio};
 
 use crate::fixtures::process::Process;
 use crate::fixtures::terminal::repository_file;
-use crate::fixtures::tls_node::{Door, Peer, TLS, publish_packet, tcp, tls};
+use crate::fixtures::tls_node::{Door, TLS, tcp, tls};
 use crate::listeners::transports::Binary;
 use crate::support::flock::Flock;
+use crate::support::peer::{Peer, publish_packet};
 use crate::support::{PATIENCE, wait_for};
 
 const BEHIND_PROXY: &str = "proxy_protocol_from = [\"127.0.0.1\"]\n";

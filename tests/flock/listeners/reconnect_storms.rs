@@ -1,7 +1,7 @@
 //! All clients of a node that dies connect to the others at once. The figures for ten thousand are those of
 //! `scripts/storm`.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 
 use serde_json::Value;
@@ -9,7 +9,6 @@ use serde_json::Value;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::flockmq;
-use crate::support::signals::uninterrupted;
 use crate::support::wire::Packet;
 use crate::support::{PATIENCE, wait_until};
 
@@ -87,16 +86,7 @@ fn connack(at: SocketAddr, options: &Options) -> Packet {
     let mut stream = TcpStream::connect_timeout(&at, PATIENCE).expect("the node listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("the time is not zero");
     stream.write_all(&options.connect_packet()).expect("the node reads");
-    let mut received = Vec::new();
-    loop {
-        if let Some(packet) = Packet::take(&mut received) {
-            return packet;
-        }
-        let mut chunk = [0; 256];
-        let read = uninterrupted(|| stream.read(&mut chunk)).expect("the node answers");
-        assert!(read > 0, "closed without an answer");
-        received.extend_from_slice(&chunk[..read]);
-    }
+    Packet::read(&mut stream, &mut Vec::new()).expect("the node answers")
 }
 
 /// MQTT 5 clients are told when to retry; older clients get a delayed refusal. A later attempt succeeds.

@@ -1,9 +1,10 @@
 //! The keys that restrict clients as mosquitto's options do, and the explanation of each refusal.
 
-use crate::fixtures::tls_node::{Door, Peer, TLS};
+use crate::fixtures::tls_node::{Door, TLS};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::flockmq;
+use crate::support::peer::Peer;
 use crate::support::{PATIENCE, wait_for};
 
 /// A node whose second listener has these keys.

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use rustls::{ClientConnection, StreamOwned};
 
-use crate::fixtures::tls_node::{Door, Peer, TLS, publish_packet, tcp};
+use crate::fixtures::tls_node::{Door, TLS, tcp};
 use crate::listeners::transports::Binary;
 use crate::support::PATIENCE;
 use crate::support::mqtt::{Client, Options, Version};
+use crate::support::peer::{Peer, publish_packet};
 
 /// An upload of this size fits one TLS record and takes five seconds. The Keep Alive ends after three.
 const UPLOAD_BYTES: usize = 15_000;

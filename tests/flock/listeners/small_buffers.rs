@@ -10,7 +10,10 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
 use crate::fixtures::process::Process;
-use crate::fixtures::tls_node::{Door, Peer, TLS, publish_packet, tcp};
+use crate::fixtures::tls_node::{Door, TLS, tcp};
+use crate::support::mqtt::Version;
+use crate::support::peer::Peer;
+use crate::support::wire::Publish;
 use crate::support::{PATIENCE, wait_for};
 
 const LISTENER: &str = "[[listener]]\ntype = \"tls\"\nbind = \"ADDRESS0\"\n";
@@ -29,8 +32,7 @@ fn start(lines: &str) -> Door {
     let door = door.start(lines);
     let mut publisher = Peer::connect(tcp(door.node().mqtt()), "publisher").expect("an open listener");
     for (topic, payload) in states() {
-        let mut retained = publish_packet(&topic, &payload);
-        retained[0] |= 1;
+        let retained = Publish::new(Version::V311, &topic, &payload).retain(true).encode();
         publisher.send(&retained).expect("the connection is open");
     }
     assert_eq!(publisher.subscribe("all/are/handled"), 1);

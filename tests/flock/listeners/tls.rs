@@ -6,9 +6,10 @@ use std::process::{Command, Stdio};
 
 use crate::access_control::reload::set_password;
 use crate::fixtures::terminal::{Terminal, repository_file};
-use crate::fixtures::tls_node::{Door, Peer, TLS, connect_packet, publish_packet, tcp, tls};
+use crate::fixtures::tls_node::{Door, TLS, tcp, tls};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::PROGRAM;
+use crate::support::peer::{Peer, connect_packet, publish_packet};
 use crate::support::ports::free_port;
 use crate::support::signals::uninterrupted;
 use crate::support::{PATIENCE, wait_for, wait_until};

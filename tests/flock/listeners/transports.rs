@@ -7,9 +7,10 @@ use std::os::unix::net::UnixStream;
 use tungstenite::client::IntoClientRequest as _;
 use tungstenite::{Message, WebSocket};
 
-use crate::fixtures::tls_node::{Door, Peer, TLS, connect_packet, publish_packet, tcp};
+use crate::fixtures::tls_node::{Door, TLS, tcp};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::flockmq;
+use crate::support::peer::{Peer, connect_packet, publish_packet};
 use crate::support::signals::uninterrupted;
 use crate::support::{PATIENCE, http, wait_until};
 

@@ -207,21 +207,13 @@ impl<'a> Rover<'a> {
 
     fn subscribe(&mut self, filter: &str) {
         let id = self.next_id();
-        let mut body = id.to_be_bytes().to_vec();
-        wire::properties(&mut body, Version::V5, &[]);
-        wire::string(&mut body, filter);
-        body.push(2);
-        self.exchange(id, wire::packet(wire::SUBSCRIBE, &body));
+        self.exchange(id, wire::subscribe(Version::V5, id, filter, 2));
     }
 
     fn publish(&mut self, topic: &str, number: u32, qos: u8) {
         let id = self.next_id();
-        let mut body = Vec::new();
-        wire::string(&mut body, topic);
-        body.extend_from_slice(&id.to_be_bytes());
-        wire::properties(&mut body, Version::V5, &[]);
-        body.extend_from_slice(number.to_string().as_bytes());
-        self.exchange(id, wire::packet(wire::PUBLISH | qos << 1, &body));
+        let payload = number.to_string();
+        self.exchange(id, wire::Publish::new(Version::V5, topic, payload.as_bytes()).qos(qos, id).encode());
     }
 }
 

@@ -80,11 +80,7 @@ fn client(node: &Node, name: &str) -> Client {
 
 /// Subscribes, and returns the code of the SUBACK; `None` if the connection is closed instead.
 fn try_subscribe(client: &mut Client, version: Version, filter: &str) -> Option<u8> {
-    let mut body = vec![0x7f, 0];
-    wire::properties(&mut body, version, &[]);
-    wire::string(&mut body, filter);
-    body.push(0);
-    client.send(&wire::packet(wire::SUBSCRIBE, &body));
+    client.send(&wire::subscribe(version, 0x7f00, filter, 0));
     client.next_packet(PATIENCE).ok().and_then(|answer| answer.body.last().copied())
 }
 

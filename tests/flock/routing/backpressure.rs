@@ -29,12 +29,9 @@ fn client(flock: &Flock, node: usize, name: &str) -> Client {
 fn numbered(topic: &str, numbers: std::ops::Range<u32>, len: usize) -> Vec<u8> {
     let mut packets = Vec::new();
     for number in numbers {
-        let mut body = Vec::new();
-        wire::string(&mut body, topic);
-        wire::properties(&mut body, Version::V5, &[]);
-        body.extend_from_slice(&number.to_be_bytes());
-        body.resize(body.len() + len, 0);
-        packets.extend(wire::packet(wire::PUBLISH, &body));
+        let mut payload = number.to_be_bytes().to_vec();
+        payload.resize(payload.len() + len, 0);
+        packets.extend(wire::Publish::new(Version::V5, topic, &payload).encode());
     }
     packets
 }
@@ -227,8 +224,7 @@ fn publisher_waits_for_a_lagging_standby() {
     wait_copies(&flock, [0], 2);
     let mut publisher = client(&flock, 0, "publisher");
     let mut publish = |id: u16, len: usize| {
-        let body = [&b"\0\x04near"[..], &id.to_be_bytes(), &[0], &vec![id as u8; len]].concat();
-        publisher.send(&wire::packet(wire::PUBLISH | 2, &body));
+        publisher.send(&wire::Publish::new(Version::V5, "near", &vec![id as u8; len]).qos(1, id).encode());
     };
     flock.nodes[1].pause();
     (1..=5).for_each(|id| publish(id, LARGE));

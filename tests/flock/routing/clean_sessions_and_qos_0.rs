@@ -17,14 +17,6 @@ fn persistent(node: &Node, name: &str) -> Client {
     Client::connect(node.mqtt(), &Options::new(Version::V311, name).persistent())
 }
 
-/// A PUBLISH of MQTT 3 at QoS 0.
-fn publish_packet(topic: &str, payload: &[u8], retain: bool) -> Vec<u8> {
-    let mut body = Vec::new();
-    wire::string(&mut body, topic);
-    body.extend_from_slice(payload);
-    wire::packet(wire::PUBLISH | u8::from(retain), &body)
-}
-
 fn payloads_before(subscriber: &mut Client, sentinel: &str) -> Vec<String> {
     let messages = subscriber.messages_before(sentinel);
     messages.into_iter().map(|message| String::from_utf8(message.payload).expect("text")).collect()
@@ -61,7 +53,8 @@ fn retained_messages_for_a_new_subscription_leave_room_for_live_ones() {
     let flock = Flock::start(1);
     let mut writer = clean(&flock.nodes[0], "writer");
     for number in 0..RETAINED_COUNT {
-        writer.send(&publish_packet(&format!("archive/{number}"), &[b'x'; 8 << 10], true));
+        let topic = format!("archive/{number}");
+        writer.send(&wire::Publish::new(Version::V311, &topic, &[b'x'; 8 << 10]).retain(true).encode());
     }
     writer.ping();
     // The dashboard reads nothing while the live messages are published.
@@ -283,7 +276,8 @@ fn many_retained_replays_at_once_leave_room_for_live_messages() {
     let flock = Flock::start_with(1, |_, spec| spec.auth_lines = limit.to_owned());
     let mut writer = clean(&flock.nodes[0], "writer");
     for number in 0..RETAINED_COUNT {
-        writer.send(&publish_packet(&format!("archive/{number}"), &[b'x'; 1 << 10], true));
+        let topic = format!("archive/{number}");
+        writer.send(&wire::Publish::new(Version::V311, &topic, &[b'x'; 1 << 10]).retain(true).encode());
     }
     writer.ping();
     // The dashboards read nothing while the live messages are published.

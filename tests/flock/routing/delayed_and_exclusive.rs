@@ -54,11 +54,7 @@ fn a_node_that_stops_says_how_many_delayed_messages_it_loses() {
 fn exclusive_subscriptions_are_refused_in_a_flock() {
     let flock = Flock::start(2);
     let mut client = Client::connect(flock.nodes[0].mqtt(), &Options::new(Version::V5, "client"));
-    let mut body = 7_u16.to_be_bytes().to_vec();
-    wire::properties(&mut body, Version::V5, &[]);
-    wire::string(&mut body, "$exclusive/a");
-    body.push(0);
-    client.send(&wire::packet(wire::SUBSCRIBE, &body));
+    client.send(&wire::subscribe(Version::V5, 7, "$exclusive/a", 0));
     let suback = client.next_packet(Duration::from_secs(20)).expect("an answer");
     assert_eq!((suback.kind(), suback.body.last()), (wire::SUBACK, Some(&0x8F)));
 }

@@ -15,11 +15,7 @@ fn client(node: &Node, name: &str) -> Client {
 
 /// Sends a retained message at QoS 1 without waiting for its acknowledgement.
 fn send_retained(client: &mut Client, topic: &str, payload: &[u8]) {
-    let mut body = Vec::new();
-    wire::string(&mut body, topic);
-    body.extend_from_slice(&[0, 99, 0]);
-    body.extend_from_slice(payload);
-    client.send(&wire::packet(wire::PUBLISH | 0b011, &body));
+    client.send(&wire::Publish::new(Version::V5, topic, payload).qos(1, 99).retain(true).encode());
 }
 
 #[track_caller]

@@ -119,28 +119,24 @@ impl Script {
     /// A SUBSCRIBE, or now and then an UNSUBSCRIBE.
     fn subscription_packet(&mut self, filter: &str) -> Vec<u8> {
         self.awaited += 1;
-        let mut body = self.next_packet_id().to_vec();
-        wire::string(&mut body, filter);
+        let packet_id = self.next_packet_id();
         if self.chance.below(4) == 0 {
-            return wire::packet(wire::UNSUBSCRIBE, &body);
+            return wire::unsubscribe(Version::V311, packet_id, filter);
         }
-        body.push(self.chance.below(3) as u8);
-        wire::packet(wire::SUBSCRIBE, &body)
+        wire::subscribe(Version::V311, packet_id, filter, self.chance.below(3) as u8)
     }
 
     fn publish_packet(&mut self, topic: &str, payload: &str, qos: u8, retain: bool) -> Vec<u8> {
-        let mut body = Vec::new();
-        wire::string(&mut body, topic);
-        if 0 < qos {
-            body.extend(self.next_packet_id());
-        }
-        body.extend_from_slice(payload.as_bytes());
-        wire::packet(wire::PUBLISH | qos << 1 | u8::from(retain), &body)
+        let packet_id = if 0 < qos { self.next_packet_id() } else { 0 };
+        wire::Publish::new(Version::V311, topic, payload.as_bytes())
+            .qos(qos, packet_id)
+            .retain(retain)
+            .encode()
     }
 
-    fn next_packet_id(&mut self) -> [u8; 2] {
+    fn next_packet_id(&mut self) -> u16 {
         self.last_packet_id += 1;
-        self.last_packet_id.to_be_bytes()
+        self.last_packet_id
     }
 
     fn wait(&mut self) {

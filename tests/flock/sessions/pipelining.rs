@@ -15,11 +15,8 @@ const ROUNDS: usize = 60;
 
 /// PUBLISH at QoS 0, then DISCONNECT.
 fn last_words(version: Version, topic: &str, number: usize) -> Vec<u8> {
-    let mut body = Vec::new();
-    wire::string(&mut body, topic);
-    wire::properties(&mut body, version, &[]);
-    body.extend(number.to_string().bytes());
-    [wire::packet(wire::PUBLISH, &body), wire::packet(wire::DISCONNECT, &[])].concat()
+    let publish = wire::Publish::new(version, topic, number.to_string().as_bytes()).encode();
+    [publish, wire::packet(wire::DISCONNECT, &[])].concat()
 }
 
 fn watcher(at: SocketAddr) -> Client {

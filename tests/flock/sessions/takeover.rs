@@ -181,12 +181,7 @@ fn takeover_keeps_packet_identifiers_of_messages_in_flight() {
 
 #[track_caller]
 fn publish_77(client: &mut Client, dup: bool) {
-    let mut body = Vec::new();
-    wire::string(&mut body, "twice");
-    body.extend_from_slice(&77_u16.to_be_bytes());
-    wire::properties(&mut body, Version::V5, &[]);
-    body.extend_from_slice(b"once");
-    client.send(&wire::packet(wire::PUBLISH | 2 << 1 | u8::from(dup) << 3, &body));
+    client.send(&wire::Publish::new(Version::V5, "twice", b"once").qos(2, 77).dup(dup).encode());
     let answer = client.next_packet(PATIENCE).expect("PUBREC");
     assert_eq!((answer.kind(), answer.packet_id()), (wire::PUBREC, 77));
 }

@@ -94,12 +94,7 @@ pub(super) fn run(node: &Node, command: &[&str]) {
 }
 
 pub(super) fn publish_packet(version: Version, topic: &str, qos: u8, payload: &str) -> Vec<u8> {
-    let mut body = Vec::new();
-    wire::string(&mut body, topic);
-    body.extend((0 < qos).then_some([0, 77]).into_iter().flatten());
-    wire::properties(&mut body, version, &[]);
-    body.extend(payload.bytes());
-    wire::packet(wire::PUBLISH | qos << 1, &body)
+    wire::Publish::new(version, topic, payload.as_bytes()).qos(qos, 77).encode()
 }
 
 /// The reason code of the PUBACK for a message of an MQTT 5 client that receives nothing else.

@@ -15,6 +15,7 @@ use crate::fixtures::tls_node::{Door, TLS, tcp};
 use crate::support::chance::Chance;
 use crate::support::mqtt::{Options, Version};
 use crate::support::node::flockmq;
+use crate::support::peer::Peer;
 use crate::support::wire::{self, Packet};
 
 /// Each way to log in, with its user.
@@ -30,7 +31,7 @@ trait Stream: Read + Write {}
 impl<S: Read + Write> Stream for S {}
 
 /// A client of MQTT 5 over TCP or TLS.
-struct Device(Box<dyn Stream>, Vec<u8>);
+struct Device(Peer<Box<dyn Stream>>);
 
 impl Device {
     /// Returns the client and the code of its CONNACK. Its identifier is the name of the path.
@@ -41,38 +42,24 @@ impl Device {
             "certificate" => Box::new(door.tls("a", Some(&format!("a/{user}")))),
             _ => Box::new(tcp(door.node().mqtt())),
         };
-        let mut device = Self(stream, Vec::new());
+        let mut device = Self(Peer::new(stream));
         let code = device.answer(&options.connect_packet()).body[1];
         (device, code)
     }
 
     fn answer(&mut self, packet: &[u8]) -> Packet {
-        self.0.write_all(packet).expect("the connection is open");
-        loop {
-            if let Some(packet) = Packet::take(&mut self.1) {
-                return packet;
-            }
-            let mut bytes = [0; 512];
-            let read = self.0.read(&mut bytes).expect("an answer");
-            assert_ne!(read, 0, "the connection is closed");
-            self.1.extend(&bytes[..read]);
-        }
+        self.0.send(packet).expect("the connection is open");
+        self.0.packet().expect("an answer")
     }
 
     fn may(&mut self, action: &str, topic: &str) -> bool {
-        let mut name = Vec::new();
-        wire::string(&mut name, topic);
         if action == "publish" {
-            return self
-                .answer(&wire::packet(0x32, &[&name[..], &[0, 1, 0]].concat()))
-                .body
-                .get(2)
-                .is_none_or(|it| *it < 0x80);
+            let puback = self.answer(&wire::Publish::new(Version::V5, topic, b"").qos(1, 1).encode());
+            return puback.body.get(2).is_none_or(|code| *code < 0x80);
         }
         // With No Local, so that nothing but answers arrives.
-        let is_granted =
-            self.answer(&wire::packet(0x82, &[&[0, 1, 0], &name[..], &[5]].concat())).body[3] < 0x80;
-        self.answer(&wire::packet(0xA2, &[&[0, 1, 0], &name[..]].concat()));
+        let is_granted = self.answer(&wire::subscribe(Version::V5, 1, topic, 5)).body[3] < 0x80;
+        self.answer(&wire::unsubscribe(Version::V5, 1, topic));
         is_granted
     }
 }

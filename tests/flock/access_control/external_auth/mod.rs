@@ -62,10 +62,7 @@ fn rights(client: &mut Client, topic: &str) -> (bool, bool) {
     if subscribed == 1 {
         client.unsubscribe(topic);
     }
-    let mut body = Vec::new();
-    wire::string(&mut body, topic);
-    body.extend([0xFF, 0xFF, 0]);
-    client.send(&wire::packet(0x32, &body));
+    client.send(&wire::Publish::new(Version::V5, topic, b"").qos(1, 0xFFFF).encode());
     let published = client.next_packet(PATIENCE).expect("a PUBACK").body.get(2).copied().unwrap_or(0);
     assert!(
         [subscribed, published].iter().all(|code| *code < 0x80 || *code == 0x87),

@@ -1,6 +1,6 @@
 //! The test plays the other broker, for the answers and moments that mosquitto cannot be made to choose.
 
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::{ErrorKind, Write as _};
 use std::net::{TcpListener, TcpStream};
 
 use super::{
@@ -10,7 +10,6 @@ use super::{
 use crate::fixtures::terminal::assert_has;
 use crate::support::flock::Flock;
 use crate::support::inbox::Properties;
-use crate::support::signals::uninterrupted;
 use crate::support::wire::{
     self, CONNACK, CONNECT, Fields, PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Packet,
     SUBACK, SUBSCRIBE,
@@ -54,16 +53,11 @@ impl Peer {
     /// Returns `None` if the bridge has closed the connection.
     #[track_caller]
     fn try_read(&mut self) -> Option<Packet> {
-        loop {
-            if let Some(packet) = Packet::take(&mut self.1) {
-                return Some(packet);
+        match Packet::read(&mut self.0, &mut self.1) {
+            Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
+                None
             }
-            let mut buffer = [0; 4_096];
-            match uninterrupted(|| self.0.read(&mut buffer)) {
-                Ok(0) => return None,
-                Err(error) if error.kind() == ErrorKind::ConnectionReset => return None,
-                read => self.1.extend(&buffer[..read.expect("the bridge sends a packet")]),
-            }
+            packet => Some(packet.expect("the bridge sends a packet")),
         }
     }
 

@@ -128,10 +128,7 @@ fn publish(node: &Node, numbers: Range<usize>) {
 
 /// Publishes at QoS 1, and returns the code of the PUBACK, or of the DISCONNECT in its place.
 fn code_of(client: &mut Client, topic: &str, payload: &str) -> u8 {
-    let mut body = Vec::new();
-    wire::string(&mut body, topic);
-    body.extend([0, 1, 0].iter().chain(payload.as_bytes()));
-    client.send(&wire::packet(wire::PUBLISH | 2, &body));
+    client.send(&wire::Publish::new(Version::V5, topic, payload.as_bytes()).qos(1, 1).encode());
     let answer = client.next_packet(PATIENCE).expect("an answer");
     answer.body.get(if answer.kind() == wire::DISCONNECT { 0 } else { 2 }).copied().unwrap_or(0)
 }

@@ -356,10 +356,7 @@ impl Site {
 /// Publishes at QoS 1 from an MQTT 5 client that has not subscribed to the topic.
 #[track_caller]
 fn may_publish(client: &mut Client, topic: &str) -> bool {
-    let mut body = Vec::new();
-    wire::string(&mut body, topic);
-    body.extend([0xFF, 0xFF, 0]);
-    client.send(&wire::packet(wire::PUBLISH | 2, &body));
+    client.send(&wire::Publish::new(Version::V5, topic, b"").qos(1, 0xFFFF).encode());
     let answer = client.next_packet(PATIENCE).expect("an answer");
     assert_eq!(answer.kind(), wire::PUBACK, "{answer:?}");
     answer.body.get(2).is_none_or(|code| *code < 0x80)

@@ -69,7 +69,7 @@ impl Standalone {
              [sys]\n\
              interval = \"1s\"\n"
         );
-        let spec = Spec { in_cluster: false, auth_lines, ..Spec::new("alone") };
+        let spec = Spec { auth_lines, ..Spec::standalone("alone") };
         let mut node = Node::spawn(spec, directory.path());
         node.wait_ready();
         Self { node, _directory: directory }

@@ -28,8 +28,7 @@ fn start(kind: &str, directory: &TempDir) -> (Node, SocketAddr) {
         auth_lines +=
             &format!("[listener.tls]\ncert = \"{certs}/server.crt\"\nkey = \"{certs}/server.key\"\n");
     }
-    let mut node =
-        Node::spawn(Spec { in_cluster: false, auth_lines, ..Spec::new("alone") }, directory.path());
+    let mut node = Node::spawn(Spec { auth_lines, ..Spec::standalone("alone") }, directory.path());
     node.wait_ready();
     (node, at)
 }

@@ -7,10 +7,11 @@
 use std::path::Path;
 use std::thread;
 
+use serde_json::Value;
 use tempfile::TempDir;
 
 use super::node::{Node, Spec, Status, flockmq, log_path};
-use super::{PATIENCE, wait_until};
+use super::{PATIENCE, http, wait_until};
 
 /// Lines of each log that a failure shows.
 const LOG_LINES_SHOWN: usize = 40;
@@ -48,6 +49,38 @@ impl Flock {
         flock
     }
 
+    /// As `start_with`, and waits until the sessions of each node have one standby.
+    #[track_caller]
+    pub(crate) fn start_replicated(count: usize, adapt: impl FnMut(usize, &mut Spec)) -> Self {
+        let flock = Self::start_with(count, adapt);
+        wait_copies(&flock, 0..count, 2);
+        flock
+    }
+
+    /// As `start`, and waits until each node knows the HTTP addresses of all, so that it can pass requests on.
+    #[track_caller]
+    pub(crate) fn start_for_api(count: usize) -> Self {
+        let flock = Self::start(count);
+        for node in &flock.nodes {
+            let has_addresses = |status: &Value| {
+                let nodes = status["nodes"].as_array().expect("a status lists nodes");
+                nodes.len() == count && nodes.iter().all(|node| node["http"] != "")
+            };
+            wait_until("all HTTP addresses are known", PATIENCE, || cluster_status(node), has_addresses);
+        }
+        flock
+    }
+
+    /// One ready node without a `[cluster]` section; `adapt` may change its spec.
+    #[track_caller]
+    pub(crate) fn start_standalone(name: &str, adapt: impl FnOnce(&mut Spec)) -> Self {
+        let mut spec = Spec::standalone(name);
+        adapt(&mut spec);
+        let mut flock = Self::empty();
+        flock.spawn_ready(spec);
+        flock
+    }
+
     /// A directory without nodes yet.
     pub(crate) fn empty() -> Self {
         let directory = tempfile::Builder::new()
@@ -67,6 +100,14 @@ impl Flock {
         let node = Node::spawn(spec, self.directory());
         self.nodes.push(node);
         self.nodes.len() - 1
+    }
+
+    /// Adds a node and waits until it is ready. Returns its number.
+    #[track_caller]
+    pub(crate) fn spawn_ready(&mut self, spec: Spec) -> usize {
+        let at = self.spawn(spec);
+        self.nodes[at].wait_ready();
+        at
     }
 
     /// Waits until every node sees `count` live nodes whose route tables agree.
@@ -150,4 +191,22 @@ impl Drop for Flock {
             "{panicked:?} panicked or lost copies; see the logs above"
         );
     }
+}
+
+/// Waits until the sessions of these nodes have this number of replicas, including the original.
+#[track_caller]
+pub(crate) fn wait_copies(flock: &Flock, nodes: impl IntoIterator<Item = usize>, copies: usize) {
+    for node in nodes.into_iter().map(|node| &flock.nodes[node]) {
+        let what = format!("the sessions of {} have {copies} copies", node.spec.name);
+        let is_settled = |now: &Value| {
+            let standbys = now["standbys"].as_array().expect("a list");
+            now["present"] == copies && standbys.len() == copies - 1
+        };
+        wait_until(&what, PATIENCE, || cluster_status(node)["copies"].clone(), is_settled);
+    }
+}
+
+fn cluster_status(node: &Node) -> Value {
+    let response = http::get(node.http(), "/api/v1/cluster").expect("a ready node answers");
+    serde_json::from_str(&response.body).expect("a status is JSON")
 }

@@ -83,6 +83,11 @@ impl Spec {
         }
     }
 
+    /// A node with free ports and no `[cluster]` section.
+    pub(crate) fn standalone(name: &str) -> Self {
+        Self { in_cluster: false, ..Self::new(name) }
+    }
+
     /// The address that peers and seed lists use for this node.
     pub(crate) fn mesh_address(&self) -> String {
         self.advertise.clone().unwrap_or_else(|| format!("{}:{}", self.mesh_host, self.mesh_port))

@@ -90,14 +90,6 @@ fn patient(name: &str, seeds: Vec<String>) -> Spec {
     spec
 }
 
-pub(crate) fn alone(adapt: impl FnOnce(&mut Spec)) -> Flock {
-    let (mut flock, mut spec) = (Flock::empty(), Spec { in_cluster: false, ..Spec::new("alone") });
-    adapt(&mut spec);
-    flock.spawn(spec);
-    flock.nodes[0].wait_ready();
-    flock
-}
-
 #[test]
 fn changes_reach_a_node_that_was_down_or_joins_later_and_outlive_the_flock() {
     const ALL: &[&str] = &["node1", "node2", "node3"];
@@ -188,7 +180,7 @@ fn a_user_removed_during_a_partition_stays_removed_despite_a_later_password() {
 
 #[test]
 fn the_first_user_rule_and_key_lock_nobody_else_out() {
-    let flock = alone(|spec| spec.in_memory = true);
+    let flock = Flock::start_standalone("alone", |spec| spec.in_memory = true);
     let node = &flock.nodes[0];
     let mut guest = Client::connect(node.mqtt(), &login("guest", "anything"));
     guest.subscribe("keys/a", 1);
@@ -232,7 +224,7 @@ fn the_password_file_wins_and_a_reload_keeps_the_entries_of_the_api() {
         (terminal.path("passwords"), terminal.path("own"), crate::support::ports::free_port());
     set_password(&passwords, "fin", "feather");
     set_password(&own, "other", "feather");
-    let flock = alone(|spec| {
+    let flock = Flock::start_standalone("alone", |spec| {
         spec.listener_lines =
             format!("[[listener]]\nbind = \"127.0.0.1:{port}\"\n[listener.auth]\npassword_file = {own:?}\n");
         spec.auth_lines = format!("password_file = {passwords:?}\n");
@@ -270,7 +262,9 @@ fn the_password_file_wins_and_a_reload_keeps_the_entries_of_the_api() {
 fn a_key_has_its_role_at_a_node_with_logins_until_it_expires() {
     let terminal = Terminal::new();
     terminal.run("flockmq passwd api-users root --role operator --token > token");
-    let flock = alone(|spec| set(spec, "HTTP__USERS_FILE", terminal.path("api-users").display()));
+    let flock = Flock::start_standalone("alone", |spec| {
+        set(spec, "HTTP__USERS_FILE", terminal.path("api-users").display());
+    });
     let node = &flock.nodes[0];
     let create = |arguments: &str| {
         terminal
@@ -301,7 +295,7 @@ fn a_key_has_its_role_at_a_node_with_logins_until_it_expires() {
 
 #[test]
 fn wrong_requests_are_refused_without_quoting_a_password() {
-    let flock = alone(|spec| spec.in_memory = true);
+    let flock = Flock::start_standalone("alone", |spec| spec.in_memory = true);
     let node = &flock.nodes[0];
     ask(node, "POST /api/v1/users", &user("fin", "feather"));
     ask(node, "POST /api/v1/keys", &json!({ "name": "a", "role": "viewer" }));
@@ -376,7 +370,8 @@ fn many_users_are_imported_listed_in_pages_and_stored_without_their_history() {
 #[test]
 fn the_file_moves_with_an_export_and_a_damaged_one_stops_the_node() {
     let terminal = Terminal::new();
-    let mut flock = alone(|spec| set(spec, "DATA_DIR", terminal.path("data").display()));
+    let mut flock =
+        Flock::start_standalone("alone", |spec| set(spec, "DATA_DIR", terminal.path("data").display()));
     let node = &mut flock.nodes[0];
 
     // A change that cannot be stored is in force, is not confirmed, and is stored later.

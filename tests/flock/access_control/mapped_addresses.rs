@@ -4,7 +4,7 @@ use flockmq_runtime::net::clock;
 use flockmq_storage::{Ban, Moment, Stamp, Write, seed};
 use serde_json::{Value, json};
 
-use crate::access_control::managed_access::{alone, ask, may_subscribe};
+use crate::access_control::managed_access::{ask, may_subscribe};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec};
@@ -18,7 +18,7 @@ fn rules_and_bans_match_the_ipv4_client() {
     for (address, matches) in
         [("::ffff:127.0.0.1", true), ("::ffff:127.0.0.0/120", true), ("::ffff:127.0.1.0/120", false)]
     {
-        let flock = alone(|spec| {
+        let flock = Flock::start_standalone("alone", |spec| {
             spec.auth_lines =
                 format!("no_match = 'allow'\n[[auth.rule]]\npermission = 'deny'\naddress = ['{address}']");
         });
@@ -44,7 +44,7 @@ fn a_stored_ban_matches_stays_lifted_and_lifts_no_other() {
     let mut flock = Flock::empty();
     seed(&flock.directory().join("alone"), Moment { now: clock::now(), unix_ms: clock::unix_ms() }, &writes)
         .unwrap();
-    flock.spawn(Spec { in_cluster: false, ..Spec::new("alone") });
+    flock.spawn(Spec::standalone("alone"));
     let node = &mut flock.nodes[0];
     node.wait_ready();
     assert!(is_banned(node));

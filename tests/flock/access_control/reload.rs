@@ -32,8 +32,7 @@ fn a_new_user_gets_in_after_a_reload_and_others_stay_connected() {
     set_password(&passwords, "first", "feather");
     let mut flock = Flock::empty();
     let auth_lines = format!("password_file = {passwords:?}\n");
-    let at = flock.spawn(Spec { in_cluster: false, auth_lines, ..Spec::new("alone") });
-    flock.nodes[at].wait_ready();
+    let at = flock.spawn_ready(Spec { auth_lines, ..Spec::standalone("alone") });
     let node = &flock.nodes[at];
     let mut first = Client::connect(node.mqtt(), &Options::new(Version::V5, "lamp").user("first", "feather"));
 
@@ -72,13 +71,12 @@ fn http_token_authorizes_changes_and_is_reloaded() {
     fs::write(&right, format!("{TOKEN}\n")).expect("the file can be written");
     fs::write(&wrong, "another-token-of-somebody-else\n").expect("the file can be written");
     let mut flock = Flock::empty();
-    let mut spec = Spec { in_cluster: false, ..Spec::new("alone") };
+    let mut spec = Spec::standalone("alone");
     spec.environment = vec![
         ("FLOCKMQ__HTTP__ALLOW_CHANGES".to_owned(), "false".to_owned()),
         ("FLOCKMQ__HTTP__TOKEN_FILE".to_owned(), right.display().to_string()),
     ];
-    let at = flock.spawn(spec);
-    flock.nodes[at].wait_ready();
+    let at = flock.spawn_ready(spec);
     let node = &flock.nodes[at];
     let address = node.http().to_string();
     let ban = |more: &[&str]| flockmq(&[&["bans", "add", "client:x", "--node", &address], more].concat());

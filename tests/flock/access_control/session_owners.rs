@@ -5,8 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::failover::standbys::wait_copies;
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::PROGRAM;
 

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
-use crate::access_control::managed_access::{alone, ask, ask_as, change, set};
+use crate::access_control::managed_access::{ask, ask_as, change, set};
 use crate::fixtures::terminal::{Terminal, assert_has};
 use crate::support::flock::Flock;
 use crate::support::node::Node;
@@ -55,7 +55,9 @@ fn after_a_missed_revocation() -> (Flock, [String; 2]) {
 fn credentials_that_end_before_the_body_arrives_change_nothing() {
     let (terminal, token) = (Terminal::new(), "the-first-token-of-this-node");
     terminal.save("token", token);
-    let flock = alone(|spec| set(spec, "HTTP__TOKEN_FILE", terminal.path("token").display()));
+    let flock = Flock::start_standalone("alone", |spec| {
+        set(spec, "HTTP__TOKEN_FILE", terminal.path("token").display());
+    });
     let node = &flock.nodes[0];
     let [revoked, valid] = ["revoked", "valid"].map(|name| create_key(node, name, &["alone"]));
     let revoke = || _ = change(node, "DELETE /api/v1/keys?name=revoked", &Value::Null, &["alone"]);

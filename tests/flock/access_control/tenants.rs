@@ -4,9 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::access_control::reload::set_password;
-use crate::failover::standbys::wait_copies;
 use crate::monitoring::refusal_logs::line;
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Spec, flockmq};
 use crate::support::ports::free_port;
@@ -28,11 +27,7 @@ fn start(nodes: usize, lines: &str) -> Tenants {
         if 1 < nodes {
             return Flock::start_with(nodes, adapt);
         }
-        let (mut flock, mut spec) = (Flock::empty(), Spec { in_cluster: false, ..Spec::new("alone") });
-        adapt(0, &mut spec);
-        flock.spawn(spec);
-        flock.nodes[0].wait_ready();
-        flock
+        Flock::start_standalone("alone", |spec| adapt(0, spec))
     })
 }
 

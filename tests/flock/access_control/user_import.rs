@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::access_control::managed_access::{alone, ask, ask_as, change, set};
+use crate::access_control::managed_access::{ask, ask_as, change, set};
 use crate::fixtures::terminal::{Terminal, assert_has};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
@@ -72,7 +72,7 @@ fn every_form_of_a_table_gives_the_same_users() {
         r#"[{"user_id": "007", "password": 1234.50, "is_superuser": false}, {"user_id": "Jürgen", "password": "p,\"ä;"}]"#,
         "{\"username\": \"007\", \"password\": \"1234.50\"}\n{\"username\": \"Jürgen\", \"password\": \"p,\\\"ä;\"}\n",
     ];
-    let flock = alone(|spec| {
+    let flock = Flock::start_standalone("alone", |spec| {
         closed(spec);
         spec.in_memory = true;
     });
@@ -92,7 +92,7 @@ fn every_form_of_a_table_gives_the_same_users() {
 
 #[test]
 fn a_bad_row_is_named_and_nothing_changes() {
-    let flock = alone(|spec| spec.in_memory = true);
+    let flock = Flock::start_standalone("alone", |spec| spec.in_memory = true);
     let (node, terminal) = (&flock.nodes[0], terminal_for(&flock.nodes[0]));
     // These users alone would take several requests.
     terminal.save("good", &String::from_iter((0..1_000).map(|n| format!("meter-{n}:{MOSQUITTO}\n"))));
@@ -238,7 +238,7 @@ fn a_fleet_is_outside_the_limit_of_rules_and_is_listed_and_restored() {
     assert_eq!(ask_as("", node, "GET /api/v1/rules?after=x", &Value::Null).0, 400);
 
     assert_has(&terminal.run("flockmq backup create all.backup"), "1500 users, 4502 rules");
-    let restored = alone(closed);
+    let restored = Flock::start_standalone("alone", closed);
     terminal.run(&format!("flockmq backup restore all.backup --node {}", restored.nodes[0].http()));
     check(&restored.nodes[0]);
 }

@@ -8,16 +8,13 @@ use crate::http_api::logins::edit;
 use crate::monitoring::refusal_logs::{line, start};
 use crate::operations::status_output::terminal_at;
 use crate::support::flock::Flock;
-use crate::support::node::Spec;
 
 /// Starts a node with this variable, in whose value `PORT` stands for the HTTP port.
 fn start_with(name: &str, value: &str) -> Flock {
-    let (mut flock, spec) = (Flock::empty(), Spec::new("alone"));
-    let value = value.replace("PORT", &spec.http_port.to_string());
-    let environment = vec![(name.to_owned(), value), ("HOSTNAME".to_owned(), "pi".to_owned())];
-    flock.spawn(Spec { in_cluster: false, environment, ..spec });
-    flock.nodes[0].wait_ready();
-    flock
+    Flock::start_standalone("alone", |spec| {
+        let value = value.replace("PORT", &spec.http_port.to_string());
+        spec.environment = vec![(name.to_owned(), value), ("HOSTNAME".to_owned(), "pi".to_owned())];
+    })
 }
 
 #[test]

@@ -4,7 +4,6 @@ use std::fs::{self, File};
 use std::process::Command;
 
 use crate::fixtures::terminal::{Terminal, assert_has};
-use crate::storage::durability::alone;
 use crate::support::flock::Flock;
 use crate::support::node::{Spec, flockmq};
 use crate::support::skip;
@@ -30,8 +29,7 @@ fn a_reload_refuses_a_file_that_would_not_fit_in_the_memory() {
         "password_file = {users:?}\nacl_file = {acl:?}\n[[auth.source]]\ntype = 'file'\nhash = 'plain'\npath = {source:?}\n"
     );
     let mut flock = Flock::empty();
-    flock.spawn(Spec { auth_lines, wrapper, ..alone("small") });
-    flock.nodes[0].wait_ready();
+    flock.spawn_ready(Spec { auth_lines, wrapper, ..Spec::standalone("small") });
     let node = &flock.nodes[0];
     let check_refused = |file: &str| {
         let output = flockmq(&["reload", "--node", &node.http().to_string()]);

@@ -1,9 +1,9 @@
 //! A flock that was stopped as a whole starts with its newest state, in any order.
 
-use crate::failover::standbys::{self, collect, publish, wait_copies};
+use crate::failover::standbys::{self, collect, publish};
 use crate::membership::mutual_tls::Files;
 use crate::raft::{sleeper, wait_unready, wake};
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::node::{Node, Spec};
 use crate::support::{PATIENCE, http, wait_until};
 

@@ -1,6 +1,6 @@
 //! A node whose host refuses all connections fails over before `cluster.dead_after`.
 
-use crate::failover::standbys::{json, wait_copies};
+use crate::failover::standbys::json;
 use crate::fixtures::network::Network;
 use crate::raft::{sleeper, wake};
 use crate::support::flock::Flock;
@@ -12,12 +12,10 @@ use crate::support::{PATIENCE, wait_for};
 const LINES: &str = "dead_after = \"10m\"\nfast_failover = true\n";
 
 fn start(adapt: impl Fn(usize, &mut Spec)) -> Flock {
-    let flock = Flock::start_with(3, |node, spec| {
+    Flock::start_replicated(3, |node, spec| {
         adapt(node, spec);
         spec.cluster_lines += LINES;
-    });
-    wait_copies(&flock, 0..3, 2);
-    flock
+    })
 }
 
 #[test]
@@ -64,8 +62,7 @@ fn node_behind_a_rejecting_firewall_is_fenced_and_loses_nothing() {
 
 #[test]
 fn raised_dead_after_keeps_its_meaning() {
-    let mut flock = Flock::start_with(3, |_, spec| spec.cluster_lines += "dead_after = \"3s\"\n");
-    wait_copies(&flock, 0..3, 2);
+    let mut flock = Flock::start_replicated(3, |_, spec| spec.cluster_lines += "dead_after = \"3s\"\n");
     flock.nodes[0].kill();
     flock.wait_state(1, "node1", &["down"]);
     let status = json(&flock.nodes[1], "/api/v1/cluster");

@@ -1,9 +1,9 @@
 //! An adopted node is sealed, and gives up the sessions that have moved before it gets a link again.
 
-use crate::failover::standbys::{start, wait_copies};
+use crate::failover::standbys::start;
 use crate::fixtures::network::{Network, Traffic};
 use crate::raft;
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::Node;
 use crate::support::{PATIENCE, http, wait_for, wait_until, wire};

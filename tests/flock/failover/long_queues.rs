@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use serde_json::Value;
 
-use crate::failover::standbys::{destroy, wait_copies, with_copies};
+use crate::failover::standbys::{destroy, with_copies};
 use crate::operations::drain::drain;
 use crate::storage::durability::SmallDisk;
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::heap_meter::HeapMeter;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec};
@@ -27,12 +27,10 @@ fn with_little_memory(spec: &mut Spec) {
 
 /// Starts nodes of which the first `disks` have a data directory.
 fn start(nodes: usize, disks: usize) -> Flock {
-    let flock = Flock::start_with(nodes, |node, spec| {
+    Flock::start_replicated(nodes, |node, spec| {
         with_little_memory(spec);
         spec.in_memory = disks <= node;
-    });
-    wait_copies(&flock, 0..nodes, 2);
-    flock
+    })
 }
 
 fn connect(node: &Node, name: &str) -> Client {
@@ -297,11 +295,10 @@ fn the_backlog_of_a_bridge_takes_little_memory_however_large_the_machine_is() {
 fn interrupted_downloads_leave_the_memory_and_outlive_their_node() {
     let image = |number: u8| vec![number; 9_000_000];
     let devices = [("first", 1), ("second", 2), ("third", 1), ("fourth", 2)];
-    let mut flock = Flock::start_with(3, |_, spec| {
+    let mut flock = Flock::start_replicated(3, |_, spec| {
         with_little_memory(spec);
         spec.auth_lines = spec.auth_lines.replace("[mqtt]", "max_queue_memory = \"1MiB\"\n[mqtt]");
     });
-    wait_copies(&flock, 0..3, 2);
     let owner = &flock.nodes[0];
     for (name, qos) in devices {
         let mut device = connect(owner, name);

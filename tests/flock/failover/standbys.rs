@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::fixtures::network::{Network, Traffic};
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::inbox::Message;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
@@ -24,18 +24,6 @@ pub(crate) fn start(nodes: usize, copies: usize, in_memory: bool) -> Flock {
     });
     wait_copies(&flock, 0..nodes, copies);
     flock
-}
-
-#[track_caller]
-pub(crate) fn wait_copies(flock: &Flock, nodes: impl IntoIterator<Item = usize>, copies: usize) {
-    for node in nodes.into_iter().map(|node| &flock.nodes[node]) {
-        let what = format!("the sessions of {} have {copies} copies", node.spec.name);
-        let is_settled = |now: &Value| {
-            let standbys = now["standbys"].as_array().expect("a list");
-            now["present"] == copies && standbys.len() == copies - 1
-        };
-        wait_until(&what, PATIENCE, || json(node, "/api/v1/cluster")["copies"].clone(), is_settled);
-    }
 }
 
 /// Kills a node and deletes its data directory.
@@ -163,8 +151,7 @@ fn new_standby_is_filled_with_the_sessions_that_exist() {
     client(&flock, 0, "publisher").publish_many("post/0", MESSAGES);
     assert_eq!(json(&flock.nodes[0], "/health/ready")["below_copies"], true);
     let Spec { seeds, auth_lines, listener_lines, .. } = flock.nodes[0].spec.clone();
-    let second = flock.spawn(Spec { seeds, auth_lines, listener_lines, ..Spec::new("node2") });
-    flock.nodes[second].wait_ready();
+    flock.spawn_ready(Spec { seeds, auth_lines, listener_lines, ..Spec::new("node2") });
     wait_copies(&flock, [0, 1], 2);
     assert_eq!(json(&flock.nodes[0], "/health/ready")["below_copies"], false);
     destroy(&mut flock, 0);
@@ -205,14 +192,13 @@ fn node_that_restarts_at_once_loses_and_repeats_nothing() {
 #[test]
 fn standby_that_fell_behind_does_not_adopt_a_node_that_has_restarted() {
     let Some(network) = Network::new(2) else { return };
-    let mut flock = Flock::start_with(2, |node, spec| {
+    let mut flock = Flock::start_replicated(2, |node, spec| {
         network.place(node, spec);
         // The owner goes on alone after its own `dead_after`, long before the standby would adopt it.
         if node == 1 {
             spec.cluster_lines.push_str("dead_after = \"60s\"\nsession_timeout = \"60s\"\n");
         }
     });
-    wait_copies(&flock, 0..2, 2);
     let sleeper = sleeper(&flock, 0);
     publish(&flock, 0, 0..1);
     network.cut(Traffic::All, &[0], &[1]);
@@ -236,11 +222,10 @@ fn standby_that_fell_behind_does_not_adopt_a_node_that_has_restarted() {
 #[test]
 fn unconfirmed_message_reaches_a_session_that_was_adopted_without_it() {
     let Some(network) = Network::new(3) else { return };
-    let mut flock = Flock::start_with(3, |node, spec| {
+    let mut flock = Flock::start_replicated(3, |node, spec| {
         network.place(node, spec);
         spec.cluster_lines.push_str("forward_timeout = \"2s\"\n");
     });
-    wait_copies(&flock, 0..3, 2);
     let sleeper = sleeper(&flock, 0);
     let id = json(&flock.nodes[0], "/api/v1/cluster")["copies"]["standbys"][0]["id"].clone();
     let is_first = flock.nodes[0].status().node("node2").is_some_and(|it| it.id == id);
@@ -333,11 +318,10 @@ fn idle_adopted_sessions_are_spread_again() {
 #[test]
 fn partitioned_owner_keeps_its_client_and_gets_the_other_sides_messages() {
     let Some(network) = Network::new(3) else { return };
-    let flock = Flock::start_with(3, |node, spec| {
+    let flock = Flock::start_replicated(3, |node, spec| {
         network.place(node, spec);
         with_copies(spec, 2);
     });
-    wait_copies(&flock, 0..3, 2);
     let mut subscriber = Client::connect(flock.nodes[2].mqtt(), &sleeper(&flock, 2));
     publish(&flock, 0, 0..10);
     network.cut(Traffic::All, &[0, 1], &[2]);
@@ -360,8 +344,7 @@ fn partitioned_owner_keeps_its_client_and_gets_the_other_sides_messages() {
 fn partition_with_adoptions_on_both_sides_doubles_nothing() {
     const COUNT: u32 = 600;
     let Some(network) = Network::new(2) else { return };
-    let flock = Flock::start_with(2, |node, spec| network.place(node, spec));
-    wait_copies(&flock, 0..2, 2);
+    let flock = Flock::start_replicated(2, |node, spec| network.place(node, spec));
     let mut subscribers = [0, 1].map(|node| {
         let options = Options::new(Version::V5, &format!("subscriber{node}")).persistent();
         let mut subscriber = Client::connect(flock.nodes[node].mqtt(), &options);
@@ -532,11 +515,10 @@ fn spool_of_a_dead_node_reaches_its_target() {
 /// The timeouts are long, so that the acknowledgement cannot go on without the standby.
 #[test]
 fn acknowledgement_waits_for_the_standby() {
-    let flock = Flock::start_with(2, |_, spec| {
+    let flock = Flock::start_replicated(2, |_, spec| {
         with_copies(spec, 2);
         spec.cluster_lines = "forward_timeout = \"20s\"\ndead_after = \"30s\"\n".to_owned();
     });
-    wait_copies(&flock, 0..2, 2);
     sleeper(&flock, 0);
     let mut publisher = client(&flock, 0, "publisher");
     flock.nodes[1].pause();
@@ -549,11 +531,10 @@ fn acknowledgement_waits_for_the_standby() {
 
 #[test]
 fn standby_without_room_is_reported_and_the_owner_serves_on() {
-    let flock = Flock::start_with(2, |_, spec| {
+    let flock = Flock::start_replicated(2, |_, spec| {
         with_copies(spec, 2);
         spec.auth_lines += "max_copy_bytes = \"1MiB\"\n";
     });
-    wait_copies(&flock, 0..2, 2);
     let sleeper = sleeper(&flock, 0);
     let mut publisher = client(&flock, 0, "publisher");
     (0..20).for_each(|number| {
@@ -599,11 +580,10 @@ fn commands_show_the_standby_of_a_session_and_the_cost_of_losing_its_node() {
 /// The death is not yet detected when the standby is told to stop.
 #[test]
 fn standby_that_stops_first_adopts_a_node_that_has_just_died() {
-    let mut flock = Flock::start_with(3, |_, spec| {
+    let mut flock = Flock::start_replicated(3, |_, spec| {
         with_copies(spec, 2);
         spec.cluster_lines = "dead_after = \"6s\"\n".to_owned();
     });
-    wait_copies(&flock, 0..3, 2);
     let sleeper = sleeper(&flock, 2);
     publish(&flock, 2, 0..10);
     wait_total(&flock, &[0, 1], "flockmq_replica_sessions", 1.0);

@@ -7,7 +7,8 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use crate::failover::standbys::{destroy, start, wait_copies};
+use crate::failover::standbys::{destroy, start};
+use crate::support::flock::wait_copies;
 use crate::support::mqtt::{Client, Options, Silence, Version};
 use crate::support::wire::{self, Fields, Packet};
 use crate::support::{PATIENCE, wait_until};

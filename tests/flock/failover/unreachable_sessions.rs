@@ -4,11 +4,9 @@ use std::io::Write as _;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::failover::standbys::{
-    collect, json, publish, sleeper, start, wait_copies, wait_total, with_copies,
-};
+use crate::failover::standbys::{collect, json, publish, sleeper, start, wait_total, with_copies};
 use crate::fixtures::network::{Network, Traffic};
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::Node;
 use crate::support::ports::free_port;
@@ -50,13 +48,12 @@ fn clean_publisher_waits_until_the_adopter_has_its_spooled_messages() {
 /// Each node registers its sessions anew when a link closes. The publisher's session has ended by then.
 #[test]
 fn clean_publisher_is_found_in_the_registry_while_its_messages_wait_for_a_dead_node() {
-    let mut flock = Flock::start_with(3, |node, spec| {
+    let mut flock = Flock::start_replicated(3, |node, spec| {
         spec.cluster_lines.push_str("directory_min_nodes = 2\ndead_after = \"10m\"\n");
         if node == 2 {
             spec.listener_lines.push_str("connect_timeout = \"3s\"\n");
         }
     });
-    wait_copies(&flock, 0..3, 2);
     sleeper(&flock, 0);
     let options = Options::new(Version::V5, "controller");
     let mut publisher = admitted(&flock.nodes[1], &options);
@@ -107,13 +104,12 @@ fn new_session_after_a_timeout_is_counted() {
 /// The paused node is never declared down, so nobody adopts its session.
 #[test]
 fn client_is_refused_while_a_standby_reports_its_session_at_a_silent_node() {
-    let flock = Flock::start_with(2, |node, spec| {
+    let flock = Flock::start_replicated(2, |node, spec| {
         spec.cluster_lines.push_str("dead_after = \"10m\"\nsession_timeout = \"300ms\"\n");
         if node == 1 {
             spec.listener_lines.push_str("connect_timeout = \"3s\"\n");
         }
     });
-    wait_copies(&flock, 0..2, 2);
     let sleeper = sleeper(&flock, 0);
     publish(&flock, 0, 0..10);
     flock.nodes[0].pause();
@@ -129,13 +125,12 @@ fn client_is_refused_while_a_standby_reports_its_session_at_a_silent_node() {
 #[test]
 fn client_is_refused_at_a_node_that_has_no_link_to_its_session() {
     let Some(network) = Network::new(3) else { return };
-    let flock = Flock::start_with(3, |node, spec| {
+    let flock = Flock::start_replicated(3, |node, spec| {
         network.place(node, spec);
         if node == 0 {
             spec.listener_lines.push_str("connect_timeout = \"3s\"\n");
         }
     });
-    wait_copies(&flock, 0..3, 2);
     let sleeper = sleeper(&flock, 2);
     publish(&flock, 1, 0..10);
     network.cut(Traffic::Tcp, &[0], &[2]);
@@ -159,11 +154,10 @@ fn standby_and_other(flock: &Flock) -> (usize, usize) {
 #[test]
 fn client_of_a_dead_node_is_refused_while_the_adopter_is_silent() {
     let Some(network) = Network::new(3) else { return };
-    let mut flock = Flock::start_with(3, |node, spec| {
+    let mut flock = Flock::start_replicated(3, |node, spec| {
         network.place(node, spec);
         spec.listener_lines.push_str("connect_timeout = \"4s\"\n");
     });
-    wait_copies(&flock, 0..3, 2);
     let (adopter, other) = standby_and_other(&flock);
     let sleeper = sleeper(&flock, 0);
     publish(&flock, 0, 0..10);
@@ -179,8 +173,8 @@ fn client_of_a_dead_node_is_refused_while_the_adopter_is_silent() {
 /// The adopter publishes some of the Wills, and registers each client only for that time.
 #[test]
 fn registry_finds_adopted_sessions_after_their_wills() {
-    let mut flock = Flock::start_with(3, |_, spec| spec.cluster_lines.push_str("directory_min_nodes = 2\n"));
-    wait_copies(&flock, 0..3, 2);
+    let mut flock =
+        Flock::start_replicated(3, |_, spec| spec.cluster_lines.push_str("directory_min_nodes = 2\n"));
     let (_, other) = standby_and_other(&flock);
     let mut watcher = admitted(&flock.nodes[other], &Options::new(Version::V5, "watcher"));
     watcher.subscribe("will", 1);
@@ -205,11 +199,10 @@ fn registry_finds_adopted_sessions_after_their_wills() {
 /// The paused owner keeps both claims open, and the later one wins before any node has noticed the pause.
 #[test]
 fn resuming_client_that_loses_its_claim_is_refused() {
-    let flock = Flock::start_with(3, |_, spec| {
+    let flock = Flock::start_replicated(3, |_, spec| {
         spec.cluster_lines.push_str("dead_after = \"10m\"\nsession_timeout = \"1m\"\n");
         spec.listener_lines.push_str("connect_timeout = \"1m\"\n");
     });
-    wait_copies(&flock, 0..3, 2);
     let sleeper = sleeper(&flock, 0);
     flock.nodes[0].pause();
     let rivals = [1, 2].map(|node| {
@@ -232,13 +225,12 @@ fn resuming_client_that_loses_its_claim_is_refused() {
 fn client_waits_at_the_adopter_for_the_copy_at_its_old_node() {
     const ROUND_TRIP: Duration = Duration::from_millis(200);
     let mut relays = Vec::new();
-    let mut flock = Flock::start_with(3, |_, spec| {
+    let mut flock = Flock::start_replicated(3, |_, spec| {
         let relay = Relay::start_distant(free_port(), spec.mesh_address().parse().unwrap(), ROUND_TRIP);
         spec.advertise = Some(relay.address.to_string());
         spec.cluster_lines.push_str("forward_timeout = \"2s\"\n");
         relays.push(relay);
     });
-    wait_copies(&flock, 0..3, 2);
     let (adopter, old) = standby_and_other(&flock);
     let options = Options::new(Version::V5, "traveller").persistent();
     let mut traveller = admitted(&flock.nodes[old], &options);

@@ -102,7 +102,7 @@ fn a_damaged_store_is_recovered_by_export_and_import() {
     let data_dir = terminal.path("var/lib/flockmq");
     let environment = vec![("FLOCKMQ__DATA_DIR".to_owned(), data_dir.display().to_string())];
     let mut flock = Flock::empty();
-    flock.spawn(Spec { in_cluster: false, environment, ..Spec::new("alone") });
+    flock.spawn(Spec { environment, ..Spec::standalone("alone") });
     let node = &mut flock.nodes[0];
     node.wait_ready();
     let options = Options::new(Version::V5, "lamp");

@@ -9,20 +9,6 @@ use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, flockmq};
 use crate::support::{PATIENCE, http, wait_until};
 
-/// Starts a flock and waits until every node knows the HTTP addresses of all peers.
-#[track_caller]
-fn start(count: usize) -> Flock {
-    let flock = Flock::start(count);
-    for node in &flock.nodes {
-        let look = || json(node, "/api/v1/cluster");
-        wait_until("all HTTP addresses are known", PATIENCE, look, |status| {
-            let nodes = status["nodes"].as_array().expect("a status lists nodes");
-            nodes.len() == count && nodes.iter().all(|node| node["http"] != "")
-        });
-    }
-    flock
-}
-
 #[track_caller]
 fn json(node: &Node, path: &str) -> Value {
     let body = http::get(node.http(), path).expect("the node answers").body;
@@ -56,7 +42,7 @@ fn names(answer: &Value, list: &str, field: &str) -> Vec<String> {
 
 #[test]
 fn every_node_lists_the_clients_and_subscriptions_of_all() {
-    let flock = start(3);
+    let flock = Flock::start_for_api(3);
     let mut a = connect(&flock.nodes[2], "meter-a");
     let mut b = connect(&flock.nodes[0], "meter-b");
     let mut c = persistent(&flock.nodes[1], "panel/1");
@@ -107,7 +93,7 @@ fn every_node_lists_the_clients_and_subscriptions_of_all() {
 /// Some clients stay connected while others connect and disconnect between pages.
 #[test]
 fn pages_have_no_holes_and_no_repeats_while_clients_come_and_go() {
-    let flock = start(3);
+    let flock = Flock::start_for_api(3);
     let name = |n: usize| format!("stays-{n:02}");
     let _staying: Vec<Client> = (0..18).map(|n| connect(&flock.nodes[n % 3], &name(n))).collect();
     let expected: BTreeSet<String> = (0..18).map(name).collect();
@@ -134,7 +120,7 @@ fn pages_have_no_holes_and_no_repeats_while_clients_come_and_go() {
 
 #[test]
 fn kick_disconnects_a_client_of_another_node() {
-    let flock = start(3);
+    let flock = Flock::start_for_api(3);
     let mut far = persistent(&flock.nodes[2], "far");
     far.subscribe("t", 1);
     let (is_well, lines, complaint) = ask(&flock.nodes[0], &["clients", "far", "--kick"]);
@@ -156,7 +142,7 @@ fn kick_disconnects_a_client_of_another_node() {
 
 #[test]
 fn listing_reports_unreachable_nodes() {
-    let mut flock = start(3);
+    let mut flock = Flock::start_for_api(3);
     let _near = connect(&flock.nodes[0], "near");
     let _far = connect(&flock.nodes[1], "far");
     flock.nodes[2].kill();

@@ -28,9 +28,7 @@ fn node_behind(flock: &mut Flock, name: &str, networks: &str) -> usize {
     spec.in_cluster = false;
     spec.listener_lines = format!("proxy_protocol_from = {networks}\n");
     spec.auth_lines = "[log]\nlevel = \"info,flockmq::server=debug\"\n".to_owned();
-    let at = flock.spawn(spec);
-    flock.nodes[at].wait_ready();
-    at
+    flock.spawn_ready(spec)
 }
 
 /// Sends `sent`, then reads until the node closes the connection or `wanted` bytes have arrived.

@@ -39,8 +39,7 @@ fn cloned_data_directory_gets_a_new_node_id() {
     let original = flock.nodes[0].status().node("node2").cloned().expect("it is there");
 
     let seeds = vec![flock.nodes[0].spec.mesh_address()];
-    let copy = flock.spawn(Spec { seeds, ..Spec::new("copy") });
-    flock.nodes[copy].wait_ready();
+    let copy = flock.spawn_ready(Spec { seeds, ..Spec::new("copy") });
     flock.wait_converged(4);
     let status = flock.nodes[0].status();
     let (now, other) =

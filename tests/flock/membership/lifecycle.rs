@@ -211,8 +211,7 @@ fn a_dead_node_is_named_and_hides_no_retained_message() {
 fn joined_cluster() -> Flock {
     let mut flock = Flock::empty();
     for number in 1..=3 {
-        let index = flock.spawn(Spec::new(&format!("node{number}")));
-        flock.nodes[index].wait_ready();
+        flock.spawn_ready(Spec::new(&format!("node{number}")));
     }
     for other in &flock.nodes[1..] {
         succeeded(&cluster(&flock.nodes[0], &["join", &other.spec.mesh_address()]), &["joined via"]);
@@ -267,8 +266,7 @@ fn a_running_node_stays_forgotten_when_all_that_knew_it_have_restarted() {
 fn a_node_without_seeds_joins_at_run_time() {
     let mut flock = Flock::empty();
     for n in 1..=3 {
-        let n = flock.spawn(Spec::new(&format!("node{n}")));
-        flock.nodes[n].wait_ready();
+        flock.spawn_ready(Spec::new(&format!("node{n}")));
     }
     let addresses: Vec<String> = flock.nodes.iter().map(|node| node.spec.mesh_address()).collect();
     succeeded(&cluster(&flock.nodes[1], &["join", &addresses[0]]), &["joined via node1"]);

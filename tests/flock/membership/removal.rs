@@ -1,6 +1,5 @@
 //! `flockmq cluster remove` keeps a node out until it is joined again.
 
-use crate::failover::standbys::wait_copies;
 use crate::partitions::minority::cluster_command;
 use crate::raft::{self, sleeper, wait_unready, wake};
 use crate::support::flock::Flock;
@@ -11,9 +10,7 @@ use crate::support::{PATIENCE, wait_for};
 const ADVICE: &str = "this node was removed from its cluster";
 
 fn start() -> Flock {
-    let flock = Flock::start_with(3, |_, spec| spec.auth_lines += "[mqtt]\nmax_connect_hold = \"0s\"\n");
-    wait_copies(&flock, 0..3, 2);
-    flock
+    Flock::start_replicated(3, |_, spec| spec.auth_lines += "[mqtt]\nmax_connect_hold = \"0s\"\n")
 }
 
 #[test]

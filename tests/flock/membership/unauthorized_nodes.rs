@@ -39,8 +39,7 @@ fn check_stays_alone(differ: impl FnOnce(&mut Spec)) {
     let mut spec = Spec::new("stranger");
     spec.seeds = flock.nodes.iter().map(|node| node.spec.mesh_address()).collect();
     differ(&mut spec);
-    let stranger = flock.spawn(spec);
-    flock.nodes[stranger].wait_ready();
+    let stranger = flock.spawn_ready(spec);
     for (node, before) in flock.nodes[..stranger].iter().zip(before) {
         let what = format!("{} counts the stranger's attempts", node.spec.name);
         wait_until(&what, PATIENCE, || node.metric(REJECTED), |&now| now >= before + 5.0);

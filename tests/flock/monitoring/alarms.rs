@@ -72,15 +72,14 @@ fn a_node_names_its_expiring_certificate_its_limit_and_its_unwritable_file() {
     );
     let [cert, key, data] =
         ["cert.pem", "key.pem", "data"].map(|name| terminal.path(name).display().to_string());
-    let mut spec = Spec { in_cluster: false, ..Spec::new("alone") };
+    let mut spec = Spec::standalone("alone");
     spec.listener_lines = format!(
         "max_connections = 1\n[[listener]]\ntype = 'tls'\nbind = '127.0.0.1:{}'\ntls = {{ cert = {cert:?}, key = {key:?} }}\n",
         free_port()
     );
     spec.environment.push(("FLOCKMQ__DATA_DIR".to_owned(), data));
     let mut flock = Flock::empty();
-    flock.spawn(spec);
-    flock.nodes[0].wait_ready();
+    flock.spawn_ready(spec);
     let node = &flock.nodes[0];
     wait_alarm(node, "certificate", "warning", "cert.pem");
 

@@ -109,8 +109,7 @@ fn offline_subscriber_at_another_node_is_listed_first_for_a_message_at_qos_0() {
 #[test]
 fn a_lone_node_explains_refused_delayed_and_unwanted_messages_and_pages_through_them() {
     let mut flock = Flock::empty();
-    let at = flock.spawn(Spec { in_cluster: false, ..Spec::new("lone") });
-    flock.nodes[at].wait_ready();
+    let at = flock.spawn_ready(Spec::standalone("lone"));
     let node = &flock.nodes[at];
     let mut reader = subscribe(node, &options("reader"), "later", 1);
     let mut publisher = Client::connect(node.mqtt(), &options("publisher"));

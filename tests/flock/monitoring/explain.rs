@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
-use crate::support::{PATIENCE, http, wait_until};
+use crate::support::{PATIENCE, wait_until};
 
 /// Runs `explain` against `node` and returns the output lines.
 #[track_caller]
@@ -30,24 +30,9 @@ fn connect(node: &Node, name: &str) -> Client {
     Client::connect(node.mqtt(), &Options::new(Version::V5, name))
 }
 
-/// Starts a flock and waits until every node knows the HTTP addresses of all peers.
-#[track_caller]
-fn start(count: usize) -> Flock {
-    let flock = Flock::start(count);
-    for node in &flock.nodes {
-        let look = || http::get(node.http(), "/api/v1/cluster").expect("a ready node answers").body;
-        wait_until("all HTTP addresses are known", PATIENCE, look, |body| {
-            let status: Value = serde_json::from_str(body).expect("a status is JSON");
-            let nodes = status["nodes"].as_array().expect("a status lists nodes");
-            nodes.len() == count && nodes.iter().all(|node| node["http"] != "")
-        });
-    }
-    flock
-}
-
 #[test]
 fn explain_lists_the_subscribers_of_all_nodes() {
-    let flock = start(3);
+    let flock = Flock::start_for_api(3);
     let mut here = connect(&flock.nodes[0], "here");
     let mut there = connect(&flock.nodes[1], "there");
     here.subscribe("news/+", 0);
@@ -97,7 +82,7 @@ fn explain_lists_the_subscribers_of_all_nodes() {
 
 #[test]
 fn explain_shows_why_a_clients_subscriptions_do_not_match() {
-    let flock = start(2);
+    let flock = Flock::start_for_api(2);
     let mut fin = connect(&flock.nodes[1], "fin");
     for filter in ["a/b/c", "a/+", "x/#"] {
         fin.subscribe(filter, 1);
@@ -116,7 +101,7 @@ fn explain_shows_why_a_clients_subscriptions_do_not_match() {
 
 #[test]
 fn a_killed_node_is_named_and_its_routes_are_not_used() {
-    let mut flock = start(3);
+    let mut flock = Flock::start_for_api(3);
     let mut lost = connect(&flock.nodes[1], "lost");
     lost.subscribe("a", 1);
     flock.wait_route("a", &["node2"]);
@@ -147,8 +132,7 @@ fn a_killed_node_is_named_and_its_routes_are_not_used() {
 #[test]
 fn explain_predicts_the_shared_subscription_member_without_side_effects() {
     let mut flock = Flock::empty();
-    let at = flock.spawn(Spec { in_cluster: false, ..Spec::new("node1") });
-    flock.nodes[at].wait_ready();
+    let at = flock.spawn_ready(Spec::standalone("node1"));
     let node = &flock.nodes[at];
     let mut members = ["fin", "gus"].map(|name| connect(node, name));
     members.iter_mut().for_each(|member| member.subscribe("$share/g/jobs", 1));
@@ -171,8 +155,7 @@ fn explain_predicts_the_shared_subscription_member_without_side_effects() {
 #[test]
 fn explain_rejects_invalid_arguments_in_one_line() {
     let mut flock = Flock::empty();
-    let at = flock.spawn(Spec { in_cluster: false, ..Spec::new("node1") });
-    flock.nodes[at].wait_ready();
+    let at = flock.spawn_ready(Spec::standalone("node1"));
     let address = flock.nodes[at].http().to_string();
     let check = |arguments: &[&str], words: &str| {
         let output = flockmq(&[&["explain", "--node", &address], arguments].concat());

@@ -2,15 +2,11 @@
 
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
-use crate::support::node::{Node, Spec, flockmq};
+use crate::support::node::{Node, flockmq};
 use crate::support::{PATIENCE, wait_for};
 
 pub(crate) fn start(auth_lines: &str) -> Flock {
-    let mut flock = Flock::empty();
-    let spec = Spec { in_cluster: false, auth_lines: auth_lines.to_owned(), ..Spec::new("alone") };
-    let at = flock.spawn(spec);
-    flock.nodes[at].wait_ready();
-    flock
+    Flock::start_standalone("alone", |spec| auth_lines.clone_into(&mut spec.auth_lines))
 }
 
 /// The line of the log with all of these parts.

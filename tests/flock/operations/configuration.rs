@@ -130,8 +130,7 @@ fn secrets_stay_with_their_servers_and_files_in_their_folder() {
     let files = flock.directory().join("files");
     std::fs::create_dir(&files).unwrap();
     let environment = vec![("FLOCKMQ__NODE__FILES_DIR".to_owned(), files.display().to_string())];
-    flock.spawn(Spec { in_cluster: false, environment, ..Spec::new("node1") });
-    flock.nodes[0].wait_ready();
+    flock.spawn_ready(Spec { environment, ..Spec::standalone("node1") });
     let (node, [service, other]) =
         (&flock.nodes[0], [(); 2].map(|()| Service::start(|_| Reply::status(200))));
     let apply = |lines: &str| write(&flock, "app.toml", &hook(&service, lines));
@@ -172,11 +171,10 @@ fn secrets_stay_with_their_servers_and_files_in_their_folder() {
 #[test]
 fn beyond_loopback_a_change_needs_a_login() {
     let mut flock = Flock::empty();
-    let mut spec = Spec { in_cluster: false, ..Spec::new("node1") };
+    let mut spec = Spec::standalone("node1");
     let variables = [("BIND", format!("0.0.0.0:{}", spec.http_port)), ("ALLOW_CHANGES", "true".to_owned())];
     spec.environment = variables.map(|(key, value)| (format!("FLOCKMQ__HTTP__{key}"), value)).into();
-    flock.spawn(spec);
-    flock.nodes[0].wait_ready();
+    flock.spawn_ready(spec);
     for arguments in [&["config", "set", "mqtt.max_qos", "1"][..], &["config", "export"]] {
         assert_has(&refusal(&flock.nodes[0], arguments), &["needs a login"]);
     }

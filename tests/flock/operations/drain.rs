@@ -2,8 +2,8 @@
 
 use std::process::Output;
 
-use crate::failover::standbys::{destroy, sleeper, wait_copies};
-use crate::support::flock::Flock;
+use crate::failover::standbys::{destroy, sleeper};
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
 use crate::support::wire::{self, Fields};

@@ -22,11 +22,10 @@ fn an_idle_node_in_a_flock_of_three_is_small() {
 }
 
 fn start_with(flock: &mut Flock, limits: &str) -> (usize, HeapMeter) {
-    let mut spec = Spec { in_cluster: false, auth_lines: limits.to_owned(), ..Spec::new("small") };
+    let mut spec = Spec { auth_lines: limits.to_owned(), ..Spec::standalone("small") };
     let heap = HeapMeter::new();
     heap.attach(&mut spec);
-    let at = flock.spawn(spec);
-    flock.nodes[at].wait_ready();
+    let at = flock.spawn_ready(spec);
     (at, heap)
 }
 
@@ -64,8 +63,7 @@ fn retained_messages_far_larger_than_memory_are_kept_whole_while_it_stays_small(
         flock.nodes[at].kill();
         let mut spec = flock.nodes[at].spec.clone();
         spec.auth_lines.push_str(limits);
-        at = flock.spawn(spec);
-        flock.nodes[at].wait_ready();
+        at = flock.spawn_ready(spec);
         check(&flock.nodes[at]);
     }
 }

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use super::{append, assert_has, effective, refusal, write};
 use crate::bridges::workers::{client, command, json};
 use crate::fixtures::process::Process;
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, PROGRAM, Spec, flockmq};
 use crate::support::{PATIENCE, wait_for};
@@ -22,7 +22,7 @@ fn nodes_without_disks_restart_in_their_processes_and_keep_sessions_and_charts()
     device.subscribe("t", 1);
     device.disconnect();
     client(&flock.nodes[1], "publisher").publish("t", b"kept", 1);
-    crate::failover::standbys::wait_copies(&flock, 0..2, 2);
+    wait_copies(&flock, 0..2, 2);
     let received = |node: &Node| {
         let history = json(node, "/api/v1/history");
         let columns =
@@ -48,8 +48,7 @@ fn nodes_without_disks_restart_in_their_processes_and_keep_sessions_and_charts()
 
 #[test]
 fn nothing_is_restarted_if_a_configuration_is_broken_or_data_would_be_lost() {
-    let flock = Flock::start(2);
-    crate::failover::standbys::wait_copies(&flock, 0..2, 2);
+    let flock = Flock::start_replicated(2, |_, _| {});
     let before = incarnations(&flock.nodes[0]);
     append(&flock.nodes[0], "[mqtt]\nmax_qos = 7");
     assert_has(
@@ -62,13 +61,13 @@ fn nothing_is_restarted_if_a_configuration_is_broken_or_data_would_be_lost() {
     assert_has(&refusal(&single.nodes[0], &["cluster", "restart"]), &["only replica"]);
 
     let raft = Flock::start_with(2, |_, spec| spec.cluster_lines = "consistency = 'raft'".to_owned());
-    crate::failover::standbys::wait_copies(&raft, 0..2, 2);
+    wait_copies(&raft, 0..2, 2);
     assert_has(&refusal(&raft.nodes[0], &["cluster", "restart"]), &["would lose its quorum"]);
 }
 
 #[test]
 fn the_binary_behind_the_nodes_own_path_is_checked_and_run() {
-    let (flock, spec) = (Flock::empty(), Spec { in_cluster: false, ..Spec::new("linked") });
+    let (flock, spec) = (Flock::empty(), Spec::standalone("linked"));
     let file = write(&flock, "linked.toml", &spec.config(&flock.directory().join("linked")));
     let link = flock.directory().join("flockmq");
     let install = |target: &str| {
@@ -110,7 +109,7 @@ fn a_file_with_an_invitation_lets_a_service_join_and_restart() {
     flock.wait_converged(2);
     let path = flock.nodes[1].config_path().display().to_string();
     assert!(flockmq(&["check-config", &path]).status.success());
-    crate::failover::standbys::wait_copies(&flock, 0..2, 2);
+    wait_copies(&flock, 0..2, 2);
     command(&flock.nodes[0], &["cluster", "restart", "--no-rebalance"]);
 
     append(&flock.nodes[1], "mqtt.max_qos = 1");

@@ -3,11 +3,11 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use crate::failover::standbys::{destroy, json, wait_copies};
+use crate::failover::standbys::{destroy, json};
 use crate::fixtures::network::{Network, Traffic};
 use crate::monitoring::alarms::wait_alarm;
 use crate::raft::{self, sleeper, wait_unready, wake};
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
 use crate::support::{PATIENCE, http, wait_for, wait_until, wire};
@@ -241,13 +241,11 @@ fn resumed_raft_node_without_a_lease_refuses_clients_before_it_thaws() {
 }
 
 fn start(wait: &str, adapt: impl Fn(usize, &mut Spec)) -> Flock {
-    let flock = Flock::start_with(3, |node, spec| {
+    Flock::start_replicated(3, |node, spec| {
         adapt(node, spec);
         spec.cluster_lines += &format!("minority_wait = \"{wait}\"\n");
         spec.auth_lines += "[mqtt]\nmax_connect_hold = \"0s\"\n";
-    });
-    wait_copies(&flock, 0..3, 2);
-    flock
+    })
 }
 
 fn connect(node: &Node, options: &Options) -> Client {

@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use crate::failover::standbys::{destroy, json, wait_copies};
+use crate::failover::standbys::{destroy, json};
 use crate::fixtures::network::{Network, Traffic};
 use crate::partitions::minority::cluster_command;
 use crate::raft::{sleeper, wait_unready, wake};
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::Client;
 use crate::support::node::{Node, Spec};
 use crate::support::{PATIENCE, wait_for, wait_until};

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::failover::standbys::{destroy, wait_copies, with_copies};
+use crate::failover::standbys::{destroy, with_copies};
 use crate::fixtures::network::{Network, Traffic};
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
 use crate::support::{PATIENCE, http, wait_for, wait_until, wire};

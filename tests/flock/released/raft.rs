@@ -55,8 +55,7 @@ fn the_raft_group_returns_with_its_claims(release: &Release) {
         connect(node, "unclaimed").disconnect();
     }
 
-    let owner = flock.spawn(owner);
-    flock.nodes[owner].wait_ready();
+    let owner = flock.spawn_ready(owner);
     flock.wait_converged(3);
     check_group(&flock.nodes[owner], &group);
     for client in &group.clients {

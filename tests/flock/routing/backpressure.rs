@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
-use crate::failover::standbys::{wait_copies, with_copies};
-use crate::support::flock::Flock;
+use crate::failover::standbys::with_copies;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::{PATIENCE, wait_until, wire};
 

@@ -22,15 +22,9 @@ fn payloads_before(subscriber: &mut Client, sentinel: &str) -> Vec<String> {
     messages.into_iter().map(|message| String::from_utf8(message.payload).expect("text")).collect()
 }
 
-fn start_replicated() -> Flock {
-    let flock = Flock::start(3);
-    crate::failover::standbys::wait_copies(&flock, 0..3, 2);
-    flock
-}
-
 #[test]
 fn request_does_not_overtake_the_subscription_for_its_response() {
-    let flock = start_replicated();
+    let flock = Flock::start_replicated(3, |_, _| {});
     let mut service = clean(&flock.nodes[1], "service");
     service.subscribe("request", 0);
     for mut requester in [clean(&flock.nodes[0], "clean"), persistent(&flock.nodes[0], "persistent")] {
@@ -69,7 +63,7 @@ fn retained_messages_for_a_new_subscription_leave_room_for_live_ones() {
 
 #[test]
 fn node_that_was_declared_down_closes_the_subscribers_that_have_missed_messages() {
-    let flock = start_replicated();
+    let flock = Flock::start_replicated(3, |_, _| {});
     let [paused, second, third] = &flock.nodes[..] else { panic!("three nodes") };
     let mut missing =
         [clean(paused, "clean"), persistent(paused, "persistent at 0"), clean(paused, "only member")];
@@ -104,7 +98,7 @@ fn node_that_was_declared_down_closes_the_subscribers_that_have_missed_messages(
 
 #[test]
 fn resumed_node_does_not_read_a_clean_publisher_that_has_moved() {
-    let flock = start_replicated();
+    let flock = Flock::start_replicated(3, |_, _| {});
     let [paused, second, third] = &flock.nodes[..] else { panic!("three nodes") };
     let mut watcher = clean(third, "watcher");
     watcher.subscribe("valve/#", 0);
@@ -123,7 +117,7 @@ fn resumed_node_does_not_read_a_clean_publisher_that_has_moved() {
 
 #[test]
 fn will_without_a_delay_precedes_a_quick_return_after_a_kill() {
-    let mut flock = start_replicated();
+    let mut flock = Flock::start_replicated(3, |_, _| {});
     let mut watcher = clean(&flock.nodes[1], "watcher");
     watcher.subscribe("state/#", 1);
     let options =

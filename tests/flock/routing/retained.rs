@@ -136,8 +136,7 @@ fn joining_or_restarted_node_has_all_retained_messages_when_ready() {
 
     let mut joiner = Spec::new("node3");
     joiner.seeds = vec![flock.nodes[0].spec.mesh_address()];
-    let at = flock.spawn(joiner);
-    flock.nodes[at].wait_ready();
+    let at = flock.spawn_ready(joiner);
     assert_eq!(fresh(&flock.nodes[at], "many/#"), expected);
     let repaired = flock.nodes[at].metric("flockmq_retained_repaired_total");
     assert!((MESSAGES - 2) as f64 <= repaired, "{repaired}");

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::failover::standbys::{destroy, start, wait_copies};
+use crate::failover::standbys::{destroy, start};
 use crate::failover::unreachable_sessions::admitted;
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, flockmq};
 use crate::support::{PATIENCE, wait_for, wait_until, wire};

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use crate::failover::standbys::{destroy, start, wait_copies};
+use crate::failover::standbys::{destroy, start};
 use crate::failover::unreachable_sessions::admitted;
 use crate::fixtures::network::{Network, Traffic};
 use crate::raft;
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::{PATIENCE, wait_until, wire};
 

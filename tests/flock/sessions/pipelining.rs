@@ -4,7 +4,6 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
-use crate::failover::standbys::wait_copies;
 use crate::support::flock::Flock;
 use crate::support::inbox::Message;
 use crate::support::mqtt::{Client, Options, Version};
@@ -96,8 +95,7 @@ fn packets_pipelined_after_connect_are_handled() {
 
 #[test]
 fn connack_that_waits_for_a_standby_outlasts_the_disconnect_behind_it() {
-    let flock = Flock::start(2);
-    wait_copies(&flock, 0..2, 2);
+    let flock = Flock::start_replicated(2, |_, _| {});
     let options = Options::new(Version::V5, "hasty").persistent();
     Client::connect(flock.nodes[0].mqtt(), &options).disconnect();
     flock.nodes[1].pause();

@@ -18,22 +18,17 @@ use crate::support::{PATIENCE, http, wait_for, wait_until};
 /// Number of times the node is killed.
 const KILLS: u32 = 8;
 
-pub(crate) fn alone(name: &str) -> Spec {
-    Spec { in_cluster: false, ..Spec::new(name) }
-}
-
 /// Repeated SIGKILL during a stream of QoS 1 and QoS 2 messages, with one connected and
 /// one offline subscriber.
 #[test]
 fn sessions_outlive_a_node_that_is_killed_under_load() {
-    check_kills_under_load(alone("lonely"), |_| {});
+    check_kills_under_load(Spec::standalone("lonely"), |_| {});
 }
 
 /// Calls `before_kill` with the number of each life, while its messages are flowing.
 pub(crate) fn check_kills_under_load(spec: Spec, mut before_kill: impl FnMut(u32)) {
     let mut flock = Flock::empty();
-    let at = flock.spawn(spec);
-    flock.nodes[at].wait_ready();
+    let at = flock.spawn_ready(spec);
     let mqtt = flock.nodes[at].mqtt();
     let [present, away] = ["present", "away"].map(|name| Options::new(Version::V5, name).persistent());
     let mut subscriber = Client::connect(mqtt, &present);
@@ -103,13 +98,12 @@ fn check_received(who: &str, messages: &[Message], acknowledged: &[u32]) {
 
 #[test]
 fn retained_messages_outlive_a_node_that_is_killed_and_one_that_stops() {
-    check_retained_messages(alone("lonely"));
+    check_retained_messages(Spec::standalone("lonely"));
 }
 
 pub(crate) fn check_retained_messages(spec: Spec) {
     let mut flock = Flock::empty();
-    let at = flock.spawn(spec);
-    flock.nodes[at].wait_ready();
+    let at = flock.spawn_ready(spec);
     let mut publisher = Client::connect(flock.nodes[at].mqtt(), &Options::new(Version::V311, "publisher"));
     for (topic, payload) in [("r/a", "1"), ("r/b", "2"), ("r/a", "3"), ("r/c", "4"), ("r/b", "")] {
         publisher.retain(topic, payload.as_bytes());
@@ -139,8 +133,7 @@ fn a_delayed_message_comes_in_time_when_the_clock_was_behind_at_the_start() {
     const DELAY: Duration = Duration::from_secs(6);
     let clock = Clock::new();
     let mut flock = Flock::empty();
-    let at = flock.spawn(Spec { environment: clock.environment(), ..alone("lonely") });
-    flock.nodes[at].wait_ready();
+    let at = flock.spawn_ready(Spec { environment: clock.environment(), ..Spec::standalone("lonely") });
     let mqtt = flock.nodes[at].mqtt();
     let mut publisher = Client::connect(mqtt, &Options::new(Version::V311, "publisher"));
     // The delay begins when the node has the message, which is before its PUBACK.
@@ -192,8 +185,7 @@ fn a_node_with_a_full_disk_says_so_and_recovers_by_itself() {
         crate::support::skip("mounting needs root");
         return;
     };
-    let at = flock.spawn(with_long_queues(alone("small")));
-    flock.nodes[at].wait_ready();
+    let at = flock.spawn_ready(with_long_queues(Spec::standalone("small")));
     let mqtt = flock.nodes[at].mqtt();
     let options = Options::new(Version::V5, "subscriber").persistent();
     let mut subscriber = Client::connect(mqtt, &options);
@@ -260,8 +252,7 @@ fn full_disk_recovers_when_clients_consume_their_queues() {
         crate::support::skip("mounting needs root");
         return;
     };
-    let at = flock.spawn(with_long_queues(alone("small")));
-    flock.nodes[at].wait_ready();
+    let at = flock.spawn_ready(with_long_queues(Spec::standalone("small")));
     let mqtt = flock.nodes[at].mqtt();
     let away = ["a", "b", "c"].map(|name| Options::new(Version::V5, name).persistent());
     for options in &away {

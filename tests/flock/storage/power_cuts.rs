@@ -4,10 +4,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::failover::standbys::{collect, destroy, publish, sleeper, wait_copies, wait_total};
+use crate::failover::standbys::{collect, destroy, publish, sleeper, wait_total};
 use crate::monitoring::alarms::wait_alarm;
 use crate::storage::repair::remove_store;
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
 use crate::support::ports::free_port;
@@ -17,11 +17,9 @@ use crate::support::{PATIENCE, wait_until};
 const START_WAIT: Duration = Duration::from_secs(30);
 
 fn start(nodes: usize, copy_durability: &str) -> Flock {
-    let flock = Flock::start_with(nodes, |_, spec| {
+    Flock::start_replicated(nodes, |_, spec| {
         spec.auth_lines = format!("[sessions]\ncopy_durability = \"{copy_durability}\"\n");
-    });
-    wait_copies(&flock, 0..nodes, 2);
-    flock
+    })
 }
 
 /// Stops all nodes before the first is killed, so that none sees another fail.
@@ -319,8 +317,7 @@ fn node_whose_store_was_removed_waits_for_its_seeds() {
 #[test]
 fn standalone_node_that_becomes_a_cluster_does_not_wait_for_its_seeds() {
     let mut flock = Flock::empty();
-    flock.spawn(Spec { in_cluster: false, ..Spec::new("node1") });
-    flock.nodes[0].wait_ready();
+    flock.spawn_ready(Spec::standalone("node1"));
     let standalone = flock.nodes.remove(0).spec.clone();
 
     let seeds = vec![format!("127.0.0.1:{}", free_port())];

@@ -6,7 +6,6 @@ use std::process::{Command, Stdio};
 use flockmq_redis_store::test_server::TestServer;
 
 use crate::fixtures::process::Process;
-use crate::storage::durability::alone;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
@@ -79,7 +78,7 @@ fn the_store_and_a_source_follow_two_failovers_and_lose_no_message() {
         free_port()
     );
     let auth_lines = format!("[[auth.source]]\n{keys}hash = 'plain'\ncache = '0s'\n[store]\n{keys}");
-    flock.spawn(Spec { in_memory: true, auth_lines, ..alone("a") });
+    flock.spawn(Spec { in_memory: true, auth_lines, ..Spec::standalone("a") });
     let node = &mut flock.nodes[0];
     node.wait_ready();
     let mut client = sleeper(node);

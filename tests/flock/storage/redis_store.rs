@@ -8,7 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use flockmq_redis_store::test_server::TestServer;
 use serde_json::json;
 
-use crate::storage::durability::{alone, check_kills_under_load, check_retained_messages};
+use crate::storage::durability::{check_kills_under_load, check_retained_messages};
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec, flockmq};
@@ -63,7 +63,7 @@ fn check_command(arguments: &[&str], succeeds: bool, expected: &[&str]) {
 #[test]
 fn sessions_outlive_kills_of_the_node_and_of_redis_under_load() {
     let (_flock, mut redis) = start("");
-    check_kills_under_load(on(&redis, alone("lonely")), |life| {
+    check_kills_under_load(on(&redis, Spec::standalone("lonely")), |life| {
         if life % 2 == 1 {
             redis.restart();
         }
@@ -73,13 +73,14 @@ fn sessions_outlive_kills_of_the_node_and_of_redis_under_load() {
 #[test]
 fn retained_messages_outlive_a_kill_and_a_stop() {
     let (_flock, redis) = start("");
-    check_retained_messages(on(&redis, alone("lonely")));
+    check_retained_messages(on(&redis, Spec::standalone("lonely")));
 }
 
 #[test]
 fn an_outage_refuses_new_messages_and_loses_no_spilled_one() {
     let (flock, mut redis) = start("");
-    let spilling = Spec { auth_lines: "[sessions]\nmax_queue_memory = 0\n".to_owned(), ..alone("a") };
+    let spilling =
+        Spec { auth_lines: "[sessions]\nmax_queue_memory = 0\n".to_owned(), ..Spec::standalone("a") };
     let node = ready(&flock, on(&redis, spilling));
     leave_queue(&node, 2_000);
     let publish = || http::post(node.http(), "/api/v1/publish", r#"{"topic": "q/late", "qos": 1}"#).unwrap();
@@ -112,7 +113,7 @@ fn an_outage_refuses_new_messages_and_loses_no_spilled_one() {
 #[test]
 fn a_node_restores_the_messages_that_a_failover_of_redis_has_lost() {
     let (flock, redis) = start("");
-    let mut node = ready(&flock, on(&redis, alone("a")));
+    let mut node = ready(&flock, on(&redis, Spec::standalone("a")));
     redis.replicate();
     leave_queue(&node, 20);
     redis.fail_over();
@@ -129,7 +130,7 @@ fn a_node_restores_the_messages_that_a_failover_of_redis_has_lost() {
 #[test]
 fn a_second_process_is_refused_until_the_first_stalls_and_is_fenced() {
     let (flock, redis) = start("");
-    let twin = |name| Spec { label: Some("twin".to_owned()), ..on(&redis, alone(name)) };
+    let twin = |name| Spec { label: Some("twin".to_owned()), ..on(&redis, Spec::standalone(name)) };
     let mut first = ready(&flock, twin("first"));
     leave_queue(&first, 3);
     let mut second = Node::spawn(twin("second"), flock.directory());
@@ -211,7 +212,8 @@ fn the_store_is_reached_with_tls_and_a_password_that_is_never_shown() {
              cert = '{certs}/client.crt'\nkey = '{certs}/client.key'\n"
         )
     };
-    let node = ready(&flock, Spec { in_memory: true, auth_lines: store("hush", &certs), ..alone("a") });
+    let node =
+        ready(&flock, Spec { in_memory: true, auth_lines: store("hush", &certs), ..Spec::standalone("a") });
     leave_queue(&node, 1);
     check_command(
         &["config", "show", "--node", &node.http().to_string()],
@@ -299,7 +301,7 @@ fn clients_of_comqtt_find_their_sessions_queues_and_retained_messages() {
         check_command(&import, false, &["already exists"]);
         check_command(&["store", "check", &path(&flock, "flockmq.toml")], true, &["1 sessions"]);
 
-        let node = ready(&flock, alone("data"));
+        let node = ready(&flock, Spec::standalone("data"));
         let mut other = Client::connect(node.mqtt(), &Options::new(Version::V5, "other"));
         other.publish("q/end", b"", 1);
         other.subscribe("r/#", 1);

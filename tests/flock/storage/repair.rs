@@ -5,10 +5,10 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::failover::standbys::{collect, publish, sleeper, wait_copies, wait_total};
+use crate::failover::standbys::{collect, publish, sleeper, wait_total};
 use crate::monitoring::alarms::wait_alarm;
 use crate::support::chance::Chance;
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::Spec;
 use crate::support::{PATIENCE, wait_for, wait_until, wire};
@@ -20,12 +20,10 @@ const MESSAGE_BYTES: usize = 100_000;
 const DAMAGE_AT: u64 = 1 << 20;
 
 fn start(nodes: usize, adapt: impl Fn(&mut Spec)) -> Flock {
-    let flock = Flock::start_with(nodes, |_, spec| {
+    Flock::start_replicated(nodes, |_, spec| {
         spec.auth_lines = "[sessions]\nmax_queue_memory = \"1MiB\"\n".to_owned();
         adapt(spec);
-    });
-    wait_copies(&flock, 0..nodes, 2);
-    flock
+    })
 }
 
 fn scrub_often(spec: &mut Spec) {

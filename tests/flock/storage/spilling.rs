@@ -36,10 +36,9 @@ fn check_memory_of_a_spilled_queue(heap: &HeapMeter) {
     const MESSAGES: u32 = 4_000;
     const PAYLOAD: usize = 50_000;
     let mut flock = Flock::empty();
-    let mut spec = with_memory(Spec { in_cluster: false, ..Spec::new("small") }, "4MiB");
+    let mut spec = with_memory(Spec::standalone("small"), "4MiB");
     heap.attach(&mut spec);
-    let at = flock.spawn(spec);
-    flock.nodes[at].wait_ready();
+    let at = flock.spawn_ready(spec);
     let options = Options::new(Version::V5, "sleeper").persistent();
     leave_session(&flock.nodes[at], &options);
     let empty = heap.current_bytes();

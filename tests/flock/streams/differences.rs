@@ -5,9 +5,9 @@ use super::{
     wait_stream,
 };
 use crate::bridges::workers::{alone, client, command, json, reconfigure};
-use crate::failover::standbys::{destroy, wait_copies};
+use crate::failover::standbys::destroy;
 use crate::monitoring::alarms::wait_alarm;
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::{PATIENCE, wait_until};
 

@@ -5,9 +5,9 @@ use super::{
     start_on_disk, start_with, subscribe_from,
 };
 use crate::bridges::workers::{client, command, json};
-use crate::failover::standbys::{destroy, wait_copies};
+use crate::failover::standbys::destroy;
 use crate::raft::{in_raft_mode, wait_group};
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::Client;
 use crate::support::node::Node;
 use crate::support::{PATIENCE, wait_until};

@@ -4,9 +4,8 @@ use super::{
     Hub, UP_AND_DOWN, bridge, client, numbers, payloads, site, subscriber, unused_address, wait_connected,
     wait_drained, wait_listed,
 };
-use crate::failover::standbys::wait_copies;
 use crate::fixtures::terminal::assert_has;
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::node::{Node, Spec, flockmq};
 use crate::support::{PATIENCE, wait_for, wait_until};
 

@@ -15,7 +15,7 @@ use crate::fixtures::process::Process;
 use crate::fixtures::terminal::Terminal;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
-use crate::support::node::{Node, Spec};
+use crate::support::node::Node;
 use crate::support::ports::free_port;
 use crate::support::{PATIENCE, http, wait_for, wait_until};
 
@@ -98,10 +98,7 @@ fn bridge(to: SocketAddr, lines: &str) -> String {
 
 /// Starts a node without peers.
 fn site(sections: String) -> Flock {
-    let mut flock = Flock::empty();
-    flock.spawn(Spec { in_cluster: false, auth_lines: sections, ..Spec::new("site") });
-    flock.nodes[0].wait_ready();
-    flock
+    Flock::start_standalone("site", |spec| spec.auth_lines = sections)
 }
 
 fn restart(node: &mut Node) {

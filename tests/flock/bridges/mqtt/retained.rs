@@ -68,8 +68,7 @@ fn the_local_value_wins_if_both_sides_have_changed_it() {
 fn a_value_that_waits_for_the_disk_is_not_replaced_by_an_older_one() {
     let (hub, mut flock) = (Hub::running(""), Flock::empty());
     let auth_lines = bridge(hub.at, "version = '3.1'\nout = [{ source = 's' }]\nin = [{ source = 's' }]");
-    flock.spawn(Spec { in_cluster: false, auth_lines, wrapper: SLOW_DISK, ..Spec::new("site") });
-    flock.nodes[0].wait_ready();
+    flock.spawn_ready(Spec { auth_lines, wrapper: SLOW_DISK, ..Spec::standalone("site") });
     let node = &flock.nodes[0];
     wait_listed(node, "connected");
     let mut here = client(node.mqtt(), "here");

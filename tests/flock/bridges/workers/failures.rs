@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::{Target, alone, client, command, flock_with, json, reconfigure, texts, wait_alarm, wait_worker};
-use crate::failover::standbys::wait_copies;
 use crate::fixtures::terminal::assert_has;
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::mqtt::{Client, Options, Version};
 use crate::support::node::{Node, Spec};
 use crate::support::service::{Reply, Service};
@@ -169,8 +168,7 @@ fn a_blocked_gateway_holds_up_no_other_device() {
         target.refuse_bad(503);
         let lines = target.hook("hook", "max_inflight = 2");
         let auth_lines = format!("[sessions]\nmax_queue_memory = '64KiB'\n{lines}");
-        flock.spawn(Spec { in_cluster: false, in_memory: !has_data_dir, auth_lines, ..Spec::new("node1") });
-        flock.nodes[0].wait_ready();
+        flock.spawn_ready(Spec { in_memory: !has_data_dir, auth_lines, ..Spec::standalone("node1") });
         let (mut gateway, mut lamp) = (client(&flock.nodes[0], "gateway"), client(&flock.nodes[0], "lamp"));
         gateway.publish("t/gateway", b"bad", 1);
         gateway.publish_many("t/gateway", 3_000);

@@ -183,10 +183,9 @@ fn a_node_that_restarts_during_a_partition_loses_no_message_of_a_new_rule() {
     const ORDER_COUNT: u32 = 20;
     let Some(network) = Network::new(3) else { return };
     let mut hub = Flock::empty();
-    let mut spec = Spec { in_cluster: false, ..Spec::new("hub") };
+    let mut spec = Spec::standalone("hub");
     network.place(2, &mut spec);
-    hub.spawn(spec);
-    hub.nodes[0].wait_ready();
+    hub.spawn_ready(spec);
     let flock = Flock::start_with(2, |node, spec| {
         network.place(node, spec);
         spec.http_lines = "allow_changes = true".to_owned();

@@ -90,20 +90,11 @@ fn texts<'a>(events: &'a [Value], field: &str) -> Vec<&'a str> {
 
 /// Starts a standalone node whose configuration ends with these lines.
 pub(crate) fn alone(lines: &str) -> Flock {
-    let mut flock = Flock::empty();
-    start_alone(&mut flock, lines);
-    flock
-}
-
-fn start_alone(flock: &mut Flock, lines: &str) {
-    flock.spawn(Spec { in_cluster: false, auth_lines: lines.to_owned(), ..Spec::new("node1") });
-    flock.nodes[0].wait_ready();
+    Flock::start_standalone("node1", |spec| lines.clone_into(&mut spec.auth_lines))
 }
 
 fn flock_with(nodes: usize, lines: &str) -> Flock {
-    let flock = Flock::start_with(nodes, |_, spec| lines.clone_into(&mut spec.auth_lines));
-    crate::failover::standbys::wait_copies(&flock, 0..nodes, 2);
-    flock
+    Flock::start_replicated(nodes, |_, spec| lines.clone_into(&mut spec.auth_lines))
 }
 
 /// Replaces the last lines of a node's configuration, and reloads it.

@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::{Target, client, command, flock_with, publish, reconfigure, texts, wait_worker};
-use crate::failover::standbys::{destroy, wait_copies};
+use crate::failover::standbys::destroy;
 use crate::fixtures::network::{Network, Traffic};
-use crate::support::flock::Flock;
+use crate::support::flock::{Flock, wait_copies};
 use crate::support::{PATIENCE, wait_until, wire};
 
 #[test]
@@ -78,11 +78,10 @@ fn the_adopter_goes_on_in_raft_mode() {
 #[test]
 fn a_message_of_qos_2_leaves_only_when_the_standby_has_it() {
     let target = Target::start();
-    let flock = Flock::start_with(2, |_, spec| {
+    let flock = Flock::start_replicated(2, |_, spec| {
         spec.cluster_lines.push_str("dead_after = '60s'\nforward_timeout = '30s'\n");
         spec.auth_lines = target.hook("hook", "source = 't/#'");
     });
-    wait_copies(&flock, 0..2, 2);
     let owner = wait_worker(&flock.nodes[0], |it| it["state"] == "connected");
     let mut publisher = client(&flock.nodes[owner], "publisher");
     flock.nodes[1 - owner].pause();

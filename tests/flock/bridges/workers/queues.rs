@@ -3,12 +3,12 @@
 use std::io::Write as _;
 
 use super::{
-    Target, alone, client, code_of, command, dropped, flock_with, publish, start_alone, texts, wait_alarm,
-    wait_worker,
+    Target, alone, client, code_of, command, dropped, flock_with, publish, texts, wait_alarm, wait_worker,
 };
 use crate::storage::durability::SmallDisk;
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
+use crate::support::node::Spec;
 use crate::support::{PATIENCE, http, skip, wait_until};
 
 const QUOTA_EXCEEDED: u8 = 0x97;
@@ -115,7 +115,8 @@ fn a_full_disk_refuses_the_messages_of_a_bridge() {
     let (target, mut flock) = (Target::silent(), Flock::empty());
     let directory = flock.directory().join("node1");
     let Some(_disk) = SmallDisk::mount(&directory, "24m") else { return skip("mounting needs root") };
-    start_alone(&mut flock, &target.hook("hook", "source = 't/#'"));
+    let auth_lines = target.hook("hook", "source = 't/#'");
+    flock.spawn_ready(Spec { auth_lines, ..Spec::standalone("node1") });
     let mut filler = std::fs::File::create(directory.join("filler")).expect("there is room for a file");
     while filler.write_all(&[1; 4_096]).is_ok() {}
     let (mut publisher, payload) = (client(&flock.nodes[0], "publisher"), "x".repeat(10_000));

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{alone, connect, fields, get, let_the_clock_advance, rows, status_of, wait};
+use super::{connect, fields, get, let_the_clock_advance, rows, status_of, wait};
 use crate::support::flock::Flock;
 use crate::support::http;
 use crate::support::mqtt::{Client, Options, Version};
@@ -135,7 +135,9 @@ fn an_operator_edits_a_clients_subscriptions_and_reads_its_counters_at_another_n
 
 #[test]
 fn the_reader_of_a_stream_is_removed_by_its_listed_name_and_cannot_be_added() {
-    let flock = alone(|spec| spec.auth_lines = "[[stream]]\nname = \"s\"\nsource = \"a/#\"\n".to_owned());
+    let flock = Flock::start_standalone("solo", |spec| {
+        spec.auth_lines = "[[stream]]\nname = \"s\"\nsource = \"a/#\"\n".to_owned();
+    });
     let (node, path) = (&flock.nodes[0], "clients/reader/subscriptions");
     let mut reader = connect(node, "reader");
     reader.subscribe("$stream/s/a/b", 1);
@@ -168,7 +170,7 @@ fn a_client_that_all_nodes_refuse_has_one_row_until_one_lets_it_in() {
 
 #[test]
 fn a_node_shows_its_resources_and_listeners() {
-    let flock = alone(|_| {});
+    let flock = Flock::start_standalone("solo", |_| {});
     let node = &flock.nodes[0];
     let _client = connect(node, "one");
     let listener = format!("tcp {} 1", node.mqtt());

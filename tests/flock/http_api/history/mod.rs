@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::support::flock::Flock;
 use crate::support::mqtt::{Client, Options, Version};
-use crate::support::node::{Node, Spec, flockmq};
+use crate::support::node::{Node, flockmq};
 use crate::support::{PATIENCE, http, wait_until};
 
 #[track_caller]
@@ -34,14 +34,6 @@ fn status_of(node: &Node, path: &str) -> u16 {
 fn run(node: &Node, arguments: &[&str]) -> (bool, String) {
     let output = flockmq(&[arguments, &["--node", &node.http().to_string()]].concat());
     (output.status.success(), String::from_utf8(output.stdout).expect("the output is text"))
-}
-
-fn alone(adapt: impl FnOnce(&mut Spec)) -> Flock {
-    let (mut flock, mut spec) = (Flock::empty(), Spec { in_cluster: false, ..Spec::new("solo") });
-    adapt(&mut spec);
-    flock.spawn(spec);
-    flock.nodes[0].wait_ready();
-    flock
 }
 
 fn connect(node: &Node, name: &str) -> Client {
@@ -127,7 +119,7 @@ impl Stream {
 
 #[test]
 fn a_standalone_node_has_a_history_from_its_start_and_ends_its_streams_when_it_stops() {
-    let mut flock = alone(|_| {});
+    let mut flock = Flock::start_standalone("solo", |_| {});
     let node = &flock.nodes[0];
     let first = get(node, "history");
     assert!(
@@ -369,7 +361,9 @@ fn live_messages_of_all_nodes_are_counted_and_sampled_without_a_subscription() {
 
 #[test]
 fn payloads_are_for_operators_only() {
-    let flock = alone(|spec| spec.environment.push(("FLOCKMQ__HTTP__ALLOW_CHANGES".into(), "false".into())));
+    let flock = Flock::start_standalone("solo", |spec| {
+        spec.environment.push(("FLOCKMQ__HTTP__ALLOW_CHANGES".into(), "false".into()));
+    });
     let paths = ["live", "live/batch", "retained/tree?payload=1", "retained/tree", "history", "alarms"];
     assert_eq!(paths.map(|path| status_of(&flock.nodes[0], path)), [403, 403, 403, 200, 200, 200]);
 }

@@ -12,6 +12,7 @@ use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, TRANS
 
 use super::auth_sources::{endpoint, named_values, refuse_unused_tls, template};
 use super::error::ConfigError;
+use super::keys::auth as key;
 use super::kind::{Fit, path, text, word};
 use super::section::{Placed, Section};
 use super::text_file;
@@ -28,17 +29,17 @@ pub(super) fn read(
     let layout = take_layout(section)?;
     let of_acl =
         if layout.lists_rules() { Placeholders::CLIENT } else { Placeholders::CLIENT | Placeholders::ACTION };
-    let url = section.take("url", endpoint(OF_LOGIN))?;
-    let acl_url = section.take("acl_url", endpoint(of_acl))?;
-    let superuser_url = section.take("superuser_url", endpoint(Placeholders::CLIENT))?;
+    let url = section.take(key::URL, endpoint(OF_LOGIN))?;
+    let acl_url = section.take(key::ACL_URL, endpoint(of_acl))?;
+    let superuser_url = section.take(key::SUPERUSER_URL, endpoint(Placeholders::CLIENT))?;
     let headers = take_headers(section, OF_LOGIN | of_acl)?;
     let (mut method, mut encoding) = (HttpMethod::Post, encoding_of(&headers).unwrap_or(layout.encoding()));
-    section.fill("method", word(HttpMethod::WORDS), &mut method)?;
-    section.fill("encoding", word(Encoding::WORDS), &mut encoding)?;
-    let own_params = section.take("params", |node| params(node, OF_LOGIN))?;
-    let acl_params = section.take("acl_params", |node| params(node, of_acl))?;
+    section.fill(key::METHOD, word(HttpMethod::WORDS), &mut method)?;
+    section.fill(key::ENCODING, word(Encoding::WORDS), &mut encoding)?;
+    let own_params = section.take(key::PARAMS, |node| params(node, OF_LOGIN))?;
+    let acl_params = section.take(key::ACL_PARAMS, |node| params(node, of_acl))?;
     if url.is_none() && (acl_url.is_none() || superuser_url.is_some() || own_params.is_some()) {
-        return Err(section.place("url").error("must be set"));
+        return Err(section.place(key::URL).error("must be set"));
     }
     if let (None, Some(params)) = (&acl_url, &acl_params) {
         return Err(params.place.error("needs acl_url"));
@@ -48,7 +49,7 @@ pub(super) fn read(
         url.map(|url| RequestSettings { url: url.value, method, encoding, headers: headers.clone(), params })
     };
     let mut asks_anonymous = false;
-    section.set("ask_anonymous", &mut asks_anonymous)?;
+    section.set(key::ASK_ANONYMOUS, &mut asks_anonymous)?;
     let settings = HttpSettings {
         asks_anonymous,
         layout,
@@ -63,14 +64,15 @@ pub(super) fn read(
             "the service does not receive ${{{}}}, so a client can claim any user's name",
             name.name()
         );
-        section.warn_about_access(&section.place("params"), &problem);
+        section.warn_about_access(&section.place(key::PARAMS), &problem);
     }
     Ok(Arc::new(settings))
 }
 
 fn take_layout(section: &mut Section) -> Result<HttpLayout, ConfigError> {
-    let layout = section.take("layout", word(HttpLayout::WORDS))?.map_or(HttpLayout::Emqx, |it| it.value);
-    match (layout, section.take("response", word(ResponseMode::WORDS))?) {
+    let layout =
+        section.take(key::LAYOUT, word(HttpLayout::WORDS))?.map_or(HttpLayout::Emqx, |placed| placed.value);
+    match (layout, section.take(key::RESPONSE, word(ResponseMode::WORDS))?) {
         (_, None) => Ok(layout),
         (HttpLayout::GoAuth(_), Some(mode)) => Ok(HttpLayout::GoAuth(mode.value)),
         (_, Some(mode)) => Err(mode.place.error("needs layout = \"go-auth\"")),
@@ -79,8 +81,8 @@ fn take_layout(section: &mut Section) -> Result<HttpLayout, ConfigError> {
 
 /// Takes `headers`, and behind them the lines `Name: value` of `headers_file`.
 fn take_headers(section: &mut Section, allowed: Placeholders) -> Result<Vec<Header>, ConfigError> {
-    let listed = section.take("headers", |node| named_values(node, text))?;
-    let filed = section.take("headers_file", |node| {
+    let listed = section.take(key::HEADERS, |node| named_values(node, text))?;
+    let filed = section.take(key::HEADERS_FILE, |node| {
         let text = text_file::read_secret(&path(node)?)?;
         let lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim().is_empty());
         let pairs =

@@ -10,6 +10,7 @@ use flockmq_identity::template::{Placeholder, Placeholders, Template};
 
 use super::auth_sources::{endpoint, named_values, refuse_unused_tls, take_secret};
 use super::error::ConfigError;
+use super::keys::auth as key;
 use super::kind::{Fit, entries, list, path, text, word};
 use super::section::Section;
 use super::tree::{Node, Value};
@@ -19,21 +20,11 @@ pub(super) fn read(
     common: &CommonSettings,
 ) -> Result<Arc<dyn SourceType>, ConfigError> {
     let mut token_from = Placeholder::Password;
-    section.fill("token_from", word(JwtSettings::TOKEN_FROM), &mut token_from)?;
-    let mut claims = ClaimSettings {
-        user: section.take("user_claim", text)?.map(|placed| placed.value),
-        superuser: section.take("superuser_claim", text)?.map(|placed| placed.value),
-        ..ClaimSettings::default()
-    };
-    section.fill("acl_claim", text, &mut claims.acl)?;
-    section.fill("acl", list(rule), &mut claims.rules)?;
-    section.set("require_exp", &mut claims.requires_exp)?;
-    section.fill("groups_claim", text, &mut claims.groups)?;
-    section.set("leeway", &mut claims.leeway)?;
-    section.fill("issuer", texts, &mut claims.issuers)?;
-    let audience = section.fill("audience", texts, &mut claims.audiences)?;
-    section.fill("claims", |node| named_values(node, claim), &mut claims.required)?;
-    let file = section.place_of("public_key_file");
+    section.fill(key::TOKEN_FROM, word(JwtSettings::TOKEN_FROM), &mut token_from)?;
+    let mut claims = ClaimSettings::default();
+    key::JWT_SOURCE.read(section, &mut claims)?;
+    let audience = section.place_of(key::AUDIENCE);
+    let file = section.place_of(key::PUBLIC_KEY_FILE);
     let keys = take_keys(section)?;
     keys.unusable_keys().iter().for_each(|problem| section.warn(&file, problem));
     refuse_unused_tls(section, common, matches!(&keys, KeySettings::Jwks(url, _) if url.is_tls()))?;
@@ -48,24 +39,24 @@ pub(super) fn read(
 
 fn take_keys(section: &mut Section) -> Result<KeySettings, ConfigError> {
     let (mut is_base64, mut age_max) = (false, Duration::from_secs(300));
-    section.set("secret_base64", &mut is_base64)?;
-    section.set("jwks_refresh", &mut age_max)?;
-    let secret = take_secret(section, "secret", "secret_file")?;
+    section.set(key::SECRET_BASE64, &mut is_base64)?;
+    section.set(key::JWKS_REFRESH, &mut age_max)?;
+    let secret = take_secret(section, key::SECRET, key::SECRET_FILE)?;
     match (
         secret,
-        section.take("public_key_file", path)?,
-        section.take("jwks_url", endpoint(Placeholders::NONE))?,
+        section.take(key::PUBLIC_KEY_FILE, path)?,
+        section.take(key::JWKS_URL, endpoint(Placeholders::NONE))?,
     ) {
         (Some(secret), None, None) if is_base64 => Ok(KeySettings::Base64Secret(secret.value)),
         (Some(secret), None, None) => Ok(KeySettings::Secret(secret.value)),
         (None, Some(file), None) => Ok(KeySettings::File(file.value)),
         (None, None, Some(url)) => Ok(KeySettings::Jwks(url.value, age_max)),
-        _ => Err(section.place("type").error("set exactly one of secret, public_key_file and jwks_url")),
+        _ => Err(section.place(key::TYPE).error("set exactly one of secret, public_key_file and jwks_url")),
     }
 }
 
 /// A string, or a list of them.
-fn texts(node: &Node) -> Fit<Vec<String>> {
+pub(super) fn texts(node: &Node) -> Fit<Vec<String>> {
     match &node.value {
         Value::String(one) => Ok(vec![one.clone()]),
         _ => entries(text)(node),
@@ -73,7 +64,7 @@ fn texts(node: &Node) -> Fit<Vec<String>> {
 }
 
 /// A rule in the form of EMQX.
-fn rule(node: &Node) -> Fit<serde_json::Value> {
+pub(super) fn rule(node: &Node) -> Fit<serde_json::Value> {
     let rule = named_values(node, json)?.into_iter().collect();
     check_rule(&rule).map_err(|error| error.to_string())?;
     Ok(rule)
@@ -86,6 +77,11 @@ fn json(node: &Node) -> Fit<serde_json::Value> {
         Value::Array(_) => list(json)(node)?.into(),
         _ => text(node)?.into(),
     })
+}
+
+/// A table of claims, with the values that they must have.
+pub(super) fn claims(node: &Node) -> Fit<Vec<(String, Template)>> {
+    named_values(node, claim)
 }
 
 fn claim(node: &Node) -> Fit<Template> {

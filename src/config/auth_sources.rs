@@ -5,15 +5,16 @@ use std::sync::Arc;
 use flockmq_auth::RulesSettings;
 use flockmq_identity::source::SourceType;
 use flockmq_identity::template::{Placeholders, Template};
-use flockmq_identity::{CommonSettings, Endpoint, Identity, OnError, Secret, Settings, SourceSettings};
+use flockmq_identity::{CommonSettings, Endpoint, Secret, Settings, SourceSettings};
 
 use super::error::ConfigError;
-use super::kind::{Fit, name, parsed, path, table, text, word};
+use super::keys::auth as key;
+use super::kind::{Fit, name, parsed, path, table, text};
 use super::section::{Place, Placed, Reader, Section};
 use super::tree::Node;
 use super::{auth_http, auth_jwt, auth_stores, text_file};
 
-const AUTH_SOURCE: &str = "auth.source";
+const AUTH_SOURCE: &str = key::AUTH_SOURCE.section;
 const SOURCES_MAX: usize = 64;
 
 /// Reads the keys of one type, `layout` among them.
@@ -53,8 +54,8 @@ fn read_source(
     section: &mut Section,
     earlier: &[Placed<SourceSettings>],
 ) -> Result<Placed<SourceSettings>, ConfigError> {
-    let found = section.take("type", text)?;
-    let Placed { value: found, place } = required(section, "type", found)?;
+    let found = section.take(key::TYPE, text)?;
+    let Placed { value: found, place } = required(section, key::TYPE, found)?;
     let known = TYPES.iter().find(|(name, ..)| name.eq_ignore_ascii_case(found.trim()));
     let Some(&(type_name, is_built_in, read_type)) = known else {
         let names: Vec<String> = TYPES.iter().map(|(name, ..)| format!("{name:?}")).collect();
@@ -72,7 +73,7 @@ fn read_source(
     let own = read_type(section, &common)?;
     if common.applies_to_all && type_name == "jwt" {
         return Err(section
-            .place("applies_to")
+            .place(key::APPLIES_TO)
             .error("the rules in a token apply only to the client that presents it"));
     }
     section.refuse(|_| true, &format!("a source of the type {type_name:?} has no such key"))?;
@@ -87,7 +88,7 @@ fn read_common(
 ) -> Result<CommonSettings, ConfigError> {
     let mut common = CommonSettings::new(type_name);
     let is_taken = |name: &str| earlier.iter().any(|it| *it.value.common.name == *name);
-    if let Some(Placed { value, place }) = section.take("name", name)? {
+    if let Some(Placed { value, place }) = section.take(key::NAME, name)? {
         if value.contains(['"', '\\', ',']) {
             return Err(place.error("a source's name must not contain quotes, backslashes or commas"));
         }
@@ -101,21 +102,11 @@ fn read_common(
         number += 1;
         common.name = format!("{type_name}-{number}").into();
     }
-    section.fill("identity", word(Identity::WORDS), &mut common.identity)?;
-    section.fill("applies_to", word(CommonSettings::APPLIES_TO), &mut common.applies_to_all)?;
-    section.set("before_built_in_users", &mut common.precedes_built_in_users)?;
-    section.set("password_required", &mut common.requires_password)?;
-    section.set("any_user_name", &mut common.accepts_any_user_name)?;
+    key::AUTH_SOURCE.read(section, &mut common)?;
     if type_name == "http" {
-        section.set("recheck_subscriptions", &mut common.rechecks_subscriptions)?;
+        section.set(key::RECHECK_SUBSCRIPTIONS, &mut common.rechecks_subscriptions)?;
     }
-    section.set("timeout", &mut common.timeout)?;
-    section.set("max_pending", &mut common.pending_max)?;
-    section.set("cache", &mut common.cache)?;
-    section.set("stale", &mut common.stale)?;
-    section.fill("on_error", word(OnError::WORDS), &mut common.on_error)?;
-    common.tls.cafile = section.take("cafile", path)?.map(|placed| placed.value);
-    common.tls.key_pair = super::tls::take_client_key_pair(section)?;
+    common.tls.key_pair = super::tls::take_client_key_pair(section, key::CERT, key::KEY)?;
     Ok(common)
 }
 
@@ -161,7 +152,7 @@ pub(super) fn refuse_unused_tls(
     common: &CommonSettings,
     has_tls: bool,
 ) -> Result<(), ConfigError> {
-    let key = if common.tls.cafile.is_some() { "cafile" } else { "cert" };
+    let key = if common.tls.cafile.is_some() { key::CAFILE } else { key::CERT };
     if common.tls.is_set() && !has_tls {
         Err(section.place(key).error("needs a URL with https://"))
     } else {

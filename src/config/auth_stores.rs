@@ -16,6 +16,7 @@ use flockmq_identity::{CommonSettings, Identity};
 use super::auth_sources::{required, take_secret};
 use super::databases::{SentinelKeys, warn_of_skipped_name};
 use super::error::ConfigError;
+use super::keys::auth as key;
 use super::kind::{name, parsed, path, text, word};
 use super::section::{Placed, Section};
 
@@ -38,13 +39,13 @@ fn read_sql(section: &mut Section, common: &CommonSettings, kind: ServerKind) ->
     };
     let client = Placeholders::CLIENT;
     let of_rules = if layout == Layout::GoAuth { client.with(Placeholder::Access) } else { client };
-    let query = section.take("query", parsed(|text| parse(text, client)))?;
-    let acl_query = value(section.take("acl_query", parsed(|text| parse(text, of_rules)))?);
-    let superuser_query = value(section.take("superuser_query", parsed(|text| parse(text, client)))?);
+    let query = section.take(key::QUERY, parsed(|text| parse(text, client)))?;
+    let acl_query = value(section.take(key::ACL_QUERY, parsed(|text| parse(text, of_rules)))?);
+    let superuser_query = value(section.take(key::SUPERUSER_QUERY, parsed(|text| parse(text, client)))?);
     let server = read_server(section, common, kind)?;
     match &query {
         None if acl_query.is_none() => {
-            return Err(section.place("query").error("query or acl_query must be set"));
+            return Err(section.place(key::QUERY).error("query or acl_query must be set"));
         }
         Some(query) if !query.value.parameters().contains(&name) => {
             section.warn_about_access(&query.place, NAME_UNCHECKED)
@@ -72,8 +73,8 @@ pub(super) fn read_redis(section: &mut Section, common: &CommonSettings) -> Read
         }
         (_, command) => command,
     };
-    let command = section.take("command", parsed(|text| parse(text, false)))?;
-    let acl_command = section.take("acl_command", parsed(|text| parse(text, true)))?;
+    let command = section.take(key::COMMAND, parsed(|text| parse(text, false)))?;
+    let acl_command = section.take(key::ACL_COMMAND, parsed(|text| parse(text, true)))?;
     let server = read_server(section, common, ServerKind::Redis)?;
     if let Some(Placed { value, place }) = &command
         && !Placeholders::from_iter(value.arguments()).contains(common.identity.placeholder())
@@ -110,16 +111,16 @@ pub(super) fn read_ldap(section: &mut Section, common: &CommonSettings) -> Read 
     let template = |text: &str| Template::parse(&by_identity(text, common), Placeholders::CLIENT);
     let (mut starttls, mut filter, mut groups_attribute) =
         (false, "(uid=${username})".to_owned(), "memberOf".to_owned());
-    let starttls_place = section.set("starttls", &mut starttls)?;
-    let filter_place = section.fill("filter", text, &mut filter)?;
-    section.fill("groups_attribute", name, &mut groups_attribute)?;
-    let user_attribute = value(section.take("user_attribute", name)?);
-    let base_dn = value(section.take("base_dn", parsed(template))?);
-    let user = value(section.take("bind_dn", text)?);
+    let starttls_place = section.set(key::STARTTLS, &mut starttls)?;
+    let filter_place = section.fill(key::FILTER, text, &mut filter)?;
+    section.fill(key::GROUPS_ATTRIBUTE, name, &mut groups_attribute)?;
+    let user_attribute = value(section.take(key::USER_ATTRIBUTE, name)?);
+    let base_dn = value(section.take(key::BASE_DN, parsed(template))?);
+    let user = value(section.take(key::BIND_DN, text)?);
     let server = ServerSettings { user, ..read_server(section, common, ServerKind::Ldap)? };
     if server.user.is_some() != server.password.is_some() {
         return Err(section
-            .place("bind_dn")
+            .place(key::BIND_DN)
             .error("bind_dn and password or password_file must be set together"));
     }
     match (server.tls, starttls) {
@@ -137,7 +138,7 @@ pub(super) fn read_ldap(section: &mut Section, common: &CommonSettings) -> Read 
         .and_then(|(before, _)| before.rsplit('(').next().filter(|it| *it != "uid").map(str::to_owned));
     let settings = LdapSettings {
         starttls,
-        base_dn: required(section, "base_dn", base_dn)?,
+        base_dn: required(section, key::BASE_DN, base_dn)?,
         filter: template(filter.trim()).map_err(|error| filter_place.error(error.to_string()))?,
         user_attributes: user_attribute
             .map_or_else(|| ["uid".to_owned()].into_iter().chain(compared).collect(), |it| vec![it]),
@@ -147,12 +148,12 @@ pub(super) fn read_ldap(section: &mut Section, common: &CommonSettings) -> Read 
 }
 
 pub(super) fn read_file(section: &mut Section, _: &CommonSettings) -> Read {
-    let layout = match section.take("layout", word(&[("dynsec", ())]))? {
+    let layout = match section.take(key::LAYOUT, word(&[("dynsec", ())]))? {
         Some(_) => FileLayout::DynamicSecurity,
         None => FileLayout::Passwords(read_hash(section)?),
     };
-    let path = value(section.take("path", path)?);
-    Ok(Arc::new(FileSettings { path: required(section, "path", path)?, layout }))
+    let path = value(section.take(key::PATH, path)?);
+    Ok(Arc::new(FileSettings { path: required(section, key::PATH, path)?, layout }))
 }
 
 /// Makes a request for `${username}` look for the Client Identifier if that is the user. Otherwise one user's
@@ -165,7 +166,7 @@ fn by_identity(text: &str, common: &CommonSettings) -> String {
 }
 
 fn read_layout(section: &mut Section) -> Result<Layout, ConfigError> {
-    Ok(value(section.take("layout", word(Layout::WORDS))?).unwrap_or(Layout::Emqx))
+    Ok(value(section.take(key::LAYOUT, word(Layout::WORDS))?).unwrap_or(Layout::Emqx))
 }
 
 /// Reads the keys of the server, after all others of the type: it fails without `url`.
@@ -174,12 +175,15 @@ fn read_server(
     common: &CommonSettings,
     kind: ServerKind,
 ) -> Result<ServerSettings, ConfigError> {
-    let url = section.take("url", parsed(|text| ServerSettings::parse(kind, text)))?;
-    let password = value(take_secret(section, "password", "password_file")?);
-    let connections = value(section.get::<usize>("connections")?);
-    let sentinel =
-        if kind == ServerKind::Redis { SentinelKeys::take(section)? } else { SentinelKeys::default() };
-    let Placed { value: mut server, place } = required(section, "url", url)?;
+    let url = section.take(key::URL, parsed(|text| ServerSettings::parse(kind, text)))?;
+    let password = value(take_secret(section, key::PASSWORD, key::PASSWORD_FILE)?);
+    let connections = value(section.get::<usize>(key::CONNECTIONS)?);
+    let sentinel = if kind == ServerKind::Redis {
+        SentinelKeys::take(section, key::SENTINEL_USER, key::SENTINEL_PASSWORD, key::SENTINEL_PASSWORD_FILE)?
+    } else {
+        SentinelKeys::default()
+    };
+    let Placed { value: mut server, place } = required(section, key::URL, url)?;
     server.password = password.or(server.password).filter(|it| !it.expose().is_empty());
     server.connections = connections.unwrap_or(server.connections);
     if common.tls.is_set() && kind != ServerKind::Ldap && !*server.tls.get_or_insert(true) {
@@ -227,23 +231,23 @@ const SALT_POSITIONS: &[(&str, SaltPosition)] = &[
 ];
 
 fn read_hash(section: &mut Section) -> Result<HashScheme, ConfigError> {
-    let name = value(section.take("hash", word(HASHES))?).unwrap_or(HashName::Auto);
+    let name = value(section.take(key::HASH, word(HASHES))?).unwrap_or(HashName::Auto);
     let position =
-        value(section.take("salt_position", word(SALT_POSITIONS))?).unwrap_or(SaltPosition::Suffix);
-    let mut key = take_secret(section, "hash_key", "hash_key_file")?;
-    let mut mac = section.take("hash_mac", word(Sha::NAMES))?;
-    let mut iterations = section.get::<u32>("hash_iterations")?;
+        value(section.take(key::SALT_POSITION, word(SALT_POSITIONS))?).unwrap_or(SaltPosition::Suffix);
+    let mut key = take_secret(section, key::HASH_KEY, key::HASH_KEY_FILE)?;
+    let mut mac = section.take(key::HASH_MAC, word(Sha::NAMES))?;
+    let mut iterations = section.get::<u32>(key::HASH_ITERATIONS)?;
     let scheme = match name {
         HashName::Auto => HashScheme::Auto,
         HashName::Plain => HashScheme::Plain(position),
         HashName::Md5 => HashScheme::Md5(position),
         HashName::Sha(sha) => HashScheme::Sha(sha, position),
         HashName::Hmac(sha) => {
-            HashScheme::Hmac(sha, position, required(section, "hash_key", value(key.take()))?)
+            HashScheme::Hmac(sha, position, required(section, key::HASH_KEY, value(key.take()))?)
         }
         HashName::Pbkdf2 => HashScheme::Pbkdf2(
             value(mac.take()).unwrap_or(Sha::Sha256),
-            required(section, "hash_iterations", value(iterations.take()).and_then(NonZeroU32::new))?,
+            required(section, key::HASH_ITERATIONS, value(iterations.take()).and_then(NonZeroU32::new))?,
         ),
     };
     let unused = key.map(|it| it.place).or(mac.map(|it| it.place)).or(iterations.map(|it| it.place));

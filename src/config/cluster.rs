@@ -7,7 +7,8 @@ use flockmq_cluster::{Consistency, Secret, Settings, SubackMode};
 use flockmq_discovery::Seed;
 
 use super::error::ConfigError;
-use super::kind::{host_port, list, name, path, socket_address, word, zone};
+use super::keys::cluster as key;
+use super::kind::path;
 use super::section::{Place, Placed, Reader, Section};
 use super::{discovery, raft, text_file, tls};
 
@@ -40,8 +41,7 @@ pub(super) fn read(reader: &mut Reader, settings: Settings) -> Result<Option<Dra
         (draft.settings.tls, draft.tls) = (Some(value), Some(place));
     }
     draft.discovery = discovery::read(reader, &mut section)?;
-    let modes = &[("gossip", Consistency::Gossip), ("raft", Consistency::Raft)];
-    let consistency = section.fill("consistency", word(modes), &mut draft.settings.consistency)?;
+    let consistency = section.place_of(key::CONSISTENCY);
     let election = raft::read(reader, &mut section, &mut draft.settings.raft)?;
     raft::read_health(reader, &mut section, &mut draft.settings.health)?;
     check_raft(&draft.settings, &consistency, &election)?;
@@ -51,52 +51,30 @@ pub(super) fn read(reader: &mut Reader, settings: Settings) -> Result<Option<Dra
 }
 
 fn read_section(section: &mut Section, mut settings: Settings) -> Result<Draft, ConfigError> {
-    section.fill("name", name, &mut settings.name)?;
-    let listen = section.fill("listen", socket_address, &mut settings.listen)?;
-    let advertised = section.take("advertise", discovery::advertise(settings.listen.port()))?;
+    let default_dead_after = settings.dead_after;
+    // Reading takes the keys out of the section, so their presence is tested first.
+    settings.persistent_suback_waits = !section.has(key::SUBACK) && !section.has(key::SUBACK_TIMEOUT);
+    key::CLUSTER.read(section, &mut settings)?;
+    let listen = section.place_of(key::LISTEN);
+    let advertised = section.take(key::ADVERTISE, discovery::advertise(settings.listen.port()))?;
     let advertise =
-        advertised.as_ref().map_or_else(|| section.place("advertise"), |placed| placed.place.clone());
+        advertised.as_ref().map_or_else(|| section.place(key::ADVERTISE), |placed| placed.place.clone());
     settings.advertise = advertised.map(|placed| placed.value);
     if settings.listen.is_ipv4() && settings.advertise.as_ref().is_some_and(|it| it.starts_with('[')) {
         section
             .warn(&advertise, "is an IPv6 address, but cluster.listen accepts only IPv4: [::] accepts both");
     }
-    settings.server_reference = section.take("server_reference", host_port)?.map(|placed| placed.value);
-    let node_address = section.fill("node_address", list(discovery::seed), &mut settings.node_address)?;
+    let node_address = section.place_of(key::NODE_ADDRESS);
     let secret =
-        SecretKeys { text: section.take_secret("secret")?, file: section.take("secret_file", path)? };
+        SecretKeys { text: section.take_secret(key::SECRET)?, file: section.take(key::SECRET_FILE, path)? };
     let accepted_secret = SecretKeys {
-        text: section.take_secret("accepted_secret")?,
-        file: section.take("accepted_secret_file", path)?,
+        text: section.take_secret(key::ACCEPTED_SECRET)?,
+        file: section.take(key::ACCEPTED_SECRET_FILE, path)?,
     };
-    section.set("gossip_interval", &mut settings.gossip_interval)?;
-    let default_dead_after = settings.dead_after;
-    let dead_after = section.set("dead_after", &mut settings.dead_after)?;
+    let dead_after = section.place_of(key::DEAD_AFTER);
     // An operator may have raised `dead_after` so that a quick restart causes no failover.
     settings.fast_failover = settings.dead_after <= default_dead_after;
-    section.set("fast_failover", &mut settings.fast_failover)?;
-    section.set("heartbeat_interval", &mut settings.heartbeat_interval)?;
-    settings.persistent_suback_waits = !section.has("suback") && !section.has("suback_timeout");
-    let modes = &[("reachable", SubackMode::Reachable), ("local", SubackMode::Local)];
-    section.fill("suback", word(modes), &mut settings.suback)?;
-    section.set("suback_timeout", &mut settings.suback_timeout)?;
-    section.set("sessions", &mut settings.sessions)?;
-    section.set("session_timeout", &mut settings.session_timeout)?;
-    section.set("directory_min_nodes", &mut settings.directory_nodes_min)?;
-    section.set_limit("max_held_will_bytes", &mut settings.held_will_bytes_max)?;
-    section.set_limit("link_buffer", &mut settings.link_buffer_bytes)?;
-    section.set("forward_timeout", &mut settings.forward_timeout)?;
-    section.set_limit("max_spool_bytes", &mut settings.spool_bytes_max)?;
-    section.set_limit("max_spool_disk_bytes", &mut settings.spool_disk_bytes_max)?;
-    section.set("max_spool_age", &mut settings.spool_age_max)?;
-    section.set("route_log", &mut settings.route_log_max)?;
-    section.set("minority_wait", &mut settings.minority_wait)?;
-    settings.tie_zone = section.take("tie_zone", zone)?.map(|placed| placed.value);
-    section.set("autoclean", &mut settings.autoclean)?;
-    section.set("drain_rate", &mut settings.drain_rate)?;
-    section.set("drain_timeout", &mut settings.drain_timeout)?;
-    section.set("join_grace", &mut settings.join_grace)?;
-    section.set("join_required", &mut settings.join_required)?;
+    section.set(key::FAST_FAILOVER, &mut settings.fast_failover)?;
     let discovery = flockmq_discovery::Settings::default();
     Ok(Draft {
         settings,
@@ -129,8 +107,9 @@ fn read_tls(
     cluster: &mut Section,
 ) -> Result<Option<Placed<flockmq_runtime::tls::Settings>>, ConfigError> {
     let mut section = cluster.subsection("tls", "cluster.tls")?;
-    let (key_pair, ca) = (tls::read_key_pair(&mut section)?, section.take("ca", path)?);
-    let missing = section.place("ca");
+    let key_pair = tls::read_key_pair(&mut section, key::TLS_CERT, key::TLS_KEY)?;
+    let ca = section.take(key::TLS_CA, path)?;
+    let missing = section.place(key::TLS_CA);
     reader.close(section);
     let Some(Placed { value: key_pair, place }) = key_pair else { return Ok(None) };
     let ca = ca.ok_or_else(|| {

@@ -16,9 +16,16 @@ pub(super) struct SentinelKeys {
 }
 
 impl SentinelKeys {
-    pub(super) fn take(section: &mut Section) -> Result<Self, ConfigError> {
-        let user = section.take("sentinel_user", text)?;
-        Ok(Self { user, password: take_secret(section, "sentinel_password", "sentinel_password_file")? })
+    /// Takes the keys with these names.
+    pub(super) fn take(
+        section: &mut Section,
+        user: &'static str,
+        password: &'static str,
+        password_file: &'static str,
+    ) -> Result<Self, ConfigError> {
+        let user = section.take(user, text)?;
+        let password = take_secret(section, password, password_file)?;
+        Ok(Self { user, password })
     }
 
     pub(super) fn apply(self, section: &mut Section, server: &mut ServerSettings) {

@@ -2,13 +2,12 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use flockmq_discovery::{
-    AddressType, EtcdSettings, KubernetesSettings, MulticastSettings, Seed, ServerUrl, Settings,
-};
+use flockmq_discovery::{EtcdSettings, Seed, ServerUrl, Settings};
 
 use super::auth_sources::take_secret;
 use super::error::ConfigError;
-use super::kind::{Fit, host_name, host_port, list, name, path, socket_address, text, word};
+use super::keys::cluster as key;
+use super::kind::{Fit, host_name, host_port, text};
 use super::section::{Reader, Section};
 use super::tree::Node;
 
@@ -18,44 +17,27 @@ const DNS_PORT: u16 = 53;
 pub(super) fn read(reader: &mut Reader, cluster: &mut Section) -> Result<Settings, ConfigError> {
     let mut settings = Settings::default();
     let mut dns = cluster.subsection("dns", "cluster.dns")?;
-    dns.fill("servers", list(name_server), &mut settings.dns.servers)?;
+    key::CLUSTER_DNS.read(&mut dns, &mut settings.dns)?;
     let mut etcd = cluster.subsection("etcd", "cluster.etcd")?;
     read_etcd(&mut etcd, &mut settings.etcd)?;
     let mut kubernetes = cluster.subsection("k8s", "cluster.k8s")?;
-    read_kubernetes(&mut kubernetes, &mut settings.kubernetes)?;
+    key::CLUSTER_K8S.read(&mut kubernetes, &mut settings.kubernetes)?;
     let mut multicast = cluster.subsection("mcast", "cluster.mcast")?;
-    read_multicast(&mut multicast, &mut settings.multicast)?;
+    key::CLUSTER_MCAST.read(&mut multicast, &mut settings.multicast)?;
     [dns, etcd, kubernetes, multicast].into_iter().for_each(|section| reader.close(section));
     Ok(settings)
 }
 
 fn read_etcd(section: &mut Section, settings: &mut EtcdSettings) -> Result<(), ConfigError> {
-    section.set("ttl", &mut settings.ttl)?;
-    settings.user = section.take("user", text)?.map(|placed| placed.value);
-    settings.password = take_secret(section, "password", "password_file")?.map(|placed| placed.value);
-    settings.cafile = section.take("cafile", path)?.map(|placed| placed.value);
-    settings.key_pair = super::tls::take_client_key_pair(section)?;
+    key::CLUSTER_ETCD.read(section, settings)?;
+    settings.password =
+        take_secret(section, key::ETCD_PASSWORD, key::ETCD_PASSWORD_FILE)?.map(|placed| placed.value);
+    settings.key_pair = super::tls::take_client_key_pair(section, key::ETCD_CERT, key::ETCD_KEY)?;
     Ok(())
 }
 
-fn read_kubernetes(section: &mut Section, settings: &mut KubernetesSettings) -> Result<(), ConfigError> {
-    let url = |node: &Node| -> Fit<ServerUrl> { Ok(ServerUrl::parse(&text(node)?).map_err(str::to_owned)?) };
-    settings.server = section.take("server", url)?.map(|placed| placed.value);
-    settings.token_file = section.take("token_file", path)?.map(|placed| placed.value);
-    settings.cafile = section.take("cafile", path)?.map(|placed| placed.value);
-    section.fill("port_name", name, &mut settings.port_name)?;
-    let types = &[("ip", AddressType::Ip), ("dns", AddressType::Dns)];
-    section.fill("address_type", word(types), &mut settings.address_type)?;
-    section.fill("suffix", host_name, &mut settings.suffix)?;
-    Ok(())
-}
-
-fn read_multicast(section: &mut Section, settings: &mut MulticastSettings) -> Result<(), ConfigError> {
-    settings.listen = section.take("listen", socket_address)?.map(|placed| placed.value);
-    section.fill("interface", interface, &mut settings.interface)?;
-    section.set("ttl", &mut settings.ttl)?;
-    section.set("loop", &mut settings.loops_back)?;
-    Ok(())
+pub(super) fn server_url(node: &Node) -> Fit<ServerUrl> {
+    Ok(ServerUrl::parse(&text(node)?).map_err(str::to_owned)?)
 }
 
 /// The API server that Kubernetes names in the environment of a pod.
@@ -115,13 +97,13 @@ fn ip(host: &str) -> Option<IpAddr> {
     host.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(host).parse().ok()
 }
 
-fn name_server(node: &Node) -> Fit<SocketAddr> {
+pub(super) fn name_server(node: &Node) -> Fit<SocketAddr> {
     let text = text(node)?;
     let address = ip(&text).map(|ip| SocketAddr::new(ip, DNS_PORT)).or_else(|| text.parse().ok());
     address.ok_or_else(|| format!("expected an IP address such as \"10.0.0.2:53\", found {text:?}").into())
 }
 
-fn interface(node: &Node) -> Fit<Ipv4Addr> {
+pub(super) fn interface(node: &Node) -> Fit<Ipv4Addr> {
     let text = text(node)?;
     text.parse().map_err(|_| format!("expected the IPv4 address of an interface, found {text:?}").into())
 }

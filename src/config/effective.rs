@@ -4,6 +4,7 @@ use flockmq_runtime::tls::MinVersion;
 use flockmq_server::{Carrier, Listener};
 
 use super::Basis;
+use super::keys::listeners as key;
 use super::kind::parse_bytes;
 use super::values::{DEFAULT, Values};
 use super::{Config, keys};
@@ -63,7 +64,7 @@ impl Config {
             values.set(key.to_owned(), &value, DEFAULT);
         }
         for (key, value) in self.store.iter().flat_map(|store| store.defaults()) {
-            values.set(key.to_owned(), &value, DEFAULT);
+            values.set(format!("store.{key}"), &value, DEFAULT);
         }
         for (number, listener) in self.server.listeners.iter().enumerate() {
             for (key, value) in listener_defaults(listener) {
@@ -123,15 +124,15 @@ fn defaults() -> impl Iterator<Item = (String, &'static str)> {
 
 /// The defaults of a listener; a later entry replaces an earlier one. Its session limits are those of `[mqtt]`.
 fn listener_defaults(listener: &Listener) -> Vec<(&'static str, String)> {
-    let common = keys::all().filter(|it| it.section.name == "listener" && it.key.name != "mqtt");
+    let common = keys::all().filter(|it| it.section.name == "listener" && it.key.name != key::MQTT);
     let mut defaults: Vec<_> =
         common.filter_map(|it| Some((it.key.name, it.key.default_value()?.to_owned()))).collect();
-    defaults.extend([("name", quoted(&listener.name)), ("bind", quoted(&listener.bind.to_string()))]);
+    defaults.extend([(key::NAME, quoted(&listener.name)), (key::BIND, quoted(&listener.bind.to_string()))]);
     if let Carrier::Unix { mode, .. } = &listener.carrier {
-        defaults.push(("mode", quoted(&format!("{mode:o}"))));
+        defaults.push((key::MODE, quoted(&format!("{mode:o}"))));
     }
     if let Some(websocket) = &listener.websocket {
-        defaults.push(("path", quoted(websocket.path.as_deref().unwrap_or("*"))));
+        defaults.push((key::PATH, quoted(websocket.path.as_deref().unwrap_or("*"))));
     }
     if let Some(tls) = &listener.tls {
         let version = MinVersion::WORDS.iter().find(|(_, version)| *version == tls.min_version);

@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use flockmq_http::Settings;
 
 use super::error::ConfigError;
-use super::kind::{boolean, host_name, list, path, socket_address, text};
+use super::keys::operations as key;
+use super::kind::{boolean, path};
 use super::section::{Place, Placed, Reader};
 use super::tree::{Table, Value};
 use super::{Overrides, read_sources, text_file, tls};
 
 /// The section that only commands read.
-pub(super) const CLI: &str = "cli";
+pub(super) const CLI: &str = key::CLI.section;
 
 /// The values of `[http]` and their source locations.
 pub(super) struct Draft {
@@ -24,15 +25,15 @@ pub(super) struct Draft {
 pub(super) fn read(reader: &mut Reader) -> Result<Draft, ConfigError> {
     let mut settings = Settings::default();
     let mut section = reader.section("http")?;
-    let bind = section.fill("bind", socket_address, &mut settings.bind)?;
-    let allow_changes = section.take("allow_changes", boolean)?;
-    if let Some(Placed { value: file, place }) = section.take("token_file", path)? {
+    key::HTTP.read(&mut section, &mut settings)?;
+    let bind = section.place_of(key::HTTP_BIND);
+    let allow_changes = section.take(key::HTTP_ALLOW_CHANGES, boolean)?;
+    if let Some(Placed { value: file, place }) = section.take(key::HTTP_TOKEN_FILE, path)? {
         let text = text_file::read_secret(&file).map_err(|problem| place.error(problem))?;
         settings.set_token(text_file::trim_token(&text)).map_err(|problem| place.error(problem))?;
     }
-    let users_file = section.take("users_file", path)?;
-    section.fill("host_names", list(host_name), &mut settings.host_names)?;
-    let tls = tls::read(reader, &mut section, "http.tls")?;
+    let users_file = section.take(key::HTTP_USERS_FILE, path)?;
+    let tls = tls::read_http(reader, &mut section)?;
     if let Some(users_file) = &users_file {
         if let Some(allow_changes) = &allow_changes {
             section.warn(&allow_changes.place, "has no effect with http.users_file: the user's role decides");
@@ -77,16 +78,8 @@ pub struct CliSettings {
 }
 
 pub(super) fn read_cli(reader: &mut Reader) -> Result<CliSettings, ConfigError> {
-    let mut section = reader.section(CLI)?;
-    let settings = CliSettings {
-        node: section.take("node", text)?.map(|placed| placed.value),
-        user: section.take("user", text)?.map(|placed| placed.value),
-        password_file: section.take("password_file", path)?.map(|placed| placed.value),
-        token_file: section.take("token_file", path)?.map(|placed| placed.value),
-        cafile: section.take("cafile", path)?.map(|placed| placed.value),
-        node_has_tls: false,
-    };
-    reader.close(section);
+    let mut settings = CliSettings::default();
+    key::CLI.read_section(reader, &mut settings)?;
     Ok(settings)
 }
 

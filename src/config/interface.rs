@@ -5,17 +5,18 @@ use std::net::{SocketAddr, SocketAddrV6};
 use flockmq_server::{Carrier, Listener};
 
 use super::error::ConfigError;
+use super::keys::listeners as key;
 use super::kind::text;
 use super::section::{Placed, Section};
 
 /// Reads both keys, and replaces a wildcard in `bind` by the interface's first address of that family.
 pub(super) fn read(section: &mut Section, listener: &mut Listener) -> Result<(), ConfigError> {
-    let place = section.set("ipv6_only", &mut listener.is_ipv6_only)?;
+    let place = section.set(key::IPV6_ONLY, &mut listener.is_ipv6_only)?;
     let bind = listener.bind;
     if listener.is_ipv6_only && (bind.is_ipv4() || listener.carrier != Carrier::Tcp) {
         return Err(place.error("needs a TCP port on an IPv6 address, such as bind = \"[::]:1883\""));
     }
-    let Some(Placed { value: name, place }) = section.take("interface", text)? else { return Ok(()) };
+    let Some(Placed { value: name, place }) = section.take(key::INTERFACE, text)? else { return Ok(()) };
     if !bind.ip().is_unspecified() {
         return Err(place.error("needs 0.0.0.0 or [::] in bind, which chooses between IPv4 and IPv6"));
     }

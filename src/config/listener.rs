@@ -6,11 +6,13 @@ use std::path::PathBuf;
 
 use flockmq_auth::{ListenerSettings, RulesSettings, Settings as AuthSettings};
 use flockmq_identity::{Settings as IdentitySettings, SourceSettings};
-use flockmq_mqtt::session::{Mountpoint, Settings as SessionSettings};
+use flockmq_mqtt::session::Settings as SessionSettings;
 use flockmq_server::{Carrier, Listener, Settings as ServerSettings};
 
 use super::error::{ConfigError, Origin};
-use super::kind::{boolean, list, name, parsed, path};
+use super::keys;
+use super::keys::listeners as key;
+use super::kind::{list, name, path};
 use super::mqtt;
 use super::rules::{read_auth_rules, take_acl_file};
 use super::section::{Place, Placed, Reader, Section};
@@ -87,38 +89,28 @@ fn read_one(
 ) -> Result<ListenerDraft, ConfigError> {
     let (Placed { value: mut settings, place }, tls_place) = transport::read(reader, section)?;
     super::interface::read(section, &mut settings)?;
-    let named_at = section.take("name", name)?.map(|Placed { value, place }| {
+    let named_at = section.take(key::NAME, name)?.map(|Placed { value, place }| {
         settings.name = value;
         place
     });
-    settings.mountpoint = section.take("mountpoint", parsed(Mountpoint::parse))?.map(|it| it.value);
-    section.set("max_connections", &mut settings.connections_max)?;
-    settings.connection_group = section.take("connection_group", name)?.map(|it| it.value);
-    section.set("max_handshakes", &mut settings.handshakes_max)?;
-    section.set("max_connect_rate", &mut settings.connect_rate_max)?;
-    section.set("connect_wait", &mut settings.connect_wait_max)?;
-    section.set("connect_timeout", &mut settings.connect_timeout)?;
-    if let Some(mut limits) = section.inner(mqtt::SECTION, mqtt::SECTION)? {
+    key::LISTENER.read(section, &mut settings)?;
+    if let Some(mut limits) = section.inner(key::MQTT, mqtt::SECTION)? {
         mqtt::fill(&mut limits, settings.session.insert(session.clone()))?;
         reader.close(limits);
     }
     let mut own = section.subsection("auth", "listener.auth")?;
-    let allow_anonymous = own.take("allow_anonymous", boolean)?.map(|placed| placed.value);
-    let (mut requires_user_name, mut trusts_user_name) = (false, false);
-    own.set("require_user_name", &mut requires_user_name)?;
-    own.set("trust_user_name", &mut trusts_user_name)?;
-    let (password_file, file_place) = own.take("password_file", path)?.map(|it| (it.value, it.place)).unzip();
-    let mut acl = RulesSettings::default();
-    take_acl_file(&mut own, &mut acl)?;
-    let sources = own.take("sources", list(name))?;
-    reader.close(own);
-    let auth = ListenerSettings {
-        allow_anonymous,
-        password_file,
+    let mut auth = ListenerSettings {
         has_certified_users: settings.has_certified_users(),
-        requires_user_name,
-        trusts_user_name,
+        ..ListenerSettings::default()
     };
+    key::LISTENER_AUTH.read(&mut own, &mut auth)?;
+    let password_file = own.take(key::AUTH_PASSWORD_FILE, path)?;
+    let file_place = password_file.as_ref().map(|file| file.place.clone());
+    auth.password_file = password_file.map(|file| file.value);
+    let mut acl = RulesSettings::default();
+    take_acl_file(&mut own, key::AUTH_ACL_FILE, &mut acl)?;
+    let sources = own.take(key::AUTH_SOURCES, list(name))?;
+    reader.close(own);
     let files = tls_place.into_iter().chain(file_place).collect();
     Ok(ListenerDraft { value: settings, place, named_at, auth, acl, sources, files })
 }
@@ -134,10 +126,10 @@ impl ListenerDraft {
 
 /// The values of `[auth]`, before cross-checking.
 pub(super) struct AuthDraft {
-    allow_anonymous: Option<bool>,
+    pub(super) allow_anonymous: Option<bool>,
     pub(super) password_file: Option<Placed<PathBuf>>,
-    binds_sessions: bool,
-    disconnects_on_password_change: bool,
+    pub(super) binds_sessions: bool,
+    pub(super) disconnects_on_password_change: bool,
     pub(super) rules: RulesSettings,
     /// Source locations of the rules that depend on User Names.
     asking: Vec<Place>,
@@ -145,24 +137,23 @@ pub(super) struct AuthDraft {
 }
 
 pub(super) fn read_auth(reader: &mut Reader) -> Result<AuthDraft, ConfigError> {
+    let defaults = AuthSettings::default();
+    let mut draft = AuthDraft {
+        allow_anonymous: None,
+        password_file: None,
+        binds_sessions: defaults.binds_sessions,
+        disconnects_on_password_change: defaults.disconnects_on_password_change,
+        rules: RulesSettings::default(),
+        asking: Vec::new(),
+        sources: Vec::new(),
+    };
     let mut section = reader.section("auth")?;
-    let allow_anonymous = section.take("allow_anonymous", boolean)?.map(|placed| placed.value);
-    let password_file = section.take("password_file", path)?;
-    let AuthSettings { mut binds_sessions, mut disconnects_on_password_change, .. } = AuthSettings::default();
-    section.set("bind_sessions", &mut binds_sessions)?;
-    section.set("disconnect_on_password_change", &mut disconnects_on_password_change)?;
-    let (rules, asking) = read_auth_rules(reader, &mut section)?;
-    let sources = auth_sources::read(reader, &mut section)?;
+    keys::auth::AUTH.read(&mut section, &mut draft)?;
+    draft.password_file = section.take(keys::auth::AUTH_PASSWORD_FILE, path)?;
+    draft.asking = read_auth_rules(reader, &mut section, &mut draft.rules)?;
+    draft.sources = auth_sources::read(reader, &mut section)?;
     reader.close(section);
-    Ok(AuthDraft {
-        allow_anonymous,
-        password_file,
-        binds_sessions,
-        disconnects_on_password_change,
-        rules,
-        asking,
-        sources,
-    })
+    Ok(draft)
 }
 
 impl Listeners {

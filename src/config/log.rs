@@ -7,12 +7,13 @@ use tracing_subscriber::EnvFilter;
 
 use super::environment::overlay_environment;
 use super::error::ConfigError;
+use super::keys::operations as key;
 use super::kind::{Fit, bytes, path, text, word};
 use super::section::{Place, Reader};
 use super::tree::{Node, salvage_file};
 use super::{FILE_BYTES_MAX, Overrides, text_file};
 
-const FORMATS: &[(&str, Format)] = &[("text", Format::Text), ("json", Format::Json)];
+pub(super) const FORMATS: &[(&str, Format)] = &[("text", Format::Text), ("json", Format::Json)];
 
 /// Log settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,12 +58,8 @@ pub enum Format {
 pub(super) fn read(reader: &mut Reader) -> Result<(Settings, Place), ConfigError> {
     let mut settings = Settings::default();
     let mut section = reader.section("log")?;
-    section.fill("level", level, &mut settings.level)?;
-    section.fill("format", word(FORMATS), &mut settings.format)?;
-    section.set("connections", &mut settings.connections)?;
-    let file = section.fill("file", |node| path(node).map(Some), &mut settings.file)?;
-    section.fill("rotation", rotation, &mut settings.rotation)?;
-    section.set("keep", &mut settings.keep)?;
+    key::LOG.read(&mut section, &mut settings)?;
+    let file = section.place_of(key::LOG_FILE);
     reader.close(section);
     Ok((settings, file))
 }
@@ -85,19 +82,19 @@ pub(crate) fn salvage(
     let mut section = Reader::new(root).section("log").ok()?;
     // A rotation by default values could delete files that are to be kept.
     let mut settings = Settings { rotation: Rotation::Never, ..Settings::default() };
-    section.fill("file", |node| path(node).map(Some), &mut settings.file).ok()?;
-    _ = section.fill("format", word(FORMATS), &mut settings.format);
+    section.fill_optional(key::LOG_FILE, path, &mut settings.file).ok()?;
+    _ = section.fill(key::LOG_FORMAT, word(FORMATS), &mut settings.format);
     Some(settings)
 }
 
-fn rotation(node: &Node) -> Fit<Rotation> {
+pub(super) fn rotation(node: &Node) -> Fit<Rotation> {
     let named = word(&[("daily", Rotation::Daily), ("never", Rotation::Never)])(node);
     let size = || bytes(1_024..=u64::MAX)(node).map(Rotation::Size);
     let expected = "expected \"daily\", \"never\" or a size of at least 1KiB, such as \"100MiB\"";
     named.or_else(|_| size()).map_err(|_| expected.to_owned().into())
 }
 
-fn level(node: &Node) -> Fit<String> {
+pub(super) fn level(node: &Node) -> Fit<String> {
     // Lower-case only the levels, since module names are case-sensitive.
     let lowered = |part: &str| {
         let (module, level) = part.split_at(part.rfind('=').unwrap_or(0));

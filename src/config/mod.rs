@@ -7,7 +7,6 @@ mod auth_http;
 mod auth_jwt;
 mod auth_sources;
 mod auth_stores;
-mod black_box;
 mod bridges;
 mod cluster;
 mod databases;
@@ -30,6 +29,7 @@ mod login_paths;
 mod machine;
 pub(crate) mod managed;
 mod mqtt;
+mod node;
 mod opentelemetry;
 mod places;
 mod raft;
@@ -174,7 +174,7 @@ impl Overrides {
     ) -> Option<PathBuf> {
         let variable =
             environment.into_iter().filter(|(name, _)| name.eq_ignore_ascii_case("FLOCKMQ__DATA_DIR"));
-        kind::path(read_sources(None, variable, self).ok()?.0.get("data_dir")?).ok()
+        kind::path(read_sources(None, variable, self).ok()?.0.get(keys::node::DATA_DIR)?).ok()
     }
 
     fn overlay(&self, root: &mut Table) -> Result<(), ConfigError> {
@@ -193,8 +193,8 @@ impl Overrides {
                 } else {
                     Table::new()
                 };
-                table.retain(|key, _| number == 0 || key != "name");
-                table.insert("bind".to_owned(), node(Value::Text(address.clone())));
+                table.retain(|key, _| number == 0 || key != keys::listeners::NAME);
+                table.insert(keys::listeners::BIND.to_owned(), node(Value::Text(address.clone())));
                 node(Value::Table(table))
             })
             .collect();
@@ -355,7 +355,7 @@ pub fn http_bind(
     let (mut root, _) = read_sources(file, environment, &Overrides::default())?;
     if let Some(Value::Table(http)) = root.get_mut("http").map(|http| &mut http.value) {
         // The token file may be readable only by the node.
-        http.remove("token_file");
+        http.remove(keys::operations::HTTP_TOKEN_FILE);
     }
     Ok(http::read(&mut Reader::new(root))?.settings.bind)
 }
@@ -405,7 +405,7 @@ pub(crate) fn peek_threads(
 ) -> Option<usize> {
     // A pipe cannot be read a second time.
     let (root, _) = read_sources(file.filter(|file| file.is_file()), environment, flags).ok()?;
-    Some(Reader::new(root).section("node").ok()?.get("threads").ok()??.value)
+    Some(Reader::new(root).section(keys::node::NODE.section).ok()?.get(keys::node::NODE_THREADS).ok()??.value)
 }
 
 /// Reads a configuration file in any usual encoding.
@@ -430,11 +430,7 @@ struct Draft {
     data_dir: Option<Placed<PathBuf>>,
     store: Option<Placed<StoreSettings>>,
     storage: flockmq_storage::Settings,
-    node_name: Option<String>,
-    waits_for_restore: bool,
-    takes_cluster_config: bool,
-    threads: Option<usize>,
-    batch_interval: std::time::Duration,
+    node: node::Draft,
     rate_limits: Vec<flockmq_server::RateLimitSettings>,
     cluster: Option<cluster::Draft>,
     session: flockmq_mqtt::session::Settings,
@@ -450,6 +446,13 @@ struct Draft {
     chosen_limits: Vec<String>,
 }
 
+/// The settings that the keys of `[emqx]` change, after their own sections have been read.
+struct EmqxDraft {
+    broker: flockmq_broker::Settings,
+    http: http::Draft,
+    auth: listener::AuthDraft,
+}
+
 impl Draft {
     /// Reads all sections; `defaults` apply to unset keys.
     fn read(
@@ -458,28 +461,14 @@ impl Draft {
         open: &[flockmq_server::Listener],
     ) -> Result<Self, ConfigError> {
         let mut root = reader.root();
-        let data_dir = root.take("data_dir", kind::path)?;
+        let data_dir = root.take(keys::node::DATA_DIR, kind::path)?;
         let mut storage = flockmq_storage::Settings::default();
-        root.fill("durability", kind::word(flockmq_storage::Durability::WORDS), &mut storage.durability)?;
-        root.set("flush_interval", &mut storage.flush_interval)?;
-        root.set("scrub_interval", &mut storage.scrub_interval)?;
-        storage.disk_reserve = root.get("disk_reserve")?.map(|it| it.value);
+        keys::node::TOP_LEVEL.read(&mut root, &mut storage)?;
         reader.close(root);
-        let mut node = reader.section("node")?;
-        let node_name = node.take("name", kind::name)?.map(|placed| placed.value);
-        let zone = node.take("zone", kind::zone)?.map(|placed| placed.value);
-        let mut waits_for_restore = false;
-        node.set("wait_for_restore", &mut waits_for_restore)?;
-        let mut takes_cluster_config = true;
-        node.set("cluster_config", &mut takes_cluster_config)?;
-        let threads = node.get("threads")?.map(|it| it.value);
-        let mut batch_interval = flockmq_runtime::tasks::BATCH_INTERVAL;
-        node.set("batch_interval", &mut batch_interval)?;
-        // `managed` reads it from the tree.
-        node.take("files_dir", kind::path)?;
-        reader.close(node);
+        let node = node::read(reader)?;
+        let zone = node.zone.clone();
         let cluster = cluster::read(reader, flockmq_cluster::Settings { zone, ..defaults.cluster })?;
-        let store = store::read(reader, data_dir.as_ref().map(|it| &it.place), node_name.is_some())?;
+        let store = store::read(reader, data_dir.as_ref().map(|it| &it.place), node.name.is_some())?;
         let session = mqtt::read(reader, defaults.session)?;
         let mut broker = defaults.broker;
         broker.sessions.copies = cluster.as_ref().map_or(1, cluster::Draft::default_copies);
@@ -488,33 +477,25 @@ impl Draft {
         broker.auto_subscribe = rules::read_auto_subscribe(reader)?;
         let listeners = listener::read(reader, &session, open)?;
         let rate_limits = rate_limits::read(reader)?;
-        let mut auth = listener::read_auth(reader)?;
+        let auth = listener::read_auth(reader)?;
         let bridges = bridges::read(reader)?;
         let streams = streams::read(reader)?;
-        let mut http = http::read(reader)?;
+        let http = http::read(reader)?;
         http::read_cli(reader)?;
-        let mut emqx = reader.section("emqx")?;
-        emqx.set("client_events", &mut broker.has_presence_topics)?;
-        emqx.set("api", &mut http.settings.has_emqx_api)?;
-        emqx.set("token_lifetime", &mut http.settings.login_tokens.lifetime)?;
-        emqx.set("extend_tokens", &mut http.settings.login_tokens.is_extended_by_use)?;
-        emqx.set("bans_disconnect", &mut broker.wide_bans_disconnect)?;
-        emqx.set("access", &mut auth.rules.follows_emqx)?;
-        reader.close(emqx);
+        let mut emqx = EmqxDraft { broker, http, auth };
+        keys::limits::EMQX.read_section(reader, &mut emqx)?;
+        let EmqxDraft { broker, http, auth } = emqx;
         let log = log::read(reader)?;
         let opentelemetry = opentelemetry::read(reader)?;
-        let black_box = black_box::read(reader, defaults.black_box)?;
+        let mut black_box = defaults.black_box;
+        keys::operations::BLACK_BOX.read_section(reader, &mut black_box)?;
         let is_in_force = |limit: &&String| cluster.is_some() || !limit.starts_with("cluster.");
         let chosen_limits = reader.left_to_node().iter().filter(is_in_force).cloned().collect();
         Ok(Self {
             data_dir,
             store,
             storage,
-            node_name,
-            waits_for_restore,
-            takes_cluster_config,
-            threads,
-            batch_interval,
+            node,
             rate_limits,
             cluster,
             session,
@@ -581,7 +562,7 @@ impl Draft {
         let mut http = self.http.settings;
         // Accept the names by which peers and the machine's operator know this node.
         http.host_names.extend(host_name.clone().or_else(system_host_name));
-        http.host_names.extend(self.node_name.clone());
+        http.host_names.extend(self.node.name.clone());
         http.host_names.extend(cluster.iter().flat_map(cluster::host_names));
         let retained_memory_max = self.broker.retained.memory_max;
         let mut broker = self.broker;
@@ -591,11 +572,11 @@ impl Draft {
             data_dir: self.data_dir.map(|data_dir| data_dir.value),
             store,
             storage: flockmq_storage::Settings { retained_memory_max, ..self.storage },
-            node_name: self.node_name.unwrap_or_else(|| default_name(host_name)),
-            waits_for_restore: self.waits_for_restore,
-            takes_cluster_config: self.takes_cluster_config,
-            threads: self.threads,
-            batch_interval: self.batch_interval,
+            node_name: self.node.name.unwrap_or_else(|| default_name(host_name)),
+            waits_for_restore: self.node.waits_for_restore,
+            takes_cluster_config: self.node.takes_cluster_config,
+            threads: self.node.threads,
+            batch_interval: self.node.batch_interval,
             rate_limits: self.rate_limits,
             cluster,
             discovery,

@@ -3,7 +3,8 @@
 use flockmq_spans::Settings;
 
 use super::error::ConfigError;
-use super::kind::{Fit, name, path, text};
+use super::keys::operations as key;
+use super::kind::{Fit, text};
 use super::section::{Place, Reader};
 use super::tree::Node;
 
@@ -11,14 +12,12 @@ use super::tree::Node;
 pub(super) fn read(reader: &mut Reader) -> Result<(Settings, Place), ConfigError> {
     let mut settings = Settings::default();
     let mut section = reader.section("opentelemetry")?;
-    let place = section.fill("endpoint", endpoint, &mut settings.endpoint)?;
-    section.fill("cafile", |node| path(node).map(Some), &mut settings.cafile)?;
-    section.fill("service_name", name, &mut settings.service_name)?;
-    section.set("sample_percent", &mut settings.sample_percent)?;
+    key::OPENTELEMETRY.read(&mut section, &mut settings)?;
+    let place = section.place_of(key::OPENTELEMETRY_ENDPOINT);
     reader.close(section);
     Ok((settings, place))
 }
 
-fn endpoint(node: &Node) -> Fit<Option<String>> {
+pub(super) fn endpoint(node: &Node) -> Fit<Option<String>> {
     Ok(Some(Settings::endpoint(text(node)?.trim())?))
 }

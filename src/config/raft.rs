@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use flockmq_cluster::{Compression, HealthSettings, Isolated, RaftSettings};
+use flockmq_cluster::{HealthSettings, RaftSettings};
 use humantime::format_duration;
 
 use super::error::ConfigError;
-use super::kind::{boolean, list, name, word};
+use super::keys::cluster as key;
+use super::kind::{boolean, name};
 use super::section::{Place, Reader, Section};
 
 const MS: Duration = Duration::from_millis(1);
@@ -48,43 +49,27 @@ pub(super) fn read(
         };
         section.refuse(fits, sentence)?;
     }
-    let voters = section.fill("voters", list(name), &mut settings.voters)?;
+    key::CLUSTER_RAFT.read(&mut section, settings)?;
+    let voters = section.place_of(key::RAFT_VOTERS);
     if let Some(twice) =
         settings.voters.iter().find(|it| 1 < settings.voters.iter().filter(|other| other == it).count())
     {
         return Err(voters.error(format!("{twice:?} is listed twice")));
     }
-    let founders = section.fill("founders", list(name), &mut settings.founders)?;
+    let founders = section.place_of(key::RAFT_FOUNDERS);
     if !settings.founders.is_empty() && !settings.voters.is_empty() {
         return Err(founders
             .error("the nodes of cluster.raft.voters bootstrap the group: set only one of the two keys"));
     }
-    section.fill(
-        "isolated",
-        word(&[("serve", Isolated::Serve), ("close", Isolated::Close)]),
-        &mut settings.isolated,
-    )?;
-    section.set("timeout", &mut settings.timeout)?;
-    section.set("try_lock_timeout", &mut settings.claim_timeout)?;
     let election = read_ticks(&mut section, settings)?;
-    section.set("snapshot_interval", &mut settings.snapshot_interval)?;
-    section.set("max_size_per_msg", &mut settings.message_bytes_max)?;
-    section.set("proposal_batch_size", &mut settings.batch_max)?;
-    let methods = &[
-        ("lz4", Compression::Lz4),
-        ("zstd", Compression::Zstd),
-        ("zlib", Compression::Zlib),
-        ("snappy", Compression::Snappy),
-        ("none", Compression::None),
-    ];
-    section.fill("compression", word(methods), &mut settings.compression)?;
-    for key in ["pre_vote", "check_quorum"] {
+    for key in [key::RAFT_PRE_VOTE, key::RAFT_CHECK_QUORUM] {
         if let Some(off) = section.take(key, boolean)?.filter(|it| !it.value) {
             return Err(off.place.error(ALWAYS_ON));
         }
     }
-    if let Some(other) =
-        section.take("read_only_option", name)?.filter(|it| !it.value.eq_ignore_ascii_case("safe"))
+    if let Some(other) = section
+        .take(key::RAFT_READ_ONLY_OPTION, name)?
+        .filter(|placed| !placed.value.eq_ignore_ascii_case("safe"))
     {
         return Err(other.place.error("Reads use a quorum: only Safe is supported."));
     }
@@ -95,12 +80,13 @@ pub(super) fn read(
 /// Reads the times of the protocol, which are multiples of `heartbeat`.
 fn read_ticks(section: &mut Section, settings: &mut RaftSettings) -> Result<Place, ConfigError> {
     let (mut tick, mut heartbeat, mut election) = (50 * MS, 3_u32, 6_u32);
-    section.set("heartbeat", &mut tick)?;
-    section.set("heartbeat_tick", &mut heartbeat)?;
-    let place = section.set("election_tick", &mut election)?;
+    section.set(key::RAFT_HEARTBEAT, &mut tick)?;
+    section.set(key::RAFT_HEARTBEAT_TICK, &mut heartbeat)?;
+    let place = section.set(key::RAFT_ELECTION_TICK, &mut election)?;
     // RMQTT writes 0 for a bound that follows from `election_tick`.
     let mut bound = |key| Ok::<_, ConfigError>(section.get::<u32>(key)?.filter(|it| 0 < it.value));
-    let (min, max) = (bound("min_election_tick")?, bound("max_election_tick")?);
+    let min = bound(key::RAFT_MIN_ELECTION_TICK)?;
+    let max = bound(key::RAFT_MAX_ELECTION_TICK)?;
     let (min, min_place) = min.map_or((election, place), |it| (it.value, it.place));
     let (max, max_place) = max.map_or((2 * min, min_place.clone()), |it| (it.value, it.place));
     if min < 2 * heartbeat {
@@ -141,13 +127,11 @@ pub(super) fn read_health(
     settings: &mut HealthSettings,
 ) -> Result<(), ConfigError> {
     let mut section = cluster.subsection("health", "cluster.health")?;
-    section.set("exit_on_node_unavailable", &mut settings.exits)?;
+    key::CLUSTER_HEALTH.read(&mut section, settings)?;
     // RMQTT's default is -1, which a process reports as 255.
-    if let Some(code) = section.get::<i64>("exit_code")? {
+    if let Some(code) = section.get::<i64>(key::HEALTH_EXIT_CODE)? {
         settings.exit_code = u8::try_from(code.value).unwrap_or(u8::MAX);
     }
-    section.set("max_continuous_unavailable_count", &mut settings.failures_max)?;
-    section.set("unavailable_check_interval", &mut settings.interval)?;
     reader.close(section);
     Ok(())
 }

@@ -4,6 +4,7 @@ use flockmq_server::{Limited, RateLimitSettings};
 
 use super::auth_sources::required;
 use super::error::ConfigError;
+use super::keys::topics as key;
 use super::kind::{name, text};
 use super::section::Reader;
 
@@ -15,12 +16,14 @@ pub(super) fn read(reader: &mut Reader) -> Result<Vec<RateLimitSettings>, Config
         return Ok(limits);
     }
     for mut section in sections {
-        let named = section.take("name", name)?;
-        required(&section, "name", named)?;
-        let (whom, place) = match (section.take("client_id", text)?, section.take("user", text)?) {
+        let named = section.take(key::RATE_LIMIT_NAME, name)?;
+        required(&section, key::RATE_LIMIT_NAME, named)?;
+        let client = section.take(key::RATE_LIMIT_CLIENT_ID, text)?;
+        let user = section.take(key::RATE_LIMIT_USER, text)?;
+        let (whom, place) = match (client, user) {
             (Some(client), None) => (Limited::Client(client.value), client.place),
             (None, Some(user)) => (Limited::User(user.value), user.place),
-            _ => return Err(section.place("client_id").error("set either client_id or user")),
+            _ => return Err(section.place(key::RATE_LIMIT_CLIENT_ID).error("set either client_id or user")),
         };
         if limits.iter().any(|it| it.whom == whom) {
             return Err(place.error("another rate_limit has the same name"));
@@ -28,10 +31,12 @@ pub(super) fn read(reader: &mut Reader) -> Result<Vec<RateLimitSettings>, Config
         if matches!(&whom, Limited::Client(name) | Limited::User(name) if name.contains(['*', '?'])) {
             section.warn(&place, "this must be one exact name: * and ? are not wildcards here");
         }
-        let message_rate_max = section.get("max_message_rate")?.map(|it| it.value);
-        let byte_rate_max = section.get("max_byte_rate")?.map(|it| it.value);
+        let message_rate_max = section.get(key::RATE_LIMIT_MAX_MESSAGE_RATE)?.map(|placed| placed.value);
+        let byte_rate_max = section.get(key::RATE_LIMIT_MAX_BYTE_RATE)?.map(|placed| placed.value);
         if (message_rate_max, byte_rate_max) == (None, None) {
-            return Err(section.place("max_message_rate").error("set max_message_rate or max_byte_rate"));
+            return Err(section
+                .place(key::RATE_LIMIT_MAX_MESSAGE_RATE)
+                .error("set max_message_rate or max_byte_rate"));
         }
         limits.push(RateLimitSettings { whom, message_rate_max, byte_rate_max });
         reader.close(section);

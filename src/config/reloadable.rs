@@ -1,7 +1,7 @@
 //! The keys that a running node can take from a new configuration.
 
 use super::Config;
-use super::keys::is_reloadable;
+use super::keys::{self, Declared, Reload, is_reloadable};
 
 /// The keys in which a new configuration differs from the one in force, sorted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,14 +23,13 @@ impl Config {
         self.auth.clone_from(&new.auth);
         self.identity.clone_from(&new.identity);
         self.rate_limits.clone_from(&new.rate_limits);
-        self.log.level.clone_from(&new.log.level);
-        self.log.connections = new.log.connections;
-        self.black_box.clone_from(&new.black_box);
+        keys::operations::LOG.copy_reloadable(&mut self.log, &new.log);
+        keys::operations::BLACK_BOX.copy_reloadable(&mut self.black_box, &new.black_box);
         self.streams.clone_from(&new.streams);
         adopt_broker(&mut self.broker, &new.broker);
         let waiting_workers = super::bridges::adopt(&mut self.bridges, &new.bridges);
         let is_applied = |key: &str| match key.split('.').next() {
-            Some("cluster") => of_cluster.contains(&key),
+            Some("cluster") => of_cluster.iter().any(|applied| applied == key),
             Some("http") => is_applied_by_http(key),
             Some("bridge" | "webhook") => waiting_workers.iter().all(|waiting| waiting != key),
             _ => is_reloadable(key),
@@ -77,7 +76,7 @@ fn adopt_http(
         own.tls.clone_from(&new.tls);
     }
     move |key| match key {
-        "http.users_file" => takes_users,
+        _ if key.strip_prefix("http.") == Some(keys::operations::HTTP_USERS_FILE) => takes_users,
         _ if key.starts_with("http.tls.") => takes_tls,
         _ => is_reloadable(key),
     }
@@ -87,47 +86,39 @@ fn adopt_http(
 fn adopt_credentials(
     own: Option<&mut flockmq_cluster::Settings>,
     new: Option<&flockmq_cluster::Settings>,
-) -> &'static [&'static str] {
-    match own.zip(new) {
+) -> Vec<String> {
+    let section = match own.zip(new) {
         Some((own, new)) if own.secret.is_some() && new.secret.is_some() => {
-            (own.secret, own.accepted_secret) = (new.secret.clone(), new.accepted_secret.clone());
-            &[
-                "cluster.secret",
-                "cluster.secret_file",
-                "cluster.accepted_secret",
-                "cluster.accepted_secret_file",
-            ]
+            own.secret.clone_from(&new.secret);
+            own.accepted_secret.clone_from(&new.accepted_secret);
+            keys::cluster::CLUSTER.section
         }
         Some((own, new)) if own.tls.is_some() && new.tls.is_some() => {
             own.tls.clone_from(&new.tls);
-            &["cluster.tls.cert", "cluster.tls.key", "cluster.tls.ca"]
+            keys::cluster::CLUSTER_TLS.section
         }
-        Some(_) | None => &[],
-    }
+        Some(_) | None => return Vec::new(),
+    };
+    let is_credential =
+        |declared: &Declared| declared.section.name == section && declared.reload() == Reload::IfSet;
+    keys::all().filter(is_credential).map(Declared::dotted).collect()
 }
 
 fn adopt_broker(own: &mut flockmq_broker::Settings, new: &flockmq_broker::Settings) {
+    use keys::limits::{DELAYED, FLAPPING, RETAINED, SESSIONS, SHARED, SUBSCRIPTIONS, SYS};
+
+    for section in [SYS, SUBSCRIPTIONS, SHARED, SESSIONS, RETAINED, DELAYED, FLAPPING] {
+        section.copy_reloadable(own, new);
+    }
+    // These come from lists of sections, which a reload replaces as a whole.
     own.auto_subscribe.clone_from(&new.auto_subscribe);
-    own.delayed.clone_from(&new.delayed);
-    own.flapping.clone_from(&new.flapping);
-    own.retained.bytes_max = new.retained.bytes_max;
-    own.retained.messages_max = new.retained.messages_max;
-    own.retained.payload_max = new.retained.payload_max;
     own.rewrite.clone_from(&new.rewrite);
-    own.sessions.connections_max = new.sessions.connections_max;
     own.sessions.mountpoints.clone_from(&new.sessions.mountpoints);
-    own.sessions.outbox_memory_max = new.sessions.outbox_memory_max;
-    own.sessions.queued_max = new.sessions.queued_max;
-    own.sessions.queued_bytes_max = new.sessions.queued_bytes_max;
-    own.sessions.overflow_bytes_max = new.sessions.overflow_bytes_max;
-    own.sessions.sessions_max = new.sessions.sessions_max;
-    own.sessions.will_bytes_max = new.sessions.will_bytes_max;
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::keys::Reload;
     use crate::config::{Overrides, keys, load};
 
     #[test]

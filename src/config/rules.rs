@@ -8,11 +8,13 @@ use flockmq_broker::{AutoSubscribeSettings, RewriteSettings};
 use flockmq_runtime::memory;
 
 use super::error::ConfigError;
-use super::kind::{boolean, entries, integer, network, parsed, path, text, word};
+use super::keys;
+use super::keys::auth as key;
+use super::kind::{boolean, path, text, word};
 use super::section::{Place, Placed, Reader, Section};
 use super::text_file;
 
-const AUTH_RULE: &str = "auth.rule";
+const AUTH_RULE: &str = key::AUTH_RULE.section;
 /// Size limit of an ACL file. A million users with several lines each fit.
 const ACL_FILE_BYTES_MAX: u64 = 256 << 20;
 /// The memory that a parsed line of an ACL file takes, as measured.
@@ -32,31 +34,30 @@ pub(super) fn read_auto_subscribe(reader: &mut Reader) -> Result<AutoSubscribeSe
     Ok(settings)
 }
 
-/// Reads the rules of `[auth]`, and the source locations of those that depend on User Names.
+/// Adds the ACL file and the rules of `[auth]`. Returns the source locations of the rules that depend on User Names.
 pub(super) fn read_auth_rules(
     reader: &mut Reader,
     auth: &mut Section,
-) -> Result<(RulesSettings, Vec<Place>), ConfigError> {
-    let mut settings = RulesSettings::default();
-    let no_match = auth.take("no_match", word(RuleSettings::PERMISSIONS))?;
-    settings.no_match = no_match.map(|placed| placed.value);
-    auth.fill("subscribe", word(RulesSettings::WIDE), &mut settings.wide)?;
-    auth.fill("forbidden_will", word(RulesSettings::FORBIDDEN_WILL), &mut settings.drops_forbidden_will)?;
-    auth.fill("deny_action", word(RulesSettings::DENY_ACTION), &mut settings.disconnects_on_denial)?;
-    take_acl_file(auth, &mut settings)?;
+    settings: &mut RulesSettings,
+) -> Result<Vec<Place>, ConfigError> {
+    take_acl_file(auth, key::AUTH_ACL_FILE, settings)?;
     let mut asking = Vec::new();
     let sections = auth.sections("rule", AUTH_RULE)?;
     let sections = sections.unwrap_or_else(|| vec![reader.stand_in(AUTH_RULE, format!("{AUTH_RULE}.0"))]);
     for mut section in sections {
-        add_auth_rule(&mut section, &mut settings, &mut asking)?;
+        add_auth_rule(&mut section, settings, &mut asking)?;
         reader.close(section);
     }
-    Ok((settings, asking))
+    Ok(asking)
 }
 
 /// Reads the `acl_file` of `[auth]` or `[listener.auth]`.
-pub(super) fn take_acl_file(section: &mut Section, settings: &mut RulesSettings) -> Result<(), ConfigError> {
-    let Some(Placed { value: file, place }) = section.take("acl_file", path)? else { return Ok(()) };
+pub(super) fn take_acl_file(
+    section: &mut Section,
+    name: &'static str,
+    settings: &mut RulesSettings,
+) -> Result<(), ConfigError> {
+    let Some(Placed { value: file, place }) = section.take(name, path)? else { return Ok(()) };
     read_acl_file(&file, settings).map_err(|problem| place.error(problem))
 }
 
@@ -78,20 +79,16 @@ fn add_auth_rule(
     settings: &mut RulesSettings,
     asking: &mut Vec<Place>,
 ) -> Result<(), ConfigError> {
-    let permission = section.take("permission", word(RuleSettings::PERMISSIONS))?;
+    let permission = section.take(key::RULE_PERMISSION, word(RuleSettings::PERMISSIONS))?;
     let (_, allow) = RuleSettings::PERMISSIONS[0];
     let mut rule = RuleSettings::new(permission.as_ref().map_or(allow, |placed| placed.value));
-    section.fill("action", word(RuleSettings::ACTIONS), &mut rule.action)?;
-    let user = section.fill("user", entries(parsed(RuleSettings::name)), &mut rule.users)?;
-    section.fill("group", entries(parsed(RuleSettings::name)), &mut rule.groups)?;
-    section.fill("client_id", entries(parsed(RuleSettings::name)), &mut rule.client_ids)?;
-    section.fill("address", entries(network), &mut rule.addresses)?;
-    let topic = section.fill("topic", entries(parsed(RuleSettings::topic)), &mut rule.topics)?;
-    let topic_eq = section.fill("topic_eq", entries(parsed(RuleSettings::topic)), &mut rule.topics_eq)?;
-    section.fill("qos", entries(integer(0..=2_u8)), &mut rule.qos)?;
-    let retain = section.take("retain", boolean)?;
+    key::AUTH_RULE.read(section, &mut rule)?;
+    let user = section.place_of(key::RULE_USER);
+    let topic = section.place_of(key::RULE_TOPIC);
+    let topic_eq = section.place_of(key::RULE_TOPIC_EQ);
+    let retain = section.take(key::RULE_RETAIN, boolean)?;
     rule.retain = retain.as_ref().map(|placed| placed.value);
-    let is_fallback = section.take("fallback", boolean)?.is_some_and(|placed| placed.value);
+    let is_fallback = section.take(key::RULE_FALLBACK, boolean)?.is_some_and(|placed| placed.value);
     if !section.is_present() {
         return Ok(());
     }
@@ -114,7 +111,7 @@ fn add_auth_rule(
         (topic_eq, rule.topics_eq.iter().any(|it| it.asks_for_user())),
     ];
     asking.extend(asks.into_iter().filter(|(_, asks)| *asks).map(|(place, _)| place));
-    let place = section.place("permission");
+    let place = section.place(key::RULE_PERMISSION);
     if permission.is_none() {
         // An unknown key may be a misspelling of `permission`, and is reported instead.
         return if section.has_rest() { Ok(()) } else { Err(place.error("must be set")) };
@@ -143,8 +140,12 @@ fn each(
 
 fn add_rewrite(section: &mut Section, settings: &mut RewriteSettings) -> Result<(), ConfigError> {
     let (_, mut action) = RewriteSettings::ACTIONS[0];
-    section.fill("action", word(RewriteSettings::ACTIONS), &mut action)?;
-    let texts = [required(section, "source")?, required(section, "pattern")?, required(section, "target")?];
+    section.fill(keys::topics::REWRITE_ACTION, word(RewriteSettings::ACTIONS), &mut action)?;
+    let texts = [
+        required(section, keys::topics::REWRITE_SOURCE)?,
+        required(section, keys::topics::REWRITE_PATTERN)?,
+        required(section, keys::topics::REWRITE_TARGET)?,
+    ];
     let [Some(source), Some(pattern), Some(target)] = texts else { return Ok(()) };
     settings.add(action, &source.value, &pattern.value, &target.value).map_err(|(key, problem)| {
         let place = match key {
@@ -160,12 +161,12 @@ fn add_auto_subscription(
     section: &mut Section,
     settings: &mut AutoSubscribeSettings,
 ) -> Result<(), ConfigError> {
-    let filter = required(section, "filter")?;
+    let filter = required(section, keys::topics::AUTO_SUBSCRIBE_FILTER)?;
     let (mut qos, mut no_local, mut retain_as_published, mut retain_handling) = (0, false, false, 0);
-    section.set("qos", &mut qos)?;
-    let no_local_place = section.set("no_local", &mut no_local)?;
-    section.set("retain_as_published", &mut retain_as_published)?;
-    section.set("retain_handling", &mut retain_handling)?;
+    section.set(keys::topics::AUTO_SUBSCRIBE_QOS, &mut qos)?;
+    let no_local_place = section.set(keys::topics::AUTO_SUBSCRIBE_NO_LOCAL, &mut no_local)?;
+    section.set(keys::topics::AUTO_SUBSCRIBE_RETAIN_AS_PUBLISHED, &mut retain_as_published)?;
+    section.set(keys::topics::AUTO_SUBSCRIBE_RETAIN_HANDLING, &mut retain_handling)?;
     let Some(filter) = filter else { return Ok(()) };
     let added = settings.add(&filter.value, qos, no_local, retain_as_published, retain_handling);
     added.map_err(|(key, problem)| {

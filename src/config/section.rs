@@ -267,6 +267,8 @@ pub(super) struct Section {
     table: Table,
     origin: Origin,
     present: bool,
+    /// The sources of the keys that have been taken.
+    taken: BTreeMap<&'static str, Origin>,
     /// As in [`Reader`].
     left: Vec<String>,
     warnings: Vec<String>,
@@ -282,6 +284,7 @@ impl Section {
             table,
             origin,
             present: true,
+            taken: BTreeMap::new(),
             left: Vec::new(),
             warnings: Vec::new(),
             access_warnings: Vec::new(),
@@ -312,6 +315,11 @@ impl Section {
         self.refuse(|key| !self.declared(key).is_some_and(|it| it.key.is_of_type(own)), sentence)
     }
 
+    /// Fails with this sentence if a key is set that is not declared.
+    pub(super) fn refuse_undeclared(&self, sentence: &str) -> Result<(), ConfigError> {
+        self.refuse(|key| self.declared(key).is_none(), sentence)
+    }
+
     /// Whether any source has the section, even if empty.
     pub(super) fn is_present(&self) -> bool {
         self.present
@@ -327,6 +335,7 @@ impl Section {
         let Some(node) = self.table.remove(key) else {
             return Ok(None);
         };
+        self.taken.insert(key, node.origin.clone());
         self.note_form(key, &node, TypeId::of::<T>(), &|node| fit(node).is_ok());
         match fit(&node) {
             Ok(value) => {
@@ -388,6 +397,27 @@ impl Section {
         self.fill(key, |node| T::parse(kind, node), setting)
     }
 
+    /// Like `fill`, for a setting that is `None` if the key is not set.
+    pub(super) fn fill_optional<T: 'static>(
+        &mut self,
+        key: &'static str,
+        fit: impl Fn(&Node) -> Fit<T>,
+        setting: &mut Option<T>,
+    ) -> Result<(), ConfigError> {
+        *setting = self.take(key, fit)?.map(|placed| placed.value);
+        Ok(())
+    }
+
+    /// Like `set`, for a setting that is `None` if the key is not set.
+    pub(super) fn set_optional<T: Typed>(
+        &mut self,
+        key: &'static str,
+        setting: &mut Option<T>,
+    ) -> Result<(), ConfigError> {
+        *setting = self.get(key)?.map(|placed| placed.value);
+        Ok(())
+    }
+
     fn type_of(&self, key: &str) -> Type {
         self.declared(key).map_or(Type::Text, |it| it.key.kind)
     }
@@ -409,9 +439,23 @@ impl Section {
         Ok(())
     }
 
-    /// Whether the limit that was filled last, which has this key, is not automatic.
-    pub(super) fn has_set(&self, key: &str) -> bool {
-        !self.left.last().is_some_and(|left| left.starts_with(&format!("{}=", join(&self.path, key))))
+    /// Whether `set_limit` has left the limit with this key to the node.
+    pub(super) fn is_automatic(&self, key: &str) -> bool {
+        self.position_of_automatic(key).is_some()
+    }
+
+    /// Exchanges two limits in the list of automatic limits, if it has both.
+    pub(super) fn swap_automatic(&mut self, one: &str, other: &str) {
+        if let Some(one) = self.position_of_automatic(one)
+            && let Some(other) = self.position_of_automatic(other)
+        {
+            self.left.swap(one, other);
+        }
+    }
+
+    fn position_of_automatic(&self, key: &str) -> Option<usize> {
+        let start = format!("{}=", join(&self.path, key));
+        self.left.iter().position(|limit| limit.starts_with(&start))
     }
 
     /// Takes the table of the key `inner`, with the keys of the section `name`; `None` if it is absent or empty.
@@ -463,9 +507,10 @@ impl Section {
         self.table.contains_key(key)
     }
 
-    /// The location of a key that has not been taken, or that of the section if it is not set.
+    /// The location of a key, taken or not, or that of the section if it is not set.
     pub(super) fn place_of(&self, key: &str) -> Place {
-        let origin = self.table.get(key).map_or(&self.origin, |node| &node.origin);
+        let untaken = self.table.get(key).map(|node| &node.origin);
+        let origin = untaken.or_else(|| self.taken.get(key)).unwrap_or(&self.origin);
         Place { key: join(&self.path, key), origin: origin.clone() }
     }
 

@@ -9,6 +9,7 @@ use flockmq_identity::TlsSettings;
 use super::auth_sources::{required, take_secret};
 use super::databases::{SentinelKeys, warn_of_skipped_name};
 use super::error::ConfigError;
+use super::keys::node as key;
 use super::kind::{boolean, name, parsed, path, word};
 use super::section::{Place, Placed, Reader};
 use super::tls::take_client_key_pair;
@@ -52,9 +53,9 @@ impl StoreSettings {
     /// The values of the keys that have a default, in TOML syntax.
     pub(super) fn defaults(&self) -> [(&'static str, String); 3] {
         [
-            ("store.prefix", format!("{:?}", self.prefix)),
-            ("store.timeout", format!("\"{}\"", humantime::format_duration(self.timeout))),
-            ("store.assume_fsync", self.assume_fsync.to_string()),
+            (key::STORE_PREFIX, format!("{:?}", self.prefix)),
+            (key::STORE_TIMEOUT, format!("\"{}\"", humantime::format_duration(self.timeout))),
+            (key::STORE_ASSUME_FSYNC, self.assume_fsync.to_string()),
         ]
     }
 }
@@ -66,22 +67,30 @@ pub(super) fn read(
     has_node_name: bool,
 ) -> Result<Option<Placed<StoreSettings>>, ConfigError> {
     let mut section = reader.section("store")?;
-    let kind = section.take("type", word(&[("redis", ())]))?;
-    let url = section.take("url", parsed(StoreSettings::parse))?;
-    let prefix = section.take("prefix", name)?;
-    let password = take_secret(&mut section, "password", "password_file")?;
-    let sentinel = SentinelKeys::take(&mut section)?;
-    let cafile = section.take("cafile", path)?.map(|placed| placed.value);
-    let tls = TlsSettings { cafile, key_pair: take_client_key_pair(&mut section)? };
-    let timeout = section.get::<Duration>("timeout")?;
-    let assume_fsync = section.take("assume_fsync", boolean)?;
+    let kind = section.take(key::STORE_TYPE, word(&[("redis", ())]))?;
+    let url = section.take(key::STORE_URL, parsed(StoreSettings::parse))?;
+    let prefix = section.take(key::STORE_PREFIX, name)?;
+    let password = take_secret(&mut section, key::STORE_PASSWORD, key::STORE_PASSWORD_FILE)?;
+    let sentinel = SentinelKeys::take(
+        &mut section,
+        key::STORE_SENTINEL_USER,
+        key::STORE_SENTINEL_PASSWORD,
+        key::STORE_SENTINEL_PASSWORD_FILE,
+    )?;
+    let cafile = section.take(key::STORE_CAFILE, path)?.map(|placed| placed.value);
+    let tls = TlsSettings {
+        cafile,
+        key_pair: take_client_key_pair(&mut section, key::STORE_CERT, key::STORE_KEY)?,
+    };
+    let timeout = section.get::<Duration>(key::STORE_TIMEOUT)?;
+    let assume_fsync = section.take(key::STORE_ASSUME_FSYNC, boolean)?;
     // The reader reports a misspelt key, which says more than the missing one would.
     if !section.is_present() || section.has_rest() {
         reader.close(section);
         return Ok(None);
     }
-    let kind = required(&section, "type", kind)?;
-    let Placed { value: mut store, place } = required(&section, "url", url)?;
+    let kind = required(&section, key::STORE_TYPE, kind)?;
+    let Placed { value: mut store, place } = required(&section, key::STORE_URL, url)?;
     if !cfg!(feature = "redis") {
         return Err(kind.place.error(REDIS_NOT_BUILT));
     }

@@ -6,14 +6,18 @@ use flockmq_mqtt::topic::TopicFilter;
 
 use super::auth_sources::required;
 use super::error::ConfigError;
+use super::keys::topics as key;
 use super::kind::{Fit, parsed, text};
 use super::section::{Place, Reader, Section};
 use super::tree::Node;
 
 const SECTION: &str = "stream";
 /// The defaults in TOML syntax, for display.
-pub(super) const DEFAULTS: [(&str, &str); 3] =
-    [("max_age", "\"24h\""), ("max_bytes", "\"auto\""), ("on_subscribe", "false")];
+pub(super) const DEFAULTS: [(&str, &str); 3] = [
+    (key::STREAM_MAX_AGE, "\"24h\""),
+    (key::STREAM_MAX_BYTES, "\"auto\""),
+    (key::STREAM_ON_SUBSCRIBE, "false"),
+];
 
 const STREAMS_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 64;
@@ -42,14 +46,14 @@ pub(super) fn read(reader: &mut Reader) -> Result<Draft, ConfigError> {
 
 impl Draft {
     fn add(&mut self, section: &mut Section) -> Result<(), ConfigError> {
-        let name = section.take("name", |node| self.new_name(node))?;
-        let name = required(section, "name", name)?;
-        let source = section.take("source", source)?;
-        let source = required(section, "source", source)?.value;
+        let name = section.take(key::STREAM_NAME, |node| self.new_name(node))?;
+        let name = required(section, key::STREAM_NAME, name)?;
+        let source = section.take(key::STREAM_SOURCE, source)?;
+        let source = required(section, key::STREAM_SOURCE, source)?.value;
         let (mut age_max, mut bytes_max, mut on_subscribe) = (Some(AGE_DEFAULT), None, false);
-        section.set("max_age", &mut age_max)?;
-        section.set("max_bytes", &mut bytes_max)?;
-        section.set("on_subscribe", &mut on_subscribe)?;
+        section.set(key::STREAM_MAX_AGE, &mut age_max)?;
+        section.set(key::STREAM_MAX_BYTES, &mut bytes_max)?;
+        section.set(key::STREAM_ON_SUBSCRIBE, &mut on_subscribe)?;
         let age_max = age_max.unwrap_or(Duration::MAX);
         self.streams.push(StreamSettings { name: name.value, source, age_max, bytes_max, on_subscribe });
         self.places.push(name.place);

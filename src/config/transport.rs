@@ -8,6 +8,7 @@ use flockmq_server::{
 };
 
 use super::error::ConfigError;
+use super::keys::listeners as key;
 use super::kind::{Fit, entries, list, network, path, socket_address, text, word};
 use super::section::{Place, Placed, Reader, Section};
 use super::tls;
@@ -42,7 +43,7 @@ pub(super) fn read(
     section: &mut Section,
 ) -> Result<(Placed<Listener>, Option<Place>), ConfigError> {
     let mut kind = Type::Tcp;
-    let type_place = section.fill("type", word(TYPES), &mut kind)?;
+    let type_place = section.fill(key::TYPE, word(TYPES), &mut kind)?;
     if kind == Type::Quic && !cfg!(feature = "quic") {
         return Err(type_place.error("this binary was built without QUIC: install it with `--features quic`"));
     }
@@ -54,21 +55,21 @@ pub(super) fn read(
         Type::Quic => 14567,
     };
     let mut listener = Listener::new(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
-    let mode = only_if(kind == Type::Unix, "unix", section.take("mode", mode)?)?;
+    let mode = only_if(kind == Type::Unix, "unix", section.take(key::MODE, mode)?)?;
     let place = if kind == Type::Unix {
-        let missing = section.place("bind").error("is missing: the path of the socket");
-        let Placed { value: path, place } = section.take("bind", path)?.ok_or(missing)?;
+        let missing = section.place(key::BIND).error("is missing: the path of the socket");
+        let Placed { value: path, place } = section.take(key::BIND, path)?.ok_or(missing)?;
         (listener.carrier, listener.bind) =
             (Carrier::Unix { path, mode: mode.unwrap_or(MODE) }, Listener::UNIX_ADDRESS);
         place
     } else {
         listener.carrier = if kind == Type::Quic { Carrier::Quic } else { Carrier::Tcp };
-        section.fill("bind", socket_address, &mut listener.bind)?
+        section.fill(key::BIND, socket_address, &mut listener.bind)?
     };
 
     let is_websocket = matches!(kind, Type::Ws | Type::Wss);
-    let path = only_if(is_websocket, "ws or wss", section.take("path", request_path)?)?;
-    let origins = only_if(is_websocket, "ws or wss", section.take("allowed_origins", entries(origin))?)?;
+    let path = only_if(is_websocket, "ws or wss", section.take(key::PATH, request_path)?)?;
+    let origins = only_if(is_websocket, "ws or wss", section.take(key::ALLOWED_ORIGINS, entries(origin))?)?;
     let path = path.unwrap_or_else(|| Some("/mqtt".to_owned()));
     let origins = origins.filter(|origins| origins.iter().all(|origin| origin != "*"));
     listener.websocket = is_websocket.then(|| Arc::new(WebSocketSettings { path, origins }));
@@ -82,7 +83,7 @@ pub(super) fn read(
             type_place.error("needs [listener.tls] with cert and key; `flockmq cert demo` creates them")
         );
     }
-    let record_size = section.get::<u16>("max_record_size")?;
+    let record_size = section.get::<u16>(key::MAX_RECORD_SIZE)?;
     listener.record_bytes_max = only_if(matches!(kind, Type::Tls | Type::Wss), "tls or wss", record_size)?;
 
     read_proxy_protocol(section, &mut listener)?;
@@ -92,16 +93,16 @@ pub(super) fn read(
 
 fn read_proxy_protocol(section: &mut Section, listener: &mut Listener) -> Result<(), ConfigError> {
     let needs_proxies = "needs proxy_protocol_from, the addresses of the load balancers";
-    let proxies_place = section.fill("proxy_protocol_from", list(network), &mut listener.proxies)?;
+    let proxies_place = section.fill(key::PROXY_PROTOCOL_FROM, list(network), &mut listener.proxies)?;
     if listener.carrier == Carrier::Quic && !listener.proxies.is_empty() {
         return Err(proxies_place.error("QUIC does not support the PROXY protocol"));
     }
     let name_place =
-        section.fill("proxy_user_name", word(&[("cn", true)]), &mut listener.trusts_proxied_name)?;
+        section.fill(key::PROXY_USER_NAME, word(&[("cn", true)]), &mut listener.trusts_proxied_name)?;
     if listener.trusts_proxied_name && listener.proxies.is_empty() {
         return Err(name_place.error(needs_proxies));
     }
-    if let Some(Placed { value, place }) = section.take("proxy_require", word(ProxyRequirement::WORDS))? {
+    if let Some(Placed { value, place }) = section.take(key::PROXY_REQUIRE, word(ProxyRequirement::WORDS))? {
         if listener.proxies.is_empty() {
             return Err(place.error(needs_proxies));
         }
@@ -111,8 +112,8 @@ fn read_proxy_protocol(section: &mut Section, listener: &mut Listener) -> Result
 }
 
 fn read_forwarded(section: &mut Section) -> Result<Option<Placed<ForwardedSettings>>, ConfigError> {
-    let proxies = section.take("forwarded_from", list(network))?.filter(|it| !it.value.is_empty());
-    match (proxies, section.take("forwarded_header", word(ForwardedHeader::WORDS))?) {
+    let proxies = section.take(key::FORWARDED_FROM, list(network))?.filter(|placed| !placed.value.is_empty());
+    match (proxies, section.take(key::FORWARDED_HEADER, word(ForwardedHeader::WORDS))?) {
         (Some(Placed { value: proxies, place }), header) => Ok(Some(Placed {
             value: ForwardedSettings { proxies, header: header.map(|it| it.value) },
             place,

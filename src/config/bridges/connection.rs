@@ -13,6 +13,7 @@ use super::{needed, optional, proxy, short_text};
 use crate::config::auth_sources::take_secret;
 use crate::config::databases::warn_of_skipped_name;
 use crate::config::error::ConfigError;
+use crate::config::keys::bridges as key;
 use crate::config::kind::{Fit, list, name, parsed, path, text};
 use crate::config::section::{Place, Section};
 use crate::config::text_file::{read_secret, trim_token};
@@ -20,22 +21,30 @@ use crate::config::tls::take_client_key_pair;
 use crate::config::tree::{Node, Value};
 
 const SERVERS_MAX: usize = 256;
-const TLS_KEYS: [&str; 4] = ["cafile", "cert", "key", "alpn"];
-const HTTP_KEYS: [&str; 8] =
-    ["method", "proxy", "user", "password", "password_file", "token_file", "secret_file", "headers"];
+const TLS_KEYS: [&str; 4] = [key::CAFILE, key::CERT, key::KEY, key::ALPN];
+const HTTP_KEYS: [&str; 8] = [
+    key::WEBHOOK_METHOD,
+    key::PROXY,
+    key::USER,
+    key::PASSWORD,
+    key::PASSWORD_FILE,
+    key::TOKEN_FILE,
+    key::WEBHOOK_SECRET_FILE,
+    key::RULE_HEADERS,
+];
 
 pub(super) fn read_servers(
     section: &mut Section,
     syntax: &Syntax,
     settings: &mut BridgeSettings,
 ) -> Result<(), ConfigError> {
-    let place = section.place_of("servers");
+    let place = section.place_of(key::SERVERS);
     let has_tls_keys = TLS_KEYS.iter().any(|key| section.has(key));
     let server = |text: &str| match text.contains("${") {
         true => Err("a server is not a template, so it cannot contain ${…}".to_owned()),
         false => (syntax.server)(syntax.kind, text, has_tls_keys),
     };
-    let entries = needed(section, "servers", one_or_list(parsed(server)))?;
+    let entries = needed(section, key::SERVERS, one_or_list(parsed(server)))?;
     let Some((first, login)) = entries.first().filter(|_| entries.len() <= SERVERS_MAX) else {
         return Err(place.error(format!("expected 1 to {SERVERS_MAX} servers")));
     };
@@ -76,8 +85,9 @@ fn merge_postgres_files(
 
 /// Reads the server of a web-hook, and returns the rest of its URL.
 pub(super) fn read_url(section: &mut Section, settings: &mut BridgeSettings) -> Result<Target, ConfigError> {
-    let place = section.place_of("url");
-    let (url, wrong) = (needed(section, "url", text)?, |problem: String| place.error(problem));
+    let place = section.place_of(key::WEBHOOK_URL);
+    let url = needed(section, key::WEBHOOK_URL, text)?;
+    let wrong = |problem: String| place.error(problem);
     let mut target = Template::default();
     if let (Some(file), TypeSettings::Webhook(own)) = (url.trim().strip_prefix("file:"), &mut settings.own) {
         own.file = Some(file_path(file).map_err(wrong)?);
@@ -127,9 +137,9 @@ fn read_tls(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), 
             .refuse(|key| TLS_KEYS.contains(&key), "needs a URL with TLS, such as https:// or mqtts://");
     }
     settings.tls = TlsSettings {
-        cafile: optional(section, "cafile", path)?,
-        key_pair: take_client_key_pair(section)?,
-        alpn: optional(section, "alpn", one_or_list(name))?.unwrap_or_default(),
+        cafile: optional(section, key::CAFILE, path)?,
+        key_pair: take_client_key_pair(section, key::CERT, key::KEY)?,
+        alpn: optional(section, key::ALPN, one_or_list(name))?.unwrap_or_default(),
     };
     Ok(())
 }
@@ -137,14 +147,14 @@ fn read_tls(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), 
 /// Reads the keys of the account, which override the one in a URL.
 fn read_login(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
     let login = &mut settings.login;
-    login.user = optional(section, "user", short_text)?.or(login.user.take());
-    if let Some(password) = take_secret(section, "password", "password_file")? {
+    login.user = optional(section, key::USER, short_text)?.or(login.user.take());
+    if let Some(password) = take_secret(section, key::PASSWORD, key::PASSWORD_FILE)? {
         login.password = Some(Secret::new(password.value.visible()));
     }
     if login.password.is_some() {
-        section.refuse(|key| key == "token_file", "a password is also set: set only one of the two")?;
+        section.refuse(|key| key == key::TOKEN_FILE, "a password is also set: set only one of the two")?;
     }
-    settings.token_file = optional(section, "token_file", |node| token(node).and_then(|_| path(node)))?;
+    settings.token_file = optional(section, key::TOKEN_FILE, |node| token(node).and_then(|_| path(node)))?;
     Ok(())
 }
 

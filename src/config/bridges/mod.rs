@@ -2,9 +2,9 @@
 
 mod connection;
 mod digest;
-mod own;
+pub(super) mod own;
 mod proxy;
-mod rules;
+pub(super) mod rules;
 mod syntax;
 use std::sync::LazyLock;
 
@@ -16,13 +16,14 @@ use syntax::{Syntax, TYPES};
 
 use super::auth_sources::required;
 use super::error::ConfigError;
+use super::keys::bridges as key;
 use super::kind::{Fit, parsed, text, word};
 use super::section::{Place, Reader, Section};
 use super::tree::Node;
 use super::{Config, Values};
 
 const BRIDGES_MAX: usize = 1_024;
-const QUEUE_DROPS: &[(&str, QueueDrop)] =
+pub(super) const QUEUE_DROPS: &[(&str, QueueDrop)] =
     &[("newest", QueueDrop::Newest), ("oldest", QueueDrop::Oldest), ("never", QueueDrop::Never)];
 
 /// One `[[bridge]]` or `[[webhook]]`.
@@ -58,13 +59,13 @@ pub(super) fn read(reader: &mut Reader) -> Result<Draft, ConfigError> {
     }
     for (mut section, (outgoing, incoming)) in bridges.into_iter().zip(all_rules) {
         draft.places.extend(section.places());
-        let syntax = needed(&mut section, "type", built_in_type)?;
+        let syntax = needed(&mut section, key::TYPE, built_in_type)?;
         refuse_foreign(&section, syntax.kind)?;
         let mut settings = draft.read_shared(&mut section, syntax.kind)?;
         if syntax.kind != BridgeKind::Local {
             connection::read_servers(&mut section, syntax, &mut settings)?;
         }
-        section.fill("match", word(&[("first", false), ("all", true)]), &mut settings.matches_all)?;
+        key::BRIDGE.read(&mut section, &mut settings)?;
         (syntax.own)(&mut section, &mut settings)?;
         rules::read(&section, syntax, outgoing, incoming, &mut settings)?;
         draft.add(reader, section, settings);
@@ -83,26 +84,16 @@ pub(super) fn read(reader: &mut Reader) -> Result<Draft, ConfigError> {
 impl Draft {
     /// Reads the keys that every type has, except those of the connection.
     fn read_shared(&self, section: &mut Section, kind: BridgeKind) -> Result<BridgeSettings, ConfigError> {
-        let name = needed(section, "name", |node| self.new_name(node))?;
-        let mut it = BridgeSettings::new(name, (kind.traits().defaults)());
-        section.set("enabled", &mut it.is_enabled)?;
-        let workers = section.set("workers", &mut it.workers)?;
-        if it.form() == Form::Mqtt && it.workers != 1 {
+        let name = needed(section, key::NAME, |node| self.new_name(node))?;
+        let mut settings = BridgeSettings::new(name, (kind.traits().defaults)());
+        key::CONNECTION.read(section, &mut settings)?;
+        let workers = section.place_of(key::WORKERS);
+        if settings.form() == Form::Mqtt && settings.workers != 1 {
             return Err(
                 workers.error("an MQTT bridge has one session on the other broker, and therefore one worker")
             );
         }
-        section.set("timeout", &mut it.timeout)?;
-        section.set("max_retry_delay", &mut it.retry_delay_max)?;
-        section.set("max_inflight", &mut it.inflight_max)?;
-        section.set("max_message_rate", &mut it.message_rate_max)?;
-        section.set("max_queue", &mut it.queue_len_max)?;
-        section.set("max_queue_bytes", &mut it.queue_bytes_max)?;
-        section.fill("queue_drop", word(QUEUE_DROPS), &mut it.queue_drop)?;
-        section.set("queue_qos0", &mut it.queue_qos0)?;
-        section.set("start_delay", &mut it.start_delay)?;
-        it.dead_letter = optional(section, "dead_letter", local_topic)?;
-        Ok(it)
+        Ok(settings)
     }
 
     fn new_name(&self, node: &Node) -> Fit<String> {
@@ -156,17 +147,17 @@ impl ConfiguredBridge {
             |limit: Option<usize>| limit.map_or_else(|| "\"auto\"".to_owned(), |limit| limit.to_string());
         let drop = QUEUE_DROPS.iter().find(|(_, drop)| *drop == it.queue_drop).map_or("", |(word, _)| word);
         let values = [
-            ("enabled", it.is_enabled.to_string()),
-            ("workers", it.workers.to_string()),
-            ("timeout", time(it.timeout)),
-            ("max_retry_delay", time(it.retry_delay_max)),
-            ("max_inflight", it.inflight_max.to_string()),
-            ("max_message_rate", it.message_rate_max.to_string()),
-            ("max_queue", limit(it.queue_len_max)),
-            ("max_queue_bytes", limit(it.queue_bytes_max)),
-            ("queue_drop", format!("{drop:?}")),
-            ("queue_qos0", it.queue_qos0.to_string()),
-            ("start_delay", time(it.start_delay)),
+            (key::ENABLED, it.is_enabled.to_string()),
+            (key::WORKERS, it.workers.to_string()),
+            (key::TIMEOUT, time(it.timeout)),
+            (key::MAX_RETRY_DELAY, time(it.retry_delay_max)),
+            (key::MAX_INFLIGHT, it.inflight_max.to_string()),
+            (key::MAX_MESSAGE_RATE, it.message_rate_max.to_string()),
+            (key::MAX_QUEUE, limit(it.queue_len_max)),
+            (key::MAX_QUEUE_BYTES, limit(it.queue_bytes_max)),
+            (key::QUEUE_DROP, format!("{drop:?}")),
+            (key::QUEUE_QOS0, it.queue_qos0.to_string()),
+            (key::START_DELAY, time(it.start_delay)),
         ];
         values.into_iter().map(|(key, value)| (format!("{}{key}", self.prefix), value))
     }
@@ -180,7 +171,7 @@ pub(super) fn apply_environment(
     for ConfiguredBridge { prefix, settings } in &mut config.bridges {
         if settings.takes_proxy_from_environment {
             proxy::apply_environment(&mut settings.servers, environment)
-                .map_err(|problem| config.places.error(&format!("{prefix}proxy"), &problem))?;
+                .map_err(|problem| config.places.error(&format!("{prefix}{}", key::PROXY), &problem))?;
         }
     }
     Ok(())
@@ -197,7 +188,7 @@ pub(super) fn adopt(own: &mut Vec<ConfiguredBridge>, new: &[ConfiguredBridge]) -
             && old.workers != settings.workers
         {
             settings.workers = old.workers;
-            waiting.push(format!("{prefix}workers"));
+            waiting.push(format!("{prefix}{}", key::WORKERS));
         }
     }
     waiting
@@ -223,7 +214,7 @@ fn refuse_foreign(section: &Section, kind: BridgeKind) -> Result<(), ConfigError
         .refuse_other_types(kind.name(), &format!("a bridge of the type {:?} has no such key", kind.name()))
 }
 
-fn local_topic(node: &Node) -> Fit<String> {
+pub(super) fn local_topic(node: &Node) -> Fit<String> {
     match parsed(parse_topic)(node)? {
         topic if is_reserved(&topic) => Err(format!("{topic:?} is reserved for the broker").into()),
         topic => Ok(topic),
@@ -248,7 +239,7 @@ fn needed<T: 'static>(
 }
 
 /// Text that fits a string of MQTT or Kafka, and is not empty.
-fn short_text(node: &Node) -> Fit<String> {
+pub(super) fn short_text(node: &Node) -> Fit<String> {
     match text(node)? {
         text if (1..=32_767).contains(&text.len()) && !text.contains(char::is_control) => Ok(text),
         _ => Err("expected 1 to 32767 bytes without control characters".to_owned().into()),

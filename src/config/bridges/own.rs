@@ -8,19 +8,20 @@ use flockmq_bridges::settings::{
     WillSettings,
 };
 use flockmq_bridges::{ProtocolVersion, signing_key};
+use flockmq_runtime::secret::Secret;
 
 use super::connection::token;
-use super::rules::qos;
-use super::{local_topic, needed, optional, short_text};
+use super::{needed, optional, short_text};
 use crate::config::error::ConfigError;
-use crate::config::kind::{Fit, duration_or_never, parsed, text, word};
+use crate::config::keys::bridges as key;
+use crate::config::kind::{Fit, duration_or_never, parsed, word};
 use crate::config::section::Section;
 use crate::config::tree::{Node, Value};
 
 const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
 const VERSIONS: &[(&str, ProtocolVersion)] =
     &[("5", ProtocolVersion::V5), ("3.1.1", ProtocolVersion::V311), ("3.1", ProtocolVersion::V31)];
-const COMPRESSIONS: &[(&str, StreamCompression)] = &[
+pub(in crate::config) const COMPRESSIONS: &[(&str, StreamCompression)] = &[
     ("none", StreamCompression::None),
     ("gzip", StreamCompression::Deflate),
     ("zlib", StreamCompression::Deflate),
@@ -45,7 +46,8 @@ pub(super) fn read_kafka(section: &mut Section, settings: &mut BridgeSettings) -
 }
 
 pub(super) fn read_pulsar(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
-    let (place, own) = (section.place_of("compression"), read_stream(section)?);
+    let own = read_stream(section)?;
+    let place = section.place_of(key::COMPRESSION);
     if own.compression == StreamCompression::Snappy {
         return Err(
             place.error("other Pulsar clients cannot read this client's Snappy: use lz4, zlib or zstd")
@@ -57,16 +59,16 @@ pub(super) fn read_pulsar(section: &mut Section, settings: &mut BridgeSettings) 
 
 pub(super) fn read_local(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
     const OF_SERVERS: [&str; 10] = [
-        "servers",
-        "user",
-        "password",
-        "password_file",
-        "token_file",
-        "cafile",
-        "cert",
-        "key",
-        "alpn",
-        "proxy",
+        key::SERVERS,
+        key::USER,
+        key::PASSWORD,
+        key::PASSWORD_FILE,
+        key::TOKEN_FILE,
+        key::CAFILE,
+        key::CERT,
+        key::KEY,
+        key::ALPN,
+        key::PROXY,
     ];
     // A batch that was abandoned under backpressure would be published twice.
     settings.timeout = Duration::from_secs(24 * 3_600);
@@ -76,68 +78,66 @@ pub(super) fn read_local(section: &mut Section, settings: &mut BridgeSettings) -
 /// Reads the keys of a webhook, whose URL has been read before.
 pub(super) fn read_webhook(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
     let TypeSettings::Webhook(own) = &mut settings.own else { return Ok(()) };
-    section.fill("method", |node| word(METHODS)(node).cloned(), &mut own.method)?;
-    section.set("batch", &mut own.batch)?;
-    own.secret = optional(section, "secret_file", |node| {
-        let secret = token(node)?;
-        signing_key(&secret)?;
-        Ok(secret)
-    })?;
-    Ok(())
+    key::WEBHOOK.read(section, own)
+}
+
+pub(in crate::config) fn method(node: &Node) -> Fit<Method> {
+    word(METHODS)(node).cloned()
+}
+
+/// The secret in the file that a key names, if it can sign requests.
+pub(in crate::config) fn signing_secret(node: &Node) -> Fit<Secret> {
+    let secret = token(node)?;
+    signing_key(&secret)?;
+    Ok(secret)
 }
 
 pub(super) fn read_mqtt(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
     let mut own =
-        MqttSettings { client_id: needed(section, "client_id", short_text)?, ..MqttSettings::default() };
-    section.fill("version", version, &mut own.version)?;
-    section.set("clean_start", &mut own.clean_start)?;
-    let expiry = |node: &Node| Ok(duration_or_never(Duration::ZERO..=NEVER)(node)?.unwrap_or(NEVER));
-    section.fill("session_expiry", expiry, &mut own.session_expiry)?;
-    section.set("keep_alive", &mut own.keep_alive)?;
-    section.set("try_private", &mut own.try_private)?;
-    own.packet_size_max = section.get("max_packet_size")?.map(|it| it.value);
-    own.will = section.inner("will", "bridge.will")?.map(read_will).transpose()?;
-    own.state_topic = optional(section, "state_topic", local_topic)?;
+        MqttSettings { client_id: needed(section, key::CLIENT_ID, short_text)?, ..MqttSettings::default() };
+    key::MQTT_BRIDGE.read(section, &mut own)?;
+    own.will = section.inner(key::WILL, "bridge.will")?.map(read_will).transpose()?;
     let has_password = settings.token_file.is_some() || settings.login.password.is_some();
     if own.version != ProtocolVersion::V5 && settings.login.user.is_none() && has_password {
         return Err(section
-            .place("user")
+            .place(key::USER)
             .error("must be set, because MQTT 3 does not allow a password without it"));
     }
     settings.own = TypeSettings::Mqtt(own);
     Ok(())
 }
 
-fn version(node: &Node) -> Fit<ProtocolVersion> {
+pub(in crate::config) fn session_expiry(node: &Node) -> Fit<Duration> {
+    Ok(duration_or_never(Duration::ZERO..=NEVER)(node)?.unwrap_or(NEVER))
+}
+
+pub(in crate::config) fn version(node: &Node) -> Fit<ProtocolVersion> {
     if matches!(node.value, Value::Integer(5)) { Ok(ProtocolVersion::V5) } else { word(VERSIONS)(node) }
 }
 
 fn read_will(mut section: Section) -> Result<WillSettings, ConfigError> {
-    let is_unknown = |key: &str| !matches!(key, "topic" | "payload" | "qos" | "retain");
-    section.refuse(is_unknown, "unknown key: a Will has topic, payload, qos and retain")?;
+    section.refuse_undeclared("unknown key: a Will has topic, payload, qos and retain")?;
     let mut will = WillSettings {
-        topic: needed(&mut section, "topic", parsed(parse_topic))?,
+        topic: needed(&mut section, key::WILL_TOPIC, parsed(parse_topic))?,
         ..WillSettings::default()
     };
-    let payload = section.fill("payload", text, &mut will.payload)?;
+    key::BRIDGE_WILL.read(&mut section, &mut will)?;
+    let payload = section.place_of(key::WILL_PAYLOAD);
     if u16::try_from(will.payload.len()).is_err() {
         return Err(payload.error("a Will can have at most 65535 bytes"));
     }
-    section.fill("qos", qos, &mut will.qos)?;
-    section.set("retain", &mut will.retain)?;
     Ok(will)
 }
 
 fn read_stream(section: &mut Section) -> Result<StreamSettings, ConfigError> {
-    let mut own =
-        StreamSettings { group: optional(section, "group", short_text)?, ..StreamSettings::default() };
-    section.fill("compression", word(COMPRESSIONS), &mut own.compression)?;
+    let mut own = StreamSettings::default();
+    key::STREAM_BRIDGE.read(section, &mut own)?;
     Ok(own)
 }
 
 fn read_sasl(section: &mut Section, login: &Login, has_token: bool) -> Result<Option<Sasl>, ConfigError> {
-    let place = section.place_of("sasl");
-    match optional(section, "sasl", word(MECHANISMS))? {
+    let place = section.place_of(key::SASL);
+    match optional(section, key::SASL, word(MECHANISMS))? {
         None if has_token || *login != Login::default() => {
             Err(place.error("must be set for a user or a token"))
         }

@@ -8,13 +8,14 @@ use ipnet::IpNet;
 
 use super::optional;
 use crate::config::error::ConfigError;
+use crate::config::keys::bridges as key;
 use crate::config::kind::text;
 use crate::config::section::Section;
 
 /// Reads the key for a bridge whose servers have been read.
 pub(super) fn read(section: &mut Section, settings: &mut BridgeSettings) -> Result<(), ConfigError> {
-    let place = section.place_of("proxy");
-    let Some(url) = optional(section, "proxy", text)? else { return Ok(()) };
+    let place = section.place_of(key::PROXY);
+    let Some(url) = optional(section, key::PROXY, text)? else { return Ok(()) };
     if url.trim() == "env" {
         settings.takes_proxy_from_environment = true;
         return Ok(());

@@ -5,9 +5,7 @@ use flockmq_bridges::rules::{
     InRule, KeptProperties, Mapping, OutRule, StartPosition, Target, has_message, is_reserved, parse_filter,
 };
 use flockmq_bridges::settings::{BridgeKind, BridgeSettings};
-use flockmq_bridges::template::{
-    BodyTemplate, Expression, PointTemplate, PointValues, Template, ValueTemplate,
-};
+use flockmq_bridges::template::{BodyTemplate, PointTemplate, PointValues, Template, ValueTemplate};
 use flockmq_bridges::{Format, ProtocolVersion, Qos, check_header_name};
 use flockmq_runtime::workers::EventKind;
 
@@ -16,7 +14,9 @@ use super::syntax::{CheckSource, Syntax};
 use super::{needed, optional, short_text};
 use crate::config::auth_sources::named_values;
 use crate::config::error::ConfigError;
-use crate::config::kind::{Fit, boolean, entries, integer, list, parsed, table, text, word};
+use crate::config::keys::Keys;
+use crate::config::keys::bridges as key;
+use crate::config::kind::{Fit, entries, integer, list, parsed, table, text, word};
 use crate::config::section::Section;
 use crate::config::tree::{Node, Value};
 
@@ -27,7 +27,7 @@ const FORMATS: &[(&str, Format)] = &[
     ("emqx", Format::Emqx),
     ("comqtt", Format::Comqtt),
 ];
-const PROPERTIES: &[(&str, KeptProperties)] =
+pub(in crate::config) const PROPERTIES: &[(&str, KeptProperties)] =
     &[("all", KeptProperties::All), ("user", KeptProperties::User), ("none", KeptProperties::None)];
 const STARTS: &[(&str, StartPosition)] =
     &[("latest", StartPosition::Latest), ("earliest", StartPosition::Earliest)];
@@ -47,26 +47,30 @@ pub(super) fn read(
     }
     for mut section in outgoing {
         super::refuse_foreign(&section, kind)?;
-        let (has_target, target) = (section.has("target"), (syntax.target)(&mut section)?);
+        let has_target = section.has(key::OUT_TARGET);
+        let target = (syntax.target)(&mut section)?;
         let lacks_target = !has_target && !matches!(target, Target::Sql(_));
         if lacks_target && kind == BridgeKind::Local {
-            return Err(section.place("target").error("must be set for a local bridge"));
+            return Err(section.place(key::OUT_TARGET).error("must be set for a local bridge"));
         }
-        let rule = read_out(&mut section, settings.form(), target)?;
+        let mut rule = read_out(&mut section, settings.form(), target)?;
+        key::BRIDGE_OUT.read(&mut section, &mut rule.mapping)?;
         if let Some(event) = rule.events.iter().find(|event| lacks_target && !has_message(**event)) {
-            return Err(section.place("target").error(format!("must be set for the event {}", event.name())));
+            return Err(section
+                .place(key::OUT_TARGET)
+                .error(format!("must be set for the event {}", event.name())));
         }
         settings.outgoing.push(rule);
     }
     for mut section in incoming {
-        let source = section.place_of("source");
+        let source = section.place_of(key::IN_SOURCE);
         let Some(check_source) = syntax.source else {
             return Err(source.error(format!("a bridge of the type {:?} only sends", kind.name())));
         };
         super::refuse_foreign(&section, kind)?;
         let rules = read_in(&mut section, check_source)?;
         if settings.own.stream().is_some_and(|own| own.group.is_none()) {
-            return Err(bridge.place("group").error("must be set for [[bridge.in]]"));
+            return Err(bridge.place(key::GROUP).error("must be set for [[bridge.in]]"));
         }
         let has_echo =
             settings.own.mqtt().is_some_and(|own| own.version != ProtocolVersion::V5 && !own.try_private);
@@ -85,30 +89,31 @@ pub(super) fn read(
 }
 
 pub(super) fn read_out(section: &mut Section, form: Form, target: Target) -> Result<OutRule, ConfigError> {
-    let mut sources = match form == Form::Request || section.has("events") {
-        true => optional(section, "source", sources(local_filter))?.unwrap_or_else(|| vec!["#".to_owned()]),
-        false => needed(section, "source", sources(local_filter))?,
+    let mut sources = match form == Form::Request || section.has(key::RULE_EVENTS) {
+        true => optional(section, key::RULE_SOURCE, sources(local_filter))?
+            .unwrap_or_else(|| vec!["#".to_owned()]),
+        false => needed(section, key::RULE_SOURCE, sources(local_filter))?,
     };
-    let mut has_fixed_qos = form == Form::Local && section.has("qos");
-    if section.has("fixed_qos") {
-        section.set("fixed_qos", &mut has_fixed_qos)?;
+    let mut has_fixed_qos = form == Form::Local && section.has(key::RULE_QOS);
+    if section.has(key::OUT_FIXED_QOS) {
+        section.set(key::OUT_FIXED_QOS, &mut has_fixed_qos)?;
     }
-    let mapping = read_mapping(section, &sources)?;
+    let mapping = read_mapping(section, &key::RULE, key::RULE_SKIP_LEVELS, &sources)?;
     let mut rule =
         OutRule { other_sources: sources.split_off(1), has_fixed_qos, ..OutRule::new(mapping, target) };
-    let events = section.fill("events", one_or_list(event), &mut rule.events)?;
+    let events = section.fill(key::RULE_EVENTS, one_or_list(event), &mut rule.events)?;
     if rule.events.is_empty() {
         return Err(events.error("the list is empty"));
     }
     if rule.mapping.body.is_some() {
-        section.refuse(|key| key == "format", "body is also set: set only one of the two")?;
+        section.refuse(|key| key == key::RULE_FORMAT, "body is also set: set only one of the two")?;
     }
-    rule.format = optional(section, "format", word(FORMATS))?;
-    // A webhook's section declares neither this key nor `retain`, `fixed_qos` and `properties`.
-    if section.has("partition_key") {
-        rule.partition_key = optional(section, "partition_key", parsed(Template::parse))?;
+    rule.format = optional(section, key::RULE_FORMAT, word(FORMATS))?;
+    // A webhook's section declares neither this key nor `fixed_qos`.
+    if section.has(key::OUT_PARTITION_KEY) {
+        rule.partition_key = optional(section, key::OUT_PARTITION_KEY, parsed(Template::parse))?;
     }
-    section.fill("headers", |node| headers(node, form), &mut rule.headers)?;
+    section.fill(key::RULE_HEADERS, |node| headers(node, form), &mut rule.headers)?;
     Ok(rule)
 }
 
@@ -119,17 +124,19 @@ fn read_in(section: &mut Section, check_source: CheckSource) -> Result<Vec<InRul
         check_source(&source)?;
         Ok(source)
     };
-    let (sources, target) = (needed(section, "source", sources(source))?, local_target(section)?);
-    let start = optional(section, "start", word(STARTS))?.unwrap_or_default();
-    let mapping = read_mapping(section, &sources)?;
+    let sources = needed(section, key::IN_SOURCE, sources(source))?;
+    let target = local_target(section, key::IN_TARGET)?;
+    let start = optional(section, key::IN_START, word(STARTS))?.unwrap_or_default();
+    let mapping = read_mapping(section, &key::BRIDGE_IN, key::IN_SKIP_LEVELS, &sources)?;
     let rule =
         |source| InRule { mapping: Mapping { source, ..mapping.clone() }, target: target.clone(), start };
     Ok(sources.into_iter().map(rule).collect())
 }
 
 /// Reads a `target` in this cluster.
-pub(super) fn local_target(section: &mut Section) -> Result<Template, ConfigError> {
-    let (place, target) = (section.place_of("target"), target_template(section, Template::parse_topic)?);
+pub(super) fn local_target(section: &mut Section, name: &'static str) -> Result<Template, ConfigError> {
+    let place = section.place_of(name);
+    let target = target_template(section, name, Template::parse_topic)?;
     if is_reserved(target.prefix()) && !target.prefix().starts_with("$delayed/") {
         return Err(place.error("this topic is reserved for the broker"));
     }
@@ -146,33 +153,29 @@ fn sources(source: impl Fn(&Node) -> Fit<String>) -> impl Fn(&Node) -> Fit<Vec<S
     }
 }
 
-/// Reads the keys of both directions. The mapping gets the first of the sources.
-fn read_mapping(section: &mut Section, sources: &[String]) -> Result<Mapping, ConfigError> {
+/// Reads the `keys` of one direction, of which `skip_levels` names one. The mapping gets the first of the sources.
+fn read_mapping(
+    section: &mut Section,
+    keys: &Keys<Mapping>,
+    skip_levels: &str,
+    sources: &[String],
+) -> Result<Mapping, ConfigError> {
     let mut mapping = Mapping::new(sources.first().cloned().unwrap_or_default());
-    mapping.when = optional(section, "when", parsed(Expression::parse))?;
-    let skip = section.set("skip_levels", &mut mapping.skip_levels)?;
+    keys.read(section, &mut mapping)?;
     let is_too_short = |source: &String| {
         let each = Mapping::new(source.clone());
         !each.filter().ends_with('#') && each.filter().split('/').count() <= mapping.skip_levels
     };
     if sources.iter().any(is_too_short) {
-        return Err(skip.error("skips all levels of the source"));
-    }
-    mapping.body = optional(section, "body", body)?;
-    section.fill("qos", qos, &mut mapping.qos)?;
-    if section.has("retain") {
-        mapping.retain = optional(section, "retain", boolean)?;
-    }
-    if section.has("properties") {
-        section.fill("properties", word(PROPERTIES), &mut mapping.properties)?;
+        return Err(section.place_of(skip_levels).error("skips all levels of the source"));
     }
     Ok(mapping)
 }
 
 pub(super) fn read_point(section: &mut Section) -> Result<PointTemplate, ConfigError> {
-    let measurement = target_template(section, Template::parse)?;
-    let tags = optional(section, "tags", point_values)?.unwrap_or(PointValues::Table(Vec::new()));
-    let fields = needed(section, "fields", |node| match point_values(node)? {
+    let measurement = target_template(section, key::OUT_TARGET, Template::parse)?;
+    let tags = optional(section, key::OUT_TAGS, point_values)?.unwrap_or(PointValues::Table(Vec::new()));
+    let fields = needed(section, key::OUT_FIELDS, |node| match point_values(node)? {
         PointValues::Table(fields) if fields.is_empty() => Err("a point needs a field".to_owned().into()),
         fields => Ok(fields),
     })?;
@@ -182,17 +185,18 @@ pub(super) fn read_point(section: &mut Section) -> Result<PointTemplate, ConfigE
         }
         (name, _) => Ok(name),
     };
-    let integers = optional(section, "integers", one_or_list(integer))?.unwrap_or_default();
-    let time = optional(section, "time", parsed(Template::parse))?;
+    let integers = optional(section, key::OUT_INTEGERS, one_or_list(integer))?.unwrap_or_default();
+    let time = optional(section, key::OUT_TIME, parsed(Template::parse))?;
     Ok(PointTemplate { measurement, tags, fields, integers, time })
 }
 
 pub(super) fn target_template(
     section: &mut Section,
+    name: &'static str,
     parse: fn(&str) -> Result<Template, String>,
 ) -> Result<Template, ConfigError> {
     let mut target = "${topic}".to_owned();
-    let place = section.fill("target", short_text, &mut target)?;
+    let place = section.fill(name, short_text, &mut target)?;
     parse(&target).map_err(|problem| place.error(problem))
 }
 
@@ -205,7 +209,7 @@ fn local_filter(node: &Node) -> Fit<String> {
     }
 }
 
-pub(super) fn qos(node: &Node) -> Fit<Qos> {
+pub(in crate::config) fn qos(node: &Node) -> Fit<Qos> {
     integer(0..=2_u8)(node).map(|level| Qos::from_u8(level).unwrap_or_default())
 }
 
@@ -233,7 +237,7 @@ fn headers(node: &Node, form: Form) -> Fit<Vec<(String, Template)>> {
     Ok(headers)
 }
 
-fn body(node: &Node) -> Fit<BodyTemplate> {
+pub(in crate::config) fn body(node: &Node) -> Fit<BodyTemplate> {
     match &node.value {
         // A variable holds a table in TOML syntax.
         Value::Text(_) if table(node).is_ok() => {

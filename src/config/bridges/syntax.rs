@@ -7,6 +7,7 @@ use flockmq_bridges::template::{SqlTemplate, Template};
 
 use super::{connection, needed, own, rules};
 use crate::config::error::ConfigError;
+use crate::config::keys::bridges as key;
 use crate::config::kind::parsed;
 use crate::config::section::Section;
 
@@ -36,7 +37,9 @@ const MQTT: Syntax = Syntax {
     server: Server::parse,
     has_one_security: false,
     own: own::read_mqtt,
-    target: |section| rules::target_template(section, Template::parse_topic).map(Target::Topic),
+    target: |section| {
+        rules::target_template(section, key::OUT_TARGET, Template::parse_topic).map(Target::Topic)
+    },
     source: Some(|filter| parse_filter(filter).map(drop)),
     lacks: (&[], ""),
 };
@@ -48,7 +51,9 @@ pub(super) static TYPES: [Syntax; 6] = [
         kind: BridgeKind::Kafka,
         has_one_security: true,
         own: own::read_kafka,
-        target: |section| rules::target_template(section, parse_kafka_target).map(Target::Topic),
+        target: |section| {
+            rules::target_template(section, key::OUT_TARGET, parse_kafka_target).map(Target::Topic)
+        },
         source: Some(|topic| one_topic(topic).and_then(|()| check_kafka_topic(topic).map_err(str::to_owned))),
         ..MQTT
     },
@@ -56,14 +61,17 @@ pub(super) static TYPES: [Syntax; 6] = [
         kind: BridgeKind::Pulsar,
         own: own::read_pulsar,
         source: Some(one_topic),
-        lacks: (&["cert", "key", "alpn"], "the Pulsar client supports neither client certificates nor ALPN"),
+        lacks: (
+            &[key::CERT, key::KEY, key::ALPN],
+            "the Pulsar client supports neither client certificates nor ALPN",
+        ),
         ..MQTT
     },
     Syntax {
         kind: BridgeKind::Postgres,
         server: connection::postgres_server,
         own: |_, _| Ok(()),
-        target: |section| needed(section, "sql", parsed(SqlTemplate::parse)).map(Target::Sql),
+        target: |section| needed(section, key::OUT_SQL, parsed(SqlTemplate::parse)).map(Target::Sql),
         source: None,
         ..MQTT
     },
@@ -77,7 +85,7 @@ pub(super) static TYPES: [Syntax; 6] = [
     },
     Syntax {
         kind: BridgeKind::Local,
-        target: |section| rules::local_target(section).map(Target::Topic),
+        target: |section| rules::local_target(section, key::OUT_TARGET).map(Target::Topic),
         own: own::read_local,
         source: None,
         ..MQTT

@@ -1,35 +1,79 @@
-//! Declares each key once: its type, default, scope, reloadability, secrecy and help.
+//! Declares each key once: its type, default, scope, reloadability, secrecy, help, and the field that it sets.
 //!
-//! The parser takes types and ranges from here. So do the reference `config/flockmq.toml`, the JSON Schema, the masking
-//! of secrets, `config diff`, the doctor, invitations and the cluster configuration.
+//! The parser takes types, ranges and fields from here. The reference `config/flockmq.toml`, the JSON Schema, the
+//! masking of secrets, `config diff`, the doctor, invitations and the cluster configuration use the same declarations.
+//! `docs/internals/architecture.md` shows how to add a key.
 
-/// Declares keys. The doc comment is the help, in which an empty line begins a new one.
+/// Declares a constant of the type [`Keys`], as `CONSTANT in "section" for Settings { … }`. Each key has this form:
+///
+/// ```text
+/// /// The help, in which an empty line begins a new paragraph.
+/// name as NAME: Type, default("…").property(…) => method(field, parser);
+/// ```
+///
+/// - `=> method(field)` binds a field of `Settings`. The method is `set`, `set_limit` or `set_optional` of
+///   [`super::section::Section`], which parse by the declared type, or `fill` or `fill_optional`, which take a parser.
+/// - `as NAME` defines a constant with the key's name, for code that reads the key itself or reports an error at it.
+///
+/// A key needs at least one of the two. Keys that bind no field need no `for Settings`.
 macro_rules! keys {
-    ($($(#[doc = $help:literal])+ $name:ident: $kind:expr, $($more:ident($($argument:expr)?)).+;)*) => {
-        &[$(Key::new(stringify!($name), $kind, &[$($help),+])$(.$more($($argument)?))+),*]
+    ($(#[$doc:meta])* $keys:ident in $section:literal { $($body:tt)* }) => {
+        keys! { $(#[$doc])* $keys in $section for () { $($body)* } }
+    };
+    ($(#[$doc:meta])* $keys:ident in $section:literal for $settings:ty {$(
+        $(#[doc = $help:literal])+
+        $name:ident $(as $constant:ident)?: $kind:expr, $($property:ident($($argument:expr)?)).+
+        $(=> $method:ident($($field:ident).+ $(, $parser:expr)?))?;
+    )*}) => {
+        $(#[$doc])*
+        pub(in crate::config) const $keys: Keys<$settings> = Keys {
+            section: $section,
+            declared: &[$(Key::new(stringify!($name), $kind, &[$($help),+])$(.$property($($argument)?))+),*],
+            fields: &[$($(
+                super::Field {
+                    key: stringify!($name),
+                    read: |section, key, settings| {
+                        section.$method(key, $($parser,)? &mut settings.$($field).+)?;
+                        Ok(())
+                    },
+                    copy: |own, new| own.$($field).+.clone_from(&new.$($field).+),
+                },
+            )?)*],
+        };
+
+        $($(pub(in crate::config) const $constant: &str = stringify!($name);)?)*
     };
 }
 
-/// Declares sections with their keys.
+/// Declares the `SECTIONS` of a file. Each is written as for `keys!`, with its help and its properties.
 macro_rules! sections {
-    ($($(#[doc = $help:literal])* $name:literal: $($more:ident($($argument:expr)?)).+ { $($keys:tt)* })*) => {
-        &[$(Section::new($name, &[$($help),*], keys! { $($keys)* })$(.$more($($argument)?))+),*]
+    ($(
+        $(#[doc = $help:literal])*
+        $keys:ident in $name:literal $(for $settings:ty)?, $($property:ident($($argument:expr)?)).+ { $($body:tt)* }
+    )*) => {
+        pub(super) const SECTIONS: &[Section] =
+            &[$(Section::new($name, &[$($help),*], $keys.declared)$(.$property($($argument)?))+),*];
+
+        $(keys! { $keys in $name $(for $settings)? { $($body)* } })*
     };
 }
 
-mod auth;
-mod bridges;
-mod cluster;
-mod limits;
-mod listeners;
-mod node;
-mod operations;
+pub(super) mod auth;
+pub(super) mod bridges;
+pub(super) mod cluster;
+mod fields;
+pub(super) mod limits;
+pub(super) mod listeners;
+pub(super) mod node;
+pub(super) mod operations;
 mod reference;
 mod schema;
-mod topics;
+pub(super) mod topics;
 
 use std::time::Duration;
 
+use self::fields::Field;
+pub(super) use self::fields::Keys;
 pub use self::reference::reference;
 pub use self::schema::schema;
 use super::section::unnumbered;

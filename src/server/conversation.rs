@@ -1,8 +1,9 @@
-//! Drives one connection: splits the byte stream into frames, handles the CONNECT, then passes packets to the
-//! broker.
+//! Drives one connection: splits the byte stream into frames, passes the CONNECT to [`connect`], and the packets
+//! after it to the broker.
 
-mod admitted;
 mod auth_waits;
+mod connect;
+mod entrance;
 mod hold;
 mod large_packets;
 mod last_packets;
@@ -16,10 +17,10 @@ use std::cell::RefCell;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use flockmq_broker::external::Login;
-use flockmq_broker::{Attached, Burst, Candidate, Claim, Duty, PasswordCheck, Wire as _};
+use flockmq_broker::{Attached, Burst, Candidate, Duty, Wire as _};
 use flockmq_mqtt::codec::{self, Packet, ProtocolVersion, Publish, ReasonCode, Run};
 use flockmq_mqtt::session::{Negotiated, Settings};
 use flockmq_mqtt::visible::quoted;
@@ -31,8 +32,8 @@ use flockmq_runtime::tasks::ReadCount;
 use futures_util::FutureExt as _;
 use tracing::field::display;
 
-use self::admitted::Earlier;
-pub(super) use self::admitted::Entrance;
+use self::connect::Pending;
+pub(super) use self::entrance::Entrance;
 pub(super) use self::hold::HoldBudget;
 use self::large_packets::MemoryWait;
 pub(super) use self::large_packets::scarce_uploads;
@@ -85,17 +86,10 @@ impl End {
 pub(super) enum Stage {
     /// Waiting for the transport's handshake and the CONNECT.
     New,
-    /// Waiting for the password check. Reading is paused, and packets behind the CONNECT wait.
-    Checking(Box<Negotiated>, Box<PasswordCheck>),
-    /// Waiting for the sources: for their decision on the login if there is one, and for the permissions that the
-    /// CONNECT needs. Reading is paused.
-    Asking(Box<Negotiated>, Option<Box<Login>>),
     /// Enhanced authentication is in progress, through AUTH packets [MQTT5-4.12].
     Proving(Box<Candidate>),
-    /// Waiting for the client's earlier connections. Reading is paused, and packets on this connection wait.
-    Following(Box<Negotiated>, Box<Earlier>),
-    /// Claiming the session from other nodes. Reading is paused, and the client's packets wait.
-    Claiming(Box<Negotiated>, Box<Claim>),
+    /// The CONNECT waits for the node or the cluster. Reading is paused, and packets behind the CONNECT wait.
+    Waiting(Box<Negotiated>, Box<Pending>),
     /// The client is attached to its session.
     Attached(Attached),
     /// The connect rate was exceeded. The refusal is delayed because the client's MQTT version cannot carry a
@@ -226,22 +220,8 @@ impl Conversation {
             Box::pin(self.await_thaw()).await?;
         }
         loop {
-            while matches!(self.stage, Stage::Checking(..) | Stage::Asking(..)) {
-                Box::pin(self.await_login()).await?;
-            }
-            if self.is_behind() || matches!(self.stage, Stage::Following(..)) {
-                Box::pin(self.follow()).await?;
-                // The password may need checking now, or the connection may have to wait for another one.
-                continue;
-            }
-            if matches!(self.stage, Stage::Claiming(..)) {
-                Box::pin(self.await_session()).await?;
-                if matches!(self.stage, Stage::Following(..)) {
-                    continue; // The CONNECT is held for another attempt.
-                }
-            }
-            if let Stage::TurnedAway(until) = self.stage {
-                return Err(Box::pin(self.turn_away(until)).await);
+            while self.is_waiting() {
+                Box::pin(connect::resume(self)).await?;
             }
             if self.may_have_questions() {
                 Box::pin(self.ask_about_packet()).await;
@@ -366,28 +346,32 @@ impl Conversation {
 
     /// Whether packet handling is suspended until a step of the handshake completes.
     fn is_waiting(&self) -> bool {
-        let is_waiting = matches!(
-            self.stage,
-            Stage::Checking(..)
-                | Stage::Asking(..)
-                | Stage::Following(..)
-                | Stage::Claiming(..)
-                | Stage::TurnedAway(_)
-        );
-        is_waiting || self.is_behind()
+        matches!(self.stage, Stage::Waiting(..) | Stage::TurnedAway(_)) || self.is_behind()
+    }
+
+    /// Whether this CONNECT is currently waiting for that of an older connection.
+    fn is_behind(&self) -> bool {
+        self.entrance.as_ref().is_some_and(|entrance| entrance.is_behind)
+    }
+
+    /// The delay after which the client may retry, if the node is too busy for it.
+    fn busy(&self) -> Option<Duration> {
+        self.entrance.as_ref().and_then(|entrance| entrance.busy)
+    }
+
+    /// Tells concurrent new connections that this one is being read. Has no effect once its CONNECT is
+    /// handled.
+    fn set_being_read(&self, is_being_read: bool) {
+        let newcomer = self.entrance.as_ref().and_then(|entrance| entrance.newcomer.as_ref());
+        newcomer.inspect(|newcomer| newcomer.set_being_read(is_being_read));
     }
 
     fn attached(&self) -> Option<&Attached> {
         match &self.stage {
             Stage::Attached(attached) => Some(attached),
-            Stage::New
-            | Stage::Checking(..)
-            | Stage::Asking(..)
-            | Stage::Proving(_)
-            | Stage::Following(..)
-            | Stage::Claiming(..)
-            | Stage::TurnedAway(_)
-            | Stage::Refused => None,
+            Stage::New | Stage::Proving(_) | Stage::Waiting(..) | Stage::TurnedAway(_) | Stage::Refused => {
+                None
+            }
         }
     }
 
@@ -408,6 +392,34 @@ impl Conversation {
         if let Some(it) = self.attached() {
             it.client.flush();
         }
+    }
+
+    /// Takes the new rates after a reload. Fails if the listener is gone.
+    fn follow_reload(&mut self) -> Result<(), End> {
+        let reloads = self.shared.reloads.load(Ordering::Acquire);
+        let Some(attached) =
+            self.attached().filter(|_| reloads != self.reloads && self.held_until().is_none())
+        else {
+            return Ok(());
+        };
+        let limits = self.listener_limits()?;
+        let user = attached.client.user();
+        let throttle = self.shared.rate_limits.lock().throttle(
+            clock::now(),
+            &limits,
+            attached.client.id().as_str(),
+            user.as_deref(),
+        );
+        self.reloads = reloads;
+        self.throttle = throttle.map(Box::new);
+        Ok(())
+    }
+
+    /// The limits that the listener has now. Fails if it is gone, or serves another mountpoint.
+    fn listener_limits(&self) -> Result<Arc<Settings>, End> {
+        let Some(name) = &self.settings.listener else { return Ok(Arc::clone(&self.settings)) };
+        let limits = self.shared.limits.lock().get(name).cloned();
+        limits.filter(|limits| limits.mountpoint == self.settings.mountpoint).ok_or(End::Network)
     }
 
     /// The end of the current pause, if there is one.
@@ -642,7 +654,9 @@ impl Conversation {
                     return Ok(used);
                 }
                 Ok(Packet::Publish(_)) if !self.may_publish(now) => return Ok(used),
-                Ok(Packet::Connect(connect)) if self.follows_older(connect.client_id, frame.len()) => {
+                Ok(Packet::Connect(packet))
+                    if connect::follows_older(self, packet.client_id, frame.len()) =>
+                {
                     return Ok(used);
                 }
                 Ok(packet) => {
@@ -697,15 +711,14 @@ impl Conversation {
                 .map_err(|_| end);
         }
         match (std::mem::replace(&mut self.stage, Stage::Refused), packet) {
-            (Stage::New, Packet::Connect(connect)) => self.on_connect(now, connect, burst),
+            (Stage::New, Packet::Connect(packet)) => connect::on_connect(self, now, packet, burst),
             // The first packet must be a CONNECT [MQTT5-3.1.0-1]; without one there is nobody to answer.
             (Stage::New, _) => {
                 self.refuse_silently("not_connect");
                 Err(End::Ours)
             }
-            (Stage::Proving(candidate), Packet::Auth(auth)) => {
-                let admission = self.shared.broker.gatekeeper().on_auth(*candidate, auth);
-                self.on_admission(now, admission, true, burst)
+            (Stage::Proving(candidate), Packet::Auth(packet)) => {
+                connect::on_auth(self, now, candidate, packet, burst)
             }
             (Stage::Proving(_), Packet::Disconnect(_)) => {
                 self.shared.count_refused("gave_up");
@@ -714,16 +727,9 @@ impl Conversation {
             // [MQTT5-3.1.2-30]
             (Stage::Proving(_), _) => Err(self.refuse_connect(ReasonCode::ProtocolError, "")),
             // No packet is handled in these stages.
-            (
-                Stage::Checking(..)
-                | Stage::Asking(..)
-                | Stage::Following(..)
-                | Stage::Claiming(..)
-                | Stage::Attached(_)
-                | Stage::TurnedAway(_)
-                | Stage::Refused,
-                _,
-            ) => Err(End::Ours),
+            (Stage::Waiting(..) | Stage::Attached(_) | Stage::TurnedAway(_) | Stage::Refused, _) => {
+                Err(End::Ours)
+            }
         }
     }
 

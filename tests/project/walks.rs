@@ -9,7 +9,8 @@ use std::path::Path;
 const ARCHITECTURE: &str = include_str!("../../docs/internals/architecture.md");
 const LATE_MESSAGES: &str = include_str!("../../docs/internals/late-messages.md");
 
-const WALKS: [&str; 4] = ["a PUBLISH to another node", "a SUBSCRIBE", "a takeover", "a node's death"];
+const WALKS: [&str; 5] =
+    ["a PUBLISH to another node", "a SUBSCRIBE", "a CONNECT", "a takeover", "a node's death"];
 
 /// Returns each source file that the text names, with its function if one follows.
 fn references(text: &str) -> Vec<(&str, Option<&str>)> {

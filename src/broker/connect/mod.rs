@@ -1,4 +1,5 @@
-//! Sessions and their connections: CONNECT and takeover on this node.
+//! The broker's part of a CONNECT. [`Gatekeeper`] authenticates the client, and [`Connector`] attaches it to its
+//! session. The server calls them, and does the waiting in between.
 
 mod admission;
 mod leased;
@@ -44,15 +45,24 @@ pub enum NotYet {
 }
 
 /// The conditions under which a client attaches to its session.
-#[derive(Clone, Copy, Default)]
-struct Terms<'a> {
-    /// The session was claimed from other nodes.
-    has_claimed: bool,
-    /// The epoch of the connection; `None` takes a new one.
-    epoch: Option<Stamp>,
-    /// If set, the last packets of any other connection must be processed first. The inner value is the
+#[derive(Clone, Copy)]
+enum Terms<'a> {
+    /// No claim was made, so a session that is moving to another node is left alone.
+    Local,
+    /// Like `Local`, and the last packets of any other connection must be processed first. The value is the
     /// connection that was already waited for.
-    hears: Option<Option<&'a LastPackets>>,
+    AfterLastPackets(Option<&'a LastPackets>),
+    /// The session was claimed from other nodes. The value is the epoch of the connection; `None` takes a new one.
+    Claimed(Option<Stamp>),
+}
+
+impl Terms<'_> {
+    fn epoch(self) -> Option<Stamp> {
+        match self {
+            Self::Claimed(epoch) => epoch,
+            Self::Local | Self::AfterLastPackets(_) => None,
+        }
+    }
 }
 
 /// Attaches an accepted connection to a new or an existing session.
@@ -116,7 +126,7 @@ impl Connector {
         wire: &Arc<dyn Wire>,
         burst: &mut Burst,
     ) -> Result<Attached, ReasonCode> {
-        self.connect_claimed(now, negotiated, wire, None, burst)
+        self.attach_claimed(now, negotiated, wire, None, burst)
     }
 
     /// Attaches a client under the epoch of its claim. Used when the client has left or may have connected
@@ -132,32 +142,7 @@ impl Connector {
         claim: &Claim,
         burst: &mut Burst,
     ) -> Result<Attached, ReasonCode> {
-        self.connect_claimed(now, negotiated, wire, claim.epoch(), burst)
-    }
-
-    fn connect_claimed(
-        &self,
-        now: Instant,
-        negotiated: &Negotiated,
-        wire: &Arc<dyn Wire>,
-        epoch: Option<Stamp>,
-        burst: &mut Burst,
-    ) -> Result<Attached, ReasonCode> {
-        if let Some(cluster) = &self.context.cluster {
-            // The old node may have died during the claim, and the new connection would cancel its record.
-            cluster.wills().on_presence_claim(&negotiated.client_id, cluster.identity().id);
-        }
-        let terms = Terms { has_claimed: true, epoch, hears: None };
-        loop {
-            match self.connect_by(now, negotiated, wire, terms, burst) {
-                Ok(attached) => return Ok(attached),
-                Err(NotYet::NotTheirs) => return Err(ReasonCode::NotAuthorized),
-                Err(NotYet::Stopping | NotYet::NoLease | NotYet::Unasked) => {
-                    return Err(ReasonCode::ServerUnavailable);
-                }
-                Err(NotYet::OnItsWay | NotYet::Unheard) => {}
-            }
-        }
+        self.attach_claimed(now, negotiated, wire, claim.epoch(), burst)
     }
 
     /// Attaches a client whose session is on this node. Returns `None` if the session has just started moving
@@ -169,7 +154,7 @@ impl Connector {
         wire: &Arc<dyn Wire>,
         burst: &mut Burst,
     ) -> Option<Attached> {
-        self.connect_by(now, negotiated, wire, Terms::default(), burst).ok()
+        self.attach(now, negotiated, wire, Terms::Local, burst).ok()
     }
 
     /// Attaches a client unless another of its connections has unprocessed last packets. `heard` is the most
@@ -185,10 +170,36 @@ impl Connector {
         heard: Option<&LastPackets>,
         burst: &mut Burst,
     ) -> Result<Attached, NotYet> {
-        self.connect_by(now, negotiated, wire, Terms { hears: Some(heard), ..Terms::default() }, burst)
+        self.attach(now, negotiated, wire, Terms::AfterLastPackets(heard), burst)
     }
 
-    fn connect_by(
+    /// Attaches a client whose session has been claimed, and turns each obstacle into a reason code.
+    fn attach_claimed(
+        &self,
+        now: Instant,
+        negotiated: &Negotiated,
+        wire: &Arc<dyn Wire>,
+        epoch: Option<Stamp>,
+        burst: &mut Burst,
+    ) -> Result<Attached, ReasonCode> {
+        if let Some(cluster) = &self.context.cluster {
+            // The old node may have died during the claim, and the new connection would cancel its record.
+            cluster.wills().on_presence_claim(&negotiated.client_id, cluster.identity().id);
+        }
+        loop {
+            match self.attach(now, negotiated, wire, Terms::Claimed(epoch), burst) {
+                Ok(attached) => return Ok(attached),
+                Err(NotYet::NotTheirs) => return Err(ReasonCode::NotAuthorized),
+                Err(NotYet::Stopping | NotYet::NoLease | NotYet::Unasked) => {
+                    return Err(ReasonCode::ServerUnavailable);
+                }
+                Err(NotYet::OnItsWay | NotYet::Unheard) => {}
+            }
+        }
+    }
+
+    /// Resumes the client's session or starts a new one, in one transaction. Every public method leads here.
+    fn attach(
         &self,
         now: Instant,
         negotiated: &Negotiated,
@@ -208,7 +219,7 @@ impl Connector {
         let wire = leased.as_ref().unwrap_or(wire);
         let _transaction = self.context.transaction();
         let mut known = self.clients.find(&negotiated.client_id);
-        if known.is_none() && terms.hears.is_some() && self.must_claim(negotiated) {
+        if known.is_none() && matches!(terms, Terms::AfterLastPackets(_)) && self.must_claim(negotiated) {
             return Err(NotYet::OnItsWay); // It has left since the caller looked.
         }
         if let Some(cluster) = self.context.cluster.as_ref().filter(|_| !negotiated.is_assigned()) {
@@ -227,51 +238,60 @@ impl Connector {
                 None => self.start_session(now, negotiated, wire, terms),
             };
             if let Some(attached) = attached {
-                burst.touch(&attached.client);
-                self.dispatcher.on_member_back(now, &attached.client, burst);
-                let is_client = !attached.client.is_worker();
-                if is_client {
-                    let early = self.topics.streams.early_readers(&attached.client);
-                    self.subscribe.make_readers(now, &attached, early);
-                    self.auto_subscriber.subscribe(now, &attached, burst);
-                }
-                // After the automatic subscriptions, which may start or restart replays.
-                self.replayer.advance(now, &attached.client, attached.generation);
-                self.context.metrics.connections.inc();
-                self.context.metrics.connects.inc();
-                let (name, address) = (negotiated.client_id.as_str(), wire.arrival().map(|it| it.address));
-                self.context.metrics.incidents.journal.on_connected(
-                    now,
-                    name,
-                    address,
-                    !negotiated.is_assigned(),
-                );
-                if !self.wills.is_last_will_of_another(&negotiated.client_id, negotiated.mountpoint()) {
-                    self.wills.void_last_will(&negotiated.client_id);
-                }
-                if let Some(cluster) = &self.context.cluster {
-                    let epoch = attached.client.with_state(|state| state.epoch);
-                    cluster.takeover().note_connected(&negotiated.client_id, epoch);
-                    cluster.standby().note_connected(&negotiated.client_id, epoch);
-                    if !negotiated.is_assigned() {
-                        cluster.continuity().note_connected(&negotiated.client_id, epoch);
-                    }
-                    self.wills.replicate(now, &negotiated.client_id);
-                }
-                if is_client {
-                    attached.client.state.lock().note_input(self.context.ticket());
-                }
-                self.clients.hold_answer(&attached.client, attached.generation);
-                if is_client && !negotiated.is_assigned() {
-                    self.bans.count_connect(now, negotiated);
-                }
-                // A shutdown that has begun meanwhile may have missed this connection.
-                if self.clients.is_stopping() {
-                    self.lifecycle.on_shutdown(now, &attached.client, burst);
-                }
+                self.on_attached(now, negotiated, wire, &attached, burst);
                 return Ok(attached);
             }
+            // The old session has ended, or another connection has started one first.
             known = self.clients.find(&negotiated.client_id);
+        }
+    }
+
+    /// Notifies the broker's features and the cluster of the new connection.
+    fn on_attached(
+        &self,
+        now: Instant,
+        negotiated: &Negotiated,
+        wire: &Arc<dyn Wire>,
+        attached: &Attached,
+        burst: &mut Burst,
+    ) {
+        burst.touch(&attached.client);
+        self.dispatcher.on_member_back(now, &attached.client, burst);
+        let is_client = !attached.client.is_worker();
+        if is_client {
+            let early = self.topics.streams.early_readers(&attached.client);
+            self.subscribe.make_readers(now, attached, early);
+            self.auto_subscriber.subscribe(now, attached, burst);
+        }
+        // After the automatic subscriptions, which may start or restart replays.
+        self.replayer.advance(now, &attached.client, attached.generation);
+        self.context.metrics.connections.inc();
+        self.context.metrics.connects.inc();
+        let name = negotiated.client_id.as_str();
+        let address = wire.arrival().map(|arrival| arrival.address);
+        self.context.metrics.incidents.journal.on_connected(now, name, address, !negotiated.is_assigned());
+        if !self.wills.is_last_will_of_another(&negotiated.client_id, negotiated.mountpoint()) {
+            self.wills.void_last_will(&negotiated.client_id);
+        }
+        if let Some(cluster) = &self.context.cluster {
+            let epoch = attached.client.with_state(|state| state.epoch);
+            cluster.takeover().note_connected(&negotiated.client_id, epoch);
+            cluster.standby().note_connected(&negotiated.client_id, epoch);
+            if !negotiated.is_assigned() {
+                cluster.continuity().note_connected(&negotiated.client_id, epoch);
+            }
+            self.wills.replicate(now, &negotiated.client_id);
+        }
+        if is_client {
+            attached.client.state.lock().note_input(self.context.ticket());
+        }
+        self.clients.hold_answer(&attached.client, attached.generation);
+        if is_client && !negotiated.is_assigned() {
+            self.bans.count_connect(now, negotiated);
+        }
+        // A shutdown that has begun meanwhile may have missed this connection.
+        if self.clients.is_stopping() {
+            self.lifecycle.on_shutdown(now, &attached.client, burst);
         }
     }
 
@@ -290,7 +310,7 @@ impl Connector {
         wire: &Arc<dyn Wire>,
         terms: Terms<'_>,
     ) -> Option<Attached> {
-        let epoch = terms.epoch.or_else(|| self.context.stamp());
+        let epoch = terms.epoch().or_else(|| self.context.stamp());
         let rights = self.access.rights(negotiated);
         let mut session = Session::new(negotiated);
         let may_be_elsewhere = self.may_be_elsewhere(now, negotiated);
@@ -339,14 +359,15 @@ impl Connector {
         client: &Arc<Client>,
         negotiated: &Negotiated,
         wire: &Arc<dyn Wire>,
-        Terms { has_claimed, epoch, hears }: Terms<'_>,
+        terms: Terms<'_>,
         burst: &mut Burst,
     ) -> Result<Option<Attached>, NotYet> {
         if client.with_state(|state| self.access.is_anothers(state, negotiated)) {
             return Err(NotYet::NotTheirs);
         }
         let _last_publishes = self.clients.last_publishes(client);
-        let epoch = epoch.or_else(|| self.context.stamp());
+        let has_claimed = matches!(terms, Terms::Claimed(_));
+        let epoch = terms.epoch().or_else(|| self.context.stamp());
         let rights = self.access.rights(negotiated);
         if let Some(rights) = rights.as_ref().filter(|_| !negotiated.clean_start) {
             if lacks_answers(rights, || client.subscriptions()) {
@@ -364,7 +385,9 @@ impl Connector {
             if state.is_reserved {
                 return Err(if has_claimed { NotYet::Stopping } else { NotYet::OnItsWay });
             }
-            if hears.is_some_and(|heard| state.has_last_packets(client, heard)) {
+            if let Terms::AfterLastPackets(awaited) = terms
+                && state.has_last_packets(client, awaited)
+            {
                 return Err(NotYet::Unheard);
             }
             // The session may have expired without its timer having fired yet.

@@ -34,13 +34,7 @@ impl Conversation {
             }
             // Reply in the CONNECT's version; enhanced authentication implies MQTT 5.
             Stage::Proving(_) => self.refuse_connect(reason, ""),
-            Stage::New
-            | Stage::Checking(..)
-            | Stage::Asking(..)
-            | Stage::Following(..)
-            | Stage::Claiming(..)
-            | Stage::TurnedAway(_)
-            | Stage::Refused => {
+            Stage::New | Stage::Waiting(..) | Stage::TurnedAway(_) | Stage::Refused => {
                 let answer_in = match error {
                     DecodeError::UnsupportedProtocolVersion { answer_in, .. } => Some(*answer_in),
                     // Only MQTT 5 has a code for a malformed CONNECT; the others are just closed.

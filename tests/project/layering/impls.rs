@@ -16,7 +16,6 @@ const FILES_MAX: usize = 3;
 pub(crate) const EXCEPTIONS: &[(&str, usize)] = &[
     ("cluster::routing::table::Routes", 4),
     ("cluster::takeover::Takeover", 7),
-    ("server::conversation::Conversation", 4),
     ("session::Session", 6),
     ("session::outbound::Outbound", 6),
 ];

@@ -30,6 +30,9 @@ pub(super) const FEATURE_REPLICA_FILES: u64 = 1 << 41;
 /// Feature bit: the node knows the log's record for the Will of a client without a persistent session.
 pub(super) const FEATURE_WILL_RECORDS: u64 = 1 << 46;
 
+/// Feature bit: the node answers [`Question::Absent`].
+pub(super) const FEATURE_ABSENT: u64 = 1 << 47;
+
 /// Most sessions that one [`Shortage`] asks for.
 pub(super) const WANTED_MAX: usize = 1 << 16;
 
@@ -37,7 +40,7 @@ pub(super) const WANTED_MAX: usize = 1 << 16;
 pub(super) const KINDS: &[Kinds] = &[
     Kinds::control(LOG..=ANSWER, "standby")
         .needing(FEATURE_SESSIONS)
-        .announced_by(FEATURE_STANDBY | FEATURE_ZONE | FEATURE_SEAL | FEATURE_WILL_RECORDS),
+        .announced_by(FEATURE_STANDBY | FEATURE_ZONE | FEATURE_SEAL | FEATURE_WILL_RECORDS | FEATURE_ABSENT),
     Kinds::control(SHORTAGE..=SHORTAGE, "standby").needing(FEATURE_SESSIONS).announced_by(FEATURE_SHORTAGE),
     Kinds::control(DISK_REPORT..=DISK_REPORT, "standby")
         .needing(FEATURE_SESSIONS)
@@ -184,6 +187,15 @@ pub enum Question {
     Seal(Seal),
     /// Asks whether the receiver has late messages for a session, or is fetching some.
     Merging,
+    /// Asks whether the receiver can tell that an owner has no session of a client. Only a full replica shows that.
+    Absent {
+        /// The Client Identifier.
+        client: String,
+        /// The owner.
+        owner: NodeId,
+        /// The owner's incarnation.
+        life: u64,
+    },
 }
 
 /// The tail of a session that was moving to an adopted node.

@@ -105,6 +105,11 @@ impl AwaitedPeers {
         self.peers.keys().copied().collect()
     }
 
+    /// The incarnations that are awaited.
+    pub(crate) fn incarnations(&self) -> Vec<(NodeId, u64)> {
+        self.peers.iter().map(|(peer, awaited)| (*peer, awaited.life)).collect()
+    }
+
     /// The incarnations that are awaited and silent.
     pub(crate) fn absent(&self) -> Vec<(NodeId, u64)> {
         self.peers

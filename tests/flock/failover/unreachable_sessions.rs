@@ -45,6 +45,31 @@ fn clean_publisher_waits_until_the_adopter_has_its_spooled_messages() {
     check_publisher_that_moves(start(3, 2, false), &Options::new(Version::V5, "controller"));
 }
 
+/// Only a full replica shows that a silent node has no session of a client.
+#[test]
+fn client_waits_for_a_silent_node_that_has_no_standby() {
+    let flock = Flock::start_with(3, |node, spec| {
+        spec.cluster_lines.push_str("dead_after = \"10m\"\n");
+        spec.listener_lines.push_str("connect_timeout = \"5s\"\n");
+        with_copies(spec, if node == 0 { 1 } else { 2 });
+    });
+    wait_copies(&flock, 1..3, 2);
+    let sleeper = sleeper(&flock, 0);
+    flock.wait_route("post/#", &["node1"]);
+    flock.nodes[0].pause();
+    assert_eq!(Client::refusal(flock.nodes[1].mqtt(), &sleeper), Some(SERVER_UNAVAILABLE));
+    flock.nodes[0].resume();
+    assert!(admitted(&flock.nodes[1], &sleeper).session_present);
+}
+
+#[test]
+fn new_client_does_not_wait_for_a_silent_node_that_has_a_standby() {
+    let flock = Flock::start_replicated(3, |_, spec| spec.cluster_lines.push_str("dead_after = \"10m\"\n"));
+    flock.nodes[0].pause();
+    let newcomer = Options::new(Version::V5, "newcomer").persistent();
+    assert!(!Client::connect(flock.nodes[1].mqtt(), &newcomer).session_present);
+}
+
 /// Each node registers its sessions anew when a link closes. The publisher's session has ended by then.
 #[test]
 fn clean_publisher_is_found_in_the_registry_while_its_messages_wait_for_a_dead_node() {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use flockmq_mqtt::seeded_bugs::{self, Bug};
+use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::{debug, warn};
 use tokio::sync::Notify;
 
@@ -16,7 +17,7 @@ use crate::membership::peers::PeerState;
 use crate::node_id::NodeId;
 use crate::settings::Consistency;
 use crate::standby::failover::timer::FailoverTimer;
-use crate::standby::frame::{Answer, Question};
+use crate::standby::frame::{Answer, FEATURE_ABSENT, Question};
 use crate::takeover::driver::TakeoverDriver;
 
 /// The driver of the awaited peers.
@@ -92,6 +93,27 @@ impl Absences {
         };
         is_any_silent
             && self.context.settings.copies.max(2) <= self.context.awaited.lock().copies_beyond(heard)
+    }
+
+    /// Whether, for each running peer that is not among these nodes, one of them has a full replica without the client's
+    /// session. A slow owner may have lost its standby, and a replica that is still being filled proves nothing.
+    pub(super) async fn rule_out_session(&self, client: &ClientId, asked: &[NodeId]) -> bool {
+        let mut unasked = self.context.awaited.lock().incarnations();
+        unasked.retain(|owner| !asked.contains(&owner.0) && !self.is_gone(*owner));
+        // An earlier release would reject the question, and may have no standby, so the denials are taken as they are.
+        let is_older =
+            |node: NodeId| self.context.links.get(node).is_some_and(|link| !link.has(FEATURE_ABSENT));
+        if asked.iter().copied().chain(unasked.iter().map(|owner| owner.0)).any(is_older) {
+            return true;
+        }
+        for (owner, life) in unasked {
+            let question = Question::Absent { client: client.as_str().to_owned(), owner, life };
+            let answers = self.questions.ask(asked, &question, self.context.settings.forward_timeout).await;
+            if answers.iter().all(|(_, answer)| *answer != Some(Answer::Done)) {
+                return false;
+            }
+        }
+        true
     }
 
     /// The number of awaited peers that are neither gone nor among these nodes.

@@ -44,7 +44,15 @@ impl StandbyDriver {
             // A holder may have fallen silent between its own question and that to all nodes.
             let may_be_hidden =
                 was_hidden || inquiry.audience().is_none_or(|it| self.absences.may_hide_a_session(it));
-            match Verdict::of(&answers, may_be_hidden, !self.relay.fresh_adoptions().is_empty()) {
+            let is_failing_over = !self.relay.fresh_adoptions().is_empty();
+            let mut verdict = Verdict::of(&answers, may_be_hidden, is_failing_over);
+            if verdict == Verdict::Done(Finding::Nowhere)
+                && let Some(audience) = inquiry.audience()
+                && !self.absences.rule_out_session(client, audience).await
+            {
+                verdict = Verdict::Unknown;
+            }
+            match verdict {
                 Verdict::Done(finding) => return finding,
                 Verdict::Wait => reported_after = inquiry.waited(),
                 Verdict::Unknown => {

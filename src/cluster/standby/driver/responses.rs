@@ -41,6 +41,11 @@ pub(super) fn respond(driver: &StandbyDriver, from: NodeId, question: Question, 
             let waited = Duration::from_millis(waited_ms);
             reply(client(&text).map_or(Answer::No, |client| driver.adopter.find(&client, waited)));
         }
+        Question::Absent { client: text, owner, life } => {
+            let is_absent =
+                client(&text).is_some_and(|client| driver.adopter.rules_out((owner, life), &client));
+            reply(if is_absent { Answer::Done } else { Answer::No });
+        }
         Question::Copy(text) => reply(client(&text).map_or(Answer::No, |it| driver.adopter.find_copy(&it))),
         Question::Connected(text, epoch) => {
             if let Some(client) = client(&text).filter(|_| driver.context.observe(from, epoch)) {

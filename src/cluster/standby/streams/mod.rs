@@ -22,6 +22,8 @@ use crate::node_id::NodeId;
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 /// Time for which other nodes are preferred to one that stayed silent.
 const SILENT_PAUSE: Duration = Duration::from_secs(10);
+/// Longest time for which the last full replica is spared from a new stream, which would empty it.
+const SPARED_TIME: Duration = Duration::from_secs(30);
 /// Time for which other nodes are preferred to one that had no room for a queue.
 const CRAMPED_PAUSE: Duration = Duration::from_secs(600);
 /// Unconfirmed bytes up to which a fill goes on.
@@ -121,6 +123,9 @@ pub(super) struct Streams {
     cramped: BTreeMap<NodeId, Instant>,
     refused: BTreeMap<NodeId, Instant>,
     shunned: BTreeMap<NodeId, Instant>,
+    /// The standbys that were given up with a full replica, until a successor is full. If this node is the slow one, each
+    /// standby seems silent in turn, and going back to the first would destroy the only replica.
+    spared: BTreeMap<NodeId, Instant>,
     retiring: BTreeSet<(NodeId, u64)>,
     locations: BTreeMap<NodeId, Location>,
 }
@@ -200,6 +205,7 @@ impl Streams {
             cramped: BTreeMap::new(),
             refused: BTreeMap::new(),
             shunned: BTreeMap::new(),
+            spared: BTreeMap::new(),
             retiring: BTreeSet::new(),
             locations: BTreeMap::new(),
         }
@@ -248,12 +254,18 @@ impl Streams {
                 || stream.bytes_max(self.patience) < stream.bytes - oldest
             {
                 self.shunned.insert(*peer, now + SILENT_PAUSE);
+                if stream.is_full {
+                    self.spared.insert(*peer, now + SPARED_TIME);
+                }
                 lost.push(*peer);
             } else if !reachable.contains(&(*peer, stream.life)) {
                 lost.push(*peer);
             }
         }
         lost.into_iter().for_each(|peer| self.remove(peer));
+        let has_full_standby = self.streams.values().any(|stream| stream.is_full);
+        self.spared
+            .retain(|peer, until| now < *until && !has_full_standby && !self.streams.contains_key(peer));
         let wanted = self.choose(reachable);
         for (peer, life) in &wanted {
             self.streams.entry(*peer).or_insert_with(|| {
@@ -325,8 +337,8 @@ impl Streams {
         self.streams.get(&peer).is_some_and(|stream| stream.is_silent)
     }
 
-    /// Chooses among the willing nodes: those that answer, then those with room, then by zone, then by host, then the
-    /// next on the ring.
+    /// Chooses among the willing nodes: those that are not spared, then those that answer, then those with room, then by
+    /// zone, then by host, then the next on the ring.
     fn choose(&self, reachable: &[(NodeId, u64)]) -> Vec<(NodeId, u64)> {
         let mut willing: Vec<(NodeId, u64)> =
             reachable.iter().copied().filter(|it| self.is_willing(it)).collect();
@@ -336,6 +348,7 @@ impl Streams {
             let rank = |&(peer, _): &(NodeId, u64)| {
                 let holders = || chosen.iter().map(|(holder, _)| *holder);
                 (
+                    self.spared.contains_key(&peer),
                     self.is_silent(peer),
                     self.shunned.contains_key(&peer),
                     // Nothing is gained by replacing one node without room by another.

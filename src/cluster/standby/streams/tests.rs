@@ -186,6 +186,28 @@ fn standby_is_replaced_if_it_is_lost_far_behind_or_out_of_room() {
 }
 
 #[test]
+fn slow_owner_does_not_empty_its_last_full_replica() {
+    let mut owner = Owner::new(2);
+    owner.peers.truncate(2);
+    // Nobody seems to confirm, so each standby is given up in turn.
+    let run_slowly = |owner: &mut Owner| {
+        owner.streams.push(owner.last_batch + 1, &Bytes::new());
+        owner.last_batch += 1;
+        owner.tick();
+        owner.standbys()
+    };
+    (0..PATIENCE.lost_ticks).for_each(|_| _ = run_slowly(&mut owner));
+    for _ in 0..10 * PATIENCE.lost_ticks {
+        assert_eq!(run_slowly(&mut owner), [1]);
+    }
+    owner.now += SPARED_TIME;
+    assert!(
+        (0..PATIENCE.lost_ticks).any(|_| run_slowly(&mut owner).contains(&0)),
+        "the other may be at fault"
+    );
+}
+
+#[test]
 fn standby_with_a_cut_queue_stays_until_one_with_room_is_full() {
     let mut owner = Owner::new(2);
     owner.peers.truncate(2);

@@ -705,6 +705,17 @@ impl Adopter {
         }
     }
 
+    /// Whether this node has, or has adopted, a full replica of the owner, and has no session of the client.
+    pub(super) fn rules_out(&self, owner: Life, client: &ClientId) -> bool {
+        let is_of_owner = |adoption: &AdoptionRecord| adoption.position.incarnation == owner.1;
+        let has_all_sessions = || {
+            self.replicas.through(owner).is_some()
+                || self.state.lock().by_owner.get(&owner.0).is_some_and(is_of_owner)
+        };
+        // A replica may become full, or be replaced by an empty one, during the search.
+        has_all_sessions() && self.find(client, Duration::ZERO) == Answer::No && has_all_sessions()
+    }
+
     /// Like [`Self::find`], but a copy that is about to be adopted counts even beside a session.
     pub(super) fn find_copy(&self, client: &ClientId) -> Answer {
         let (owners, adopting, is_here) = self.copies_of(client);

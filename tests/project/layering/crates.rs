@@ -11,7 +11,8 @@ use super::Source;
 /// Crates that hold several modules of the table.
 const GROUPS: [&str; 3] = ["import", "mqtt", "runtime"];
 /// Crates that are one module of the table.
-pub(super) const MODULES: [&str; 12] = [
+pub(super) const MODULES: [&str; 13] = [
+    "api",
     "auth",
     "bridges",
     "broker",

@@ -8,6 +8,7 @@ mod cluster;
 mod crates;
 mod exports;
 mod folders;
+mod http;
 mod impls;
 mod imports;
 mod os;

@@ -67,6 +67,7 @@ pub(crate) const TABLE: &[Row] = &[
         &[
             all("mosquitto"),
             all("http"),
+            all("api"),
             all("server"),
             all("spans"),
             all("trace"),
@@ -121,6 +122,7 @@ pub(crate) const TABLE: &[Row] = &[
         &[
             all("config"),
             all("http"),
+            all("api"),
             all("bridges"),
             all("discovery"),
             all("redis_store"),
@@ -206,6 +208,7 @@ pub(crate) const TABLE: &[Row] = &[
     row(
         "http",
         &[
+            all("api"),
             all("trace"),
             all("broker"),
             only("auth", &["hashes", "http_users", "managed"]),
@@ -217,6 +220,8 @@ pub(crate) const TABLE: &[Row] = &[
         ],
         true,
     ),
+    // The replies contain the reports of the broker and the cluster as they are.
+    row("api", &[all("trace"), all("broker"), only("auth", &["managed"]), all("cluster"), all("net")], true),
     row(
         "server",
         &[
@@ -373,7 +378,7 @@ pub(crate) const TABLE: &[Row] = &[
 ];
 
 /// The modules whose folders have rows of their own.
-pub(crate) const FOLDERS: &[Folders] = &[super::broker::BROKER, super::cluster::CLUSTER];
+pub(crate) const FOLDERS: &[Folders] = &[super::broker::BROKER, super::cluster::CLUSTER, super::http::HTTP];
 
 /// Imported by every module that does I/O, so that not every row has to say so.
 pub(crate) const LEAVES: &[&str] = &[

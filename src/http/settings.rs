@@ -4,7 +4,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::token::Token;
+use crate::logins::login_tokens::LoginTokenSettings;
+use crate::logins::token::Token;
 
 /// Settings of the HTTP server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +26,7 @@ pub struct Settings {
     pub has_emqx_api: bool,
     /// The lifetime of that API's login tokens.
     #[doc(hidden)]
-    pub login_tokens: crate::LoginTokenSettings,
+    pub login_tokens: LoginTokenSettings,
 }
 
 impl Settings {
@@ -55,37 +56,37 @@ impl Default for Settings {
             tls: None,
             host_names: Vec::new(),
             has_emqx_api: false,
-            login_tokens: crate::LoginTokenSettings::default(),
+            login_tokens: LoginTokenSettings::default(),
         }
     }
 }
 
 /// Most concurrent connections. At the limit a new one evicts an idle one, or is closed if there is none.
 /// Probes, scrapers and operators need only a handful.
-pub(super) const CONNECTIONS_MAX: usize = 256;
+pub(crate) const CONNECTIONS_MAX: usize = 256;
 /// Bytes of a request's first line and headers.
-pub(super) const HEADER_BYTES_MAX: usize = 16 << 10;
+pub(crate) const HEADER_BYTES_MAX: usize = 16 << 10;
 /// Header lines of a request.
-pub(super) const HEADERS_MAX: usize = 64;
-/// Bytes of a request's body.
-pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
+pub(crate) const HEADERS_MAX: usize = 64;
 /// Timeout for a request's headers, counted from the end of the previous request.
-pub(super) const HEADER_TIME_MAX: Duration = Duration::from_secs(15);
+pub(crate) const HEADER_TIME_MAX: Duration = Duration::from_secs(15);
 /// Timeout for the first byte at a port with TLS, and for the handshake that follows.
-pub(super) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(15);
+pub(crate) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(15);
+/// The maximum size of a peer's response; far above a page with the longest names, escaped.
+pub(crate) const PEER_RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// Most concurrent queries from peers; further ones are refused.
-pub(super) const PEER_QUESTIONS_MAX: usize = 64;
+pub(crate) const PEER_QUERIES_MAX: usize = 64;
 /// Most concurrent explain queries; further ones wait.
-pub(super) const QUESTIONS_MAX: usize = 1;
+pub(crate) const EXPLANATIONS_MAX: usize = 1;
 /// Most concurrent runs of the doctor's checks, each of which connects to every peer; further ones are refused.
-pub(super) const EXAMINATIONS_MAX: usize = 16;
+pub(crate) const EXAMINATIONS_MAX: usize = 16;
 /// Timeout for producing a response.
-pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest lifetime of a keep-alive connection.
-pub(super) const CONNECTION_TIME_MAX: Duration = Duration::from_secs(120);
+pub(crate) const CONNECTION_TIME_MAX: Duration = Duration::from_secs(120);
 /// Time allowed for a response in progress to be read once its connection is closing.
-pub(super) const GOODBYE_TIME_MAX: Duration = Duration::from_secs(10);
+pub(crate) const GOODBYE_TIME_MAX: Duration = Duration::from_secs(10);
 /// Time allowed for the end of a stream to be read. A reader that keeps up takes it at once.
-pub(super) const STREAM_GOODBYE_TIME_MAX: Duration = Duration::from_millis(500);
+pub(crate) const STREAM_GOODBYE_TIME_MAX: Duration = Duration::from_millis(500);
 
 const _: () = assert!(HEADER_TIME_MAX.as_secs() < CONNECTION_TIME_MAX.as_secs());

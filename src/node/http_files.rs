@@ -1,8 +1,9 @@
 //! The inputs of the HTTP server that come from the configuration: its users, its certificate and the settings
 //! that it shows.
 
+use flockmq_api::config::Setting;
 use flockmq_auth::http_users::{Users, UsersFile};
-use flockmq_http::{Configuration, HiddenValues, Setting};
+use flockmq_http::{Configuration, HiddenValues};
 use flockmq_runtime::tls::Loaded;
 
 use crate::config::{Config, ConfigError, is_own_key, masked};

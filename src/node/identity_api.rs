@@ -4,8 +4,9 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use flockmq_api::auth::{SourceReport, TrialAccess, TrialOutcome};
 use flockmq_auth::external::{AccessQuestion, Grant, Login, LoginOutcome, SourceFailure};
-use flockmq_http::{IdentitySources, SourceReport, TrialAccess, TrialClient, TrialOutcome};
+use flockmq_http::{IdentitySources, TrialClient};
 use flockmq_identity::{SourceState, SourceStatus};
 use flockmq_mqtt::session::ClientId;
 use flockmq_runtime::net::clock;
@@ -56,11 +57,13 @@ impl IdentitySources for IdentityApi {
             let action =
                 if question.as_ref().is_some_and(|it| it.retain.is_some()) { "publish" } else { "subscribe" };
             let LoginTrial { login, access } = self.grants.try_login(self.login(client)?, question).await;
-            let access = access.map(|access| match access {
-                Ok(it) => {
-                    TrialAccess { action, result: if it.is_allowed { "allow" } else { "deny" }, by: it.by }
-                }
-                Err(failure) => TrialAccess { action, result: "error", by: failure.to_string() },
+            let access = access.map(|access| {
+                let (result, by) = match access {
+                    Ok(decision) if decision.is_allowed => ("allow", decision.by),
+                    Ok(decision) => ("deny", decision.by),
+                    Err(failure) => ("error", failure.to_string()),
+                };
+                TrialAccess { action: action.to_owned(), result: result.to_owned(), by }
             });
             Ok(TrialOutcome { access, ..describe_login(login) })
         })
@@ -91,16 +94,17 @@ fn report(status: SourceStatus) -> SourceReport {
         requests: [allowed, denied, ignored, failed],
     } = status;
     let (failed_at, last_error) = last_error.unzip();
+    let state = match state {
+        SourceState::Unused => "unused",
+        SourceState::Up => "up",
+        SourceState::Failing => "failing",
+        SourceState::Down => "down",
+    };
     SourceReport {
         name: settings.common.name.to_string(),
-        type_name: settings.common.type_name,
+        type_name: settings.common.type_name.to_owned(),
         location: settings.own.location(),
-        state: match state {
-            SourceState::Unused => "unused",
-            SourceState::Up => "up",
-            SourceState::Failing => "failing",
-            SourceState::Down => "down",
-        },
+        state: state.to_owned(),
         last_error,
         last_error_seconds_ago: failed_at.map(|at| clock::now().saturating_duration_since(at).as_secs()),
         pending,
@@ -121,7 +125,7 @@ fn describe_login(outcome: Result<LoginOutcome, SourceFailure>) -> TrialOutcome 
         Err(busy @ SourceFailure::Busy) => ("error", None, busy.to_string()),
     };
     TrialOutcome {
-        login,
+        login: login.to_owned(),
         source: source.map(|it| it.to_string()),
         cause: Some(cause),
         ..TrialOutcome::default()
@@ -133,7 +137,7 @@ fn describe_grant(grant: &Grant) -> TrialOutcome {
         list.rules().iter().zip(1..).map(move |(rule, number)| format!("{} {number}: {rule}", list.source()))
     });
     TrialOutcome {
-        login: "allow",
+        login: "allow".to_owned(),
         source: Some(grant.source.as_deref().unwrap_or("local").to_owned()),
         user: grant.user.as_ref().map(ToString::to_string),
         groups: grant.groups.iter().map(ToString::to_string).collect(),

@@ -11,11 +11,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flockmq_api::config::Reloaded;
+use flockmq_api::config::cluster_wide::CheckedChange;
 use flockmq_auth::Authenticator;
 use flockmq_bridges::{Bridges, OpenedBridge};
 use flockmq_broker::{Broker, Burst, ChangedUsers};
 use flockmq_cluster::{AccessEntry, Keyring};
-use flockmq_http::{Accounts, CheckedChange, Configuration, Reload, Reloaded};
+use flockmq_http::{Accounts, Configuration, Reload};
 use flockmq_identity::OpenedSources;
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::clock;

@@ -23,8 +23,10 @@ fn the_manual_lists_the_alarms_of_the_code() {
 
 #[test]
 fn every_alarm_fires_in_a_test() {
-    let mut fired =
-        first_literals(&(read("tests/flock") + &read("src/http/monitor")), ["wait_alarm(", "assert_alarm("]);
+    let mut fired = first_literals(
+        &(read("tests/flock") + &read("src/http/resources/monitor")),
+        ["wait_alarm(", "assert_alarm("],
+    );
     for (name, file) in CHECKED_OTHERWISE {
         assert!(read(format!("tests/flock/{file}")).contains(&format!("\"{name}")), "{file} lacks {name}");
         fired.insert(name.to_owned());
@@ -37,7 +39,7 @@ fn every_alarm_fires_in_a_test() {
 }
 
 fn built_in() -> BTreeSet<String> {
-    first_literals(&read("src/http/monitor"), ["Condition::warning(", "advice("])
+    first_literals(&read("src/http/resources/monitor"), ["Condition::warning(", "advice("])
 }
 
 /// The first string of each of these calls, unless a parenthesis comes before it.

@@ -20,9 +20,15 @@ fn the_api_page_has_exactly_the_routes_of_the_code() {
         let found = pattern.captures_iter(text);
         found.map(|it| format!("{} {}", it[1].to_uppercase(), parameter.replace_all(&it[2], "/*"))).collect()
     };
-    let served = routes(r#"utoipa::path\(\s*(\w+),\s*path = "([^"]+)""#, &sources("src/http"));
+    let served = routes(r#"route = Route::(\w+)\(\s*"([^"]+)""#, &sources("src/api"));
     let documented = routes(r"`(GET|POST|PUT|DELETE) (/[^`?]*)", &read("docs/http-api.md"));
     assert_same(&served, &documented);
+}
+
+#[test]
+fn the_api_page_has_exactly_the_error_codes_of_the_code() {
+    let declared = captures(r#"\n    \w+ = \("(\w+)", [A-Z_]+\),"#, &read("src/api/error.rs"));
+    assert_same(&declared, &first_column(&read("docs/http-api.md"), "Errors"));
 }
 
 /// Reads the sources, because a node shows no metric with labels before its first sample.

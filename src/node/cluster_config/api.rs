@@ -1,10 +1,11 @@
 //! Gives the HTTP API the cluster configuration: its history, and the means to check, change and test it.
 
-use flockmq_bridges::probe;
-use flockmq_http::{
-    CheckedChange, ClusterConfig, ConfigChange, ConfigDifference, ConfigEntry, ConfigExport, ConfigProblem,
-    ConfigRevision, ConfigTest, ConfigTestReport, ConfigTestStep,
+use flockmq_api::config::cluster_wide::{
+    CheckedChange, ConfigChange, ConfigDifference, ConfigEntry, ConfigExport, ConfigRevision, ConfigTest,
+    ConfigTestReport, ConfigTestStep,
 };
+use flockmq_bridges::probe;
+use flockmq_http::{ClusterConfig, ConfigProblem};
 use flockmq_identity::{Chain, IdentityMetrics, OpenedSources, SourceProbe};
 use flockmq_runtime::metrics::Metrics;
 use flockmq_runtime::net::clock;

@@ -1,6 +1,6 @@
 //! Checks the TLS files as the next start would read them.
 
-use flockmq_http::{Finding, Severity};
+use flockmq_api::doctor::{Finding, Severity};
 use flockmq_runtime::net::clock;
 use flockmq_runtime::tls::{FileError, Loaded};
 

@@ -10,10 +10,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flockmq_api::cluster::Vitals;
+pub(crate) use flockmq_api::doctor::{Diagnosis, Finding, Severity};
 use flockmq_bridges::Bridges;
 use flockmq_broker::Broker;
-pub(crate) use flockmq_http::{Diagnosis, Finding, Severity};
-use flockmq_http::{Examiner, Vitals};
+use flockmq_http::Examiner;
 use flockmq_runtime::net::{clock, names};
 use flockmq_server::Listeners;
 use serde_json::Value;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use flockmq_http::{Finding, Severity};
+use flockmq_api::doctor::{Finding, Severity};
 use rustix::process::{Resource, getrlimit};
 
 use crate::config::{Config, Machine};

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use flockmq_http::{Finding, Severity, VARIANT};
+use flockmq_api::config::VARIANT;
+use flockmq_api::doctor::{Finding, Severity};
 use flockmq_runtime::secret::HIDDEN;
 use serde_json::Value;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use flockmq_api::doctor::{Finding, Severity};
 use flockmq_bridges::probe::ServerCheck;
 use flockmq_bridges::{BridgeMetrics, Bridges};
-use flockmq_http::{Finding, Severity};
 use flockmq_identity::{Chain, IdentityMetrics, SourceProbe};
 use flockmq_runtime::metrics::Metrics;
 

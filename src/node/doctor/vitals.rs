@@ -3,7 +3,7 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use flockmq_http::{ListenerVitals, Vitals};
+use flockmq_api::cluster::{ListenerVitals, Vitals};
 use flockmq_runtime::os;
 use flockmq_server::Listeners;
 
@@ -15,7 +15,7 @@ pub(super) fn measure(config: &Config, listeners: &Listeners, uptime: Duration) 
     let listeners = config.server.listeners.iter().zip(listeners.connections());
     let listeners = listeners.map(|(listener, connections)| ListenerVitals {
         name: listener.name.clone(),
-        kind: listener.kind(),
+        kind: listener.kind().to_owned(),
         bind: listener.shown_bind(),
         connections,
         connections_max: listener.connections_max,

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use flockmq_api::cluster::members::IssuedInvitation;
 use flockmq_cluster::{AccessEntry, AccessRegistry, Cluster, InvitationOffer, InvitationSource};
-use flockmq_http::{Inviter, IssuedInvitation};
+use flockmq_http::Inviter;
 use flockmq_runtime::info;
 use flockmq_runtime::net::clock;
 use serde::{Deserialize, Serialize};

@@ -22,26 +22,26 @@ pub fn lacks_bridge_action(error: &ApiError) -> bool {
 
 /// Whether a node of 0.2.0 has refused the parameter `files` of the list of users.
 #[must_use]
-pub fn cannot_list_password_files(error: &ApiError) -> bool {
-    error.message.contains("files")
+pub fn cannot_list_password_files(message: &str) -> bool {
+    message.contains("files")
 }
 
 /// Whether a node before 0.4.0 has refused an import because of its fields, such as `rule_sets`.
 #[must_use]
-pub fn lacks_import_fields(error: &ApiError) -> bool {
-    error.message.starts_with("expected {")
+pub fn lacks_import_fields(message: &str) -> bool {
+    message.starts_with("expected {")
 }
 
 /// Whether a node has refused a password hash in an import. Nodes before 0.4.0 refuse the hashes of other brokers.
 #[must_use]
-pub fn refuses_hash(error: &ApiError) -> bool {
-    error.message.starts_with("hash of")
+pub fn refuses_hash(message: &str) -> bool {
+    message.starts_with("hash of")
 }
 
 /// Whether a node has refused a step of a backup or a restore because its release does not know that step.
 #[must_use]
-pub fn lacks_backup_step(error: &ApiError) -> bool {
-    error.message.ends_with(flockmq_broker::backup::UNKNOWN_STEP)
+pub fn lacks_backup_step(message: &str) -> bool {
+    message.ends_with(flockmq_broker::backup::UNKNOWN_STEP)
 }
 
 /// Adds the code to the error of a released node, which this node relays to its own caller.

@@ -3,6 +3,7 @@
 use std::num::NonZeroUsize;
 
 use clap::Subcommand;
+use flockmq_api::released;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -138,9 +139,9 @@ async fn list(address: &str, arguments: &Arguments) -> Result<(), Failure> {
         parameters.extend(has_files.then_some(("files", "true")));
         let answer = match look_up(address, &path(USERS, &parameters)).await? {
             (answer, None) => answer,
-            // A node of 0.2.0 refuses the parameter by its name.
             (answer, Some(_))
-                if has_files && answer["error"].as_str().is_some_and(|it| it.contains("files")) =>
+                if has_files
+                    && answer["error"].as_str().is_some_and(released::cannot_list_password_files) =>
             {
                 has_files = false;
                 continue;

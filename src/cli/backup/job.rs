@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use flockmq_broker::backup::{BackupReply, BackupStep, Blob, ExportStep, ImportStep, UNKNOWN_STEP};
+use flockmq_api::released;
+use flockmq_broker::backup::{BackupReply, BackupStep, Blob, ExportStep, ImportStep};
 use flockmq_runtime::net::ask::{Method, StatusCode};
 use flockmq_runtime::net::clock::now;
 use serde::Deserialize;
@@ -149,7 +150,7 @@ impl Job {
         step: ImportStep,
     ) -> Result<Option<BackupReply>, String> {
         match self.ask(node, BackupStep::Import(step)).await {
-            Err(error) if error.ends_with(UNKNOWN_STEP) => Ok(None),
+            Err(error) if released::lacks_backup_step(&error) => Ok(None),
             outcome => outcome.map(Some),
         }
     }

@@ -102,6 +102,7 @@ pub(crate) const TABLE: &[Row] = &[
         "cli",
         &[
             all("node"),
+            all("api"),
             all("mosquitto"),
             only("broker", &["backup", "StreamOffset"]),
             all("comqtt"),

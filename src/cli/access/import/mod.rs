@@ -10,6 +10,7 @@ use std::iter::Peekable;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
+use flockmq_api::released;
 use flockmq_auth::managed::{ImportedRule, hash_password};
 use serde_json::value::to_raw_value;
 use serde_json::{Value, json};
@@ -142,7 +143,7 @@ fn explained(failure: Failure, needs_upgrade: bool, done: usize, total: usize) -
         )),
         // The files are checked, so only a node of an earlier release expects another form.
         Failure::Message(error)
-            if error.starts_with("expected {") || needs_upgrade && error.starts_with("hash of") =>
+            if released::lacks_import_fields(&error) || needs_upgrade && released::refuses_hash(&error) =>
         {
             Failure::new("this node's release imports only FlockMQ password files: upgrade all nodes first")
         }

@@ -107,7 +107,8 @@ class Fixture:
         self.settle()
 
     def add_http_user(self, role: str) -> str:
-        command = [self.program, "passwd", self.directory / "http-users", role, "--role", role, "--token"]
+        users = self.directory / "http-users"
+        command = [str(self.program), "passwd", str(users), role, "--role", role, "--token"]
         token = subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
         (self.directory / role).write_text(token)
         return token

@@ -101,7 +101,7 @@ class Viewers(unittest.TestCase):
         paths = self.fixture.change("GET /api/v1/openapi.json")["paths"]
         reads = {path: item["get"] for path, item in paths.items() if "get" in item and "/at/" not in path}
         reads |= {f"/api/v5/{path}": {} for path in EMQX_PATHS}
-        shown_to_operators = set()
+        shown_to_operators: set[str] = set()
         for path, operation in reads.items():
             for direct in self.targets(path, operation):
                 for target in {direct, re.sub("^/api/v1/", f"/api/v1/at/{ids['peer']}/", direct)}:

@@ -20,7 +20,9 @@ fn the_api_page_has_exactly_the_routes_of_the_code() {
         let found = pattern.captures_iter(text);
         found.map(|it| format!("{} {}", it[1].to_uppercase(), parameter.replace_all(&it[2], "/*"))).collect()
     };
-    let served = routes(r#"route = Route::(\w+)\(\s*"([^"]+)""#, &sources("src/api"));
+    let mut served = routes(r#"route = Route::(\w+)\(\s*"([^"]+)""#, &sources("src/api"));
+    // It exists only on the links between nodes.
+    assert!(served.remove("GET /fingerprints/*"));
     let documented = routes(r"`(GET|POST|PUT|DELETE) (/[^`?]*)", &read("docs/http-api.md"));
     assert_same(&served, &documented);
 }

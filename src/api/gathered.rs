@@ -54,7 +54,7 @@ fn classify(
 ) -> (PeerFailureCause, String) {
     if !released::lacks_route(&error) {
         let reason = explanation.unwrap_or_else(|| error.message.clone());
-        return (PeerFailureCause::Refused(error), reason);
+        return (PeerFailureCause::Refused(Box::new(error)), reason);
     }
     let too_old = ability.map(|ability| format!("it runs an earlier release, which cannot {ability}"));
     (PeerFailureCause::TooOld, explanation.or(too_old).unwrap_or(error.message))
@@ -128,7 +128,7 @@ pub enum PeerFailureCause {
     /// Its release lacks the route.
     TooOld,
     /// It has responded with this error.
-    Refused(ApiError),
+    Refused(Box<ApiError>),
 }
 
 impl PeerFailure {

@@ -163,7 +163,7 @@ impl TargetNodes {
                 Err(PeerFailure { cause: PeerFailureCause::Refused(error), .. })
                     if error.is_missing_object =>
                 {
-                    gathered.misses.push(error)
+                    gathered.misses.push(*error);
                 }
                 Err(failure) => gathered.failures.push(failure),
             }

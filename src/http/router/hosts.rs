@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn host_header_must_be_an_address_or_a_known_name() {
-        let names = HostNames::new(&["ClusterRecord.example.org".to_owned(), "node1".to_owned()]);
+        let names = HostNames::new(&["Flock.example.org".to_owned(), "node1".to_owned()]);
         let check = |host: &str| {
             let headers = [(header::HOST, host.parse().unwrap())].into_iter().collect();
             names.check(&Method::POST, &headers).is_ok()

@@ -318,7 +318,8 @@ async fn explain_topic_beyond_the_header_limit_is_refused() {
 #[tokio::test]
 async fn unknown_path_or_method_gets_a_json_error() {
     let server = Fixture::start(None).await;
-    assert_eq!(server.get_json("/api/v2/x?y").await, (404, json!({ "error": "not found: /api/v2/x" })));
+    let expected = json!({ "error": "not found: /api/v2/x", "code": "unknown_route" });
+    assert_eq!(server.get_json("/api/v2/x?y").await, (404, expected));
     let (status, head, _) =
         server.exchange("DELETE /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await;
     assert_eq!(status, 405);

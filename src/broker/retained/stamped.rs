@@ -32,6 +32,8 @@ pub(crate) enum Outcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Backdate {
     pub(crate) stamp: Stamp,
+    /// Whether `stamp` is the epoch of the Will's own connection. Otherwise it is a time by which that connection had ended.
+    pub(crate) is_epoch: bool,
     /// The epoch of the Will's connection, if the Will comes from a replica file. `stamp` is then this node's start, by which
     /// that connection had ended.
     pub(crate) stored_epoch: Option<Stamp>,
@@ -44,7 +46,8 @@ impl Backdate {
         let is_elsewhere_after = |epoch: Stamp| epoch < written && !was_connected_at(epoch, written.node);
         match self.stored_epoch {
             Some(epoch) => self.stamp < written || is_elsewhere_after(epoch),
-            None => written.node != me && is_elsewhere_after(self.stamp),
+            None if self.is_epoch => written.node != me && is_elsewhere_after(self.stamp),
+            None => written.node != me && self.stamp < written,
         }
     }
 }

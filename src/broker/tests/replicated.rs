@@ -184,7 +184,7 @@ fn recovered_will_never_replaces_its_clients_newer_retained_message() {
             bench.retained.apply(bench.now, &online, Stamp { time, node }, Arrival::Repair, false);
         }
         let offline = Publication { publisher: Some("device"), ..bench.publication("t", "offline", None) };
-        let date = Backdate { stamp: Stamp { time: 5, node: HERE }, stored_epoch: None };
+        let date = Backdate { stamp: Stamp { time: 5, node: HERE }, is_epoch: true, stored_epoch: None };
         assert_eq!(bench.retained.set_late(bench.now, &offline, HERE, date), expected, "{known:?}");
         bench
     };

@@ -93,7 +93,7 @@ impl Wills {
         let cluster = self.replicating_cluster();
         let id = cluster.map(|cluster| WillId::new(cluster.identity().id, client, epoch));
         let backdated_to = (date == WillDate::Connect).then_some(epoch);
-        let backdated_to = backdated_to.map(|stamp| Backdate { stamp, stored_epoch: None });
+        let backdated_to = backdated_to.map(|stamp| Backdate { stamp, is_epoch: true, stored_epoch: None });
         let is_sent = self.send(now, client, will, id, backdated_to, burst);
         if let Some(cluster) = cluster.filter(|_| is_sent) {
             // The replicas stay until the peers have received the message.

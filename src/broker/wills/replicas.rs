@@ -49,12 +49,11 @@ impl Wills {
         // something that the client has retained since.
         let date = origin.and_then(|origin| origin.ended_by).map(|ended_by| {
             let repaired = self.retained.stamp_if_stored(&will.publication(now, client.as_str()));
-            match repaired {
-                Some(repaired) => Backdate { stamp: ended_by.max(repaired), stored_epoch: None },
-                None => {
-                    Backdate { stamp: ended_by, stored_epoch: origin.and_then(|origin| origin.stored_epoch) }
-                }
-            }
+            let (stamp, stored_epoch) = match repaired {
+                Some(repaired) => (ended_by.max(repaired), None),
+                None => (ended_by, origin.and_then(|origin| origin.stored_epoch)),
+            };
+            Backdate { stamp, is_epoch: false, stored_epoch }
         });
         self.send(now, client, &will, id, date, &mut burst);
         burst.flush(&self.context);
